@@ -43,6 +43,7 @@ mod redis;
 mod reverse_scans;
 mod rules;
 mod scans;
+mod schema_file;
 mod start;
 mod storage;
 mod toml_files;

@@ -37,6 +37,7 @@ use crate::commands::data::merge::Merge;
 use crate::commands::data::ranges::Ranges;
 use crate::commands::data::record::{Get, Put};
 use crate::commands::data::scan::ScanCommand;
+use crate::commands::data::schema::SchemaCommand;
 use crate::commands::data::transfer::{Export, Import};
 use crate::commands::data::watch::WatchCommand;
 use crate::commands::dev::Dev;
@@ -142,6 +143,9 @@ Example:
     /// Add, list and remove the indexes that make `find` fast
     #[command(subcommand)]
     Index(Index),
+    /// Export the settings of keyspaces as a file, or apply such a file
+    #[command(subcommand)]
+    Schema(SchemaCommand),
     Watch(WatchCommand),
     Expire(Expire),
     Persist(Persist),
@@ -260,6 +264,7 @@ impl Arguments {
             Command::Delete(delete) => delete.run(connection),
             Command::Scan(scan) => scan.run(connection),
             Command::Find(find) => find.run(connection),
+            Command::Schema(schema) => schema.run(connection),
             Command::Index(index) => index.run(connection),
             Command::Watch(watch) => watch.run(connection),
             Command::Expire(expire) => expire.run(connection),

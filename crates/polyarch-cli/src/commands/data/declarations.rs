@@ -23,6 +23,7 @@ pub(crate) async fn declarations_of(client: &Client, keyspace: &str) -> Result<D
     let form = |rule: &FieldRule| Some((rule.pattern.parse().ok()?, rule.rule.parse().ok()?));
     let mut declarations = Declarations::default();
     declarations.forms = rules.iter().filter_map(form).collect();
+    declarations.types = polyarch_client::FieldRules { rules }.types().collect();
     declarations.required = if_available(client.required(keyspace).await)?.into_iter().collect();
     Ok(declarations)
 }

@@ -7,7 +7,8 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 /// Of two spellings that start at the same place, the first applies.
-const OPERATORS: [(&str, Operator); 9] = [
+const OPERATORS: [(&str, Operator); 10] = [
+    ("<>", Operator::NotEqual),
     ("!=", Operator::NotEqual),
     ("<=", Operator::AtMost),
     (">=", Operator::AtLeast),
@@ -19,7 +20,8 @@ const OPERATORS: [(&str, Operator); 9] = [
     (" starts-with ", Operator::StartsWith),
 ];
 /// The operators without a value.
-const SUFFIXES: [(&str, Operator); 2] = [(" exists", Operator::Exists), (" absent", Operator::Absent)];
+const SUFFIXES: [(&str, Operator); 3] =
+    [(" mistyped", Operator::Mistyped), (" exists", Operator::Exists), (" absent", Operator::Absent)];
 
 const FORM: &str = "expected a condition such as /customer=ada, '/total>=100', '/stage one-of new,paid', \
     '/name starts-with A', '/note exists' or '/note absent'; a shell needs the quotes";
@@ -50,8 +52,17 @@ impl Condition {
             (None, path) if !path.is_empty() => path.to_owned(),
             _ => return Err(FORM.to_owned()),
         };
+        if spelling.starts_with(['=', '<', '>', '!']) && rest[at + spelling.len()..].starts_with(['=', '<', '>', '~']) {
+            return Err("the operators are =, !=, <, <=, > and >=; write a value \
+                        that starts with such a sign as a JSON string"
+                .to_owned());
+        }
         let json = value_json(operator, rest[at + spelling.len()..].trim_start());
-        let checked = query::Condition::of_text(&path, operator, json.clone().map(Into::into));
+        let checked = query::Condition::of_text(
+            &path,
+            if operator == Operator::Mistyped { Operator::Exists } else { operator },
+            json.clone().map(Into::into),
+        );
         query::Filter::new(&[checked]).map_err(|error| error.to_string())?;
         Ok(Self { path, operator, spelling, json })
     }
@@ -64,6 +75,8 @@ impl Condition {
             // A string differs from every other value, so its matches would show no mistake.
             (Operator::NotEqual, _) | (_, Value::String(_)) => return None,
             (Operator::OneOf, Value::Array(values)) => values.iter().map(as_string).collect(),
+            // As text, 9 is greater than 10.
+            (Operator::Less | Operator::AtMost | Operator::Greater | Operator::AtLeast, _) => return None,
             _ => Value::from(json),
         };
         (other != value).then(|| Self { json: Some(other.to_string()), ..self.clone() })
@@ -102,7 +115,7 @@ fn split_quoted_path(text: &str) -> Result<(Option<String>, &str), &'static str>
 
 fn value_json(operator: Operator, text: &str) -> Option<String> {
     match operator {
-        Operator::Exists | Operator::Absent => None,
+        Operator::Exists | Operator::Absent | Operator::Mistyped => None,
         Operator::StartsWith if !text.starts_with('"') => Some(Value::from(text).to_string()),
         Operator::OneOf if !text.starts_with('[') => {
             let values: Vec<String> = text.split(',').map(str::trim).map(json_or_string).collect();

@@ -13,7 +13,7 @@ use super::filter::{Condition, filter_of, parse_path};
 use super::scan::{note_conflicts, print_key, print_record};
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::failure::Failure;
-use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word};
+use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word, warn};
 
 /// Find documents by their content, or count and sum them
 #[derive(Debug, Args)]
@@ -24,8 +24,10 @@ All conditions must hold. Quote those with <, >, !, * or a space, which a shell 
   '/name starts-with Lo'
   '/note exists'            also if it is null
   '/note absent'
+  '/total mistyped'         its value does not fit the type of `polyarch keyspace type`
 A path is a JSON Pointer, in which * is any element or member. Write a path that contains an operator as a JSON string. \
-A value is JSON if it parses, and otherwise a string: /zip=8001 is a number, and '/zip=\"8001\"' is a string.
+A value is JSON if it parses, and otherwise a string: /zip=8001 is a number, and '/zip=\"8001\"' is a string. If the path has \
+a type, the value is read as that type. A warning names the values that the query could not compare or add.
 
 Prints documents as `polyarch scan` does, also with --json. A query is not a snapshot. Without an index \
 (`polyarch index add`), it reads all documents and sorts at most 10,000.
@@ -115,6 +117,9 @@ impl FindCommand {
                 self.print_plan(find.plan(), results, &mut output)?;
             }
             output.flush()?;
+            for warning in &find.plan().warnings {
+                warn(&warning.message(&self.keyspace));
+            }
             if !has_matches && self.limit != Some(0) {
                 // The result is complete, so an error here must not fail the command.
                 let _ = self.note_other_reading(&session).await;

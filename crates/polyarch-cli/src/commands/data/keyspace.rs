@@ -9,6 +9,7 @@ use super::declarations::if_available;
 use super::required::{self, Require};
 use super::size_limit::Limit;
 use super::text::kind_of;
+use super::types::TypeCommand;
 use crate::commands::{announce, confirm_deletion, print_written, spinner};
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
@@ -189,6 +190,7 @@ Example:
     Certify(Certify),
     Limit(Limit),
     Require(Require),
+    Type(TypeCommand),
     /// Count the keys and bytes of a keyspace
     #[command(after_help = "\
 Reads the whole keyspace on one node. Bytes are those of keys and values, not the space on disk. Expired keys are \
@@ -245,7 +247,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// `None` for `redis`, which has no [`KeyspaceKind`].
-    fn plain(self) -> Option<KeyspaceKind> {
+    pub(super) fn plain(self) -> Option<KeyspaceKind> {
         Some(match self {
             Self::Lww => KeyspaceKind::Lww,
             Self::Mv => KeyspaceKind::Mv,
@@ -334,6 +336,7 @@ impl Keyspace {
             Self::Certify(certify) => connection.run(async |connection| certify.run(&connection.client).await),
             Self::Limit(limit) => connection.run(async |connection| limit.run(&connection.client).await),
             Self::Require(require) => connection.run(async |connection| require.run(&connection.bulk_client()).await),
+            Self::Type(command) => connection.run(async |connection| command.run(&connection.bulk_client()).await),
             Self::Stats { name, json } => {
                 connection.run(async |connection| print_stats(&connection.bulk_client(), &name, json).await)
             }

@@ -229,7 +229,7 @@ fn source_of_file(argument: &str) -> Result<Option<String>, Failure> {
     is_file.then(|| read_source(&OsStr::new(argument).into())).transpose()
 }
 
-fn read_source(file: &PathOrStdio) -> Result<String, Failure> {
+pub(super) fn read_source(file: &PathOrStdio) -> Result<String, Failure> {
     let unusable = |problem: &dyn std::fmt::Display| Failure::usage(format_args!("{}: {problem}", file.name()));
     let max = RuleDefinition::SOURCE_BYTES_MAX;
     let bytes = read_bounded(file.open()?.0, max).map_err(|error| unusable(&error))?;

@@ -125,7 +125,7 @@ fn parse_rule(text: &str) -> Result<FieldRule, String> {
     let (pattern, rule) = text.rsplit_once('=').ok_or("expected FIELDS=RULE, as in /tags=union")?;
     let _: polyarch_crdt::merge::PathPattern =
         pattern.parse().map_err(|error: polyarch_crdt::merge::PatternError| error.to_string())?;
-    if Form::is_named_by(rule) {
+    if Form::is_named_by(rule) && FieldRule::new(pattern, rule).value_type().is_none() {
         rule.parse::<Form>().map_err(|error| error.to_string())?;
     }
     Ok(FieldRule::new(pattern, rule))
@@ -201,7 +201,11 @@ async fn removed_by(
     let written = change(&session).await?;
     let after =
         session.field_rules(keyspace).await.map_err(|error| Failure::from(error).after("the write succeeded"))?;
-    if after.rules.missing_from(&before).chain(before.missing_from(&after.rules)).any(FieldRule::is_declaration) {
+    let is_form = |rule: &FieldRule| rule.is_declaration() && rule.value_type().is_none();
+    for new in after.rules.missing_from(&before).filter(|new| new.value_type().is_some()) {
+        super::types::note_misfits(keyspace, &new.pattern, &session.misfits(keyspace, &new.pattern).await?);
+    }
+    if after.rules.missing_from(&before).chain(before.missing_from(&after.rules)).any(is_form) {
         note_unconverted(&session, keyspace).await;
     }
     let text = |rule: &FieldRule| format!("`{}={}`", escaped(rule.pattern.as_bytes()), rule.rule);

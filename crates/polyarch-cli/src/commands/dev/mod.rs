@@ -14,7 +14,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use polyarch_client::PROFILE_ENV;
 
-use crate::failure::Failure;
+use crate::commands::data::schema::{ApplyOptions, Schema};
+use crate::failure::{Failure, Status};
 use crate::local_cluster::LocalCluster;
 use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY};
 use crate::signals::{StopSignal, StopSignals};
@@ -47,6 +48,7 @@ Client commands use ./polyarch-dev/client.toml unless --profile or $POLYARCH_PRO
 Examples:
   polyarch dev
   polyarch dev --certify 0
+  polyarch dev --schema schema.toml
   polyarch dev --nodes 5 --dir /tmp/five --base-port 7501")]
 pub(crate) struct Dev {
     /// Number of nodes [default: 3, or as in the first run]
@@ -65,6 +67,9 @@ pub(crate) struct Dev {
     /// Certify these Redis databases, such as 0,1 or none. They stay certified [default: 15 in the first run]
     #[arg(long, value_name = "N,...", value_parser = Databases::parse)]
     certify: Option<Databases>,
+    /// Apply this schema file at each start, as `polyarch schema apply` does
+    #[arg(long, value_name = "FILE")]
+    schema: Option<PathBuf>,
 }
 
 impl Dev {
@@ -77,6 +82,7 @@ impl Dev {
     async fn run_until_stopped(&self, program: &str) -> Result<(), Failure> {
         // SIGHUP keeps its default action, so that `nohup` works. The nodes stop however this process ends.
         let mut stop_signals = StopSignals::listen()?;
+        let schema = self.schema.as_deref().map(Schema::read).transpose()?;
         let mut directory = self.open_directory()?;
         let files = self.files(directory.manifest());
         let mut cluster = LocalCluster::of(files.clone()).listening_on(self.listen);
@@ -85,7 +91,7 @@ impl Dev {
         }
         let served = async {
             tokio::select! {
-                started = self.start(&mut directory, &files, &mut cluster, program) => started?,
+                started = self.start(&mut directory, &files, &mut cluster, schema, program) => started?,
                 signal = stop_signals.next() => return Err(interrupted(signal)),
             }
             tokio::select! {
@@ -138,6 +144,7 @@ impl Dev {
         directory: &mut DevDirectory,
         files: &ClusterFiles,
         cluster: &mut LocalCluster,
+        schema: Option<Schema>,
         program: &str,
     ) -> Result<(), Failure> {
         let mut output = Output::stdout();
@@ -146,6 +153,15 @@ impl Dev {
         output.line(format_args!("{verb} cluster of {nodes} in {}", self.dir.display()))?;
         output.flush()?;
         let client = setup::start(directory, files, cluster, self.certify.as_ref()).await?;
+        if let Some(schema) = schema {
+            let session = client.session();
+            match schema.apply(&session, ApplyOptions::default()).await {
+                // The documents that prevent a step can only be corrected in a running cluster.
+                Err(failure @ Failure::Reported { status: Status::Incomplete, .. }) => _ = failure.report(),
+                applied => applied?,
+            }
+            session.synchronize().await?;
+        }
         for node in cluster.nodes() {
             let (server_id, pid) = (node.server_id, node.pid().unwrap_or_default());
             let log = files.log(server_id);

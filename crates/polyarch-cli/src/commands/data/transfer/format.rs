@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Cursor, Read};
 use clap::ValueEnum;
 use encoding_rs::Encoding;
 
+use super::cells::Typing;
 use super::json_records::{self, ID_FIELDS};
 use super::source::{Dialect, Selection, Sink};
 use super::table;
@@ -40,11 +41,12 @@ pub(super) struct ReadOptions {
     pub(super) encoding: Option<&'static Encoding>,
     pub(super) dialect: Dialect,
     pub(super) selection: Selection,
+    pub(super) typing: Typing,
 }
 
 /// Passes all records of UTF-8 text to `sink`.
 pub(super) fn read(input: impl BufRead, options: &ReadOptions, sink: &mut impl Sink) -> Result<(), InputError> {
-    let ReadOptions { format, dialect, selection, .. } = options;
+    let ReadOptions { format, dialect, selection, typing, .. } = options;
     let mut lookahead = Lookahead { input, seen: Vec::new(), position: 0 };
     let format = match format {
         None if *dialect != Dialect::default() => Format::Csv,
@@ -53,10 +55,14 @@ pub(super) fn read(input: impl BufRead, options: &ReadOptions, sink: &mut impl S
     };
     let input = Cursor::new(lookahead.seen).chain(lookahead.input);
     match format {
-        Format::Csv => table::read(input, *dialect, selection, sink),
-        Format::Tsv => {
-            table::read(input, Dialect { delimiter: dialect.delimiter.or(Some(b'\t')), ..*dialect }, selection, sink)
-        }
+        Format::Csv => table::read(input, *dialect, selection, typing, sink),
+        Format::Tsv => table::read(
+            input,
+            Dialect { delimiter: dialect.delimiter.or(Some(b'\t')), ..*dialect },
+            selection,
+            typing,
+            sink,
+        ),
         Format::Jsonl | Format::Array | Format::Json => json_records::objects(Scanner::new(input), selection, sink),
         _ if !selection.is_default() => Err(InputError::new(
             1,

@@ -7,9 +7,10 @@ use clap::Args;
 use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Client, Error, KeyspaceKind, Refusal};
+use polyarch_client::{Client, Error, KeyspaceKind, Refusal, ValueType};
 use polyarch_crdt::document::Declarations;
 
+use super::cells::Typing;
 use super::format::{Format, ReadOptions};
 use super::from_redis::{self, Options};
 use super::pipeline::{Pipeline, read_ahead};
@@ -24,7 +25,10 @@ use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, PathOrStdio, note};
 
-const FILE_ARGUMENTS: [&str; 11] = [
+const FILE_ARGUMENTS: [&str; 14] = [
+    "infer_types",
+    "decimal_mark",
+    "utc_offset",
     "merge",
     "keyspace",
     "file",
@@ -140,6 +144,15 @@ pub(crate) struct Import {
     /// Read a cell that starts with a quote as quoted, even if it then spans lines that look like rows
     #[arg(long, conflicts_with = "no_quotes")]
     quotes: bool,
+    /// Store columns of numbers and booleans as such, and unwrap MongoDB's Extended JSON. Declared types always apply
+    #[arg(long)]
+    infer_types: bool,
+    /// The decimal mark in a table's numbers [default: recognized; a number such as 1,234 is an error]
+    #[arg(long, value_name = "CHAR", value_parser = [".", ","])]
+    decimal_mark: Option<String>,
+    /// The offset of a table's times that have none, such as Z or +01:00
+    #[arg(long, value_name = "OFFSET", allow_hyphen_values = true, value_parser = parse_offset)]
+    utc_offset: Option<String>,
     /// Overwrite keys that have another value
     #[arg(long)]
     replace: bool,
@@ -231,7 +244,10 @@ impl Import {
         let selection = Selection { key: self.key_field.clone(), value: self.value_field.clone() };
         let has_quotes = (self.quotes || self.no_quotes).then_some(self.quotes);
         let dialect = Dialect { delimiter: self.delimiter, has_quotes, header_line: self.header_line };
-        ReadOptions { format: self.format, encoding: self.encoding, dialect, selection }
+        let decimal_mark = self.decimal_mark.as_ref().and_then(|mark| mark.parse().ok());
+        let typing =
+            Typing { declarations: None, infers: self.infer_types, decimal_mark, utc_offset: self.utc_offset.clone() };
+        ReadOptions { format: self.format, encoding: self.encoding, dialect, selection, typing }
     }
 
     fn report(&self, summary: &Summary, ended: Result<(), Failure>) -> Result<(), Failure> {
@@ -253,6 +269,11 @@ impl Import {
             }
         }
     }
+}
+
+fn parse_offset(text: &str) -> Result<String, &'static str> {
+    let is_offset = !text.starts_with('.') && ValueType::Time.fits(&format!("2000-01-01T00:00:00{text}").into());
+    if is_offset { Ok(text.to_owned()) } else { Err("expected Z, or an offset such as +01:00") }
 }
 
 fn parse_delimiter(text: &str) -> Result<u8, &'static str> {

@@ -127,17 +127,40 @@ fn content(piece: &Piece) -> Result<Content, InputError> {
 /// Reads objects whose member names are the keys.
 pub(super) fn map(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> Result<(), InputError> {
     sink.note("reading a JSON object as a map of keys to values".to_owned());
+    let mut has_noted = false;
     while scanner.peek()?.is_some() {
         scanner.object(|scanner, name| {
             let line = scanner.line();
             let key = checked_key(Content::Text(name.into())).map_err(|cause| InputError::new(line, cause))?;
             let in_key =
                 |error: InputError| InputError { cause: format!("key {}: {}", quoted(&key), error.cause), ..error };
-            let value = content(&scanner.value()?).map_err(in_key)?;
+            let piece = scanner.value()?;
+            let value = content(&piece).map_err(in_key)?;
+            if !has_noted && is_collection(&piece) {
+                has_noted = true;
+                sink.note(format!(
+                    "{} looks like a collection, as in a Firebase export, and becomes one value. To import its \
+                     members, extract it first, as with `jq .NAME`",
+                    quoted(&key)
+                ));
+            }
             sink.record(line, Entry::new(key, literal(value)))
         })?;
     }
     Ok(())
+}
+
+/// Whether all members of a value are objects, and they are several or have the ids that Firebase generates.
+fn is_collection(piece: &Piece) -> bool {
+    const MEMBERS_MIN: usize = 5;
+    let mut members = 0;
+    let mut has_ids = false;
+    let scanned = Scanner::new(&piece.bytes[..]).object(|scanner, name| {
+        members += 1;
+        has_ids |= name.starts_with('-');
+        if scanner.value()?.bytes.starts_with(b"{") { Ok(()) } else { Err(piece.error("not an object")) }
+    });
+    scanned.is_ok() && (has_ids || members >= MEMBERS_MIN)
 }
 
 /// Reads the output of `etcdctl get --write-out json`.
@@ -176,17 +199,22 @@ pub(super) fn etcd(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> 
 pub(super) fn couchdb(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> Result<(), InputError> {
     sink.note("reading a CouchDB dump".to_owned());
     let mut absent = 0;
+    let mut designs = 0;
     while scanner.peek()?.is_some() {
         scanner.object(|scanner, name| match name.as_str() {
             "rows" => scanner.array(|scanner| {
                 let piece = scanner.value()?;
-                let entry = couchdb_row(&piece)?;
+                let mut entry = couchdb_row(&piece)?;
                 absent += u64::from(entry.is_none());
+                designs += u64::from(entry.take_if(|entry| entry.key().starts_with(b"_design/")).is_some());
                 entry.map_or(Ok(()), |entry| sink.record(piece.line, entry))
             }),
             "total_rows" | "offset" | "update_seq" => scanner.value().map(drop),
             _ => Err(unexpected(scanner.line(), &name, "a CouchDB dump")),
         })?;
+    }
+    if designs > 0 {
+        sink.note(format!("skipped {} under `_design/`, with views instead of data", counted(designs, "document")));
     }
     if absent > 0 {
         sink.note(format!("skipped {} of deleted or missing documents", counted(absent, "row")));

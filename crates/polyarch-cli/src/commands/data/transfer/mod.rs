@@ -13,6 +13,7 @@
 //!
 //! An export reads a node or a backup, and writes to a `destination`.
 
+mod cells;
 mod consul;
 pub(crate) mod database;
 mod deadlines;

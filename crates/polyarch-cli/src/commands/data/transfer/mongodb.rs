@@ -1,13 +1,19 @@
 //! The wrappers of MongoDB's Extended JSON, such as `{"$numberInt": "2"}`. The canonical and the relaxed output of
-//! `mongoexport` give the same key.
+//! `mongoexport` give the same keys and values.
 
 use bytes::Bytes;
 use polyarch_client::Uuid;
+use polyarch_crdt::document::{self, Declarations, DocumentError, FIELD_BYTES_MAX};
+use polyarch_protocol::limits::Limits;
 use serde::Deserialize;
+use serde_json::Value;
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcOffset};
 
-use crate::json::input::{Content, from_base64};
+use super::cells::{Typing, exact_number};
+use crate::commands::data::declarations::member_path;
+use crate::json::input::{Content, InputRecord, from_base64};
+use crate::json::scanner::quoted;
 
 #[derive(Deserialize)]
 enum Wrapper {
@@ -33,6 +39,78 @@ enum Date {
         #[serde(rename = "$numberLong")]
         unix_ms: String,
     },
+}
+
+/// Unwraps the values of documents that have or may infer a type, and checks the declared types.
+pub(super) struct Unwrapper {
+    typing: Typing,
+    has_noted: bool,
+}
+
+impl Unwrapper {
+    pub(super) fn new(typing: Typing) -> Self {
+        Self { typing, has_noted: false }
+    }
+
+    /// Returns a note for the first wrapper that stays. Those in a record of `polyarch export`, which is not plain, are data.
+    pub(super) fn apply(&mut self, record: &mut InputRecord, is_plain: bool) -> Result<Option<String>, DocumentError> {
+        let (Some(declarations), [only]) = (&self.typing.declarations, &mut record.values[..]) else { return Ok(None) };
+        let has_wrappers = is_plain && only.value.windows(3).any(|bytes| bytes == b"{\"$");
+        if only.value.len() > Limits::default().value_bytes_max || (!has_wrappers && declarations.types.is_empty()) {
+            return Ok(None);
+        }
+        let mut value = document::read(&only.value);
+        let mut kept = None;
+        if has_wrappers {
+            self.unwrap(declarations, "", &mut value, &mut kept);
+            only.value = document::text(&value);
+        }
+        declarations.types.check("", &value)?;
+        let Some(path) = kept.filter(|_| !std::mem::replace(&mut self.has_noted, true)) else { return Ok(None) };
+        let remedy = if self.typing.infers {
+            "it has no plain form"
+        } else {
+            "import the file again with --replace --infer-types"
+        };
+        Ok(Some(format!(
+            "{} has MongoDB's Extended JSON, which stays an object that queries cannot compare; {remedy}",
+            quoted(path)
+        )))
+    }
+
+    /// `kept` receives the path of a wrapper that stays.
+    fn unwrap(&self, declarations: &Declarations, path: &str, value: &mut Value, kept: &mut Option<String>) {
+        let declared = declarations.type_of(path);
+        if let Some(wrapper) = value.is_object().then(|| Wrapper::deserialize(&*value).ok()).flatten() {
+            let plain = match wrapper {
+                Wrapper::Number(text) if declared.is_none_or(|declared| declared.is_numeric()) => exact_number(&text),
+                Wrapper::Number(text) | Wrapper::Text(text) => Some(text.into()),
+                Wrapper::Date(date) => date_text(date).map(Value::from),
+                Wrapper::Binary { .. } => return,
+            };
+            match plain.filter(|_| self.typing.infers || declared.is_some()) {
+                Some(plain) => *value = plain,
+                // An id is usually the key, and no query needs it.
+                None if path == "/_id" => {}
+                None => _ = kept.get_or_insert_with(|| path.to_owned()),
+            }
+            return;
+        }
+        match value {
+            _ if path.len() > FIELD_BYTES_MAX => {}
+            Value::Object(members) => {
+                members
+                    .iter_mut()
+                    .for_each(|(name, member)| self.unwrap(declarations, &member_path(path, name), member, kept));
+            }
+            Value::Array(items) => {
+                for (index, item) in items.iter_mut().enumerate() {
+                    self.unwrap(declarations, &format!("{path}/{index}"), item, kept);
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Replaces a wrapper with the key that it stands for. Anything else stays as it is.

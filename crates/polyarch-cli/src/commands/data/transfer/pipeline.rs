@@ -17,6 +17,7 @@ use super::database::Deadline;
 use super::database::lines::{JoinedKey, Joiner};
 use super::deadlines;
 use super::format::{self, ReadOptions};
+use super::mongodb::Unwrapper;
 use super::shape::{Shaped, exceeds_default_limits, shape};
 use super::source::Sink;
 use super::summary::Summary;
@@ -70,11 +71,13 @@ pub(super) struct Job {
 pub(super) fn read_ahead(
     input: impl BufRead + Send + 'static,
     name: String,
-    options: ReadOptions,
+    mut options: ReadOptions,
     target: &Target,
 ) -> mpsc::Receiver<Message> {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_RECORDS);
+    options.typing.declarations = (target.kind == KeyspaceKind::Doc).then(|| target.declarations.clone());
     let mut queue = Queue {
+        documents: Unwrapper::new(options.typing.clone()),
         sender,
         kind: target.kind,
         database: target.database,
@@ -100,6 +103,7 @@ pub(super) fn read_ahead(
 }
 
 struct Queue {
+    documents: Unwrapper,
     sender: mpsc::Sender<Message>,
     kind: KeyspaceKind,
     database: Option<DatabaseId>,
@@ -120,7 +124,14 @@ impl Queue {
                 return Ok(());
             }
         }
-        let Shaped { record, dropped } = shape(entry, self.kind).map_err(|cause| InputError::new(line, cause))?;
+        let is_plain = matches!(entry, Entry::Plain { .. });
+        let Shaped { mut record, dropped } = shape(entry, self.kind).map_err(|cause| InputError::new(line, cause))?;
+        let typed = self.documents.apply(&mut record, is_plain);
+        if let Some(message) =
+            typed.map_err(|cause| InputError::new(line, format_args!("key {}: {cause}", quoted(&record.key))))?
+        {
+            self.note(message);
+        }
         let value_bytes: usize = record.values.iter().map(|value| value.value.len() + VALUE_OVERHEAD_BYTES).sum();
         let context_bytes = record.context.as_ref().map_or(0, |context| context.as_bytes().len());
         let memory = self.reserve(record.key.len() + value_bytes + context_bytes);

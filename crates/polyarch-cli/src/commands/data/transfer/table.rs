@@ -1,12 +1,14 @@
 //! The reader for CSV and TSV: converts rows to records.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, Read};
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Seek, Write};
 
 use bytes::Bytes;
 use csv::ByteRecord;
 use serde::Serializer as _;
 
+use super::cells::{Column, Typing, check_marks, numeric_names, remedy};
 use super::header::{Header, is_named, line_at, name_of};
 use super::rows::Rows;
 use super::source::{Dialect, Selection, Sink};
@@ -21,22 +23,80 @@ pub(super) fn read(
     mut input: impl BufRead,
     dialect: Dialect,
     selection: &Selection,
+    typing: &Typing,
     sink: &mut impl Sink,
 ) -> Result<(), InputError> {
+    if !typing.infers {
+        let types = read_rows(input, dialect, selection, typing, None, sink)?;
+        if let Some(names) = numeric_names(&types).filter(|_| typing.declarations.is_some()) {
+            sink.note(format!(
+                "the numbers in {names} are stored as strings; to compare and add them, {}",
+                remedy(&types)
+            ));
+        }
+        return Ok(());
+    }
+    // The last cell can change the type of its column, and a pipe can be read only once.
+    let failed = |error| InputError::new(1, format_args!("cannot use a temporary file for --infer-types: {error}"));
+    let mut copy = tempfile::tempfile().map_err(failed)?;
+    let copying = BufReader::new(Copying { input: &mut input, copy: &copy });
+    let mut types = read_rows(copying, dialect, selection, typing, None, &mut Discarding)?;
+    if let Some(names) = numeric_names(&types) {
+        sink.note(format!("reading {names} as numbers"));
+    }
+    types.iter_mut().for_each(Column::infer);
+    copy.rewind().map_err(failed)?;
+    read_rows(BufReader::new(copy), dialect, selection, typing, Some(types), sink).map(drop)
+}
+
+/// A reader that also writes its bytes to a file.
+struct Copying<'a> {
+    input: &'a mut dyn Read,
+    copy: &'a File,
+}
+
+impl Read for Copying<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        let len = self.input.read(buffer)?;
+        self.copy.write_all(&buffer[..len]).map(|()| len)
+    }
+}
+
+struct Discarding;
+
+impl Sink for Discarding {
+    fn record(&mut self, _: u64, _: Entry) -> Result<(), InputError> {
+        Ok(())
+    }
+
+    fn note(&mut self, _: String) {}
+}
+
+/// Returns the columns, with the types that their cells suggest. `types` are those of an earlier pass.
+fn read_rows(
+    mut input: impl BufRead,
+    dialect: Dialect,
+    selection: &Selection,
+    typing: &Typing,
+    types: Option<Vec<Column>>,
+    sink: &mut impl Sink,
+) -> Result<Vec<Column>, InputError> {
     let mut sample = Vec::new();
     if let Err(error) = input.by_ref().take(SAMPLE_BYTES).read_to_end(&mut sample) {
         return Err(InputError::new(line_at(&sample), error));
     }
     if sample.trim_ascii().is_empty() && input.fill_buf().is_ok_and(<[u8]>::is_empty) {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let header = Header::find(&sample, dialect, selection)?;
     let (title, rest) = sample.split_at(header.offset);
     let mut rows =
         Rows::new(rest.chain(input), title, header.delimiter, header.is_padded, dialect.has_quotes != Some(false));
     let mut cells = ByteRecord::new();
-    let Some(line) = rows.next(&mut cells)? else { return Ok(()) };
+    let Some(line) = rows.next(&mut cells)? else { return Ok(Vec::new()) };
     let mut columns = Columns::new(&cells, selection).map_err(|cause| InputError::new(line, cause))?;
+    let typed = |(at, name): (usize, &String)| Column::new(name, at == columns.key, header.delimiter, typing);
+    columns.types = types.unwrap_or_else(|| columns.names.iter().enumerate().map(typed).collect());
     if !title.trim_ascii().is_empty() {
         sink.note(format!("the header is on line {line}; the lines above it are not imported"));
     }
@@ -55,13 +115,14 @@ pub(super) fn read(
         if columns.is_header(&cells, line, sink)? {
             continue;
         }
-        let entry = columns.entry(&cells, line, sink)?;
+        let entry = columns.entry(&cells, line, typing, sink)?;
+        check_marks(&columns.types, typing).map_err(|cause| InputError::new(line, cause))?;
         sink.record(line, entry)?;
     }
     if rows.has_converted_breaks() {
         sink.note("CRLF line breaks inside cells are read as LF".to_owned());
     }
-    Ok(())
+    Ok(columns.types)
 }
 
 /// Whether a row is the line of dashes under the header of a Markdown table or of a database shell's output.
@@ -88,6 +149,7 @@ fn check_quotes(cells: &ByteRecord, delimiter: u8, line: u64) -> Result<(), Inpu
 struct Columns {
     /// Up to the last column that has a name.
     names: Vec<String>,
+    types: Vec<Column>,
     key: usize,
     /// `None` if each row becomes a document.
     value: Option<usize>,
@@ -112,7 +174,7 @@ impl Columns {
         let mut unique = BTreeSet::new();
         match names.iter().find(|name| value.is_none() && !name.is_empty() && !unique.insert(*name)) {
             Some(name) => Err(duplicate(name)),
-            None => Ok(Self { names, key, value, noted: BTreeSet::new() }),
+            None => Ok(Self { names, types: Vec::new(), key, value, noted: BTreeSet::new() }),
         }
     }
 
@@ -135,7 +197,13 @@ impl Columns {
         Ok(found == names)
     }
 
-    fn entry(&mut self, cells: &ByteRecord, line: u64, sink: &mut impl Sink) -> Result<Entry, InputError> {
+    fn entry(
+        &mut self,
+        cells: &ByteRecord,
+        line: u64,
+        typing: &Typing,
+        sink: &mut impl Sink,
+    ) -> Result<Entry, InputError> {
         let width = self.names.len();
         if cells.len() < width || cells.iter().skip(width).any(|cell| !cell.trim_ascii().is_empty()) {
             let cause = format!("the row has {}, but the header has {width}", counted(cells.len() as u64, "column"));
@@ -145,21 +213,28 @@ impl Columns {
         self.note_oddities(cells, line, sink);
         let cell = |column: usize| Content::Text(Bytes::copy_from_slice(&cells[column]));
         let key = checked_key(cell(self.key)).map_err(|cause| InputError::new(line, cause))?;
-        Ok(Entry::new(key, self.value.map_or_else(|| self.document(cells), cell)))
+        let content = match self.value {
+            Some(column) => cell(column),
+            None => self.document(cells, typing).map_err(|cause| InputError::new(line, cause))?,
+        };
+        Ok(Entry::new(key, content))
     }
 
-    /// Every cell becomes a string: guessing types would change values such as `007` and `1.10`.
-    fn document(&self, cells: &ByteRecord) -> Content {
-        let members = self.names.iter().zip(cells).filter(|(name, _)| !name.is_empty());
+    /// A cell without a type becomes a string: guessing would change values such as `007` and `1.10`.
+    fn document(&mut self, cells: &ByteRecord, typing: &Typing) -> Result<Content, String> {
+        let mut members = Vec::with_capacity(cells.len());
+        for ((name, column), cell) in self.names.iter().zip(&mut self.types).zip(cells) {
+            if !name.is_empty() {
+                members.push((name, column.value(&String::from_utf8_lossy(cell), typing)?));
+            }
+        }
         let mut json = Vec::new();
-        serde_json::Serializer::new(&mut json)
-            .collect_map(members.map(|(name, cell)| (name, String::from_utf8_lossy(cell))))
-            .expect("strings can be written to memory");
-        Content::Json(json.into())
+        serde_json::Serializer::new(&mut json).collect_map(members).expect("JSON can be written to memory");
+        Ok(Content::Json(json.into()))
     }
 
     fn note_oddities(&mut self, cells: &ByteRecord, line: u64, sink: &mut impl Sink) {
-        let Self { names, key, value, noted } = self;
+        let Self { names, key, value, noted, .. } = self;
         let is_ignored = |at: &usize| value.map_or(names[*at].is_empty(), |value| ![*key, value].contains(at));
         let ignored = || (0..names.len()).filter(is_ignored);
         if ignored().any(|at| !cells[at].is_empty()) && noted.insert(Oddity::IgnoredColumns) {

@@ -9,10 +9,9 @@
 use bytes::Bytes;
 use polyarch_client::{ChainHash, Dot, KeyspaceId, Uuid};
 use polyarch_protocol::Change;
+use polyarch_protocol::commit::Commit;
 use polyarch_redis::{Part, Place};
 
-/// The bytes 6 and 7 of an idempotency key. They give it version 8, so it differs from every UUIDv7.
-const UUID_MARK: [u8; 2] = [0x8e, 0xd0];
 const KEY_SUFFIX: &[u8] = b"\0polyarch-undo";
 
 /// What a selected write adds to the tag of a key. Nodes apply writes in different orders, so a tag is a sum.
@@ -24,7 +23,7 @@ pub(super) fn tag_of(dot: Dot) -> u32 {
 /// A new idempotency key: the time (6 bytes), the mark (2), the tag (4) and random bytes (4).
 pub(super) fn idempotency_key(tag: u32) -> Uuid {
     let mut bytes = Uuid::now_v7().into_bytes();
-    bytes[6..8].copy_from_slice(&UUID_MARK);
+    bytes[6..8].copy_from_slice(&Commit::UNDO_MARK);
     bytes[8..12].copy_from_slice(&tag.to_be_bytes());
     Uuid::from_bytes(bytes)
 }
@@ -43,7 +42,7 @@ pub(super) fn is_mark(key: &[u8]) -> bool {
 pub(super) fn tag_in(change: &Change) -> Option<u32> {
     let value = change.effect.value()?;
     if change.keyspace == KeyspaceId::RECEIPTS {
-        let tag = change.key.get(6..)?.strip_prefix(&UUID_MARK)?.first_chunk()?;
+        let tag = change.key.get(6..)?.strip_prefix(&Commit::UNDO_MARK)?.first_chunk()?;
         return Some(u32::from_be_bytes(*tag));
     }
     let is_string = Place::is_head(&change.key) && change.field.as_str() == Part::Value.path();
