@@ -11,7 +11,7 @@ import { type Json, type JsonObject, stringify } from './json.js';
 import { Counters, Sets, Siblings, Values } from './kinds.js';
 import { Nodes } from './nodes.js';
 import { checkOptions, checkSurplus, OPTIONS } from './options.js';
-import { type Index, throwQueryError } from './queries.js';
+import { type Index, type Misfits, throwQueryError, type ValueType } from './queries.js';
 import { Queue } from './queue.js';
 import { Session } from './session.js';
 import { Transaction } from './transaction.js';
@@ -177,6 +177,18 @@ export class Client {
         checkOptions({ ...options }, OPTIONS.require);
         const body = { members: patternsOf(members), force: options?.force ?? false };
         await this.#administer('PUT', `/v1/keyspaces/${segment(keyspace)}/required`, body);
+    }
+
+    /** The declared type of each path of a `doc` keyspace. */
+    async types(keyspace: string): Promise<Record<string, ValueType>> {
+        const path = `/v1/keyspaces/${segment(keyspace)}/types`;
+        return (await this.#transport.read<{ types: Record<string, ValueType> }>({ method: 'GET', path })).types;
+    }
+
+    /** Declares the type of a field, or removes it. Queries compare by it, and other values cannot be written. */
+    async setType(keyspace: string, field: string, type: ValueType | null): Promise<Misfits> {
+        const path = `/v1/keyspaces/${segment(keyspace)}/types`;
+        return this.#administer<Misfits>('POST', path, { path: pathOf(field), type });
     }
 
     async dropKeyspace(name: string): Promise<void> {

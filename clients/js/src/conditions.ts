@@ -81,6 +81,11 @@ export function absent(...none: never[]): Operator {
     return new Operator([{ op: 'absent' }]);
 }
 
+/** The field has a value that does not fit its declared type. */
+export function mistyped(): Operator {
+    return new Operator([{ op: 'mistyped' }]);
+}
+
 /** Several conditions on one field, such as both ends of a range. Under `*`, each can hold for another element. */
 export function allOf(...conditions: (Operand | Operator)[]): Operator {
     if (conditions.length === 0) throw new TypeError('`allOf` needs at least one condition');

@@ -11,6 +11,7 @@ export {
     exists,
     greaterThan,
     lessThan,
+    mistyped,
     notEqual,
     oneOf,
     startsWith,
@@ -46,7 +47,7 @@ export { Handle, Register, type ScanOptions, type WriteOptions } from './handle.
 export type { Json, JsonInput, JsonObject, Patch } from './json.js';
 export { Counters, Sets, Siblings, Values } from './kinds.js';
 export type { DocumentLiveOptions, LiveOptions } from './live.js';
-export type { FindOptions, Index, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
+export type { FindOptions, Index, KeyRange, Misfits, Plan, Total, TotalsOptions, ValueType } from './queries.js';
 export type { StreamOptions } from './streams.js';
 export { Transaction } from './transaction.js';
 export type { CallOptions } from './transport.js';

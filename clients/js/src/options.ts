@@ -75,7 +75,7 @@ export function checkOptions<T extends object>(options: T, { known, rejected = {
         if (Object.hasOwn(rejected, name) && hasEffect(name, value)) {
             throw new TypeError(`this call has no option \`${name}\`; ${rejected[name]}`);
         }
-        if (value !== undefined) warnOnce(name);
+        if (value !== undefined) warnOfOption(name);
     }
     return options;
 }
@@ -101,11 +101,16 @@ function hasEffect(name: string, value: unknown): boolean {
     return name === 'where' || Boolean(value);
 }
 
-function warnOnce(name: string): void {
-    if (warned.has(name) || warned.size >= WARNINGS_MAX) return;
-    warned.add(name);
+/** Warns only the first time for each `cause`. */
+export function warnOnce(cause: string, message: string): void {
+    if (warned.has(cause) || warned.size >= WARNINGS_MAX) return;
+    warned.add(cause);
+    console.warn(`polyarch: ${message}`);
+}
+
+function warnOfOption(name: string): void {
     const advice = CALL.includes(name) ? '; pass it to `connect` or `withOptions`' : '';
-    console.warn(`polyarch: this call has no option ${JSON.stringify(name)}, and ignores it${advice}`);
+    warnOnce(name, `this call has no option ${JSON.stringify(name)}, and ignores it${advice}`);
 }
 
 function remedy(text: string, names: string[]): Record<string, string> {

@@ -5,11 +5,11 @@ import { conditionsOf, pathOf, type Where } from './conditions.js';
 import { RejectedError } from './errors.js';
 import type { ScanOptions } from './handle.js';
 import { type Json, stringify } from './json.js';
-import { checkLimit, checkOptions, OPTIONS } from './options.js';
+import { checkLimit, checkOptions, OPTIONS, warnOnce } from './options.js';
 import { PAGE_ITEMS_MAX, pages } from './pages.js';
 import { readLane } from './queue.js';
 import type { Request, Transport } from './transport.js';
-import type { FoundPage, TotalsPage } from './wire.js';
+import type { FoundPage, TotalsPage, Warned } from './wire.js';
 import { hasCode } from './writes.js';
 
 /** The keys among which a query searches. */
@@ -49,6 +49,17 @@ export interface Plan {
     index: string[] | null;
     /** The number of documents that were read. */
     examined: number;
+}
+
+export type ValueType = 'number' | 'integer' | 'time' | 'text' | 'string' | 'boolean';
+
+/** The stored documents with a value that does not fit its type. The condition `mistyped()` finds them. */
+export interface Misfits {
+    count: number;
+    /** Those of the first few. */
+    keys: string[];
+    /** False if the node stopped counting after about a second. */
+    complete: boolean;
 }
 
 /** An index, as one node has it. */
@@ -105,7 +116,7 @@ export function throwQueryError(error: unknown): never {
     throw new RejectedError({ code: error.code, status: error.status, detail });
 }
 
-function post<T>(
+async function post<T>(
     transport: Transport,
     keyspace: string,
     route: 'find' | 'totals',
@@ -114,7 +125,10 @@ function post<T>(
 ): Promise<T> {
     const path = `/v1/keyspaces/${segment(keyspace)}/${route}`;
     const request: Request = { method: 'POST', path, body: stringify(body), beforeParse };
-    return transport.read<T>(request, readLane(keyspace, transport.options.stale)).catch(throwQueryError);
+    const lane = readLane(keyspace, transport.options.stale);
+    const page = await transport.read<T & Warned>(request, lane).catch(throwQueryError);
+    for (const one of page.warnings ?? []) warnOnce(`${keyspace} ${one.code} ${one.path}`, one.message);
+    return page;
 }
 
 function selectionOf(transport: Transport, where: Where, range: KeyRange): object {

@@ -59,6 +59,10 @@ export interface FilterInput {
     value?: unknown;
 }
 
+export interface Warned {
+    warnings?: { path: string; code: string; message: string }[];
+}
+
 export interface FoundPage {
     items: ListedKey[];
     next: string | null;

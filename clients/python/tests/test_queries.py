@@ -107,7 +107,7 @@ def test_a_mistake_in_a_query_names_its_cause(db, orders):
         (float("nan"), "not JSON"),
         ("\udc80", "not JSON"),
         ({"a"}, "type set"),
-        (Decimal("0.12345678901234567891"), "15 digits"),
+        (Decimal("NaN"), "not JSON"),
         ({"city": exists()}, "JSON Pointer"),
     ]:
         with pytest.raises(polyarch.InvalidValue, match=cause):

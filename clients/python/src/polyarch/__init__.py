@@ -12,12 +12,13 @@ from ._core.conditions import (
     exists,
     greater_than,
     less_than,
+    mistyped,
     not_equal,
     one_of,
     starts_with,
 )
 from ._core.elements import element_path
-from ._core.search import Total
+from ._core.search import Misfits, Total
 from ._core.state import LiveEvent
 from ._core.streams import Change, Event
 from ._core.views import View
@@ -32,6 +33,7 @@ from ._errors import (
     OpenConflict,
     OutcomeUnknown,
     PartialWrite,
+    QueryWarning,
     Rejected,
     SessionBehind,
     Unavailable,
@@ -61,6 +63,7 @@ __all__ = [
     "Index",
     "InvalidValue",
     "LiveEvent",
+    "Misfits",
     "NoEffect",
     "OpenConflict",
     "Operator",
@@ -68,6 +71,7 @@ __all__ = [
     "Page",
     "PartialWrite",
     "Plan",
+    "QueryWarning",
     "Rejected",
     "Remnant",
     "Resolvers",
@@ -90,6 +94,7 @@ __all__ = [
     "exists",
     "greater_than",
     "less_than",
+    "mistyped",
     "not_equal",
     "one_of",
     "starts_with",

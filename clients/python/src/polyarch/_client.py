@@ -19,7 +19,7 @@ from ._core.effects import Invoke, R, Steps
 from ._core.fields import dump
 from ._core.nodes import Nodes
 from ._core.paths import path_of
-from ._core.search import naming_the_release
+from ._core.search import Misfits, naming_the_release
 from ._core.session import Session
 from ._documents import Documents
 from ._drivers import Async, Blocking
@@ -177,6 +177,21 @@ class Client(Bound[F]):
         """Replaces the required members. Without `force`, raises `Rejected` if stored documents would lose parts."""
         body = {"members": patterns_of(members), "force": force}
         return self._administer("PUT", f"/v1/keyspaces/{wire.segment(keyspace)}/required", body)
+
+    @operation
+    def types(self, keyspace: str) -> Steps[dict[str, str]]:
+        """The declared type of each path of a `doc` keyspace."""
+        path = f"/v1/keyspaces/{wire.segment(keyspace)}/types"
+        return dict((yield from Call(self._scope, "read", "GET", path).json())["types"])
+
+    @operation
+    def set_type(
+        self, keyspace: str, field: str, name: Literal["number", "integer", "time", "text", "string", "boolean"] | None
+    ) -> Steps[Misfits]:
+        """Declares the type of a field, or removes it. Queries compare by it, and other values cannot be written."""
+        path = f"/v1/keyspaces/{wire.segment(keyspace)}/types"
+        found = yield from Call(self._scope, "write", "POST", path, {"path": path_of(None, field), "type": name}).json()
+        return Misfits(found["count"], tuple(found["keys"]), found["complete"])
 
     @operation
     def drop_keyspace(self, name: str) -> Steps[None]:

@@ -19,6 +19,10 @@ class Error(Exception):
         self.reason = reason
 
 
+class QueryWarning(UserWarning):
+    """A query has met values that it could not compare or add, so its result may not be what the program means."""
+
+
 class ClientClosed(Error, RuntimeError):
     """The client was closed before or during the call. A write that was in doubt raises `OutcomeUnknown` instead."""
 

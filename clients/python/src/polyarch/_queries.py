@@ -144,7 +144,7 @@ class Queries(Register[F, T, V]):
     def sum(
         self, where: Where | None, field: str, *, prefix: Key = "", start: Key | None = "", end: Key | None = ""
     ) -> Steps[Decimal]:
-        """The exact sum of a field in the matching documents. Values that are not numbers add nothing."""
+        """The exact sum of a field in the matching documents. Other values than numbers cause a `QueryWarning`."""
         query = self._filter(where, prefix, start, end) | {"sum": self._path(field)}
         (total,) = yield from search.totals(self._scope, self.keyspace, query)
         return cast(Decimal, total.sum)

@@ -5,6 +5,8 @@ from collections.abc import Callable, Mapping
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from ipaddress import IPv4Address, IPv6Address
+from pathlib import PurePath
 from typing import Any, TypeAlias
 from uuid import UUID
 
@@ -13,6 +15,8 @@ from .amounts import json_number
 from .codec import to_plain
 from .fields import dump
 from .wire import Json
+
+VALUES_MAX = 1000
 
 Where: TypeAlias = Mapping[str, object]
 """Values or operators by the name or JSON Pointer of a field. All must hold, and a plain value means equality."""
@@ -64,6 +68,9 @@ def at_least(value: object) -> Operator:
 
 def one_of(*values: object) -> Operator:
     """The field equals one of up to 1,000 values. A list is one value, so unpack it: `one_of(*stages)`."""
+    # A model stores a `Decimal` as a string, and a sum or an `Amount` as a number.
+    if 2 * len(values) <= VALUES_MAX:
+        values += tuple(str(value) for value in values if isinstance(value, Decimal))
     # A cursor belongs to one query, and each process iterates over a set in another order.
     return Operator({"op": "in", "value": sorted(map(operand, values), key=dump)})
 
@@ -85,6 +92,11 @@ def absent() -> Operator:
     return Operator({"op": "absent"})
 
 
+def mistyped() -> Operator:
+    """The field has a value that does not fit its declared type."""
+    return Operator({"op": "mistyped"})
+
+
 def conditions_of(where: Where | None, path_of: Callable[[str], str]) -> list[Json]:
     """The conditions in the JSON of the HTTP API. Their order does not depend on that of `where`."""
     if where is None:
@@ -99,6 +111,8 @@ def conditions_of(where: Where | None, path_of: Callable[[str], str]) -> list[Js
 
 
 def comparison(op: str, value: object) -> Operator:
+    if op == "eq" and isinstance(value, Decimal):
+        return one_of(value)
     return Operator({"op": op, "value": operand(value)})
 
 
@@ -117,8 +131,10 @@ def stored_form(value: object) -> Any:
         try:
             return json_number(value)
         except InvalidValue:
-            raise ValueError(f"{value} has no exact form; use a finite number of at most 15 digits") from None
-    if isinstance(value, date | time | timedelta | UUID | Enum):
+            if not value.is_finite():
+                raise
+            return str(value)
+    if isinstance(value, date | time | timedelta | UUID | Enum | PurePath | IPv4Address | IPv6Address):
         return to_plain(Any, value)
     if isinstance(value, Operator):
         raise TypeError("it contains an operator; name a nested field by its JSON Pointer, and combine with `&`")

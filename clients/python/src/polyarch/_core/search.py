@@ -1,18 +1,22 @@
 """The requests of queries. A node works for about a second on each, so any response can be short or empty."""
 
 import json
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
-from .._errors import Rejected
+from .._errors import QueryWarning, Rejected
 from .calls import Call, Scope
 from .effects import Steps
 from .wire import Json, Key, key_bytes, member, segment
 
 PAGE_DOCUMENTS = 1000
+# Paths can come from the input of a program, so the number of warnings needs a limit.
+WARNED_MAX = 1000
+warned: set[tuple[str, str, str]] = set()
 
 
 @dataclass(frozen=True)
@@ -26,6 +30,17 @@ class Total:
     """None unless a field to add up was given."""
     has_group: bool = True
     """False for the documents without the field, whose `group` is None."""
+
+
+@dataclass(frozen=True)
+class Misfits:
+    """The stored documents with a value that does not fit its type. The condition `mistyped()` finds them."""
+
+    count: int
+    keys: tuple[str, ...]
+    """Those of the first few."""
+    complete: bool
+    """False if the node stopped counting after about a second."""
 
 
 class Search:
@@ -49,6 +64,7 @@ class Search:
         limit = PAGE_DOCUMENTS if self._remaining is None else min(self._remaining, PAGE_DOCUMENTS)
         query = self._query | {"limit": limit}
         page = json.loads((yield from send(self._scope, self._keyspace, "find", query, self.cursor)))
+        warn_once(self._keyspace, page)
         items: list[Json] = page["items"]
         if self._remaining is not None:
             self._remaining -= len(items)
@@ -64,6 +80,7 @@ def totals(scope: Scope, keyspace: str, query: Json) -> Steps[list[Total]]:
     while True:
         body = yield from send(scope, keyspace, "totals", query, cursor)
         page = json.loads(body)
+        warn_once(keyspace, page)
         cursor = page["next"]
         if cursor is None:
             break
@@ -73,6 +90,15 @@ def totals(scope: Scope, keyspace: str, query: Json) -> Steps[list[Total]]:
         Total(total.get("group"), total["count"], decimals.get("sum"), "group" in total)
         for total, decimals in zip(page["totals"], exact["totals"], strict=True)
     ]
+
+
+def warn_once(keyspace: str, page: Json) -> None:
+    for warning in page.get("warnings", ()):
+        cause = (keyspace, warning["path"], warning["code"])
+        if cause not in warned and len(warned) < WARNED_MAX:
+            # A program that turns the warning into an error gets it each time.
+            warnings.warn(warning["message"], QueryWarning, stacklevel=1)
+            warned.add(cause)
 
 
 def key_range(prefix: Key, start: Key | None, end: Key | None) -> Json:
