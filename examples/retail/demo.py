@@ -22,7 +22,7 @@ from werkzeug.middleware.dispatcher import DispatcherMiddleware
 from werkzeug.security import generate_password_hash
 from werkzeug.serving import make_server
 
-from model import Account, Database, Product, create_keyspaces
+from model import Account, Database, Product
 from service import AUDIENCE, ISSUER, Issuer, Shop, create_app
 
 SERVER_IDS = {"north": 1, "centre": 2, "south": 3}
@@ -51,6 +51,7 @@ class Cluster:
     @contextmanager
     def running(self) -> Iterator[None]:
         command = [self.binary, "dev", "--dir", str(self.directory), "--base-port", str(self.base_port)]
+        command += ["--schema", str(Path(__file__).with_name("schema.toml"))]
         # In a session of its own, the cluster gets one signal from this process, and none from the terminal.
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True) as dev:
             try:
@@ -118,7 +119,6 @@ def create_front(cluster: Cluster, admins: dict[str, Database]) -> Flask:
 def serve(cluster: Cluster, port: int, issuer: Issuer) -> None:
     admin_token = cluster.create_token("demo", "--role=admin")
     admins = {name: polyarch.connect(cluster.url(name), token=admin_token) for name in SERVER_IDS}
-    create_keyspaces(admins["north"])
     add_sample_data(admins["north"])
 
     app = DispatcherMiddleware(create_front(cluster, admins))

@@ -1,4 +1,4 @@
-"""The documents of the application, and the keyspaces that store them. Prices are in cents."""
+"""The documents of the application. Prices are in cents."""
 
 from datetime import datetime
 
@@ -40,16 +40,3 @@ class Account(BaseModel):
 
     shop: str
     password_hash: str
-
-
-def create_keyspaces(admin: Database) -> None:
-    # With required members, a delete wins over a concurrent sale, and no read returns half a document.
-    admin.create_keyspace("stock", "doc", required=["/name", "/price"])
-    admin.add_rule("stock", "/available", "@sum")
-
-    admin.create_keyspace("orders", "doc", required=["/created", "/items/*/id"])
-    admin.add_rule("orders", "/items", "@list:id")
-    admin.add_index("orders", ["/items/*/packed"])
-
-    # Only a majority can decide that an address is still free.
-    admin.create_keyspace("accounts", "doc", certified=True)
