@@ -283,6 +283,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.staged_records.keys()
     }
 
+    /// The unpublished record of one of the [`Store::staged_keys`].
+    pub fn unpublished_record(&self, key: &RecordKey) -> Option<&Record> {
+        self.staged_records.held(key)
+    }
+
     /// Whether [`Store::publish_staged`] will replace all records with those of a snapshot.
     pub fn has_staged_snapshot(&self) -> bool {
         self.staged_records.has_adopted()

@@ -5,7 +5,7 @@ use std::ops::Range;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::order::{ABSENT, PRESENT, folded, kind, successor, text_key};
+use super::order::{ABSENT, PRESENT, folded, kind, string_of_key, successor, text_key};
 use super::{Condition, Operator, QueryPath};
 use crate::decimal::Decimal;
 use crate::document::{self, ValueType};
@@ -27,6 +27,10 @@ pub enum Test {
     Spelled(String),
     /// A value that does not fit this type.
     Mistyped(ValueType),
+    /// Any key but these, which are sorted and distinct.
+    NoneOf(Vec<Vec<u8>>),
+    /// A string that contains this text, and whether both are without case and accents.
+    Contains(String, bool),
 }
 
 impl Test {
@@ -43,6 +47,10 @@ impl Test {
             }
             (_, None) => return Err("its operator needs a value".to_owned()),
             (Operator::OneOf, Some(text)) => return keys_of(text, path, declared).map(Self::OneOf),
+            (Operator::NoneOf, Some(text)) => return keys_of(text, path, declared).map(Self::NoneOf),
+            (Operator::Contains, Some(text)) => {
+                return Ok(Self::Contains(part_of_string(text, declared)?, declared == Some(ValueType::Text)));
+            }
             (Operator::StartsWith, Some(text)) => return Ok(Self::of_prefix(part_of_string(text, declared)?, path)),
             (_, Some(text)) => text,
         };
@@ -77,24 +85,40 @@ impl Test {
             Self::OneOf(keys) => keys.binary_search_by(|one| one.as_slice().cmp(key)).is_ok(),
             Self::Within(range) => (range.start.as_slice()..range.end.as_slice()).contains(&key),
             Self::Other(other) => key != other && key != ABSENT,
-            Self::Spelled(_) | Self::Mistyped(_) => false,
+            Self::NoneOf(keys) => keys.binary_search_by(|one| one.as_slice().cmp(key)).is_err(),
+            Self::Spelled(_) | Self::Mistyped(_) | Self::Contains(..) => false,
         }
+    }
+
+    /// The result for the values with this key, if all of them have the same.
+    pub fn decide(&self, key: &[u8]) -> Option<bool> {
+        match self {
+            Self::Contains(part, true) => Some(string_of_key(key).is_some_and(|text| text.contains(part))),
+            Self::Spelled(_) | Self::Mistyped(_) | Self::Contains(..) if key != ABSENT => None,
+            _ => Some(self.holds(key)),
+        }
+    }
+
+    /// Whether it must hold for all values under a `*`, instead of one.
+    pub fn is_about_all(&self) -> bool {
+        matches!(self, Self::NoneOf(_))
     }
 
     pub(super) fn holds_for(&self, value: &Value, key: &[u8]) -> bool {
         match self {
             Self::Spelled(prefix) => value.as_str().is_some_and(|text| text.starts_with(prefix)),
             Self::Mistyped(expected) => !expected.fits(value),
-            _ => self.holds(key),
+            Self::Contains(part, false) => value.as_str().is_some_and(|text| text.contains(part)),
+            _ => self.decide(key) == Some(true),
         }
     }
 
     /// Whether it only asks if there is a value, or one that is `null` or has a wrong type.
     pub fn is_about_presence(&self) -> bool {
         match self {
-            Self::OneOf(keys) => keys.last().is_none_or(|last| last[0] <= kind::NULL),
+            Self::OneOf(keys) | Self::NoneOf(keys) => keys.last().is_none_or(|last| last[0] <= kind::NULL),
             Self::Within(Range { start: key, .. }) | Self::Other(key) => key[0] <= kind::NULL,
-            Self::Spelled(_) => false,
+            Self::Spelled(_) | Self::Contains(..) => false,
             Self::Mistyped(_) => true,
         }
     }
@@ -102,9 +126,9 @@ impl Test {
     /// Whether it has a value of this [`kind`].
     pub fn compares(&self, wanted: u8) -> bool {
         match self {
-            Self::OneOf(keys) => keys.binary_search_by_key(&wanted, |key| key[0]).is_ok(),
+            Self::OneOf(keys) | Self::NoneOf(keys) => keys.binary_search_by_key(&wanted, |key| key[0]).is_ok(),
             Self::Within(Range { start: key, .. }) | Self::Other(key) => key[0] == wanted,
-            Self::Spelled(_) => wanted == kind::STRING,
+            Self::Spelled(_) | Self::Contains(..) => wanted == kind::STRING,
             Self::Mistyped(_) => true,
         }
     }
@@ -117,10 +141,12 @@ impl Test {
     /// The first and the last key with which it compares.
     pub fn bounds(&self) -> Vec<&[u8]> {
         match self {
-            Self::OneOf(keys) => keys.first().into_iter().chain(keys.last()).map(Vec::as_slice).collect(),
+            Self::OneOf(keys) | Self::NoneOf(keys) => {
+                keys.first().into_iter().chain(keys.last()).map(Vec::as_slice).collect()
+            }
             Self::Within(range) => vec![&range.start, &range.end],
             Self::Other(key) => vec![key],
-            Self::Spelled(_) | Self::Mistyped(_) => Vec::new(),
+            Self::Spelled(_) | Self::Contains(..) | Self::Mistyped(_) => Vec::new(),
         }
     }
 }

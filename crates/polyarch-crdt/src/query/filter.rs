@@ -1,69 +1,13 @@
-//! Conditions, and their evaluation.
+//! The evaluation of conditions.
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::order::ABSENT;
-use super::{Document, QueryPath, Test};
-use crate::document::{self, Declarations, printable};
-
-/// The most conditions of a query.
-pub const CONDITIONS_MAX: usize = 32;
-/// The most bytes of the values of all conditions.
-const VALUES_BYTES_MAX: usize = 1 << 20;
-
-/// How a [`Condition`] compares. Variants are appended only.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Operator {
-    /// The field has the value.
-    Equal,
-    /// The field exists, and has another value.
-    NotEqual,
-    /// The field has a smaller value of the same type.
-    Less,
-    /// As `Less` or `Equal`.
-    AtMost,
-    /// The field has a greater value of the same type.
-    Greater,
-    /// As `Greater` or `Equal`.
-    AtLeast,
-    /// The field has one of the values of an array.
-    OneOf,
-    /// The field is a string that begins with the value.
-    StartsWith,
-    /// The field has any value, which can be `null`.
-    Exists,
-    /// The field does not exist.
-    Absent,
-    /// The field has a value that does not fit its declared type.
-    Mistyped,
-}
-
-/// A condition on a document. If its path has a `*`, it holds if it holds for any of the values.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Condition {
-    /// A JSON Pointer, in which `*` stands for any element or member.
-    pub path: String,
-    /// The comparison.
-    pub operator: Operator,
-    /// JSON text. [`Operator::Exists`] and [`Operator::Absent`] have none.
-    pub value: Option<Bytes>,
-}
-
-impl Condition {
-    /// A comparison with a value.
-    pub fn new(path: impl Into<String>, operator: Operator, value: &Value) -> Self {
-        Self::of_text(path, operator, Some(document::text(value)))
-    }
-
-    /// A condition with the JSON text of its value, if it has one.
-    pub fn of_text(path: impl Into<String>, operator: Operator, value: Option<Bytes>) -> Self {
-        Self { path: path.into(), operator, value }
-    }
-}
+use super::parser::{
+    ASSUMED_MAX, CONDITIONS_MAX, DEFAULTS_BYTES_MAX, DEPTH_MAX, ELEMENT_DEFAULT_BYTES_MAX, NESTED_MAX, VALUES_BYTES_MAX,
+};
+use super::{Condition, Document, Parser, QueryPath, Test};
+use crate::document::{Declarations, printable};
 
 /// Why a query or an index is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -86,43 +30,50 @@ pub enum QueryError {
     /// The conditions exceed a limit.
     #[error("a query can have at most {CONDITIONS_MAX} conditions, with at most {VALUES_BYTES_MAX} bytes of values")]
     TooLarge,
+    /// The groups of conditions exceed a limit.
+    #[error("groups of conditions can be nested {DEPTH_MAX} deep, and have {NESTED_MAX} conditions together")]
+    TooNested,
+    /// The defaults exceed a limit.
+    #[error(
+        "a query can have {NESTED_MAX} defaults with {DEFAULTS_BYTES_MAX} bytes together. One below `*` can have \
+         {ELEMENT_DEFAULT_BYTES_MAX} bytes, and those above it {ASSUMED_MAX} values"
+    )]
+    DefaultsTooLarge,
 }
 
 /// Checked conditions, all of which must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
-    tests: Vec<(QueryPath, Test)>,
+    pub(super) tests: Vec<(QueryPath, Test)>,
+    /// One filter of each list must hold.
+    pub(super) choices: Vec<Vec<Filter>>,
+    /// Each filter must hold for one of the values at its path. Its own paths begin with that path.
+    pub(super) elements: Vec<(QueryPath, Filter)>,
 }
+
+/// Receives each comparison, with the key of the document's value.
+type Observer<'a> = dyn FnMut(&QueryPath, &Test, &[u8]) + 'a;
 
 impl Filter {
     /// # Errors
     /// If a condition is invalid, or there are too many.
     pub fn new(conditions: &[Condition]) -> Result<Self, QueryError> {
-        Self::typed(conditions, &Declarations::NONE)
+        Parser::new(&Declarations::NONE, &[])?.filter(conditions)
     }
 
-    /// Like [`Filter::new`], with the types of a keyspace.
-    ///
-    /// # Errors
-    /// Also if a value does not fit the type of its path.
-    pub fn typed(conditions: &[Condition], declarations: &Declarations) -> Result<Self, QueryError> {
-        let bytes: usize = conditions.iter().filter_map(|condition| condition.value.as_ref()).map(Bytes::len).sum();
-        if conditions.len() > CONDITIONS_MAX || bytes > VALUES_BYTES_MAX {
-            return Err(QueryError::TooLarge);
-        }
-        let mut tests = Vec::with_capacity(conditions.len());
-        for condition in conditions {
-            let path = QueryPath::parse(&condition.path)?.typed(declarations);
-            let test = Test::of(condition, &path, declarations.types.at(&condition.path))
-                .map_err(|reason| QueryError::Value { path: condition.path.clone(), reason })?;
-            tests.push((path, test));
-        }
-        Ok(Self { tests })
-    }
-
-    /// The conditions, in their order.
+    /// The conditions on single paths, in their order.
     pub fn tests(&self) -> &[(QueryPath, Test)] {
         &self.tests
+    }
+
+    /// The alternatives of each OR.
+    pub fn choices(&self) -> &[Vec<Self>] {
+        &self.choices
+    }
+
+    /// Whether it has no conditions.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
     }
 
     /// Whether a document exists, and all conditions hold for it.
@@ -131,21 +82,125 @@ impl Filter {
     }
 
     /// Like [`Filter::matches`]. `observe` receives each comparison, with the key of the document's value.
-    pub fn matches_observed(&self, document: Document<'_>, observe: &mut dyn FnMut(&QueryPath, &Test, &[u8])) -> bool {
-        let holds = |(path, test): &(QueryPath, Test)| {
-            let values = path.values(document);
-            if values.is_empty() {
-                observe(path, test, ABSENT);
-                return test.holds(ABSENT);
-            }
-            values.iter().any(|value| {
-                let key = path.key(value);
-                observe(path, test, &key);
-                test.holds_for(value, &key)
-            })
-        };
-        document.exists() && self.tests.iter().all(holds)
+    pub fn matches_observed(&self, document: Document<'_>, observe: &mut Observer<'_>) -> bool {
+        document.exists() && self.holds(&|path| path.values(document), observe)
     }
+
+    fn holds(&self, values_at: &dyn Fn(&QueryPath) -> Vec<Value>, observe: &mut Observer<'_>) -> bool {
+        self.tests.iter().all(|(path, test)| passes(path, test, &values_at(path), observe))
+            && self.choices.iter().all(|choice| choice.iter().any(|one| one.holds(values_at, observe)))
+            && self.elements.iter().all(|(above, inner)| {
+                let elements = values_at(above);
+                if elements.is_empty() {
+                    inner.tests.iter().for_each(|(path, test)| observe(path, test, ABSENT));
+                }
+                elements.iter().any(|element| inner.holds(&|path| path.values_within(above, element), observe))
+            })
+    }
+
+    /// The result for an existing document, if the known results of single tests determine it.
+    pub fn decide(&self, known: &mut dyn FnMut(&QueryPath, &Test) -> Option<bool>) -> Option<bool> {
+        let mut is_certain = self.elements.is_empty();
+        for (path, test) in &self.tests {
+            match known(path, test) {
+                Some(false) => return Some(false),
+                result => is_certain &= result.is_some(),
+            }
+        }
+        for choice in &self.choices {
+            let results: Vec<Option<bool>> = choice.iter().map(|one| one.decide(known)).collect();
+            if results.iter().all(|result| *result == Some(false)) {
+                return Some(false);
+            }
+            is_certain &= results.contains(&Some(true));
+        }
+        is_certain.then_some(true)
+    }
+
+    /// Conditions on stored values that each matching document meets, and whether no other document does. They have neither
+    /// defaults nor elements, so an index can serve them.
+    pub fn implied(&self) -> (Self, bool) {
+        let mut implied = Self::default();
+        let is_exact = self.imply(&mut implied, false);
+        (implied, is_exact)
+    }
+
+    fn imply(&self, implied: &mut Self, is_of_element: bool) -> bool {
+        let mut is_exact = self.elements.is_empty();
+        for (path, test) in &self.tests {
+            // Other elements can have what this one does not.
+            if is_of_element && test.holds(ABSENT) {
+                continue;
+            }
+            let stored = path.without_defaults();
+            let mut options = vec![Self::of_test(&stored, test.clone())];
+            let holds_by_default = path.assumed().iter().any(|value| test.holds_for(value, &path.key(value)));
+            if test.holds(ABSENT) {
+                is_exact &= stored == *path;
+            } else if holds_by_default {
+                is_exact = false;
+                if path.has_wildcard() {
+                    continue;
+                }
+                options.push(Self::of_test(&stored, Test::OneOf(vec![ABSENT.to_vec()])));
+            }
+            implied.add_choice(options);
+        }
+        for choice in &self.choices {
+            let mut options = vec![Self::default(); choice.len()];
+            for (one, option) in choice.iter().zip(&mut options) {
+                is_exact &= one.imply(option, is_of_element);
+            }
+            implied.add_choice(options);
+        }
+        let of_stored = self.elements.iter().filter(|(above, _)| above.assumed().is_empty());
+        of_stored.for_each(|(_, inner)| _ = inner.imply(implied, true));
+        is_exact
+    }
+
+    fn of_test(path: &QueryPath, test: Test) -> Self {
+        Self { tests: vec![(path.clone(), test)], ..Self::default() }
+    }
+
+    /// Adds an OR of implied filters in its simplest form.
+    fn add_choice(&mut self, mut options: Vec<Self>) {
+        if let [only] = &mut options[..] {
+            self.tests.append(&mut only.tests);
+            self.choices.append(&mut only.choices);
+        } else if let Some(test) = joined_equalities(&options) {
+            self.tests.push(test);
+        } else {
+            self.choices.push(options);
+        }
+    }
+}
+
+/// One test for alternatives that are all equalities on the same path.
+fn joined_equalities(options: &[Filter]) -> Option<(QueryPath, Test)> {
+    let (path, _) = options.first()?.tests.first()?;
+    let mut all = Vec::new();
+    for option in options {
+        match &option.tests[..] {
+            [(own, Test::OneOf(keys))] if own == path && option.choices.is_empty() => all.extend_from_slice(keys),
+            _ => return None,
+        }
+    }
+    all.sort_unstable();
+    all.dedup();
+    Some((path.clone(), Test::OneOf(all)))
+}
+
+fn passes(path: &QueryPath, test: &Test, values: &[Value], observe: &mut Observer<'_>) -> bool {
+    if values.is_empty() {
+        observe(path, test, ABSENT);
+        return test.holds(ABSENT);
+    }
+    let holds = |value| {
+        let key = path.key(value);
+        observe(path, test, &key);
+        test.holds_for(value, &key)
+    };
+    if test.is_about_all() { values.iter().all(holds) } else { values.iter().any(holds) }
 }
 
 impl Document<'_> {

@@ -1,12 +1,16 @@
 //! Conditions on the content of documents, and the order of their values.
 
 mod comparison;
+mod condition;
 mod filter;
 pub(crate) mod instant;
 mod order;
+mod parser;
 mod path;
 
 pub use comparison::Test;
-pub use filter::{CONDITIONS_MAX, Condition, Filter, Operator, QueryError};
+pub use condition::{Condition, Operator};
+pub use filter::{Filter, QueryError};
 pub use order::{ABSENT, key_len, kind, order_key, string_of_key, successor};
+pub use parser::{CONDITIONS_MAX, Parser};
 pub use path::{Document, QueryPath};

@@ -27,6 +27,8 @@ pub struct QueryPath {
     /// The document and each member on the way to the first `*`.
     stems: Vec<Stem>,
     value_type: Option<ValueType>,
+    /// The values that stand for missing members, by the index of their names.
+    defaults: Vec<(usize, Value)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,13 +58,58 @@ impl QueryPath {
             len += 1 + part.len();
             stems.push(stem(&text[..len]));
         }
-        Ok(Self { text: text.to_owned(), names: parts().map(unescaped).collect(), stems, value_type: None })
+        Ok(Self {
+            text: text.to_owned(),
+            names: parts().map(unescaped).collect(),
+            stems,
+            value_type: None,
+            defaults: Vec::new(),
+        })
     }
 
     /// The path with the type that a keyspace declares for it.
     #[must_use]
     pub fn typed(self, declarations: &Declarations) -> Self {
         Self { value_type: declarations.type_of(&self.text), ..self }
+    }
+
+    /// Takes the defaults of this path and of those above it.
+    pub(super) fn with_defaults(mut self, all: &[(Self, Value)]) -> Self {
+        for (path, value) in all {
+            if path.names.last().is_some_and(|last| last != ANY) && self.names.starts_with(&path.names) {
+                self.defaults.push((path.names.len() - 1, value.clone()));
+            }
+        }
+        self
+    }
+
+    /// The path whose values are the stored ones.
+    #[must_use]
+    pub fn without_defaults(&self) -> Self {
+        Self { defaults: Vec::new(), ..self.clone() }
+    }
+
+    /// The values that its defaults can add to the stored ones.
+    pub fn assumed(&self) -> Vec<Value> {
+        self.defaults.iter().flat_map(|(at, value)| self.descend(at + 1, vec![value.clone()])).collect()
+    }
+
+    /// A bound for the number of those values that does not build them.
+    pub(super) fn assumed_len_max(&self) -> usize {
+        fn leaves(value: &Value) -> usize {
+            match value {
+                Value::Array(items) => items.iter().map(leaves).sum::<usize>().max(1),
+                Value::Object(members) => members.values().map(leaves).sum::<usize>().max(1),
+                _ => 1,
+            }
+        }
+        let expanded = self.defaults.iter().filter(|(at, _)| self.names[*at..].iter().any(|name| name == ANY));
+        expanded.map(|(_, value)| leaves(value)).fold(1, usize::saturating_mul)
+    }
+
+    /// The names of its members, without escapes.
+    pub fn names(&self) -> &[String] {
+        &self.names
     }
 
     /// The type by which its values are compared.
@@ -109,7 +156,8 @@ impl QueryPath {
         // Above this, the document has only objects that are stored by their members.
         let is_other_shape =
             |stem: &Stem| !kept.siblings(&stem.path).is_empty() || is_live(kept.fields_from(&stem.elements));
-        let last = self.stems.len() - 1;
+        // A default applies only if the object around it exists.
+        let last = self.defaults.iter().map(|(at, _)| *at.max(&1)).fold(self.stems.len() - 1, usize::min);
         let depth = self.stems[..last].iter().position(is_other_shape).unwrap_or(last);
         let stem = &self.stems[depth];
         let value = match (kept.siblings(&stem.path), kept.fields_from(&stem.below)) {
@@ -120,16 +168,29 @@ impl QueryPath {
                 shown.and_then(|mut shown| shown.value.pointer_mut(stem.path.as_str()).map(Value::take))
             }
         };
-        let mut values: Vec<Value> = value.into_iter().collect();
-        for name in &self.names[depth..] {
-            values = values.into_iter().flat_map(|value| members(value, name)).collect();
+        let value = value.or_else(|| self.default_at(0).filter(|_| depth == 1).cloned());
+        self.descend(depth, value.into_iter().collect())
+    }
+
+    /// The values inside one of the values of a path with which this one begins.
+    pub(super) fn values_within(&self, above: &Self, value: &Value) -> Vec<Value> {
+        self.descend(above.names.len(), vec![value.clone()])
+    }
+
+    fn descend(&self, depth: usize, mut values: Vec<Value>) -> Vec<Value> {
+        for (at, name) in self.names.iter().enumerate().skip(depth) {
+            values = values.into_iter().flat_map(|value| members(value, name, self.default_at(at))).collect();
         }
         values
+    }
+
+    fn default_at(&self, wanted: usize) -> Option<&Value> {
+        self.defaults.iter().find(|(at, _)| *at == wanted).map(|(_, value)| value)
     }
 }
 
 /// The members or elements that a name selects.
-fn members(value: Value, name: &str) -> Vec<Value> {
+fn members(value: Value, name: &str, default: Option<&Value>) -> Vec<Value> {
     match value {
         Value::Array(items) if name == ANY => items,
         Value::Object(members) if name == ANY => members.into_values().collect(),
@@ -137,7 +198,7 @@ fn members(value: Value, name: &str) -> Vec<Value> {
             let index = name.parse().ok().filter(|index: &usize| index.to_string() == name);
             index.and_then(|index| items.into_iter().nth(index)).into_iter().collect()
         }
-        Value::Object(mut members) => members.remove(name).into_iter().collect(),
+        Value::Object(mut members) => members.remove(name).or_else(|| default.cloned()).into_iter().collect(),
         _ => Vec::new(),
     }
 }

@@ -269,12 +269,7 @@ impl RequestV3 {
             Self::Placements => RequestClass::PLACEMENTS,
             Self::SizeLimit { .. } => RequestClass::SIZE_LIMIT,
             Self::Rules(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred),
-            Self::State(state) => RequestClass::new(
-                if state.conditions.is_empty() { 3 } else { super::query::since(&state.conditions) },
-                Verb::Read,
-                Execution::Deferred,
-            )
-            .bulk(),
+            Self::State(state) => RequestClass::new(state.since(), Verb::Read, Execution::Deferred).bulk(),
             Self::FindWrites(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
             Self::Audit(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred).bulk().operation(),
             Self::ReverseScan { is_stale, .. } => RequestClass {
@@ -287,9 +282,7 @@ impl RequestV3 {
             }
             Self::Query(query) => RequestClass {
                 is_stale: query.is_stale,
-                ..RequestClass::new(super::query::since(&query.conditions), Verb::Read, Execution::Published)
-                    .values()
-                    .bulk()
+                ..RequestClass::new(query.since(), Verb::Read, Execution::Published).values().bulk()
             },
             // It is part of a status, which a node without data reports too.
             Self::Indexes { keyspace: None } => RequestClass::new(4, Verb::Read, Execution::Deferred).operation(),

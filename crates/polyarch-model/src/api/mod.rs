@@ -18,6 +18,7 @@ pub mod history;
 mod parts;
 pub mod placements;
 pub mod query;
+mod query_fault;
 mod query_warning;
 pub mod ranges;
 pub mod redis;

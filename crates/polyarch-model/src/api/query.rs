@@ -7,11 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Refusal;
 use crate::api::documents::RecordRead;
+pub use crate::api::query_fault::QueryFault;
 pub use crate::api::query_warning::{QueryWarning, WarningCause};
 use crate::codec;
 
 /// The most documents of a page.
 pub const PAGE_DOCUMENTS_MAX: u32 = 1_000;
+/// The most documents that a query can skip.
+pub const SKIP_MAX: u32 = 100_000;
 /// The most paths of an index.
 pub const INDEX_PATHS_MAX: usize = 4;
 /// The most indexes that can be added to a keyspace.
@@ -35,6 +38,7 @@ pub struct Query {
     /// Only keys before this one.
     pub end: Option<Bytes>,
     /// The path whose values order the documents, without `*`. Keys order ties, and all documents if there is no path.
+    /// A `-` before the path reverses its order.
     pub sort: Option<String>,
     /// Whether the order is descending.
     pub is_reverse: bool,
@@ -48,6 +52,26 @@ pub struct Query {
     pub after: Option<Bytes>,
     /// Whether a certified keyspace is read without contacting the leader.
     pub is_stale: bool,
+    /// These need client protocol 5, which encodes them separately.
+    #[serde(skip)]
+    pub options: QueryOptions,
+}
+
+/// Further parts of a [`Query`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueryOptions {
+    /// The paths that order the ties of [`Query::sort`], in its notation.
+    #[serde(deserialize_with = "codec::changes")]
+    pub then_by: Vec<String>,
+    /// How many of the first results are left out, up to [`SKIP_MAX`]. A cursor continues behind them.
+    pub skip: u32,
+    /// If there are any, the documents have only these paths, and no contexts.
+    #[serde(deserialize_with = "codec::changes")]
+    pub fields: Vec<String>,
+    /// Paths, with the JSON text that conditions and totals use if an object does not have that member.
+    #[serde(deserialize_with = "codec::changes")]
+    pub defaults: Vec<(String, Bytes)>,
 }
 
 impl Query {
@@ -66,7 +90,22 @@ impl Query {
             totals: None,
             after: None,
             is_stale: false,
+            options: QueryOptions::default(),
         }
+    }
+
+    /// Adds a path that orders the ties of the earlier ones.
+    pub fn add_sort(&mut self, path: String) {
+        match self.sort {
+            None => self.sort = Some(path),
+            Some(_) => self.options.then_by.push(path),
+        }
+    }
+
+    /// The first client protocol that has all of it.
+    pub(super) fn since(&self) -> u8 {
+        let is_descending = self.sort.as_ref().is_some_and(|path| path.starts_with('-'));
+        if is_descending || self.options != QueryOptions::default() { 5 } else { since(&self.conditions) }
     }
 }
 

@@ -101,9 +101,9 @@ impl QueryWarning {
 
 fn spelling_advice(path: &str) -> String {
     if path.starts_with("/-") {
-        "; for a descending order, use the option `reverse`".to_owned()
+        "; for a descending order, write the `-` before the `/`".to_owned()
     } else if path.contains(',') {
-        "; a comma does not separate paths".to_owned()
+        "; pass several paths one by one".to_owned()
     } else if path.contains('.') {
         format!("; a nested member is named `{}`", path.replace('.', "/"))
     } else {

@@ -30,9 +30,39 @@ pub struct StateRequest {
     /// Only documents for which all of these hold. They need client protocol 4, which encodes them separately.
     #[serde(skip)]
     pub conditions: Vec<Condition>,
+    /// These need client protocol 5, which encodes them separately.
+    #[serde(skip)]
+    pub options: StateOptions,
+}
+
+/// Further parts of a [`StateRequest`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StateOptions {
+    /// Whether the prefix is one complete key.
+    pub is_one_key: bool,
+    /// Only this many of the first documents, from 1 to 1,000. An order needs it.
+    pub limit: Option<u32>,
+    /// The paths of the order, as in a query.
+    #[serde(deserialize_with = "crate::codec::changes")]
+    pub sort: Vec<String>,
+    /// Whether that order is reversed.
+    pub is_reverse: bool,
+    /// As in a query.
+    #[serde(deserialize_with = "crate::codec::changes")]
+    pub defaults: Vec<(String, Bytes)>,
 }
 
 impl StateRequest {
+    /// The first client protocol that has all of it.
+    pub(super) fn since(&self) -> u8 {
+        match &self.conditions[..] {
+            _ if self.options != StateOptions::default() => 5,
+            [] => 3,
+            conditions => super::query::since(conditions),
+        }
+    }
+
     /// Makes this the request for the page after `page`.
     pub fn advance(&mut self, page: &StatePage) {
         self.previous = Some(page.id);
@@ -57,6 +87,9 @@ pub struct StatePage {
     pub cursor: Option<StateCursor>,
     /// A session token for reads that must include this page.
     pub token: Bytes,
+    /// With a limit: all keys of the copy in their order, if that has changed. It is encoded separately.
+    #[serde(skip)]
+    pub order: Option<Vec<Bytes>>,
 }
 
 /// Where a client's stream of pages is, for the events that it derives from them.

@@ -15,10 +15,10 @@ use crate::api::commit::AuditedCommit;
 use crate::api::documents::{OpenConflict, PageRead, RecordRead};
 use crate::api::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 use crate::api::placements::PlacementView;
-use crate::api::query::{Condition, IndexReport, Query, QueryPage, QueryWarning};
+use crate::api::query::{Condition, IndexReport, Query, QueryOptions, QueryPage, QueryWarning};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
-use crate::api::state::{StatePage, StateRequest};
+use crate::api::state::{StateOptions, StatePage, StateRequest};
 use crate::api::survey::{Survey, SurveyPage};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
 use crate::codec::{self, CodecError, Kind};
@@ -138,6 +138,8 @@ enum EncodedRequest<'a> {
     Indexes(Option<String>),
     FilteredState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>),
     Sequence(String),
+    ExtendedQuery(Box<Query>, QueryOptions),
+    ExtendedState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>, StateOptions),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -169,6 +171,7 @@ enum EncodedResponse {
     Indexes(IndexReport),
     Sequence(Sequence),
     WarnedQuery(Box<QueryPage>, #[serde(deserialize_with = "codec::changes")] Vec<QueryWarning>),
+    OrderedState(Box<StatePage>, #[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
 }
 
 impl RequestV3 {
@@ -243,6 +246,13 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         RequestV3::Frozen(frozen) => encode_frozen_request(request, frozen),
         RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
         RequestV3::Rules(query) => frame(Kind::RequestV3, request, &EncodedRequest::Rules(Cow::Borrowed(query))),
+        RequestV3::Query(query) if query.options != QueryOptions::default() => {
+            frame(Kind::RequestV3, request, &EncodedRequest::ExtendedQuery(query.clone(), query.options.clone()))
+        }
+        RequestV3::State(state) if state.options != StateOptions::default() => {
+            let encoded = EncodedRequest::ExtendedState(state.clone(), state.conditions.clone(), state.options.clone());
+            frame(Kind::RequestV3, request, &encoded)
+        }
         RequestV3::State(state) if !state.conditions.is_empty() => {
             frame(Kind::RequestV3, request, &EncodedRequest::FilteredState(state.clone(), state.conditions.clone()))
         }
@@ -301,6 +311,10 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::Survey(survey) => RequestV3::Survey(survey),
         EncodedRequest::Query(query) => RequestV3::Query(Box::new(query.into_owned())),
         EncodedRequest::Indexes(keyspace) => RequestV3::Indexes { keyspace },
+        EncodedRequest::ExtendedQuery(query, options) => RequestV3::Query(Box::new(Query { options, ..*query })),
+        EncodedRequest::ExtendedState(state, conditions, options) => {
+            RequestV3::State(Box::new(StateRequest { conditions, options, ..*state }))
+        }
         EncodedRequest::FilteredState(state, conditions) => {
             RequestV3::State(Box::new(StateRequest { conditions, ..*state }))
         }
@@ -315,7 +329,10 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::Placements(views) => EncodedResponse::Placements(views),
         ResponseV3::SizeLimit(bytes) => EncodedResponse::SizeLimit(bytes),
         ResponseV3::Rules(report) => EncodedResponse::Rules(report),
-        ResponseV3::State(page) => EncodedResponse::State(page),
+        ResponseV3::State(mut page) => match page.order.take() {
+            Some(order) => EncodedResponse::OrderedState(page, order),
+            None => EncodedResponse::State(page),
+        },
         ResponseV3::FoundWrites(page) => EncodedResponse::FoundWrites(page),
         ResponseV3::Audit(page) => EncodedResponse::Audit(page),
         ResponseV3::LogStart(heads) => EncodedResponse::LogStart(heads),
@@ -363,6 +380,9 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::Required(members) => ResponseV3::Required(members),
         EncodedResponse::Survey(page) => ResponseV3::Survey(page),
         EncodedResponse::Sequence(sequence) => ResponseV3::Sequence(sequence),
+        EncodedResponse::OrderedState(page, order) => {
+            ResponseV3::State(Box::new(StatePage { order: Some(order), ..*page }))
+        }
         EncodedResponse::WarnedQuery(page, warnings) => ResponseV3::Query(Box::new(QueryPage { warnings, ..*page })),
         EncodedResponse::Query(page) => ResponseV3::Query(page),
         EncodedResponse::Indexes(report) => ResponseV3::Indexes(report),

@@ -1,7 +1,8 @@
 //! The replica with its clock, and the steps that make its writes durable and visible.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use polyarch_protocol::{Durability, Input, LogPosition, Now, Replica, Storage};
 use polyarch_store::DiskStore;
@@ -11,7 +12,11 @@ use crate::events::EventLog;
 use crate::index_backlog::IndexBacklog;
 use crate::latency::Latencies;
 use crate::lifecycle::markers::Markers;
+use crate::listeners::possible_keys;
 use crate::view::{Published, View};
+
+/// How long one publication looks for the views of its values. It then wakes those of all values.
+const MATCHING_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// What all parts of the driver work on.
 pub(crate) struct Committer {
@@ -132,7 +137,13 @@ impl Committer {
         let concerned = if has_new_catalog || has_snapshot {
             view.listeners.all()
         } else {
-            view.listeners.concerned_by(replica.storage().staged_keys())
+            let started = LazyCell::new(Instant::now);
+            view.listeners.concerned_by(replica.storage().staged_keys(), |key, path| {
+                let new =
+                    replica.storage().unpublished_record(key).filter(|_| started.elapsed() < MATCHING_TIME_MAX)?;
+                let old = view.records.get(key).ok()?;
+                possible_keys([&old, new], path, old_catalog.declarations(key.keyspace()))
+            })
         };
         let indexed = IndexBacklog::select(replica.storage().staged_keys(), replica.catalog());
         let is_large = replica.storage_mut().prepare_publication();

@@ -3,6 +3,7 @@
 //! The driver wakes a listener only for a publication that changes a key with one of its prefixes. The listener then skips
 //! the log up to that publication, so other writes cost it nothing.
 
+mod audience;
 mod shared;
 #[cfg(test)]
 mod tests;
@@ -14,10 +15,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_crdt::AppliedSet;
+use polyarch_crdt::query::QueryPath;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::{KeyspaceId, LogPosition, RecordKey, Watcher, client_key};
 use tokio::sync::Notify;
 
+use audience::{Audience, Place};
+pub(crate) use audience::{Interest, possible_keys};
 pub(crate) use shared::Rendering;
 use shared::SharedWork;
 
@@ -47,7 +51,7 @@ struct Registry {
 /// The listeners of one keyspace.
 struct Keyspace {
     kind: KeyspaceKind,
-    by_prefix: HashMap<Bytes, Vec<u64>>,
+    by_prefix: HashMap<Bytes, Audience>,
     /// How many of those prefixes have each length.
     lengths: BTreeMap<usize, usize>,
 }
@@ -79,6 +83,7 @@ pub(crate) struct Subscription {
     id: u64,
     keyspace: KeyspaceId,
     prefixes: Vec<Bytes>,
+    places: Vec<Place>,
     notify: Arc<Notify>,
 }
 
@@ -95,7 +100,13 @@ impl Listeners {
     }
 
     /// Follows the keys with any of these distinct prefixes. The subscription's watcher can be at any position.
-    pub(crate) fn subscribe(&self, keyspace: KeyspaceId, kind: KeyspaceKind, prefixes: Vec<Bytes>) -> Subscription {
+    pub(crate) fn subscribe(
+        &self,
+        keyspace: KeyspaceId,
+        kind: KeyspaceKind,
+        prefixes: Vec<Bytes>,
+        interest: Interest<'_>,
+    ) -> Subscription {
         let mut registry = self.registry.lock();
         let id = registry.next_id;
         registry.next_id += 1;
@@ -103,27 +114,38 @@ impl Listeners {
         let pending = Some(Pending { from: None, until: registry.published.applied.clone() });
         registry.listeners.insert(id, Listener { notify: notify.clone(), pending });
         let new = || Keyspace { kind, by_prefix: HashMap::new(), lengths: BTreeMap::new() };
+        let others = registry.keyspaces.get(&keyspace).and_then(|held| held.by_prefix.get(prefixes.first()?));
+        let places = others.unwrap_or(&Audience::default()).places(interest, prefixes.len());
         for prefix in &prefixes {
-            registry.keyspaces.entry(keyspace).or_insert_with(new).insert(kind, prefix, id);
+            registry.keyspaces.entry(keyspace).or_insert_with(new).insert(kind, prefix, &places, id);
         }
         self.shared.set_enabled(registry.listeners.len() > 1);
-        Subscription { listeners: self.clone(), id, keyspace, prefixes, notify }
+        Subscription { listeners: self.clone(), id, keyspace, prefixes, places, notify }
     }
 
-    /// The listeners of records that are about to be published.
-    pub(crate) fn concerned_by<'k>(&self, changed: impl Iterator<Item = &'k RecordKey>) -> Concerned {
+    /// The listeners of records that are about to be published. `keys_at` returns the [`possible_keys`] of a record's old and
+    /// new version.
+    pub(crate) fn concerned_by<'k>(
+        &self,
+        changed: impl Iterator<Item = &'k RecordKey>,
+        keys_at: impl Fn(&RecordKey, &QueryPath) -> Option<Vec<Vec<u8>>>,
+    ) -> Concerned {
         let registry = self.registry.lock();
-        let mut matched: Vec<&Vec<u64>> = Vec::new();
-        for key in changed.take_while(|_| !registry.keyspaces.is_empty()) {
-            let Some(keyspace) = registry.keyspaces.get(&key.keyspace()) else { continue };
-            let Some(key) = client_key(key.keyspace(), keyspace.kind, key.key()) else { continue };
-            let lengths = keyspace.lengths.range(..=key.len());
-            matched.extend(lengths.filter_map(|(len, _)| keyspace.by_prefix.get(&key[..*len])));
+        // Many keys of a publication have the same listeners.
+        let mut matched = BTreeMap::new();
+        for stored in changed.take_while(|_| !registry.keyspaces.is_empty()) {
+            let Some(keyspace) = registry.keyspaces.get(&stored.keyspace()) else { continue };
+            let Some(key) = client_key(stored.keyspace(), keyspace.kind, stored.key()) else { continue };
+            for (len, _) in keyspace.lengths.range(..=key.len()) {
+                let Some(audience) = keyspace.by_prefix.get(&key[..*len]) else { continue };
+                audience.concerned(
+                    *len == key.len(),
+                    |path| keys_at(stored, path),
+                    |ids| _ = matched.insert(ids.as_ptr(), ids),
+                );
+            }
         }
-        // Many keys of a publication have the same prefix.
-        matched.sort_unstable_by_key(|ids| ids.as_ptr());
-        matched.dedup_by_key(|ids| ids.as_ptr());
-        Concerned { ids: matched.into_iter().flatten().copied().collect(), first_new_id: registry.next_id }
+        Concerned { ids: matched.into_values().flatten().copied().collect(), first_new_id: registry.next_id }
     }
 
     /// Every listener, for a change of the catalog or a snapshot.
@@ -161,16 +183,17 @@ impl Listeners {
 }
 
 impl Keyspace {
-    fn insert(&mut self, kind: KeyspaceKind, prefix: &Bytes, id: u64) {
+    fn insert(&mut self, kind: KeyspaceKind, prefix: &Bytes, places: &[Place], id: u64) {
         self.kind = kind;
-        self.by_prefix.entry(prefix.clone()).or_default().push(id);
+        let audience = self.by_prefix.entry(prefix.clone()).or_default();
+        places.iter().for_each(|place| audience.update(place, |ids| ids.push(id)));
         *self.lengths.entry(prefix.len()).or_default() += 1;
     }
 
-    fn remove(&mut self, prefix: &Bytes, id: u64) {
-        let ids = self.by_prefix.get_mut(prefix).expect("a subscription has inserted its prefixes");
-        ids.retain(|other| *other != id);
-        if ids.is_empty() {
+    fn remove(&mut self, prefix: &Bytes, places: &[Place], id: u64) {
+        let audience = self.by_prefix.get_mut(prefix).expect("a subscription has inserted its prefixes");
+        places.iter().for_each(|place| audience.update(place, |ids| ids.retain(|other| *other != id)));
+        if audience.is_empty() {
             self.by_prefix.remove(prefix);
         }
         let count = self.lengths.entry(prefix.len()).or_default();
@@ -220,7 +243,7 @@ impl Drop for Subscription {
         let mut registry = self.listeners.registry.lock();
         registry.listeners.remove(&self.id);
         if let Some(keyspace) = registry.keyspaces.get_mut(&self.keyspace) {
-            take(&mut self.prefixes).iter().for_each(|prefix| keyspace.remove(prefix, self.id));
+            take(&mut self.prefixes).iter().for_each(|prefix| keyspace.remove(prefix, &self.places, self.id));
             if keyspace.by_prefix.is_empty() {
                 registry.keyspaces.remove(&self.keyspace);
             }

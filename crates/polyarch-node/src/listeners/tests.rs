@@ -1,5 +1,7 @@
 use std::cell::Cell;
 
+use polyarch_crdt::document::Declarations;
+use polyarch_crdt::query::{Condition, Filter, Operator};
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling};
 use polyarch_protocol::client::RecordRead;
 use polyarch_protocol::element_key;
@@ -19,7 +21,8 @@ fn mark(seq: u64) -> Mark {
 }
 
 fn subscribe(listeners: &Listeners, index: u16, kind: KeyspaceKind, prefixes: &[&'static str]) -> Subscription {
-    let subscription = listeners.subscribe(keyspace(index), kind, prefixes.iter().copied().map(Bytes::from).collect());
+    let subscription =
+        listeners.subscribe(keyspace(index), kind, prefixes.iter().copied().map(Bytes::from).collect(), Interest::All);
     listeners.registry.lock().listeners.get_mut(&subscription.id).unwrap().pending = None;
     subscription
 }
@@ -32,7 +35,7 @@ fn pending(subscription: &Subscription) -> Option<(Option<u64>, u64)> {
 }
 
 fn publish(listeners: &Listeners, seq: u64, index: u16, key: &[u8], is_durable: bool) {
-    let concerned = listeners.concerned_by([&RecordKey::new(keyspace(index), key)].into_iter());
+    let concerned = listeners.concerned_by([&RecordKey::new(keyspace(index), key)].into_iter(), |_, _| None);
     listeners.note_published(concerned, mark(seq), is_durable);
 }
 
@@ -66,8 +69,8 @@ fn a_listener_skips_only_what_is_on_disk() {
 #[test]
 fn a_listener_that_joins_during_a_publication_reads_it() {
     let listeners = Listeners::new(mark(1));
-    let concerned = listeners.concerned_by([&RecordKey::new(keyspace(0), b"a")].into_iter());
-    let late = listeners.subscribe(keyspace(0), KeyspaceKind::Mv, vec!["a".into()]);
+    let concerned = listeners.concerned_by([&RecordKey::new(keyspace(0), b"a")].into_iter(), |_, _| None);
+    let late = listeners.subscribe(keyspace(0), KeyspaceKind::Mv, vec!["a".into()], Interest::All);
     listeners.note_published(concerned, mark(2), true);
     assert_eq!(pending(&late), Some((None, 2)));
 }
@@ -89,4 +92,36 @@ fn listeners_share_a_rendering_until_the_record_the_catalog_or_a_deadline_change
         });
         assert_eq!(renderings.get(), expected);
     }
+}
+
+#[test]
+fn a_change_concerns_the_views_of_its_old_and_new_value_and_of_its_own_key() {
+    let listeners = Listeners::new(mark(1));
+    let subscribe =
+        |interest: Interest<'_>| listeners.subscribe(keyspace(0), KeyspaceKind::Doc, vec!["k".into()], interest);
+    let views = [0, 1, 2, 3].map(|owner| {
+        let shared = Condition::of_text("/done", Operator::Absent, None);
+        subscribe(Interest::Matching(
+            &Filter::new(&[shared, Condition::new("/owner", Operator::Equal, &owner.into())]).unwrap(),
+        ))
+    });
+    let of_key = subscribe(Interest::Key);
+    let record = |owners: &[u64]| {
+        let sibling = |owner: &u64| Sibling { dot: dot(*owner), hlc: Hlc::default(), value: owner.to_string().into() };
+        let mut record = Record::default();
+        record.add_siblings(&"/owner".into(), owners.iter().map(sibling));
+        record
+    };
+    let concerned = |key: &[u8], old: &[u64], new: &[u64]| {
+        let keys_at =
+            |_: &RecordKey, path: &QueryPath| possible_keys([&record(old), &record(new)], path, &Declarations::NONE);
+        let mut ids = listeners.concerned_by([&RecordKey::new(keyspace(0), key)].into_iter(), keys_at).ids;
+        ids.sort_unstable();
+        ids
+    };
+    assert_eq!(concerned(b"k1", &[1], &[3]), [0, 1, 3], "only the first view waits for the shared value");
+    assert_eq!(concerned(b"k", &[8], &[9]), [0, of_key.id]);
+    assert_eq!(concerned(b"k1", &[8], &[8, 9]), [0, 1, 2, 3], "a rule can merge siblings into any value");
+    drop((views, of_key));
+    assert!(listeners.registry.lock().keyspaces.is_empty());
 }

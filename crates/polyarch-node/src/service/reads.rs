@@ -300,6 +300,7 @@ impl Service {
 }
 
 /// A keyspace that a request names.
+#[derive(Clone)]
 pub(crate) struct Found {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) kind: KeyspaceKind,

@@ -17,7 +17,7 @@ use super::Service;
 use super::access::permissions::Permissions;
 use super::access::principal::CachedPermissions;
 use super::query::within;
-use crate::listeners::Subscription;
+use crate::listeners::{Interest, Subscription};
 use crate::long_work::work_on_log;
 use crate::view::Published;
 
@@ -36,8 +36,9 @@ impl Watch {
         let Some(keyspace) = request.after.as_ref().map(Cursor::keyspace) else { return };
         let prefixes = within(permissions.prefixes(&keyspace.to_string(), Access::Read), &request.prefix);
         if !self.subscription.as_ref().is_some_and(|subscription| subscription.follows(&prefixes)) {
-            self.subscription =
-                catalog.kind(keyspace).map(|kind| service.view.listeners.subscribe(keyspace, kind, prefixes));
+            self.subscription = catalog
+                .kind(keyspace)
+                .map(|kind| service.view.listeners.subscribe(keyspace, kind, prefixes, Interest::All));
         }
     }
 }

@@ -358,6 +358,27 @@ fn queries_since_client_protocol_4() {
 }
 
 #[test]
+fn options_of_queries_and_views_since_client_protocol_5() {
+    let mut query = Query::new("k");
+    query.options.then_by = vec!["-/b".into()];
+    query.options.skip = 7;
+    let mut state = Box::<StateRequest>::default();
+    state.options.limit = Some(20);
+    let samples: [(_, &[u8]); 3] = [
+        (RequestV3::Sequence { keyspace: "k".into() }, b"\x10\x01k"),
+        (RequestV3::Query(query.into()), b"\x11\x01k\0\0\0\0\0\0\xe8\x07\x01\0\0\0\x01\x03-/b\x07\0\0"),
+        (RequestV3::State(state), b"\x12\0\0\0\0\0\0\0\x01\x14\0\0\0"),
+    ];
+    for (request, body) in samples {
+        assert_eq!(request.class().since, 5);
+        let sample = numbered(request);
+        let frame = ClientCodec::new(5).encode(&sample);
+        assert!(frame.ends_with(body), "{frame:02x?}");
+        assert_eq!(node(5).decode(&frame), Ok(sample));
+    }
+}
+
+#[test]
 fn totals_and_indexes_since_client_protocol_4() {
     let paths = || vec!["/a".to_owned()];
     let mut total = GroupTotal::default();

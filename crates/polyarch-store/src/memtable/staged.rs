@@ -130,6 +130,11 @@ impl<S: StateStore> StagedRecords<S> {
         self.records.iter().filter(|(_, held)| held.is_staged).map(|(key, _)| key)
     }
 
+    /// The record of one of the [keys](Self::keys).
+    pub(crate) fn held(&self, key: &RecordKey) -> Option<&Record> {
+        self.records.get(key).map(|held| &*held.record)
+    }
+
     /// The record as staged.
     pub(crate) fn get(&mut self, key: &RecordKey) -> Result<Arc<Record>, StateError> {
         if let Some(held) = self.records.get(key) {

@@ -5,7 +5,7 @@ use polyarch_crdt::query::{Condition, Document, Filter, Operator, key_len, order
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling};
 use serde_json::Value;
 
-const OPERATORS: [Operator; 10] = [
+const OPERATORS: [Operator; 14] = [
     Operator::Equal,
     Operator::NotEqual,
     Operator::Less,
@@ -16,6 +16,10 @@ const OPERATORS: [Operator; 10] = [
     Operator::StartsWith,
     Operator::Exists,
     Operator::Absent,
+    Operator::NoneOf,
+    Operator::Contains,
+    Operator::AnyOf,
+    Operator::Element,
 ];
 
 /// The lines of an input are a document, a path and a value. Each operator gives the same result whether the document is
@@ -27,16 +31,21 @@ pub fn conditions(data: &[u8]) {
     let (Ok(stored), Ok(value)) = (parse(stored), parse(value)) else { return };
     let Ok(leaves) = document::leaves(&stored) else { return };
     let records = [record_of(leaves), record_of([(FieldPath::opaque(), &stored)])];
-    let [equal, not_equal, less, at_most, greater, at_least, _, _, exists, absent] = OPERATORS.map(|operator| {
-        let text = (!matches!(operator, Operator::Exists | Operator::Absent)).then(|| document::text(&value));
-        let Ok(filter) = Filter::new(&[Condition::of_text(path, operator, text)]) else { return false };
-        let [by_leaves, whole] =
-            records.each_ref().map(|kept| filter.matches(Document { kept, merge: &|_, all| latest(all) }));
-        assert_eq!(by_leaves, whole, "{operator:?}");
-        whole
-    });
+    let [equal, not_equal, less, at_most, greater, at_least, one_of, _, exists, absent, none_of, ..] =
+        OPERATORS.map(|operator| {
+            let text = (!matches!(operator, Operator::Exists | Operator::Absent)).then(|| document::text(&value));
+            let Ok(filter) = Filter::new(&[Condition::of_text(path, operator, text)]) else { return false };
+            let [by_leaves, whole] =
+                records.each_ref().map(|kept| filter.matches(Document { kept, merge: &|_, all| latest(all) }));
+            assert_eq!(by_leaves, whole, "{operator:?}");
+            let (implied, is_exact) = filter.implied();
+            let is_candidate = implied.matches(Document { kept: &records[0], merge: &|_, all| latest(all) });
+            assert!(is_candidate == whole || (is_candidate && !is_exact), "{operator:?}");
+            whole
+        });
     assert_eq!([at_most, at_least, exists], [less || equal, greater || equal, equal || not_equal]);
     assert!(!(exists && absent));
+    assert!(!(one_of && none_of));
     let key = order_key(&value);
     assert_eq!(key_len(&key.repeat(2)), key.len());
 }

@@ -5,6 +5,7 @@
 
 mod changed;
 mod follower;
+mod leaders;
 mod page;
 mod reader;
 mod schedule;

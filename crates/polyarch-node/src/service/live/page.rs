@@ -42,6 +42,11 @@ impl Draft {
         }
     }
 
+    pub(super) fn clear(&mut self) {
+        self.keys.clear();
+        self.bytes = 0;
+    }
+
     /// Moves keys to the page, and returns whether it is complete. It stops early if merge rules are slow.
     pub(super) fn render(&mut self, reader: &KeyReader<'_>, sent: &mut SentKeys, now_ms: u64) -> Result<bool, Refusal> {
         let rules = RuleBudget::start();

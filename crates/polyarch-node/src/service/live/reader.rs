@@ -14,7 +14,7 @@ use super::changed::Cause;
 use super::selection::Selection;
 use crate::listeners::Rendering;
 use crate::service::Service;
-use crate::service::query::Documents;
+use crate::service::query::{Documents, Warnings};
 use crate::service::reads::{Found, PAGE_BYTES, bytes_of, check_fits, too_long};
 use crate::service::render::VIEW_BYTES;
 
@@ -49,9 +49,11 @@ pub(super) struct KeyReader<'a> {
 impl KeyReader<'_> {
     /// The next keys that have records and may match at any time, and whether more may follow.
     pub(super) fn keys(&self, prefix: &Bytes, after: Option<&[u8]>) -> Result<(Vec<Bytes>, bool), Refusal> {
-        let Selection { found, filter, .. } = self.selection;
-        if let Some(filter) = filter
-            && let Some(keys) = self.service.indexed_keys(found, filter, (prefix, after), SCAN_KEYS_MAX)
+        if self.selection.is_one_key {
+            return Ok((vec![prefix.clone()], false));
+        }
+        if let Some(filter) = self.selection.filter()
+            && let Some(keys) = self.service.indexed_keys(&self.selection.found, filter, (prefix, after), SCAN_KEYS_MAX)
         {
             return Ok(keys);
         }
@@ -84,7 +86,7 @@ impl KeyReader<'_> {
             let deadline_ms = expiry::next_deadline(&record, now_ms);
             // Other documents must not fill the page. A merge rule can be slow, so one that needs it is tested later.
             let has_siblings = || record.fields().iter().any(|field| field.siblings().len() > 1);
-            if self.selection.filter.is_some() && !has_siblings() && !self.matches(&record.visible(now_ms)) {
+            if self.selection.filter().is_some() && !has_siblings() && !self.matches(&record.visible(now_ms)) {
                 return Ok((Fetched::Stored(Arc::default()), deadline_ms));
             }
             return Ok((Fetched::Stored(record), deadline_ms));
@@ -125,9 +127,20 @@ impl KeyReader<'_> {
     }
 
     fn matches(&self, visible: &Record) -> bool {
-        let Selection { found, filter, .. } = self.selection;
-        let documents = Documents { merging: &self.service.merging, found };
-        filter.as_ref().is_none_or(|filter| documents.inspect(visible, |document| filter.matches(document)))
+        self.selection
+            .filter()
+            .is_none_or(|filter| self.documents().inspect(visible, |document| filter.matches(document)))
+    }
+
+    /// The sort value of a document at `now_ms`, if it matches.
+    pub(super) fn sort_value(&self, record: &Record, now_ms: u64) -> Option<Vec<u8>> {
+        let checked = self.selection.checked.as_ref()?;
+        self.documents()
+            .inspect(&record.visible(now_ms), |document| checked.sort_value(document, &mut Warnings::default()))
+    }
+
+    fn documents(&self) -> Documents<'_> {
+        Documents { merging: &self.service.merging, found: &self.selection.found }
     }
 
     /// The first time after `now_ms` at which a deadline changes a key, which may be [`expiry::NEVER`].
@@ -139,7 +152,7 @@ impl KeyReader<'_> {
         Ok(expiry::next_deadline(&*self.record(key)?, now_ms))
     }
 
-    fn record(&self, key: &[u8]) -> Result<Arc<Record>, Refusal> {
+    pub(super) fn record(&self, key: &[u8]) -> Result<Arc<Record>, Refusal> {
         let record = self.service.view.records.get(&RecordKey::new(self.selection.found.keyspace, key));
         record.map_err(|error| Refusal::Unreadable(error.to_string()))
     }

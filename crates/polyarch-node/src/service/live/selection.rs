@@ -8,12 +8,13 @@ use polyarch_crdt::AppliedSet;
 use polyarch_crdt::query::Filter;
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::{Refusal, StateRequest};
+use polyarch_protocol::client::{Refusal, StateOptions, StateRequest};
+use polyarch_protocol::query::{Query, QueryFault};
 use polyarch_protocol::users::Access;
 
 use crate::service::Service;
 use crate::service::access::principal::CachedPermissions;
-use crate::service::query::{parse_filter, within};
+use crate::service::query::{self, within};
 use crate::service::reads::Found;
 use crate::service::render::hash_rendering;
 use crate::view::Published;
@@ -25,8 +26,12 @@ pub(super) struct Selection {
     pub(super) prefix: Bytes,
     /// The parts of that prefix that the client may read, in order and without overlaps.
     pub(super) granted: Vec<Bytes>,
-    /// The conditions of the request, if it has any.
-    pub(super) filter: Option<Filter>,
+    /// Whether the prefix is the only key.
+    pub(super) is_one_key: bool,
+    /// The conditions and the order of the request, if it has any.
+    pub(super) checked: Option<query::Selection>,
+    /// With a limit: the query that the copy equals.
+    pub(super) limited: Option<Query>,
     /// It changes if any read may have changed without a write to its key or a deadline. Releases can compute different
     /// hashes, which costs a reset.
     pub(super) hash: u64,
@@ -60,14 +65,23 @@ impl Selection {
         (keyspace, &granted).hash(&mut hasher);
         hash_rendering(&catalog, keyspace, &mut hasher);
         let found = Found { keyspace, kind: definition.kind, catalog };
-        let mut filter = None;
+        let options = &request.options;
+        if options.is_one_key {
+            permissions.require(&found.catalog.name_of(keyspace), &request.prefix, Access::Read)?;
+        }
         if !request.conditions.is_empty() {
             request.conditions.hash(&mut hasher);
-            filter = Some(parse_filter(&found, &request.keyspace, &request.conditions)?);
         }
+        if *options != StateOptions::default() {
+            options.hash(&mut hasher);
+        }
+        let query = query_of(request)?;
+        let check = |query| query::Selection::new(found.clone(), query, granted.clone());
         Ok(Self {
+            checked: query.as_ref().map(check).transpose()?,
+            limited: query.filter(|_| options.limit.is_some()),
+            is_one_key: options.is_one_key,
             found,
-            filter,
             prefix: request.prefix.clone(),
             granted,
             hash: hasher.finish(),
@@ -77,13 +91,38 @@ impl Selection {
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.granted.iter().any(|prefix| key.starts_with(prefix))
+        self.granted.iter().any(|prefix| key.starts_with(prefix)) && (!self.is_one_key || self.prefix == key)
+    }
+
+    pub(super) fn filter(&self) -> Option<&Filter> {
+        self.checked.as_ref().map(|checked| &checked.filter)
     }
 
     /// Whether keys can have deadlines.
     pub(super) fn is_expiring(&self) -> bool {
         self.found.catalog.schema().expiring().contains(&self.found.keyspace)
     }
+}
+
+/// The query of a request that has conditions or a limit.
+fn query_of(request: &StateRequest) -> Result<Option<Query>, Refusal> {
+    let options = &request.options;
+    if options.limit.is_none() && (options.is_reverse || !options.sort.is_empty()) {
+        return Err(QueryFault::Invalid.because("a live view with an order needs a limit"));
+    }
+    if options.is_one_key && (options.limit.is_some() || request.prefix.is_empty()) {
+        return Err(QueryFault::Invalid.because("a live view of one key needs that key, and has no limit"));
+    }
+    if options.limit.is_none() && request.conditions.is_empty() {
+        return Ok(None);
+    }
+    let mut query = Query::new(&request.keyspace);
+    query.conditions.clone_from(&request.conditions);
+    query.options.defaults.clone_from(&options.defaults);
+    options.sort.iter().for_each(|path| query.add_sort(path.clone()));
+    query.is_reverse = options.is_reverse;
+    query.limit = options.limit.unwrap_or(query.limit);
+    Ok(Some(query))
 }
 
 fn missing_keyspace(catalog: &Catalog, name: &str, followed: Option<KeyspaceId>) -> Refusal {

@@ -18,13 +18,16 @@ const SCANNED_MAX: usize = 256;
 /// The most keys that are taken from an index at a time.
 const PROPOSED_MAX: usize = 16_384;
 
+/// A key, and its record if a scan has read that.
+pub(super) type Candidate = (Bytes, Option<Arc<Record>>);
+
 /// One pass over the candidates.
 pub(super) struct Candidates {
     /// For [`Plan::keys`].
     window: Option<Vec<u8>>,
     is_reverse: bool,
-    /// The keys that are not returned yet. Those of a scan have their records.
-    next: VecDeque<(Bytes, Option<Arc<Record>>)>,
+    /// The keys that are not returned yet.
+    next: VecDeque<Candidate>,
     /// The last key that was added to them.
     after: Option<Bytes>,
     has_more: bool,
@@ -55,12 +58,13 @@ impl Candidates {
         service: &Service,
         selection: &Selection,
         plan: Option<&Plan>,
-    ) -> Result<Option<(Bytes, Arc<Record>)>, StateError> {
+    ) -> Result<Option<Candidate>, StateError> {
         if self.next.is_empty() && self.has_more {
             match plan {
                 Some(plan) => {
                     let position = (self.after.as_deref(), self.is_reverse);
-                    let keys = plan.keys(self.window.as_deref(), &selection.range, position, self.batch);
+                    let window = selection.order.split(self.window.as_deref().unwrap_or_default());
+                    let keys = plan.keys(&window, &selection.range, position, self.batch);
                     self.has_more = keys.len() == self.batch;
                     self.next.extend(keys.into_iter().map(|key| (key, None)));
                 }
@@ -69,10 +73,7 @@ impl Candidates {
             self.after = self.next.back().map(|(key, _)| key.clone());
             self.batch = (4 * self.batch).min(PROPOSED_MAX);
         }
-        let Some((key, record)) = self.next.pop_front() else { return Ok(None) };
-        let read = || service.view.records.get(&RecordKey::new(selection.found.keyspace, &key));
-        let record = record.map_or_else(read, Ok)?;
-        Ok(Some((key, record)))
+        Ok(self.next.pop_front())
     }
 
     /// Reads from the first prefix that has records left. No other key is read.

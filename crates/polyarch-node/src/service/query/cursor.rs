@@ -6,15 +6,22 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::query::string_of_key;
 use polyarch_crdt::totals::Amount as _;
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::codec::encode_unframed;
-use polyarch_protocol::query::{GroupTotal, Query};
+use polyarch_protocol::query::{GroupTotal, Query, QueryFault};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-const VERSION: u8 = 1;
+/// The forms of a cursor, of which its checksum has one: one that release 0.6 can continue, any other, and one that ends with
+/// the number of documents that it has yet to skip.
+const RELEASED: u8 = 1;
+const CURRENT: u8 = 2;
+const SKIPPING: u8 = 3;
+/// The longest window of release 0.6.
+const RELEASED_WINDOW_BYTES_MAX: usize = 63;
 /// The size of the positions that a ranking keeps. With long values, a page gets shorter.
 const RANKED_BYTES_MAX: usize = 256 << 10;
 const GROUPS_MAX: usize = 10_000;
@@ -25,18 +32,18 @@ const CURSOR_BYTES_MAX: usize = 32 << 20;
 
 /// The place of a document in a query's order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Position {
-    /// The order key of its sort value; empty without a sort.
-    pub(super) value: Vec<u8>,
-    pub(super) key: Bytes,
+pub(in crate::service) struct Position {
+    /// Its sort value; empty without a sort.
+    pub(in crate::service) value: Vec<u8>,
+    pub(in crate::service) key: Bytes,
 }
 
 impl Position {
-    pub(super) fn follows(&self, other: &Self, is_reverse: bool) -> bool {
+    pub(in crate::service) fn follows(&self, other: &Self, is_reverse: bool) -> bool {
         if is_reverse { self < other } else { self > other }
     }
 
-    fn bytes(&self) -> usize {
+    pub(in crate::service) fn bytes(&self) -> usize {
         self.value.len() + self.key.len()
     }
 }
@@ -45,24 +52,31 @@ impl Position {
 pub(super) struct Cursor {
     /// All documents up to here were returned or counted.
     pub(super) after: Option<Position>,
-    /// The last column of the sort whose documents were all returned.
+    /// The last window whose documents were all returned.
     pub(super) finished: Option<Vec<u8>>,
     /// How many documents were sorted without an index.
     pub(super) ranked: u32,
     pub(super) ranking: Option<Ranking>,
     pub(super) groups: Groups,
+    /// How many more results are left out.
+    #[serde(skip)]
+    pub(super) skip: u32,
 }
 
 impl Cursor {
     pub(super) fn of(query: &Query, keyspace: KeyspaceId, types: &str) -> Result<Self, Refusal> {
-        let Some(after) = &query.after else { return Ok(Self::default()) };
-        if is_key(query) {
-            return Ok(Self { after: Some(Position { value: Vec::new(), key: after.clone() }), ..Self::default() });
-        }
-        let checked = after
-            .split_last_chunk()
-            .filter(|(body, sum)| body.len() <= CURSOR_BYTES_MAX && **sum == checksum(query, keyspace, types, body));
-        let cursor: Option<Self> = checked.and_then(|(body, _)| postcard::from_bytes(body).ok());
+        let Some(after) = &query.after else { return Ok(Self { skip: query.options.skip, ..Self::default() }) };
+        let body_of = |form| {
+            let (body, sum) = after.split_last_chunk()?;
+            (body.len() <= CURSOR_BYTES_MAX && *sum == checksum(form, query, keyspace, types, body)).then_some(body)
+        };
+        let cursor = if let Some(body) = body_of(SKIPPING) {
+            postcard::from_bytes::<(Self, u32)>(body).ok().map(|(cursor, skip)| Self { skip, ..cursor })
+        } else if is_key(query) {
+            Some(Self { after: Some(Position { value: Vec::new(), key: after.clone() }), ..Self::default() })
+        } else {
+            body_of(RELEASED).or_else(|| body_of(CURRENT)).and_then(|body| postcard::from_bytes(body).ok())
+        };
         // Every order key begins with its type.
         let is_typed = |value: &Vec<u8>| value.first().is_some_and(|kind| *kind < u8::MAX);
         let is_valid = |cursor: &Self| {
@@ -71,22 +85,37 @@ impl Cursor {
             let window = cursor.ranking.as_ref().and_then(|ranking| ranking.window.as_ref());
             query.sort.is_none() || (values.all(is_typed) && window.is_none_or(is_typed))
         };
-        cursor.filter(is_valid).ok_or_else(|| {
-            Refusal::Malformed(
-                "the cursor is not from this query; pass `next` of its previous page, or start again if a type \
-                 has changed"
-                    .to_owned(),
-            )
-        })
+        cursor.filter(is_valid).ok_or_else(invalid_cursor)
     }
 
     pub(super) fn into_bytes(self, query: &Query, keyspace: KeyspaceId, types: &str) -> Bytes {
-        if is_key(query) {
-            return self.after.unwrap_or_default().key;
-        }
-        let body = encode_unframed(&self);
-        [&body[..], &checksum(query, keyspace, types, &body)].concat().into()
+        let (form, body) = match self.skip {
+            0 if is_key(query) => return self.after.unwrap_or_default().key,
+            0 => (if self.suits_released_nodes() { RELEASED } else { CURRENT }, encode_unframed(&self)),
+            skip => (SKIPPING, encode_unframed(&(&self, skip))),
+        };
+        [&body[..], &checksum(form, query, keyspace, types, &body)].concat().into()
     }
+
+    /// The values of its positions and groups.
+    pub(super) fn order_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        let ranked = self.ranking.iter().flat_map(|ranking| &ranking.first);
+        self.after.iter().chain(ranked).map(|position| &position.value).chain(self.groups.totals.keys())
+    }
+
+    /// Release 0.6 has shorter windows, and other order keys for times in UTC.
+    fn suits_released_nodes(&self) -> bool {
+        let mut windows = self.finished.iter().chain(self.ranking.iter().flat_map(|ranking| &ranking.window));
+        let is_time = |text: String| text.ends_with('Z') && text.contains(':');
+        windows.all(|window| window.len() <= RELEASED_WINDOW_BYTES_MAX)
+            && !self.order_keys().filter_map(|key| string_of_key(key)).any(is_time)
+    }
+}
+
+pub(super) fn invalid_cursor() -> Refusal {
+    QueryFault::Cursor.because(
+        "the cursor is not from this query; pass `next` of its previous page, or start again if a type has changed",
+    )
 }
 
 /// For fuzzing: reads the body of a cursor as if its checksum were valid, adds a document, and returns the next body.
@@ -94,7 +123,7 @@ impl Cursor {
 pub fn advance_forged_cursor(body: &[u8]) -> Option<Vec<u8>> {
     let mut query = Query::new("fuzzed");
     query.sort = Some("/a".to_owned());
-    query.after = Some([body, &checksum(&query, KeyspaceId::SYSTEM, "", body)].concat().into());
+    query.after = Some([body, &checksum(CURRENT, &query, KeyspaceId::SYSTEM, "", body)].concat().into());
     let mut cursor = Cursor::of(&query, KeyspaceId::SYSTEM, "").ok()?;
     let value = polyarch_crdt::query::order_key(&body.len().into());
     let ranking = cursor.ranking.get_or_insert_default();
@@ -110,11 +139,12 @@ fn is_key(query: &Query) -> bool {
 }
 
 /// Detects mistakes. A forged cursor only changes its sender's result.
-fn checksum(query: &Query, keyspace: KeyspaceId, types: &str, body: &[u8]) -> [u8; 8] {
+fn checksum(form: u8, query: &Query, keyspace: KeyspaceId, types: &str, body: &[u8]) -> [u8; 8] {
     let Query { conditions, prefix, start, end, sort, is_reverse, totals, .. } = query;
     let mut hasher = blake3::Hasher::new();
     hasher
-        .update(&encode_unframed(&(VERSION, keyspace, conditions, prefix, start, end, sort, is_reverse, totals)))
+        .update(&encode_unframed(&(form, keyspace, conditions, prefix, start, end, sort, is_reverse, totals)))
+        .update(query.options.then_by.join("\0").as_bytes())
         .update(types.as_bytes())
         .update(body);
     *hasher.finalize().as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes")
@@ -123,7 +153,7 @@ fn checksum(query: &Query, keyspace: KeyspaceId, types: &str, body: &[u8]) -> [u
 /// A pass over candidates that are not in the order of the sort, which keeps the first positions.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Ranking {
-    /// If an index has ordered all but the ties of a long value: the column that they share.
+    /// If an index has ordered all but some ties: the window that they share.
     pub(super) window: Option<Vec<u8>>,
     /// The last key that was examined.
     pub(super) after: Option<Bytes>,
@@ -146,7 +176,7 @@ impl Ranking {
         }
         self.bytes = self.bytes.saturating_add(position.bytes());
         self.first.insert(position);
-        while self.first.len() > limit.max(1) || (self.bytes > RANKED_BYTES_MAX && self.first.len() > 1) {
+        while self.first.len() > limit.clamp(1, GROUPS_MAX) || (self.bytes > RANKED_BYTES_MAX && self.first.len() > 1) {
             self.cutoff = self.pop(!is_reverse);
         }
     }
@@ -188,7 +218,7 @@ impl Groups {
         if !self.totals.contains_key(&key) {
             self.bytes = self.bytes.saturating_add(key.len());
             if self.totals.len() >= GROUPS_MAX || self.bytes > GROUPS_BYTES_MAX {
-                return Err(Refusal::Malformed(format!(
+                return Err(QueryFault::Limit.because(format!(
                     "totals can have at most {GROUPS_MAX} groups, with {GROUPS_BYTES_MAX} bytes of values; add conditions"
                 )));
             }
@@ -199,6 +229,12 @@ impl Groups {
             group.sum = group.sum.plus(sum);
         }
         Ok(())
+    }
+
+    /// Counts a document without reading it, if all its groups already have their values.
+    pub(super) fn add_to_known(&mut self, keys: &BTreeSet<Vec<u8>>) -> bool {
+        keys.iter().all(|key| self.totals.contains_key(key))
+            && keys.iter().all(|key| self.add(key.clone(), || None, None).is_ok())
     }
 
     pub(super) fn into_totals(self, has_groups: bool, has_sum: bool) -> Vec<GroupTotal> {

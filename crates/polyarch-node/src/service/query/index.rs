@@ -1,22 +1,38 @@
 //! One index: the keys of a keyspace's documents, in the order of their values at up to four paths.
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use polyarch_crdt::query::{ABSENT, Document, QueryPath};
+use polyarch_crdt::query::{ABSENT, Document, QueryPath, key_len};
 
 /// The part of a value's order key that an index keeps. Values that share it are ordered by reading their documents.
-pub(super) const COLUMN_BYTES_MAX: usize = 63;
+pub(super) const STEM_BYTES_MAX: usize = 255;
+/// A longer key is followed by its hash, so that an equality finds it.
+const HASH_BYTES: usize = 8;
 /// The memory of an entry in addition to its bytes: its reference counts, and its places in two trees.
 const ENTRY_OVERHEAD_BYTES: usize = 16 + 2 * 28;
 
+/// The ordered part of an order key or of its column.
+pub(super) fn stem(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(STEM_BYTES_MAX)]
+}
+
 /// The column of an order key.
-pub(super) fn column(key: &[u8]) -> &[u8] {
-    &key[..key.len().min(COLUMN_BYTES_MAX)]
+pub(super) fn column(key: &[u8]) -> Cow<'_, [u8]> {
+    if key.len() <= STEM_BYTES_MAX {
+        return key.into();
+    }
+    [stem(key), &blake3::hash(key).as_bytes()[..HASH_BYTES]].concat().into()
+}
+
+/// The first of some concatenated columns.
+pub(super) fn first_column(columns: &[u8]) -> &[u8] {
+    let len = key_len(columns);
+    &columns[..if len > STEM_BYTES_MAX { STEM_BYTES_MAX + HASH_BYTES } else { len }]
 }
 
 pub(super) struct Index {
@@ -39,31 +55,46 @@ impl Index {
             let keys: Vec<Vec<u8>> = path.values(document).iter().map(|value| path.key(value)).collect();
             match &keys[..] {
                 [] => rows.iter_mut().for_each(|row| row.extend_from_slice(ABSENT)),
-                [only] => rows.iter_mut().for_each(|row| row.extend_from_slice(column(only))),
+                [only] => rows.iter_mut().for_each(|row| row.extend_from_slice(&column(only))),
                 // Only one path has several values, so there is one row so far.
-                keys => rows = keys.iter().map(|key| [&rows[0], column(key)].concat()).collect(),
+                keys => rows = keys.iter().map(|key| [&rows[0], &*column(key)].concat()).collect(),
             }
         }
         all.extend(rows);
     }
 }
 
-/// The length of the columns (1 byte), the columns, and the document's key. It is ordered by the last two.
+/// A header of 2 bytes, the columns, and the document's key. It is ordered by the last two. The header has the length of the
+/// columns, and [`Entry::expires`] in its lowest bit.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Entry(Arc<[u8]>);
 
 impl Entry {
-    fn new(columns: &[u8], key: &[u8]) -> Self {
-        let len = u8::try_from(columns.len()).expect("four columns have at most 252 bytes");
-        Self([&[len], columns, key].concat().into())
+    fn new(columns: &[u8], key: &[u8], expires: bool) -> Self {
+        let header = u16::try_from(2 * columns.len() + usize::from(expires)).expect("four columns have about 1 KiB");
+        Self([&header.to_le_bytes(), columns, key].concat().into())
+    }
+
+    /// Whether the document has a deadline, so that it may not have these values now.
+    pub(super) fn expires(&self) -> bool {
+        self.0[0] & 1 == 1
     }
 
     pub(super) fn columns(&self) -> &[u8] {
-        &self.0[1..=usize::from(self.0[0])]
+        &self.0[2..self.key_start()]
+    }
+
+    /// The column of the path at this place in the index.
+    pub(super) fn column(&self, place: usize) -> &[u8] {
+        first_column((0..place).fold(self.columns(), |rest, _| &rest[first_column(rest).len()..]))
     }
 
     pub(super) fn key(&self) -> &[u8] {
-        &self.0[1 + usize::from(self.0[0])..]
+        &self.0[self.key_start()..]
+    }
+
+    fn key_start(&self) -> usize {
+        2 + usize::from(u16::from_le_bytes([self.0[0], self.0[1]]) / 2)
     }
 
     fn memory_bytes(&self) -> usize {
@@ -73,13 +104,13 @@ impl Entry {
 
 impl Borrow<[u8]> for Entry {
     fn borrow(&self) -> &[u8] {
-        &self.0[1..]
+        &self.0[2..]
     }
 }
 
 impl Ord for Entry {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.0[1..].cmp(&other.0[1..])
+        self.0[2..].cmp(&other.0[2..])
     }
 }
 
@@ -127,29 +158,36 @@ impl Entries {
     }
 
     /// Replaces the entries of a key.
-    pub(super) fn set(&mut self, key: &[u8], mut rows: BTreeSet<Vec<u8>>) {
+    pub(super) fn set(&mut self, key: &[u8], mut rows: BTreeSet<Vec<u8>>, expires: bool) {
         let mut outdated = Vec::new();
         // A build adds keys in order.
         if self.by_key.last().is_some_and(|last| last.0.key() >= key) {
-            let held = self.by_key.range(ByKey(Entry::new(&[], key))..).take_while(|entry| entry.0.key() == key);
-            outdated.extend(held.filter(|entry| !rows.remove(entry.0.columns())).map(|entry| entry.0.clone()));
+            let is_outdated = |entry: &&Entry| entry.expires() != expires || !rows.remove(entry.columns());
+            outdated.extend(self.of_key(key).filter(is_outdated).cloned());
         }
         for entry in outdated {
             self.bytes -= entry.memory_bytes();
             self.by_value.remove::<Entry>(&entry);
             self.by_key.remove(&ByKey(entry));
         }
-        for entry in rows.iter().map(|columns| Entry::new(columns, key)) {
-            self.bytes += entry.memory_bytes();
-            self.by_value.insert(entry.clone());
-            self.by_key.insert(ByKey(entry));
-        }
+        rows.iter().for_each(|columns| self.insert(Entry::new(columns, key, expires)));
         debug_assert_eq!(self.by_key.len(), self.by_value.len());
+    }
+
+    pub(super) fn insert(&mut self, entry: Entry) {
+        self.bytes += entry.memory_bytes();
+        self.by_value.insert(entry.clone());
+        self.by_key.insert(ByKey(entry));
+    }
+
+    pub(super) fn of_key<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
+        let rest = self.by_key.range(ByKey(Entry::new(&[], key, false))..);
+        rest.map(|entry| &entry.0).take_while(move |entry| entry.key() == key)
     }
 
     /// The entries whose keys are in a range, in the order of their keys or its reverse.
     pub(super) fn of_keys(&self, keys: &Range<Vec<u8>>, is_reverse: bool) -> impl Iterator<Item = &Entry> + use<'_> {
-        let first_of = |key: &[u8]| ByKey(Entry::new(&[], key));
+        let first_of = |key: &[u8]| ByKey(Entry::new(&[], key, false));
         let mut entries = self.by_key.range(first_of(keys.start.as_slice().min(&keys.end))..first_of(&keys.end));
         std::iter::from_fn(move || if is_reverse { entries.next_back() } else { entries.next() }).map(|entry| &entry.0)
     }
@@ -170,7 +208,7 @@ mod tests {
     fn a_key_has_only_its_latest_entries_and_a_removed_one_uses_no_memory() {
         let mut entries = Entries::default();
         let mut set = |key: &[u8], rows: &[u8]| {
-            entries.set(key, rows.iter().map(|row| vec![*row]).collect());
+            entries.set(key, rows.iter().map(|row| vec![*row]).collect(), false);
             let all = entries.range(&(vec![]..vec![9]), false).map(|entry| [entry.columns(), entry.key()].concat());
             (all.collect::<Vec<_>>(), entries.memory_bytes() > 0)
         };

@@ -321,7 +321,9 @@ impl KeyspaceIndexes {
             });
             time_ms = if record.has_expiry() { expiry::next_deadline(record, time_ms) } else { expiry::NEVER };
         }
-        indexes.iter().zip(rows).for_each(|(index, rows)| index.entries.write().set(key, rows));
+        // A plan reads several indexes, and must find the same version in each. It locks them in the same order.
+        let mut locked: Vec<_> = indexes.iter().map(|index| index.entries.write()).collect();
+        locked.iter_mut().zip(rows).for_each(|(entries, rows)| entries.set(key, rows, record.has_expiry()));
     }
 
     /// Drops indexes while their growth exceeds the limit: those that are being built first, and then the largest.

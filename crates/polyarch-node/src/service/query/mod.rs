@@ -1,15 +1,19 @@
 //! Queries of documents, and the indexes that the node derives for them.
 //!
-//! **Architecture Invariant:** an index only proposes keys. A query reads each of them and applies all conditions, so an
-//! index changes the cost of a query and never its result.
+//! **Architecture Invariant:** an index changes the cost of a query, and never its result. Each returned document is read,
+//! and meets all conditions.
 
 mod candidates;
 pub(crate) mod cursor;
+mod fields;
 mod index;
 mod indexes;
+mod lookup;
+mod order;
 mod plan;
 mod run;
 mod scans;
+mod search;
 mod selection;
 #[cfg(test)]
 mod tests;
@@ -30,11 +34,13 @@ use super::lua_rules::{RuleBudget, ScanPermit};
 use super::reads::Found;
 use super::{Service, blocking};
 pub(crate) use indexes::{IndexMemory, Indexes};
+use order::Order;
 use plan::Plan;
-use run::Run;
+pub(super) use run::Run;
 pub(crate) use scans::Scans;
-pub(super) use selection::{Documents, parse_filter, within};
-use selection::{KeyRange, Selection};
+use selection::KeyRange;
+pub(super) use selection::{Documents, Selection, within};
+pub(super) use warnings::Warnings;
 
 /// How long a query or the update of indexes holds a scan permit at a time.
 const SLICE: Duration = Duration::from_millis(10);
@@ -42,17 +48,17 @@ const SLICE: Duration = Duration::from_millis(10);
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The time of one slice of work on a blocking thread.
-struct Slice {
+pub(super) struct Slice {
     end: Instant,
     rules: RuleBudget,
 }
 
 impl Slice {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         Self { end: Instant::now() + SLICE, rules: RuleBudget::start() }
     }
 
-    fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         Instant::now() >= self.end || self.rules.is_spent()
     }
 }
@@ -94,9 +100,9 @@ impl Service {
         limit: usize,
     ) -> Option<(Vec<Bytes>, bool)> {
         let indexes = self.indexes.current(self, found, &mut None, &Slice::start())?;
-        let plan = Plan::best(indexes, filter, None, false)?;
         let range = KeyRange { prefixes: vec![prefix.clone()], start: Bytes::new(), end: None };
-        let keys = plan.keys(None, &range, (after, false), limit);
+        let plan = Plan::best(indexes, filter, &Order::default(), &range, false)?;
+        let keys = plan.keys(&[], &range, (after, false), limit);
         let has_more = keys.len() == limit;
         Some((keys, has_more))
     }

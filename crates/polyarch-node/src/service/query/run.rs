@@ -4,6 +4,7 @@
 //! sort value, whose values an index supplies in order. Any other order needs a [`Ranking`] of all candidates.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::document::sums;
@@ -12,18 +13,18 @@ use polyarch_crdt::totals::Amount as _;
 use polyarch_crdt::{Record, document};
 use polyarch_protocol::RecordKey;
 use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{PAGE_DOCUMENTS_MAX, Query, QueryPage, index_command};
+use polyarch_protocol::query::{Query, QueryFault, QueryPage, index_command};
 use polyarch_store::state::StateError;
 use serde_json::Value;
 
 use super::candidates::Candidates;
 use super::cursor::{Cursor, Position, Ranking};
-use super::index::{COLUMN_BYTES_MAX, column};
-use super::plan::{Plan, ideal_index};
+use super::lookup::ideal_index;
+use super::plan::Plan;
 use super::scans::Scans;
 use super::selection::Selection;
 use super::warnings::{Usage, Warnings};
-use super::{Documents, Slice};
+use super::{Documents, Slice, fields};
 use crate::service::Service;
 use crate::service::reads::{PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, check_fits, too_long};
 
@@ -32,7 +33,7 @@ const RANKED_MAX: u32 = 10_000;
 /// The documents that are read before a path is reported as missing.
 const SAMPLED_MAX: usize = 64;
 
-pub(super) struct Run {
+pub(in crate::service) struct Run {
     selection: Selection,
     query: Query,
     /// For [`Indexes::current`](super::Indexes::current), until the query is planned.
@@ -43,6 +44,8 @@ pub(super) struct Run {
     /// The current pass, and for one that is not a ranking the sort value of its documents.
     pass: Option<(Candidates, Vec<u8>)>,
     page: QueryPage,
+    /// The results, if the caller needs no documents.
+    positions: Option<Vec<Position>>,
     page_bytes: usize,
     matches: u64,
     warnings: Warnings,
@@ -59,9 +62,6 @@ enum Flow {
 
 impl Run {
     pub(super) fn new(selection: Selection, query: Query) -> Result<Self, Refusal> {
-        if !(1..=PAGE_DOCUMENTS_MAX).contains(&query.limit) {
-            return Err(Refusal::Malformed(format!("the limit of a page is from 1 to {PAGE_DOCUMENTS_MAX}")));
-        }
         Ok(Self {
             cursor: selection.cursor(&query)?,
             selection,
@@ -71,6 +71,7 @@ impl Run {
             plan: None,
             pass: None,
             page: QueryPage::default(),
+            positions: None,
             page_bytes: 0,
             matches: 0,
             warnings: Warnings::default(),
@@ -79,23 +80,41 @@ impl Run {
         })
     }
 
+    /// A query for the positions that follow one.
+    pub(in crate::service) fn of_positions(
+        selection: Selection,
+        query: Query,
+        after: Option<Position>,
+    ) -> Result<Self, Refusal> {
+        let cursor = Cursor { after, ..Cursor::default() };
+        Ok(Self { cursor, positions: Some(Vec::new()), ..Self::new(selection, query)? })
+    }
+
+    /// Its results, and whether they are the last.
+    pub(in crate::service) fn into_positions(self) -> (Vec<Position>, bool) {
+        (self.positions.unwrap_or_default(), self.is_finished)
+    }
+
     /// Whether a response now would bring the query closer to its end.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
     }
 
     /// Works for one slice, and returns whether the page is complete. It blocks.
-    pub(super) fn advance(&mut self, service: &Service, slice: &Slice) -> Result<bool, Refusal> {
+    pub(in crate::service) fn advance(&mut self, service: &Service, slice: &Slice) -> Result<bool, Refusal> {
         if !self.is_planned {
-            let Selection { found, filter, sort, .. } = &self.selection;
-            if !filter.tests().is_empty() || sort.is_some() {
+            let Selection { found, filter, order, range, sum, by, .. } = &self.selection;
+            let is_indexed =
+                |by: &QueryPath| found.catalog.indexes(found.keyspace).iter().flatten().any(|path| path == by.as_str());
+            let is_count = self.query.totals.is_some() && sum.is_none() && by.as_ref().is_none_or(is_indexed);
+            if !filter.is_empty() || !order.is_by_key() || is_count {
                 let Some(indexes) = service.indexes.current(service, found, &mut self.backlog_target, slice) else {
                     return Ok(false);
                 };
-                self.plan = Plan::best(indexes, filter, sort.as_ref(), self.cursor.ranked >= RANKED_MAX);
+                self.plan = Plan::best(indexes, filter, order, range, is_count);
             }
             if let Some(plan) = self.plan.as_ref().filter(|_| self.query.after.is_none()) {
-                plan.inspect(filter, &self.selection.range, &mut self.warnings);
+                plan.inspect(range, &mut self.warnings);
             }
             self.is_planned = true;
         }
@@ -122,7 +141,9 @@ impl Run {
             if missing.is_empty() {
                 break;
             }
-            let Some((_, record)) = candidates.next(service, &self.selection, None).map_err(unreadable)? else { break };
+            let Some((_, Some(record))) = candidates.next(service, &self.selection, None).map_err(unreadable)? else {
+                break;
+            };
             documents.inspect(&record.visible(service.view.expiry_clock()), |document| {
                 let found =
                     missing.iter().filter(|path| self.query.after.is_some() || !path.values(document).is_empty());
@@ -134,14 +155,15 @@ impl Run {
 
     pub(super) fn into_page(self, scans: &Scans) -> QueryPage {
         let Self { selection, query, plan, cursor, mut page, .. } = self;
-        let is_wasteful = selection.sort.is_some() || page.examined >= 10 * self.matches;
-        if is_wasteful && plan.as_ref().is_none_or(|plan| selection.sort.is_some() && !plan.is_sorted) {
+        let has_sort = !selection.order.is_by_key();
+        let is_wasteful = has_sort || page.examined >= 10 * self.matches;
+        if is_wasteful && plan.as_ref().is_none_or(|plan| has_sort && !plan.is_sorted()) {
             scans.note(selection.found.keyspace, page.examined, || {
-                ideal_index(&selection.filter, selection.sort.as_ref())
+                ideal_index(selection.filter.implied().0.tests(), &selection.order.paths)
             });
         }
         page.warnings = self.warnings.into_list();
-        page.index = plan.map(|plan| plan.index.paths.iter().map(|path| path.as_str().to_owned()).collect());
+        page.index = plan.as_ref().map(Plan::paths);
         if !self.is_finished {
             page.next = Some(cursor.into_bytes(&query, selection.found.keyspace, &selection.types()));
         } else if query.totals.is_some() {
@@ -151,7 +173,7 @@ impl Run {
     }
 
     fn step(&mut self, service: &Service) -> Result<Flow, Refusal> {
-        let is_reverse = self.query.is_reverse;
+        let is_reverse = self.selection.is_reverse();
         // These need no read, and let a full page report the end.
         match &self.cursor.ranking {
             Some(ranking) if ranking.is_complete && ranking.peek(is_reverse).is_none() => return Ok(self.end_ranking()),
@@ -174,51 +196,78 @@ impl Run {
 
     /// The documents that the page still has space for.
     fn missing(&self) -> usize {
-        self.query.limit as usize - self.page.documents.len()
+        self.query.limit as usize - self.positions.as_ref().map_or(self.page.documents.len(), Vec::len)
+    }
+
+    /// The first window that may have documents after the cursor.
+    fn next_window(&self, plan: &Plan) -> Option<Vec<u8>> {
+        let Selection { order, range, .. } = &self.selection;
+        let after = self.cursor.after.as_ref().map_or(&[][..], |after| &after.value);
+        match self.cursor.finished.as_deref() {
+            Some(done) if after.is_empty() || after.starts_with(done) || (done < after) == order.is_reverse => {
+                plan.next_window(order, range, done, false)
+            }
+            _ => plan.next_window(order, range, after, true),
+        }
+    }
+
+    /// Whether a candidate matches, if the indexes show that.
+    fn decide(&mut self, key: &[u8]) -> Option<bool> {
+        self.plan.as_ref()?.decide(key, &mut self.warnings)
+    }
+
+    /// Counts a matching document without reading it, if that is possible.
+    fn count_unread(&mut self, key: &[u8]) -> bool {
+        match (&self.plan, &self.selection.by) {
+            _ if self.query.totals.is_none() || self.selection.sum.is_some() => false,
+            (Some(plan), Some(by)) => plan.keys_at(key, by).is_some_and(|keys| self.cursor.groups.add_to_known(&keys)),
+            _ => self.cursor.groups.add(ABSENT.to_vec(), || None, None).is_ok(),
+        }
+    }
+
+    fn read(&mut self, service: &Service, key: &[u8], scanned: Option<Arc<Record>>) -> Result<Arc<Record>, Refusal> {
+        self.page.examined += 1;
+        let read = || service.view.records.get(&RecordKey::new(self.selection.found.keyspace, key));
+        scanned.map_or_else(read, Ok).map_err(unreadable)
     }
 
     fn begin_pass(&mut self) -> Result<Flow, Refusal> {
-        let Selection { filter, sort, range, found, .. } = &self.selection;
-        let is_reverse = self.query.is_reverse;
+        let Selection { filter, order, found, .. } = &self.selection;
+        let is_reverse = self.selection.is_reverse();
         let after = self.cursor.after.as_ref();
         let window = match &self.plan {
-            _ if sort.is_none() => Vec::new(),
-            Some(plan) if plan.is_sorted => {
-                let from = [
-                    self.cursor.finished.as_deref().map(|done| (done, false)),
-                    after.map(|at| (column(&at.value), true)),
-                ];
-                let order = |one: &(&[u8], bool), other: &(&[u8], bool)| {
-                    (if is_reverse { other.0.cmp(one.0) } else { one.0.cmp(other.0) }).then(other.1.cmp(&one.1))
-                };
-                let Some(window) = plan.next_window(from.into_iter().flatten().max_by(order), range, is_reverse) else {
+            _ if order.is_by_key() => Vec::new(),
+            Some(plan) if plan.is_sorted() => {
+                let Some(window) = self.next_window(plan) else {
                     self.is_finished = true;
                     return Ok(Flow::Respond);
                 };
                 window
             }
-            _ if self.cursor.ranked < RANKED_MAX => {
+            _ if self.cursor.ranked.saturating_add(self.cursor.skip) < RANKED_MAX => {
                 self.cursor.ranking = Some(Ranking::new(None));
                 return Ok(Flow::Continue);
             }
-            // The next request prefers an index with the order.
+            // The results so far come before the error.
             _ if self.has_begun => return Ok(Flow::Respond),
             _ => {
-                let command =
-                    index_command(&found.catalog.name_of(found.keyspace), &ideal_index(filter, sort.as_ref()));
-                return Err(Refusal::Malformed(format!(
+                let command = index_command(
+                    &found.catalog.name_of(found.keyspace),
+                    &ideal_index(filter.implied().0.tests(), &order.paths),
+                );
+                return Err(QueryFault::MissingIndex.because(format!(
                     "a sort without a ready index returns at most {RANKED_MAX} documents; run `{command}`, and continue \
                      when `polyarch index list` shows it as ready"
                 )));
             }
         };
-        if window.len() == COLUMN_BYTES_MAX {
+        if !order.is_one_value(&window) {
             self.cursor.ranking = Some(Ranking::new(Some(window)));
             return Ok(Flow::Continue);
         }
         let after = after.filter(|after| after.value == window).map(|after| after.key.clone());
         let expected = if self.query.totals.is_some() { usize::MAX } else { self.missing() };
-        let candidates = Candidates::new(sort.as_ref().map(|_| window.clone()), after, is_reverse, expected);
+        let candidates = Candidates::new(Some(window.clone()), after, is_reverse, expected);
         self.pass = Some((candidates, window));
         Ok(Flow::Continue)
     }
@@ -229,7 +278,11 @@ impl Run {
         let next = candidates.next(service, &self.selection, self.plan.as_ref()).map_err(unreadable)?;
         let Some((key, record)) = next else { return Ok(self.end_pass()) };
         let position = Position { value: value.clone(), key };
-        self.page.examined += 1;
+        if self.decide(&position.key).is_some_and(|matches| !matches || self.count_unread(&position.key)) {
+            self.cursor.after = Some(position);
+            return Ok(Flow::Continue);
+        }
+        let record = self.read(service, &position.key, record)?;
         if self.query.totals.is_none() {
             return self.offer(service, position, &record);
         }
@@ -244,10 +297,10 @@ impl Run {
 
     fn end_pass(&mut self) -> Flow {
         let window = self.pass.take().map(|(_, window)| window);
-        self.finish_window(window.filter(|_| self.selection.sort.is_some()))
+        self.finish_window(window.filter(|_| !self.selection.order.is_by_key()))
     }
 
-    /// `window`: the column whose documents were all returned, or `None` if all documents were.
+    /// `window`: the one whose documents were all returned, or `None` if all documents were.
     fn finish_window(&mut self, window: Option<Vec<u8>>) -> Flow {
         self.is_finished = window.is_none();
         self.cursor.finished = window;
@@ -256,8 +309,8 @@ impl Run {
 
     /// Adds the next candidate to the ranking.
     fn rank(&mut self, service: &Service) -> Result<Flow, Refusal> {
-        let limit = self.missing();
-        let is_reverse = self.query.is_reverse;
+        let limit = self.missing() + self.cursor.skip as usize;
+        let is_reverse = self.selection.is_reverse();
         let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
         let left = RANKED_MAX.saturating_sub(self.cursor.ranked) as usize;
         let limit = if ranking.window.is_none() { limit.min(left) } else { limit };
@@ -269,15 +322,19 @@ impl Run {
             self.pass = None;
             return Ok(Flow::Continue);
         };
-        self.page.examined += 1;
         ranking.after = Some(key.clone());
+        if self.decide(&key) == Some(false) {
+            return Ok(Flow::Continue);
+        }
+        let record = self.read(service, &key, record)?;
+        let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
         let documents = Documents { merging: &service.merging, found: &self.selection.found };
         let visible = record.visible(service.view.expiry_clock());
         if let Some(value) =
             documents.inspect(&visible, |document| self.selection.sort_value(document, &mut self.warnings))
         {
             let position = Position { value, key };
-            let is_in_window = ranking.window.as_ref().is_none_or(|window| window == column(&position.value));
+            let is_in_window = ranking.window.as_ref().is_none_or(|window| position.value.starts_with(window));
             if is_in_window && self.cursor.after.as_ref().is_none_or(|after| position.follows(after, is_reverse)) {
                 ranking.add(position, limit, is_reverse);
             }
@@ -287,7 +344,7 @@ impl Run {
 
     /// Reads the first document of a complete ranking again.
     fn return_ranked(&mut self, service: &Service) -> Result<Flow, Refusal> {
-        let is_reverse = self.query.is_reverse;
+        let is_reverse = self.selection.is_reverse();
         let ranking = self.cursor.ranking.as_ref().expect("a ranking has begun");
         let position = ranking.peek(is_reverse).expect("an empty ranking has ended").clone();
         // The client has had the cursor, and its grants can have changed.
@@ -313,34 +370,59 @@ impl Run {
     /// Adds a document to the page if it matches and has this position, and advances the cursor. If the page has no space
     /// for it, the cursor stays.
     fn offer(&mut self, service: &Service, position: Position, record: &Record) -> Result<Flow, Refusal> {
-        let Selection { found, filter, sort, .. } = &self.selection;
+        let Selection { found, filter, order, fields, .. } = &self.selection;
         let visible = record.visible(service.view.expiry_clock());
-        let documents = Documents { merging: &service.merging, found };
         // A ranking has observed its documents.
         let warnings = if self.cursor.ranking.is_some() { &mut Warnings::default() } else { &mut self.warnings };
-        let is_listing = filter.tests().is_empty() && sort.is_none();
-        if is_listing
+        // The rendering shows whether a document exists.
+        let is_listing = filter.is_empty() && order.is_by_key() && self.cursor.skip == 0 && self.positions.is_none();
+        let documents = Documents { merging: &service.merging, found };
+        let is_result = is_listing
             || documents.inspect(&visible, |document| self.selection.sort_value(document, warnings)).as_ref()
-                == Some(&position.value)
-        {
-            let len = bytes_of(&visible);
-            if self.page_bytes + len > RESPONSE_BYTES_MAX && !self.page.documents.is_empty() {
+                == Some(&position.value);
+        match &mut self.positions {
+            _ if !is_result => {}
+            _ if self.cursor.skip > 0 => self.cursor.skip -= 1,
+            Some(positions) => {
+                self.page_bytes += position.bytes();
+                positions.push(position.clone());
+            }
+            None if self.page_bytes + bytes_of(&visible) > RESPONSE_BYTES_MAX && !self.page.documents.is_empty() => {
                 return Ok(Flow::Respond);
             }
-            let record_key = RecordKey::new(found.keyspace, &position.key);
-            check_fits(len).map_err(|_| too_long(&record_key, len))?;
-            let expiry_dots = self.query.has_contexts.then(|| record.expiry_dots());
-            let read = service.renderer(found).document(&record_key, &visible, expiry_dots.as_deref());
-            if let Some(shown) = read.view.siblings.first() {
-                let context = read.view.context.as_ref().map_or(0, |context| context.as_bytes().len());
-                let bytes = if read.open_conflicts().is_empty() { shown.value.len() + context } else { len };
-                self.page_bytes += position.key.len() + bytes;
-                self.page.documents.push((position.key.clone(), read.with_remnants(Vec::new())));
-                self.matches += 1;
+            None => {
+                for path in fields {
+                    if !self.warnings.has_met(path) {
+                        let first = documents.inspect(&visible, |document| path.values(document).pop());
+                        self.warnings.observe(path, Usage::Group, if first.is_some() { &[kind::NULL] } else { ABSENT });
+                    }
+                }
+                self.push(service, &position.key, record, &visible)?;
             }
         }
         self.cursor.after = Some(position);
         Ok(Flow::Continue)
+    }
+
+    /// Renders a document for the page, if it exists.
+    fn push(&mut self, service: &Service, key: &Bytes, record: &Record, visible: &Record) -> Result<(), Refusal> {
+        let Selection { found, fields, .. } = &self.selection;
+        let len = bytes_of(visible);
+        let record_key = RecordKey::new(found.keyspace, key);
+        check_fits(len).map_err(|_| too_long(&record_key, len))?;
+        let expiry_dots = (self.query.has_contexts && fields.is_empty()).then(|| record.expiry_dots());
+        let mut read = service.renderer(found).document(&record_key, visible, expiry_dots.as_deref());
+        if !fields.is_empty() {
+            fields::select(&mut read, fields);
+        }
+        if let Some(shown) = read.view.siblings.first() {
+            let context = read.view.context.as_ref().map_or(0, |context| context.as_bytes().len());
+            let bytes = if read.open_conflicts().is_empty() { shown.value.len() + context } else { len };
+            self.page_bytes += key.len() + bytes;
+            self.page.documents.push((key.clone(), read.with_remnants(Vec::new())));
+            self.matches += 1;
+        }
+        Ok(())
     }
 }
 

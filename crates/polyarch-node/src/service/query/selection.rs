@@ -3,23 +3,27 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use polyarch_crdt::query::{ABSENT, Condition, Document, Filter, QueryPath, successor};
+use polyarch_crdt::query::{ABSENT, Document, Filter, Parser, QueryPath, successor};
 use polyarch_crdt::{FieldPath, Record, Sibling};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::Query;
+use polyarch_protocol::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX};
 
-use super::cursor::Cursor;
+use super::cursor::{Cursor, invalid_cursor};
+use super::order::Order;
 use super::warnings::{Usage, Warnings};
 use crate::service::merge::Merging;
 use crate::service::reads::Found;
 
+const FIELDS_MAX: usize = 256;
+
 /// A checked query.
-pub(super) struct Selection {
+pub(in crate::service) struct Selection {
     pub(super) found: Found,
     pub(super) range: KeyRange,
-    pub(super) filter: Filter,
-    pub(super) sort: Option<QueryPath>,
+    pub(in crate::service) filter: Filter,
+    pub(super) order: Order,
+    pub(super) fields: Vec<QueryPath>,
     pub(super) sum: Option<QueryPath>,
     pub(super) by: Option<QueryPath>,
 }
@@ -59,28 +63,36 @@ impl KeyRange {
 }
 
 impl Selection {
-    pub(super) fn new(found: Found, query: &Query, prefixes: Vec<Bytes>) -> Result<Self, Refusal> {
-        let filter = parse_filter(&found, &query.keyspace, &query.conditions)?;
-        let path = |text: Option<&String>| {
-            let parsed =
-                text.map(|text| QueryPath::parse(text).map(|path| path.typed(found.declarations()))).transpose();
-            parsed.map_err(|error| Refusal::Malformed(error.to_string()))
-        };
-        let sort = path(query.sort.as_ref())?;
+    pub(in crate::service) fn new(found: Found, query: &Query, prefixes: Vec<Bytes>) -> Result<Self, Refusal> {
+        if found.kind != KeyspaceKind::Doc {
+            return Err(Refusal::WrongKind {
+                keyspace: query.keyspace.clone(),
+                kind: found.kind,
+                action: "a query".to_owned(),
+            });
+        }
+        check_limits(query)?;
+        let mut parser = Parser::new(found.declarations(), &query.options.defaults)?;
+        let filter = parser.filter(&query.conditions)?;
+        let order = Order::of(query, &parser)?;
+        let fields = query.options.fields.iter().map(|text| parser.path(text)).collect::<Result<_, _>>()?;
+        let path = |text: Option<&String>| text.map(|text| parser.path(text)).transpose();
         let sum = path(query.totals.as_ref().and_then(|totals| totals.sum.as_ref()))?;
         let by = path(query.totals.as_ref().and_then(|totals| totals.by.as_ref()))?;
         let has_wildcard = |path: &Option<QueryPath>| path.as_ref().is_some_and(QueryPath::has_wildcard);
-        let fault = if has_wildcard(&sort) {
-            "the path of a sort cannot have `*`, because a document needs one value to be sorted by"
-        } else if has_wildcard(&sum) && has_wildcard(&by) {
+        let fault = if has_wildcard(&sum) && has_wildcard(&by) {
             "the paths of a sum and of its groups cannot both have `*`, because each group would get the whole sum"
-        } else if query.totals.is_some() && (sort.is_some() || query.is_reverse) {
-            "totals cannot be sorted; they are in the order of their groups"
+        } else if query.totals.is_some() && (query.sort.is_some() || query.is_reverse || query.options.skip > 0) {
+            "totals cannot be sorted or skipped; they are in the order of their groups"
         } else {
             let range = KeyRange { prefixes, start: query.start.clone(), end: query.end.clone() };
-            return Ok(Self { found, range, filter, sort, sum, by });
+            return Ok(Self { found, range, filter, order, fields, sum, by });
         };
-        Err(Refusal::Malformed(fault.to_owned()))
+        Err(QueryFault::Invalid.because(fault))
+    }
+
+    pub(in crate::service) fn is_reverse(&self) -> bool {
+        self.order.is_reverse
     }
 
     pub(super) fn matches(&self, document: Document<'_>, warnings: &mut Warnings) -> bool {
@@ -88,51 +100,67 @@ impl Selection {
     }
 
     /// The value by which a matching document is ordered. It is empty without a sort.
-    pub(super) fn sort_value(&self, document: Document<'_>, warnings: &mut Warnings) -> Option<Vec<u8>> {
+    pub(in crate::service) fn sort_value(&self, document: Document<'_>, warnings: &mut Warnings) -> Option<Vec<u8>> {
         if !self.matches(document, warnings) {
             return None;
         }
-        let key_of = |path: &QueryPath| {
+        let mut value = Vec::new();
+        for (place, path) in self.order.paths.iter().enumerate() {
             let key = path.values(document).first().map_or_else(|| ABSENT.to_vec(), |value| path.key(value));
             warnings.observe(path, Usage::Sort, &key);
-            key
-        };
-        Some(self.sort.as_ref().map(key_of).unwrap_or_default())
+            value.extend(self.order.directed(place, &key));
+        }
+        Some(value)
     }
 
     /// The types on which the content of a cursor depends. It is empty if there are none.
     pub(super) fn types(&self) -> String {
-        let declared = self.sum.iter().filter(|path| self.found.declarations().types.at(path.as_str()).is_some());
-        let paths = self.sort.iter().chain(&self.by).chain(declared);
+        let tested = self.filter.tests().iter().map(|(path, _)| path);
+        let declared = self.sum.iter().chain(tested).filter(|path| self.is_declared(path));
+        let paths = self.order.paths.iter().chain(&self.by).chain(declared);
         paths.filter_map(|path| Some(format!("{}={}", path.as_str(), path.value_type()?))).collect()
+    }
+
+    fn is_declared(&self, path: &QueryPath) -> bool {
+        self.found.declarations().types.at(path.as_str()).is_some()
     }
 
     /// Reads the cursor of a query. One of release 0.6 has other order keys for sums and for times in UTC.
     pub(super) fn cursor(&self, query: &Query) -> Result<Cursor, Refusal> {
         let read = |types: &str| Cursor::of(query, self.found.keyspace, types);
-        let Some(sort) = self.sort.as_ref().filter(|path| self.found.declarations().types.at(path.as_str()).is_none())
-        else {
-            return read(&self.types());
+        let path = match (&self.order.paths[..], &self.by) {
+            ([path], _) | (_, Some(path)) if !self.is_declared(path) && query.after.is_some() => path,
+            _ => return read(&self.types()),
         };
         let Ok(mut cursor) = read("") else { return read(&self.types()) };
-        let respelled = cursor.after.as_ref().and_then(|after| sort.respelled(&after.value));
-        if respelled.is_some() || sort.value_type().is_some() {
-            cursor.finished = None;
-            cursor.ranking = None;
+        if cursor.order_keys().all(|key| path.respelled(key).is_none()) {
+            return Ok(cursor);
         }
-        if let Some((after, value)) = cursor.after.as_mut().zip(respelled) {
+        if self.by.is_some() {
+            return Err(invalid_cursor());
+        }
+        cursor.finished = None;
+        cursor.ranking = None;
+        if let Some(after) = &mut cursor.after
+            && let Some(value) = path.respelled(&after.value)
+        {
             after.value = value;
         }
         Ok(cursor)
     }
 }
 
-/// Checks the conditions of a request for the keyspace `name`.
-pub(in crate::service) fn parse_filter(found: &Found, name: &str, conditions: &[Condition]) -> Result<Filter, Refusal> {
-    if found.kind != KeyspaceKind::Doc {
-        return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind: found.kind, action: "a query".to_owned() });
-    }
-    Filter::typed(conditions, found.declarations()).map_err(|error| Refusal::Malformed(error.to_string()))
+fn check_limits(query: &Query) -> Result<(), Refusal> {
+    let cause = if !(1..=PAGE_DOCUMENTS_MAX).contains(&query.limit) {
+        format!("the limit of a page or a view is from 1 to {PAGE_DOCUMENTS_MAX}")
+    } else if query.options.skip > SKIP_MAX {
+        format!("a query can skip at most {SKIP_MAX} documents; continue with the cursor of a page")
+    } else if query.options.fields.len() > FIELDS_MAX {
+        format!("a query can select at most {FIELDS_MAX} fields")
+    } else {
+        return Ok(());
+    };
+    Err(QueryFault::Limit.because(cause))
 }
 
 /// Presents the records of a keyspace as reads see them.

@@ -5,7 +5,7 @@ use polyarch_protocol::query::{Query, Totals};
 use serde_json::json;
 
 use super::cursor::{Cursor, Position, Ranking};
-use super::plan::ideal_index;
+use super::lookup::ideal_index;
 use super::selection::{KeyRange, within};
 
 fn position(value: u8) -> Position {
@@ -62,6 +62,18 @@ fn the_ideal_index_has_the_equalities_and_then_the_sort_or_a_range() {
     let conditions: Vec<Condition> =
         conditions.map(|(path, operator)| Condition::new(path, operator, &json!(1))).collect();
     let filter = Filter::new(&conditions).unwrap();
-    assert_eq!(ideal_index(&filter, None), ["/customer", "/items/*", "/total"]);
-    assert_eq!(ideal_index(&filter, Some(&QueryPath::parse("/customer").unwrap())), ["/items/*", "/customer"]);
+    assert_eq!(ideal_index(filter.tests(), &[]), ["/customer", "/items/*", "/total"]);
+    assert_eq!(ideal_index(filter.tests(), &[QueryPath::parse("/customer").unwrap()]), ["/items/*", "/customer"]);
+}
+
+#[test]
+fn a_cursor_has_the_rest_of_a_skip_and_then_skips_nothing() {
+    let mut query = Query::new("orders");
+    query.options.skip = 9;
+    for skip in [4, 0] {
+        let cursor =
+            || Cursor { after: Some(Position { value: Vec::new(), key: "k".into() }), skip, ..Cursor::default() };
+        query.after = Some(cursor().into_bytes(&query, KeyspaceId::SYSTEM, ""));
+        assert_eq!(Cursor::of(&query, KeyspaceId::SYSTEM, ""), Ok(cursor()));
+    }
 }

@@ -18,7 +18,7 @@ pub(super) enum Usage<'a> {
 }
 
 #[derive(Default)]
-pub(super) struct Warnings {
+pub(in crate::service) struct Warnings {
     paths: Vec<Observed>,
 }
 
@@ -42,13 +42,19 @@ impl Warnings {
         });
         let observed = &mut self.paths[at];
         if key == ABSENT {
-            observed.absent += u64::from(!matches!(usage, Usage::Test(test) if test.holds(ABSENT)));
+            observed.absent +=
+                u64::from(!matches!(usage, Usage::Test(test) if test.holds(ABSENT) && !test.is_about_all()));
             return;
         }
         observed.is_present = true;
         if let Some(cause) = cause(path, usage, key) {
             *observed.causes.entry(cause).or_default() += 1;
         }
+    }
+
+    /// Whether a value was found at a path.
+    pub(super) fn has_met(&self, path: &QueryPath) -> bool {
+        self.paths.iter().any(|one| one.is_present && one.path.as_str() == path.as_str())
     }
 
     /// The paths at which no value was found.

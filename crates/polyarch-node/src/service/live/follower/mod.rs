@@ -1,5 +1,7 @@
 //! What a node knows about one client's copy of live state.
 
+mod limited;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,9 +15,10 @@ use super::reader::KeyReader;
 use super::schedule::Schedule;
 use super::selection::Selection;
 use super::sent::SentKeys;
-use crate::listeners::Subscription;
+use crate::listeners::{Interest, Subscription};
 use crate::long_work::work_on_log;
 use crate::service::Service;
+use limited::Limited;
 
 /// How often the keys of one page are read again while batches change them. Without a limit, a client would receive
 /// nothing while a large set changes faster than it can be read.
@@ -35,6 +38,7 @@ pub(in crate::service) struct Follower {
     watcher: Watcher,
     subscription: Subscription,
     sent: SentKeys,
+    limited: Option<Box<Limited>>,
     /// Whether the last poll of the log stopped before its end.
     is_behind: bool,
     changed: ChangedKeys,
@@ -77,12 +81,21 @@ impl Scan {
 impl Follower {
     /// Begins with a listing. Its position in the log precedes the listing, so that no write is missed.
     pub(super) fn start(service: &Service, selection: &Selection) -> Result<Self, Refusal> {
-        let sent = if selection.filter.is_some() { SentKeys::none() } else { SentKeys::default() };
+        if let Some(limited) = Limited::of(selection) {
+            // The expiry of one value can move any document among the first.
+            let scan = selection.is_expiring().then(|| Scan::of_deadlines(selection.now_ms));
+            return Ok(Self { limited: Some(limited), scan, ..Self::new(service, selection, None)? });
+        }
+        let sent = if selection.filter().is_some() { SentKeys::none() } else { SentKeys::default() };
         Ok(Self { sent, ..Self::new(service, selection, None)? })
     }
 
     /// Continues the copy at a cursor that this node has reached. Returns `None` if the copy is of another selection.
     pub(super) fn resume(service: &Service, selection: &Selection, cursor: &StateCursor) -> Option<Self> {
+        // The cursor does not name the documents that were within a limit.
+        if selection.limited.is_some() {
+            return None;
+        }
         let follower = Self::new(service, selection, Some(cursor.log().clone())).ok()?;
         let scan = selection.is_expiring().then(|| Scan::of_deadlines(cursor.clock_ms()));
         (cursor.selection() == selection.hash).then_some(Self { phase: Phase::Updating, scan, ..follower })
@@ -93,6 +106,12 @@ impl Follower {
         request.keyspace = selection.found.keyspace.to_string();
         request.prefix = selection.prefix.clone();
         request.after = after;
+        let implied = selection.filter().map(|filter| filter.implied().0);
+        let interest = if selection.is_one_key {
+            Interest::Key
+        } else {
+            implied.as_ref().map_or(Interest::All, Interest::Matching)
+        };
         Ok(Self {
             last_page: None,
             keyspace: selection.found.keyspace,
@@ -103,8 +122,10 @@ impl Follower {
                 selection.found.keyspace,
                 selection.found.kind,
                 selection.granted.clone(),
+                interest,
             ),
             sent: SentKeys::default(),
+            limited: None,
             is_behind: false,
             changed: ChangedKeys::default(),
             draft: None,
@@ -205,6 +226,11 @@ impl Follower {
         self.phase = if is_listing { Phase::Listing } else { Phase::Updating };
         if !self.changed.is_full() {
             self.scan_keys(reader)?;
+        }
+        if let Some(mut limited) = self.limited.take() {
+            self.draft_limited(reader, &mut limited, &mut draft)?;
+            self.limited = Some(limited);
+            return Ok(draft);
         }
         if !is_listing && self.scan.is_some() {
             return if self.changed.is_full() { Err(Refusal::WatchGap) } else { Ok(draft) };

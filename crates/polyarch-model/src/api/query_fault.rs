@@ -1,0 +1,57 @@
+//! The codes of the errors of queries.
+
+use std::fmt::Display;
+
+use polyarch_crdt::query::QueryError;
+
+use crate::api::Refusal;
+
+/// Why a node rejects a query. Released programs expect a [`Refusal::Malformed`], so its text ends with the code in
+/// brackets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QueryFault {
+    /// A path, a value or a combination of options is invalid.
+    Invalid,
+    /// The cursor is not from this query. Start again without it.
+    Cursor,
+    /// The sort has more results than a node returns without an index.
+    MissingIndex,
+    /// The query exceeds a limit.
+    Limit,
+}
+
+impl QueryFault {
+    /// The fault that an error reports, if it is one of a query.
+    pub fn of(refusal: &Refusal) -> Option<Self> {
+        let Refusal::Malformed(text) = refusal else { return None };
+        let (_, code) = text.strip_suffix(']')?.rsplit_once('[')?;
+        [Self::Invalid, Self::Cursor, Self::MissingIndex, Self::Limit].into_iter().find(|one| one.code() == code)
+    }
+
+    /// Its stable name.
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::Invalid => "invalid-query",
+            Self::Cursor => "invalid-cursor",
+            Self::MissingIndex => "missing-index",
+            Self::Limit => "query-limit",
+        }
+    }
+
+    /// The error with this code.
+    pub fn because(self, cause: impl Display) -> Refusal {
+        Refusal::Malformed(format!("{cause} [{}]", self.code()))
+    }
+}
+
+impl From<QueryError> for Refusal {
+    fn from(error: QueryError) -> Self {
+        match error {
+            QueryError::TooLarge | QueryError::TooNested | QueryError::DefaultsTooLarge => {
+                QueryFault::Limit.because(error)
+            }
+            _ => QueryFault::Invalid.because(error),
+        }
+    }
+}
