@@ -7,6 +7,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use polyarch_model::client::{Refusal, RefusalKind};
+use polyarch_model::query::QueryFault;
 use polyarch_node::{AuthError, JWT_NAME_PREFIX};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -53,7 +54,8 @@ pub(crate) struct ProblemObject {
     /// The cause and the remedy, for people.
     detail: String,
     /// If a JWT is rejected: `malformed`, `algorithm`, `unknown-key`, `signature`, `issuer`, `audience`,
-    /// `missing-expiry`, `expired`, `not-yet-valid` or `claims`.
+    /// `missing-expiry`, `expired`, `not-yet-valid` or `claims`. If a query is rejected: `invalid-query`,
+    /// `invalid-cursor`, `missing-index` or `query-limit`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     /// If a read finds no key in an `lww`, `mv` or `doc` keyspace: the context of a write that has seen nothing.
@@ -193,7 +195,8 @@ impl From<Refusal> for Problem {
             }
             _ => refusal.http_message(),
         };
-        Self::new(status_of(refusal.kind()), refusal.code(), detail)
+        let reason = QueryFault::of(&refusal).map(QueryFault::code);
+        Self { reason, ..Self::new(status_of(refusal.kind()), refusal.code(), detail) }
     }
 }
 

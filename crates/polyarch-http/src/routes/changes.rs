@@ -21,6 +21,8 @@ use crate::problem::Problem;
 /// An idle stream sends its position this often, which also keeps proxies from closing it and detects a client that is
 /// gone.
 const HEARTBEAT: Duration = Duration::from_secs(10);
+/// The parameters that only live state has.
+const OF_STATE: [&str; 6] = ["where", "defaults", "key", "limit", "sort", "reverse"];
 
 /// The schemas of events, which no response names.
 #[derive(OpenApi)]
@@ -49,6 +51,11 @@ pub(super) fn router() -> OpenApiRouter {
         ("prefix" = Option<String>, Query, description = "Only keys that begin with these bytes."),
         ("state" = Option<bool>, Query, description = "Send the current keys and their later values instead of writes."),
         ("where" = Option<String>, Query, description = "With `state`: only documents that match this JSON array of conditions, as in a query."),
+        ("defaults" = Option<String>, Query, description = "With `where`: a JSON object, as in a query."),
+        ("key" = Option<String>, Query, description = "With `state`: only this key."),
+        ("limit" = Option<u32>, Query, description = "With `state`: only this many of the first documents, up to 1,000."),
+        ("sort" = Option<String>, Query, description = "With `limit`: a path, or a JSON array of paths, as in a query."),
+        ("reverse" = Option<bool>, Query, description = "With `limit`: reverse the order."),
         ("after" = Option<String>, Query, description = "The cursor to resume after. Default: the present, or with `state` a listing."),
         ("seconds" = Option<u32>, Query, description = "End the stream after this time."),
         ("Last-Event-ID" = Option<String>, Header, nullable = false, description = "Replaces `after`."),
@@ -118,8 +125,8 @@ impl Source {
         let cursor = call.header("Last-Event-ID")?.into_iter().chain(after.as_deref()).find(|text| !text.is_empty());
         if call.flag("state")? {
             StateStream::new(call, keyspace, prefix, cursor).map(Self::State)
-        } else if call.query_bytes("where").is_some() {
-            Err(invalid("where", "it needs `state`, because a write has only the fields that it changes"))
+        } else if let Some(name) = OF_STATE.into_iter().find(|name| call.query_bytes(name).is_some()) {
+            Err(invalid(name, "it needs `state`, because a write has only the fields that it changes"))
         } else {
             watch_request(keyspace, prefix, cursor).map(Self::Changes)
         }

@@ -1,10 +1,11 @@
 //! Queries of documents by their content.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-use polyarch_model::client::{RequestV3, ResponseV3};
-use polyarch_model::query::{Condition, Operator, Query, QueryPage, QueryWarning, Totals};
+use polyarch_model::client::{RequestV3, ResponseV3, StateOptions};
+use polyarch_model::query::{Condition, Operator, Query, QueryFault, QueryPage, QueryWarning, Totals};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -26,13 +27,14 @@ pub(super) fn router() -> OpenApiRouter {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct FilterInput {
-    /// A JSON Pointer, in which `*` stands for any element or member.
+    /// A JSON Pointer, in which `*` stands for any element or member. Only `any` has none.
     #[schema(example = "/customer")]
-    path: String,
+    path: Option<String>,
     #[serde(default)]
     op: OperatorInput,
-    /// Any JSON value, including null. `in` takes an array and `prefix` a string. `exists`, `absent` and
-    /// `mistyped` take none.
+    /// Any JSON value, including null. `in` and `nin` take an array, and `prefix` and `contains` a string. `exists`, `absent`
+    /// and `mistyped` take none. `any` takes arrays of conditions, of which one must hold completely. `element` takes
+    /// conditions on one element of an array, with paths that begin at that element.
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Value, required = false)]
     value: Option<Box<RawValue>>,
@@ -54,6 +56,10 @@ enum OperatorInput {
     Exists,
     Absent,
     Mistyped,
+    Nin,
+    Contains,
+    Any,
+    Element,
 }
 
 /// Reads null as a value.
@@ -61,8 +67,9 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawV
     Box::deserialize(deserializer).map(Some)
 }
 
-impl From<FilterInput> for Condition {
-    fn from(FilterInput { path, op, value }: FilterInput) -> Self {
+impl FilterInput {
+    fn into_condition(self) -> Result<Condition, Problem> {
+        let Self { path, op, value } = self;
         let operator = match op {
             OperatorInput::Eq => Operator::Equal,
             OperatorInput::Ne => Operator::NotEqual,
@@ -75,16 +82,56 @@ impl From<FilterInput> for Condition {
             OperatorInput::Exists => Operator::Exists,
             OperatorInput::Absent => Operator::Absent,
             OperatorInput::Mistyped => Operator::Mistyped,
+            OperatorInput::Nin => Operator::NoneOf,
+            OperatorInput::Contains => Operator::Contains,
+            OperatorInput::Any => Operator::AnyOf,
+            OperatorInput::Element => Operator::Element,
         };
-        Self::of_text(path, operator, value.map(|value| Bytes::copy_from_slice(value.get().as_bytes())))
+        if path.is_none() && operator != Operator::AnyOf {
+            return Err(QueryFault::Invalid.because("a condition has no `path`").into());
+        }
+        Ok(Condition::of_text(path.unwrap_or_default(), operator, value.as_deref().map(text_of)))
     }
+}
+
+fn text_of(value: &RawValue) -> Bytes {
+    Bytes::copy_from_slice(value.get().as_bytes())
+}
+
+type DefaultsInput = BTreeMap<String, Box<RawValue>>;
+
+fn defaults_of(input: &DefaultsInput) -> Vec<(String, Bytes)> {
+    input.iter().map(|(path, value)| (path.clone(), text_of(value))).collect()
+}
+
+/// One JSON Pointer or several. A `-` before one makes its order descending.
+#[derive(Deserialize, ToSchema)]
+#[serde(untagged, expecting = "`sort` must be a path or an array of paths")]
+enum SortInput {
+    One(String),
+    Several(Vec<String>),
+}
+
+/// The order, the limit and the defaults in the query parameters of live state.
+pub(super) fn state_options(call: &Call) -> Result<StateOptions, Problem> {
+    let mut options = StateOptions::default();
+    options.limit = call.query("limit")?;
+    options.is_reverse = call.flag("reverse")?;
+    options.sort = match call.query::<String>("sort")? {
+        Some(text) if text.starts_with('[') => serde_json::from_str(&text).map_err(|error| invalid("sort", error))?,
+        path => path.into_iter().collect(),
+    };
+    if let Some(text) = call.query_bytes("defaults") {
+        options.defaults = defaults_of(&serde_json::from_slice(&text).map_err(|error| invalid("defaults", error))?);
+    }
+    Ok(options)
 }
 
 /// The conditions in the query parameter `where`.
 pub(super) fn conditions(call: &Call) -> Result<Vec<Condition>, Problem> {
     let Some(text) = call.query_bytes("where") else { return Ok(Vec::new()) };
     let inputs: Vec<FilterInput> = serde_json::from_slice(&text).map_err(|error| invalid("where", error))?;
-    Ok(inputs.into_iter().map(Condition::from).collect())
+    inputs.into_iter().map(FilterInput::into_condition).collect()
 }
 
 /// Adds the members that select documents to a struct, and `take_query`. serde's `flatten` cannot reject unknown members.
@@ -97,6 +144,10 @@ macro_rules! with_selection {
             #[serde(default, rename = "where")]
             #[schema(max_items = 32)]
             conditions: Vec<FilterInput>,
+            /// By JSON Pointer: the value that conditions and totals use if an object does not have that member.
+            #[serde(default)]
+            #[schema(value_type = Object)]
+            defaults: DefaultsInput,
             /// Only keys that begin with this.
             prefix: Option<String>,
             prefix_base64: Option<String>,
@@ -117,7 +168,9 @@ macro_rules! with_selection {
         impl $name {
             fn take_query(&mut self, call: &Call) -> Result<Query, Problem> {
                 let mut query = Query::new(call.keyspace()?);
-                query.conditions = self.conditions.drain(..).map(Condition::from).collect();
+                let conditions = self.conditions.drain(..).map(FilterInput::into_condition);
+                query.conditions = conditions.collect::<Result<_, _>>()?;
+                query.options.defaults = defaults_of(&self.defaults);
                 query.prefix = edits::bytes("prefix", self.prefix.take(), self.prefix_base64.take())?.unwrap_or_default();
                 query.start = edits::bytes("start", self.start.take(), self.start_base64.take())?.unwrap_or_default();
                 query.end = edits::bytes("end", self.end.take(), self.end_base64.take())?.filter(|end| !end.is_empty());
@@ -131,9 +184,16 @@ macro_rules! with_selection {
 
 with_selection! {
     struct FindInput {
-        /// The JSON Pointer whose values order the documents. Default: the order of the keys.
-        sort: Option<String>,
-        /// Descending order.
+        /// The paths whose values order the documents. Default: the order of the keys.
+        sort: Option<SortInput>,
+        /// Leave out this many of the first results. `after` continues behind them.
+        #[serde(default)]
+        #[schema(maximum = 100_000)]
+        skip: u64,
+        /// Return only the values at these JSON Pointers, and no contexts.
+        #[serde(default)]
+        fields: Vec<String>,
+        /// Reverse the order.
         #[serde(default)]
         reverse: bool,
         /// Default: 100.
@@ -217,7 +277,13 @@ struct FoundPage {
 async fn find_documents(call: Call) -> Reply {
     let mut input: FindInput = call.json()?;
     let mut query = input.take_query(&call)?;
-    query.sort = input.sort;
+    match input.sort {
+        Some(SortInput::One(path)) => query.add_sort(path),
+        Some(SortInput::Several(paths)) => paths.into_iter().for_each(|path| query.add_sort(path)),
+        None => {}
+    }
+    query.options.skip = input.skip.try_into().unwrap_or(u32::MAX);
+    query.options.fields = input.fields;
     query.is_reverse = input.reverse;
     query.limit = scans::limit(input.limit)?;
     query.has_contexts = input.context.unwrap_or(true);

@@ -26,6 +26,8 @@ pub(super) struct StateObject {
     items: Vec<ListedKey>,
     /// Keys that do not exist, or do not match `where`.
     gone: Vec<KeyText>,
+    /// With `limit`: all keys of the view in their order, if that has changed.
+    order: Option<Vec<KeyText>>,
     /// For reads that must include this event.
     token: String,
 }
@@ -34,6 +36,8 @@ pub(super) struct StateObject {
 #[derive(Serialize)]
 struct StateEnd {
     gone: Vec<KeyText>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order: Option<Vec<KeyText>>,
     token: String,
 }
 
@@ -52,6 +56,14 @@ impl StateStream {
         request.keyspace = keyspace;
         request.prefix = prefix;
         request.conditions = queries::conditions(call)?;
+        request.options = queries::state_options(call)?;
+        if let Some(key) = call.query_bytes("key") {
+            if !request.prefix.is_empty() {
+                return Err(invalid("key", "it cannot be combined with `prefix`"));
+            }
+            request.prefix = key;
+            request.options.is_one_key = true;
+        }
         let not_a_cursor = || invalid("cursor", "pass the `id` of an event of a stream with `state`");
         let after = cursor.filter(|text| *text != NO_CURSOR);
         request.after = after.map(|text| parse_state_cursor(text).ok_or_else(not_a_cursor)).transpose()?;
@@ -75,7 +87,8 @@ impl StateStream {
         let id = cursor.as_ref().map(|cursor| id_line(&state_cursor_text(cursor))).unwrap_or_default();
         if !page.keys.is_empty() {
             let mut items = Items::default();
-            let mut rest = StateEnd { gone: Vec::new(), token: BASE64.encode(&page.token) };
+            let order = page.order.as_ref().map(|keys| keys.iter().map(|key| KeyText::of(key)).collect());
+            let mut rest = StateEnd { gone: Vec::new(), order, token: BASE64.encode(&page.token) };
             for (key, read) in &page.keys {
                 if read.view.siblings.is_empty() {
                     rest.gone.push(KeyText::of(key));
