@@ -62,6 +62,29 @@ impl Filter {
         self.compare(path, Operator::OneOf, &values.into_iter().collect())
     }
 
+    /// The field has none of at most 1,000 values, or does not exist.
+    pub fn none_of<V: Into<Value>>(self, path: &str, values: impl IntoIterator<Item = V>) -> Self {
+        self.compare(path, Operator::NoneOf, &values.into_iter().collect())
+    }
+
+    /// The field is a string that contains `part`. The type `text` ignores case and accents.
+    pub fn contains(self, path: &str, part: &str) -> Self {
+        self.compare(path, Operator::Contains, &part.into())
+    }
+
+    /// At least one of these filters matches.
+    pub fn any_of(mut self, alternatives: impl IntoIterator<Item = Self>) -> Self {
+        let groups: Vec<_> = alternatives.into_iter().map(|filter| filter.conditions).collect();
+        self.conditions.push(Condition::any_of(&groups));
+        self
+    }
+
+    /// One element of an array matches a filter, whose paths begin at that element. The empty path is the element itself.
+    pub fn element(mut self, path: &str, Self { conditions }: Self) -> Self {
+        self.conditions.push(Condition::element(pointer(path), &conditions));
+        self
+    }
+
     /// The field is a string that begins with `prefix`.
     pub fn starts_with(self, path: &str, prefix: &str) -> Self {
         self.compare(path, Operator::StartsWith, &prefix.into())

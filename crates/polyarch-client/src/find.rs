@@ -6,15 +6,19 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use polyarch_model::client::{RequestV3, ResponseV3};
-use polyarch_model::query::{GroupTotal, PAGE_DOCUMENTS_MAX, Query, QueryPage, QueryWarning, Totals, WarningCause};
+use polyarch_model::client::{RequestV3, ResponseV3, StateRequest};
+use polyarch_model::query::{
+    GroupTotal, PAGE_DOCUMENTS_MAX, Query, QueryFault, QueryPage, QueryWarning, Totals, WarningCause,
+};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::filter::{Filter, pointer};
 use crate::record::Record;
 use crate::scan::{Convert, Page, ScanStream, shown};
+use crate::state::StateWatch;
 use crate::typed;
 
 /// A query of a `doc` keyspace. Created by [`Client::find`] or [`Documents::find`](crate::Documents::find).
@@ -113,12 +117,63 @@ impl<T> Find<T> {
 
     /// Orders the documents by the value at a path without `*`: absent, null, booleans, numbers, strings, then arrays and
     /// objects. Keys order ties. Without a suitable index, the query fails after 10,000 documents.
+    ///
+    /// A `-` before the path makes its order descending.
     pub fn sort(mut self, path: &str) -> Self {
-        self.pages.query.sort = Some(pointer(path));
+        self.pages.query.sort = None;
+        self.pages.query.options.then_by.clear();
+        self.then_sort(path)
+    }
+
+    /// Orders the ties of the earlier paths, as in `.sort("stage").then_sort("-created")`.
+    pub fn then_sort(mut self, path: &str) -> Self {
+        let descending = path.strip_prefix('-').map(|path| format!("-{}", pointer(path)));
+        self.pages.query.add_sort(descending.unwrap_or_else(|| pointer(path)));
         self
     }
 
-    /// Returns the documents in descending order.
+    /// Leaves out the first results, at most 100,000. A cursor continues behind them.
+    pub fn skip(mut self, documents: u64) -> Self {
+        self.pages.query.options.skip = documents.try_into().unwrap_or(u32::MAX);
+        self
+    }
+
+    /// Returns only the values at these paths, and [no contexts](Self::without_contexts).
+    pub fn fields(mut self, paths: &[impl AsRef<str>]) -> Self {
+        self.pages.query.options.fields = paths.iter().map(|path| pointer(path.as_ref())).collect();
+        self
+    }
+
+    /// Conditions and totals use this value if an object does not have the member, as `#[serde(default)]` does.
+    pub fn with_default(mut self, path: &str, value: impl Into<Value>) -> Self {
+        self.pages.query.options.defaults.push((pointer(path), value.into().to_string().into()));
+        self
+    }
+
+    /// Follows the results as [live state](Client::watch_state). An order needs a limit of at most 1,000, and
+    /// [`StateUpdate::order`](crate::StateUpdate::order) reports it. If a document leaves, the next one follows.
+    ///
+    /// # Errors
+    /// As [`Client::watch_matching`], and if the query has a start, an end, a cursor, a skip or selected fields.
+    pub async fn watch(self) -> Result<StateWatch, Error> {
+        let Pages { client, query, remaining, .. } = self.pages;
+        let is_bounded = !query.start.is_empty() || query.end.is_some() || query.after.is_some();
+        if is_bounded || query.options.skip > 0 || !query.options.fields.is_empty() {
+            let cause = "a live view has only a prefix, conditions, an order and a limit";
+            return Err(Error::Refused(QueryFault::Invalid.because(cause)));
+        }
+        let mut request = StateRequest::default();
+        request.keyspace = query.keyspace;
+        request.prefix = query.prefix;
+        request.conditions = query.conditions;
+        request.options.limit = (remaining < u64::MAX).then(|| remaining.try_into().unwrap_or(u32::MAX));
+        request.options.sort = query.sort.into_iter().chain(query.options.then_by).collect();
+        request.options.is_reverse = query.is_reverse;
+        request.options.defaults = query.options.defaults;
+        StateWatch::of(&client, request).await
+    }
+
+    /// Reverses the order.
     pub fn reverse(mut self) -> Self {
         self.pages.query.is_reverse = true;
         self
@@ -154,8 +209,8 @@ impl<T> Find<T> {
     /// A node works on one request for about a second, so a page can be short or empty before the end.
     ///
     /// # Errors
-    /// As [`Client::get`]. [`Refusal::Malformed`](crate::Refusal::Malformed) if the query is invalid. The query keeps its
-    /// position, so the call can be repeated.
+    /// As [`Client::get`]. [`Refusal::Malformed`](crate::Refusal::Malformed) with a [`QueryFault`] if the query is
+    /// invalid. The query keeps its position, so the call can be repeated.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         self.pages.next_page().await
     }
@@ -250,6 +305,7 @@ impl Pages {
         let mut query = self.query.clone();
         query.totals = Some(totals);
         query.sort = None;
+        query.options.skip = 0;
         query.is_reverse = false;
         query.after = None;
         loop {

@@ -182,7 +182,8 @@ pub use polyarch_model::edit::{Action, Edit, ExplainedField, Explanation, FieldO
 pub use polyarch_model::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
 pub use polyarch_model::placements::{HolderView, PlacementView};
 pub use polyarch_model::query::{
-    GroupTotal, IndexReport, IndexState, IndexSuggestion, IndexView, Misfits, Operator, QueryWarning, WarningCause,
+    GroupTotal, IndexReport, IndexState, IndexSuggestion, IndexView, Misfits, Operator, QueryFault, QueryWarning,
+    WarningCause,
 };
 pub use polyarch_model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_model::ranges::{RangesView, RoutingCounts};

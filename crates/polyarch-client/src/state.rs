@@ -40,6 +40,8 @@ pub struct StateUpdate {
     pub cursor: Option<StateCursor>,
     /// A session token for reads that must include this update.
     pub token: Bytes,
+    /// In a view with a limit: all its keys in their order, if that has changed.
+    pub order: Option<Vec<Bytes>>,
 }
 
 /// The live state of a keyspace, as a [`Stream`]. From [`Client::watch_state`].
@@ -111,6 +113,18 @@ impl Client {
         StateWatch::start(self, keyspace, prefix.as_ref(), Filter::new(), Some(cursor)).await
     }
 
+    /// Live state of one key. If it is absent, the listing is empty.
+    ///
+    /// # Errors
+    /// As for [`Client::get`]. The node must run 0.7 or later.
+    pub async fn watch_key(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<StateWatch, Error> {
+        let mut request = StateRequest::default();
+        request.keyspace = keyspace.to_owned();
+        request.prefix = Bytes::copy_from_slice(key.as_ref());
+        request.options.is_one_key = true;
+        StateWatch::of(self, request).await
+    }
+
     /// Live state of the documents that match a filter. A document that stops matching is reported without a record.
     ///
     /// With a cursor, it resumes as [`Client::watch_state_after`] does, and can then report keys that the copy does not
@@ -142,6 +156,10 @@ impl StateWatch {
         request.prefix = Bytes::copy_from_slice(prefix);
         request.after = after;
         request.conditions = filter.conditions;
+        Self::of(client, request).await
+    }
+
+    pub(crate) async fn of(client: &Client, mut request: StateRequest) -> Result<Self, Error> {
         let token = client.seen.as_ref().and_then(|seen| seen.token());
         let seen = token.map(|token| Arc::new(Seen::resumed(&token).expect("a session's token is well-formed")));
         let own = Client { nodes: Arc::new(client.nodes.detached()), seen, ..client.clone() };
@@ -172,7 +190,7 @@ impl StateWatch {
         }
         if !page.keys.is_empty() {
             let keys = page.keys.into_iter().map(|(key, read)| (key, Record::of(read))).collect();
-            self.events.push_back(StateEvent::Keys(StateUpdate { keys, cursor, token: page.token }));
+            self.events.push_back(StateEvent::Keys(StateUpdate { keys, cursor, token: page.token, order: page.order }));
         }
         self.events.extend(synced.map(StateEvent::Synced));
     }

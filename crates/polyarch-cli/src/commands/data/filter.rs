@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 /// Of two spellings that start at the same place, the first applies.
-const OPERATORS: [(&str, Operator); 10] = [
+const OPERATORS: [(&str, Operator); 12] = [
     ("<>", Operator::NotEqual),
     ("!=", Operator::NotEqual),
     ("<=", Operator::AtMost),
@@ -17,6 +17,8 @@ const OPERATORS: [(&str, Operator); 10] = [
     ("<", Operator::Less),
     (">", Operator::Greater),
     (" one-of ", Operator::OneOf),
+    (" none-of ", Operator::NoneOf),
+    (" contains ", Operator::Contains),
     (" starts-with ", Operator::StartsWith),
 ];
 /// The operators without a value.
@@ -24,7 +26,7 @@ const SUFFIXES: [(&str, Operator); 3] =
     [(" mistyped", Operator::Mistyped), (" exists", Operator::Exists), (" absent", Operator::Absent)];
 
 const FORM: &str = "expected a condition such as /customer=ada, '/total>=100', '/stage one-of new,paid', \
-    '/name starts-with A', '/note exists' or '/note absent'; a shell needs the quotes";
+    '/name contains A', '/tags/*=sale', '/note exists' or '/note absent'; a shell needs the quotes";
 
 /// A condition on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +75,7 @@ impl Condition {
         let value = document::parse(json.as_bytes()).ok()?;
         let other = match (self.operator, &value) {
             // A string differs from every other value, so its matches would show no mistake.
-            (Operator::NotEqual, _) | (_, Value::String(_)) => return None,
+            (Operator::NotEqual | Operator::NoneOf, _) | (_, Value::String(_)) => return None,
             (Operator::OneOf, Value::Array(values)) => values.iter().map(as_string).collect(),
             // As text, 9 is greater than 10.
             (Operator::Less | Operator::AtMost | Operator::Greater | Operator::AtLeast, _) => return None,
@@ -88,14 +90,10 @@ impl Condition {
         let path = if is_ambiguous { Value::from(&*self.path).to_string() } else { self.path.clone() };
         format!("{path}{}{}", self.spelling, self.json.as_deref().unwrap_or_default())
     }
-}
 
-pub(super) fn filter_of(conditions: &[Condition]) -> Filter {
-    let mut filter = Filter::new();
-    for Condition { path, operator, json, .. } in conditions {
-        filter = filter.condition(path, *operator, json.clone().map(Into::into));
+    pub(super) fn add_to(&self, filter: Filter) -> Filter {
+        filter.condition(&self.path, self.operator, self.json.clone().map(Into::into))
     }
-    filter
 }
 
 /// Checks the path of a sort, a total or an index.
@@ -116,8 +114,8 @@ fn split_quoted_path(text: &str) -> Result<(Option<String>, &str), &'static str>
 fn value_json(operator: Operator, text: &str) -> Option<String> {
     match operator {
         Operator::Exists | Operator::Absent | Operator::Mistyped => None,
-        Operator::StartsWith if !text.starts_with('"') => Some(Value::from(text).to_string()),
-        Operator::OneOf if !text.starts_with('[') => {
+        Operator::StartsWith | Operator::Contains if !text.starts_with('"') => Some(Value::from(text).to_string()),
+        Operator::OneOf | Operator::NoneOf if !text.starts_with('[') => {
             let values: Vec<String> = text.split(',').map(str::trim).map(json_or_string).collect();
             Some(format!("[{}]", values.join(",")))
         }

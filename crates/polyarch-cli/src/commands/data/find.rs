@@ -5,11 +5,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use clap::Args;
-use polyarch_client::{Error, Find, GroupTotal, QueryPlan, Record, Session};
+use polyarch_client::{Find, GroupTotal, QueryPlan, Record, Session};
 use polyarch_http::json::TotalObject;
 use serde::Serialize;
 
-use super::filter::{Condition, filter_of, parse_path};
+use super::expression::{OrderArguments, Paths, Term, filter_of};
+use super::filter::{Condition, parse_path};
 use super::scan::{note_conflicts, print_key, print_record};
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::failure::Failure;
@@ -21,10 +22,15 @@ use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word
 All conditions must hold. Quote those with <, >, !, * or a space, which a shell would interpret:
   /customer=ada             also !=, <, <=, > and >=; comparisons hold within one type
   '/stage one-of new,paid'  or a JSON array
+  '/stage none-of new,paid' also if it is absent
   '/name starts-with Lo'
+  '/name contains lace'     without case and accents if the path has the type text
   '/note exists'            also if it is null
   '/note absent'
   '/total mistyped'         its value does not fit the type of `polyarch keyspace type`
+The argument `or` divides alternatives, and parentheses group conditions:
+  /stage=new '(' /owner=ada or /author=ada ')'
+  '/items has' '(' /sku=tea '/qty>1' ')'    both hold for one element
 A path is a JSON Pointer, in which * is any element or member. Write a path that contains an operator as a JSON string. \
 A value is JSON if it parses, and otherwise a string: /zip=8001 is a number, and '/zip=\"8001\"' is a string. If the path has \
 a type, the value is read as that type. A warning names the values that the query could not compare or add.
@@ -38,6 +44,7 @@ Prints documents as `polyarch scan` does, also with --json. A query is not a sna
 
 Examples:
   polyarch find orders /customer=ada '/total>=100' --sort /created --reverse --limit 20
+  polyarch find orders --sort /stage,-/created --skip 40 --limit 20 --fields /customer,/total
   polyarch find orders '/tags/*=sale' --count
   polyarch find orders /stage=sent --sum /total --by /shop
   polyarch find orders /customer=ada --explain")]
@@ -45,8 +52,8 @@ pub(crate) struct FindCommand {
     /// Name or id of a keyspace of the kind doc
     keyspace: String,
     /// Such as /customer=ada or '/total>=100'
-    #[arg(value_name = "CONDITION", value_parser = Condition::parse)]
-    conditions: Vec<Condition>,
+    #[arg(value_name = "CONDITION", value_parser = Term::parse)]
+    conditions: Vec<Term>,
     /// Only keys that start with this prefix
     #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
     prefix: OsString,
@@ -56,26 +63,25 @@ pub(crate) struct FindCommand {
     /// Only keys less than this one
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     before: Option<OsString>,
-    /// Order by the value at this path instead of the key
-    #[arg(long, value_name = "PATH", value_parser = parse_path, conflicts_with_all = TOTALS)]
-    sort: Option<String>,
-    /// List in descending order
-    #[arg(long, conflicts_with_all = TOTALS)]
-    reverse: bool,
-    /// Stop after this many documents
+    #[command(flatten)]
+    order: OrderArguments,
+    /// Leave out this many of the first documents
     #[arg(long, value_name = "N", conflicts_with_all = TOTALS)]
-    limit: Option<u64>,
+    skip: Option<u64>,
+    /// Print only the values at these paths, as in /customer,/total
+    #[arg(long, value_name = "PATH", value_parser = Paths::parse, conflicts_with_all = TOTALS)]
+    fields: Vec<Paths>,
     /// Print keys without documents
     #[arg(long, conflicts_with_all = TOTALS)]
     keys_only: bool,
     /// Print the number of matching documents
-    #[arg(long)]
+    #[arg(long, conflicts_with = "order")]
     count: bool,
     /// Print the exact sum of the numbers at this path
-    #[arg(long, value_name = "PATH", value_parser = parse_path)]
+    #[arg(long, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
     sum: Option<String>,
     /// Count and sum separately for each value at this path
-    #[arg(long, value_name = "PATH", value_parser = parse_path)]
+    #[arg(long, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
     by: Option<String>,
     /// Run the query, and print its index and the number of documents that it read instead of its results
     #[arg(long)]
@@ -104,7 +110,8 @@ impl FindCommand {
         connection.run(async |connection| {
             let session = self.session.session(&self.read.client(&connection.client))?;
             let mut output = Output::stdout();
-            let mut find = self.ordered(self.query(&session, &self.conditions));
+            let find = self.order.apply(self.query(&session, &self.conditions)?);
+            let mut find = find.skip(self.skip.unwrap_or(0)).fields(&Paths::all(&self.fields));
             let (results, has_matches) = if self.count || self.sum.is_some() || self.by.is_some() {
                 let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
                 self.print_totals(&totals, &mut output)?;
@@ -120,7 +127,7 @@ impl FindCommand {
             for warning in &find.plan().warnings {
                 warn(&warning.message(&self.keyspace));
             }
-            if !has_matches && self.limit != Some(0) {
+            if !has_matches && self.order.limit != Some(0) && self.skip.is_none() {
                 // The result is complete, so an error here must not fail the command.
                 let _ = self.note_other_reading(&session).await;
             }
@@ -128,8 +135,8 @@ impl FindCommand {
         })
     }
 
-    fn query(&self, session: &Session, conditions: &[Condition]) -> Find {
-        let mut find = session.find(&self.keyspace, filter_of(conditions)).prefix(self.prefix.as_bytes());
+    fn query(&self, session: &Session, conditions: &[Term]) -> Result<Find, Failure> {
+        let mut find = session.find(&self.keyspace, filter_of(conditions)?).prefix(self.prefix.as_bytes());
         if let Some(after) = &self.after {
             find = find.start([after.as_bytes(), b"\0"].concat());
         }
@@ -137,17 +144,7 @@ impl FindCommand {
             find = find.end(before.as_bytes());
         }
         // Only JSON records have contexts.
-        if self.json && !self.keys_only { find } else { find.without_contexts() }
-    }
-
-    fn ordered(&self, mut find: Find) -> Find {
-        if let Some(path) = &self.sort {
-            find = find.sort(path);
-        }
-        if self.reverse {
-            find = find.reverse();
-        }
-        find.limit(self.limit.unwrap_or(u64::MAX))
+        Ok(if self.json && !self.keys_only { find } else { find.without_contexts() })
     }
 
     /// Returns the number of documents.
@@ -219,14 +216,17 @@ impl FindCommand {
     }
 
     /// Prints a note if documents match once one value, or each value, is read as a string.
-    async fn note_other_reading(&self, session: &Session) -> Result<(), Error> {
-        let others = self.conditions.iter().enumerate().filter_map(|(at, one)| Some((at, one.with_strings()?)));
+    async fn note_other_reading(&self, session: &Session) -> Result<(), Failure> {
+        let others = self.conditions.iter().enumerate().filter_map(|(at, term)| match term {
+            Term::Condition(one) => Some((at, one.with_strings()?)),
+            _ => None,
+        });
         let others: Vec<(usize, Condition)> = others.collect();
         let together = (others.len() > 1).then_some(&others[..]);
         for changes in others.chunks(1).chain(together) {
             let mut conditions = self.conditions.clone();
-            changes.iter().for_each(|(at, other)| conditions[*at] = other.clone());
-            if self.query(session, &conditions).limit(1).next().await?.is_some() {
+            changes.iter().for_each(|(at, other)| conditions[*at] = Term::Condition(other.clone()));
+            if self.query(session, &conditions)?.limit(1).next().await?.is_some() {
                 let words: Vec<String> =
                     changes.iter().map(|(_, other)| shell_word(Path::new(&other.text()))).collect();
                 let words = printable_line(&words.join(" "));

@@ -10,6 +10,7 @@ mod decoder;
 pub(crate) mod delete;
 pub(crate) mod document;
 pub(crate) mod expiry;
+mod expression;
 mod filter;
 pub(crate) mod find;
 mod forms;

@@ -14,8 +14,16 @@ use crate::terminal::{Output, escaped, note};
 #[serde(tag = "event", rename_all = "lowercase")]
 enum EventObject {
     Reset,
-    Keys { items: Vec<RecordObject>, gone: Vec<KeyText>, cursor: Option<String> },
-    Synced { cursor: String },
+    Keys {
+        items: Vec<RecordObject>,
+        gone: Vec<KeyText>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        order: Option<Vec<KeyText>>,
+        cursor: Option<String>,
+    },
+    Synced {
+        cursor: String,
+    },
 }
 
 pub(super) fn print_json(event: &StateEvent, output: &mut Output) -> Result<(), Failure> {
@@ -45,7 +53,8 @@ fn keys_object(update: &StateUpdate) -> EventObject {
             None => gone.push(KeyText::of(key)),
         }
     }
-    EventObject::Keys { items, gone, cursor: update.cursor.as_ref().map(state_cursor_text) }
+    let order = update.order.as_ref().map(|keys| keys.iter().map(|key| KeyText::of(key)).collect());
+    EventObject::Keys { items, gone, order, cursor: update.cursor.as_ref().map(state_cursor_text) }
 }
 
 fn print_keys(update: &StateUpdate, output: &mut Output) -> Result<(), Failure> {
@@ -61,6 +70,10 @@ fn print_keys(update: &StateUpdate, output: &mut Output) -> Result<(), Failure> 
             output.flush()?;
             note(&format!("`{key}` has concurrent values; the latest are printed, and --json shows all of them"));
         }
+    }
+    if let Some(order) = &update.order {
+        let keys: Vec<String> = order.iter().map(|key| escaped(key)).collect();
+        output.line(format_args!("order\t{}", keys.join("\t")))?;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt};
 use polyarch_client::{Cursor, Error, Session, StateCursor, Watch, WatchEvent, WriteEvent};
 use polyarch_http::json::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor};
 
-use super::filter::{Condition, filter_of};
+use super::expression::{OrderArguments, Term, filter_of};
 use super::state;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
@@ -40,7 +40,11 @@ the line `key`, KEY and its values, or `gone` and KEY. A slow reader skips versi
 local copy. With --json, \"event\" is reset, keys or synced, and each of \"items\" is a line of `scan --json`:
   {\"event\": \"keys\", \"items\": [..], \"gone\": [{\"key\"}], \"cursor\"}
 
+With --state and --limit, the copy has the first documents of a query. The line `order`, or \"order\" in JSON, lists its \
+keys whenever their order changes. With --limit or --key, a resumption begins with `reset`.
+
 Examples:
+  polyarch watch orders --state --sort -/created --limit 20
   polyarch watch orders --prefix shop-7/ --state
   polyarch watch cards --state --where /assignee=ada
   polyarch watch settings --prefix limits/
@@ -58,8 +62,13 @@ pub(crate) struct WatchCommand {
     #[arg(long)]
     state: bool,
     /// With --state: only documents that match this condition of `polyarch find`; others are `gone`. Can be repeated
-    #[arg(long = "where", value_name = "CONDITION", requires = "state", value_parser = Condition::parse)]
-    conditions: Vec<Condition>,
+    #[arg(long = "where", value_name = "CONDITION", requires = "state", value_parser = Term::parse)]
+    conditions: Vec<Term>,
+    /// With --state: only this key
+    #[arg(long, requires = "state", conflicts_with_all = ["prefix", "conditions", "order"], allow_negative_numbers = true)]
+    key: Option<OsString>,
+    #[command(flatten)]
+    order: OrderArguments,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -76,6 +85,9 @@ enum After {
 
 impl WatchCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        if self.order.is_given() && !self.state {
+            return Err(Failure::usage("--sort, --reverse and --limit need --state"));
+        }
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
             if self.state { self.watch_state(&session).await } else { self.watch_changes(&session).await }
@@ -102,7 +114,14 @@ impl WatchCommand {
             Some(After::Changes(_)) => return Err(Failure::usage("the cursor is of changes; omit --state or --after")),
             None => None,
         };
-        let watch = session.watch_matching(&self.keyspace, self.prefix(), filter_of(&self.conditions), cursor).await?;
+        let filter = filter_of(&self.conditions)?;
+        let watch = if let Some(key) = &self.key {
+            session.watch_key(&self.keyspace, key.as_bytes()).await?
+        } else if self.order.is_given() {
+            self.order.apply(session.find(&self.keyspace, filter).prefix(self.prefix())).watch().await?
+        } else {
+            session.watch_matching(&self.keyspace, self.prefix(), filter, cursor).await?
+        };
         note(&format!("watching the state of `{}`", self.keyspace));
         follow(watch, if self.json { state::print_json } else { state::print_text }).await
     }

@@ -1,0 +1,156 @@
+//! Conditions with `or` and parentheses, and the order of their documents.
+
+use clap::Args;
+use polyarch_client::{Filter, Find};
+
+use super::filter::{Condition, parse_path};
+use crate::failure::Failure;
+
+/// More than a node accepts. It bounds the recursion.
+const DEPTH_MAX: usize = 16;
+
+/// One argument of an expression.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Term {
+    Condition(Condition),
+    And,
+    Or,
+    /// The path of an array, before the conditions on one of its elements.
+    Has(String),
+    Open,
+    Close,
+}
+
+impl Term {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        match text {
+            "and" | "AND" => Ok(Self::And),
+            "or" | "OR" => Ok(Self::Or),
+            "(" => Ok(Self::Open),
+            ")" => Ok(Self::Close),
+            _ if text.starts_with('(') => Err("pass each parenthesis as its own argument".to_owned()),
+            _ => match (Condition::parse(text), text.strip_suffix(" has")) {
+                (Err(_), Some(path)) => parse_path(path).map(Self::Has),
+                (Ok(_), _)
+                    if [" or /", " OR /", " and /"].iter().any(|word| text.contains(word)) && !text.ends_with('"') =>
+                {
+                    Err("pass each condition and `or` as its own argument, or the value as a JSON string".to_owned())
+                }
+                (condition, _) => condition.map(Self::Condition),
+            },
+        }
+    }
+}
+
+pub(super) fn filter_of(terms: &[Term]) -> Result<Filter, Failure> {
+    if terms.is_empty() {
+        return Ok(Filter::new());
+    }
+    alternatives(&mut terms.iter(), 0).map(joined).map_err(Failure::usage)
+}
+
+/// Reads up to the closing parenthesis, or at depth 0 to the end.
+fn alternatives(terms: &mut std::slice::Iter<'_, Term>, depth: usize) -> Result<Vec<Filter>, &'static str> {
+    if depth > DEPTH_MAX {
+        return Err("the parentheses are nested too deeply");
+    }
+    let mut all = Vec::new();
+    let mut group = Filter::new();
+    loop {
+        group = match terms.next() {
+            Some(Term::Condition(condition)) => condition.add_to(group),
+            Some(Term::And) => group,
+            Some(Term::Open) => group.any_of(alternatives(terms, depth + 1)?),
+            Some(Term::Has(path)) => match terms.next() {
+                Some(Term::Open) => group.element(path, joined(alternatives(terms, depth + 1)?)),
+                _ => return Err("`has` needs conditions in parentheses, as in '/items has' '(' /sku=a /qty=2 ')'"),
+            },
+            _ if group == Filter::new() => return Err("a condition is missing beside `or`, or inside parentheses"),
+            Some(Term::Or) => {
+                all.push(group);
+                Filter::new()
+            }
+            end if end.is_some() != (depth > 0) => return Err("the parentheses do not match"),
+            _ => {
+                all.push(group);
+                return Ok(all);
+            }
+        };
+    }
+}
+
+fn joined(mut alternatives: Vec<Filter>) -> Filter {
+    if alternatives.len() == 1 { alternatives.remove(0) } else { Filter::new().any_of(alternatives) }
+}
+
+#[derive(Debug, Args)]
+#[group(id = "order", multiple = true)]
+pub(super) struct OrderArguments {
+    /// Order by the values at these paths instead of the key. A - makes one descending, as in /stage,-/created
+    #[arg(long, value_name = "PATH", value_parser = Paths::parse, allow_hyphen_values = true)]
+    sort: Vec<Paths>,
+    /// Reverse the order
+    #[arg(long)]
+    reverse: bool,
+    /// Only this many of the first documents
+    #[arg(long, value_name = "N")]
+    pub(super) limit: Option<u64>,
+}
+
+impl OrderArguments {
+    pub(super) fn is_given(&self) -> bool {
+        !self.sort.is_empty() || self.reverse || self.limit.is_some()
+    }
+
+    pub(super) fn apply(&self, find: Find) -> Find {
+        let find = Paths::all(&self.sort).into_iter().fold(find, Find::then_sort).limit(self.limit.unwrap_or(u64::MAX));
+        if self.reverse { find.reverse() } else { find }
+    }
+}
+
+/// Paths between commas. A comma that no path follows is part of a name.
+#[derive(Debug, Clone)]
+pub(super) struct Paths(Vec<String>);
+
+impl Paths {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let mut paths: Vec<String> = Vec::new();
+        for part in text.split(',') {
+            match paths.last_mut() {
+                Some(last) if !part.trim_start_matches([' ', '-']).starts_with('/') => last.extend([",", part]),
+                _ => paths.push(part.trim_start().to_owned()),
+            }
+        }
+        paths.iter().try_for_each(|path| parse_path(path.strip_prefix('-').unwrap_or(path)).map(drop))?;
+        Ok(Self(paths))
+    }
+
+    pub(super) fn all(lists: &[Self]) -> Vec<&str> {
+        lists.iter().flat_map(|paths| &paths.0).map(String::as_str).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(text: &str) -> Option<Filter> {
+        filter_of(&text.split('|').map(Term::parse).collect::<Result<Vec<_>, _>>().ok()?).ok()
+    }
+
+    #[test]
+    fn or_divides_groups_and_parentheses_nest_them() {
+        let [a, b, c] = ["a", "b", "c"].map(|name| move || Filter::new().equal(name, 1));
+        assert_eq!(parsed("/a=1|/b=1|or|/c=1"), Some(Filter::new().any_of([a().equal("b", 1), c()])));
+        assert_eq!(parsed("/a=1|and|(|/b=1|or|/c=1|)"), Some(a().any_of([b(), c()])));
+        assert_eq!(parsed("/a=1|/l has|(|/b=1|)"), Some(a().element("l", b())));
+        for text in ["/a=1|or", "or|/a=1", "(|/a=1", "/a=1|)", "(|)", "/l has|/b=1", "/a=1 or /b=1"] {
+            assert_eq!(parsed(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_comma_divides_paths_and_can_be_in_a_name() {
+        assert_eq!(Paths::parse("/last, first,-/b,/c").unwrap().0, ["/last, first", "-/b", "/c"]);
+    }
+}
