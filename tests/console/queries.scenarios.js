@@ -65,6 +65,21 @@ export function queryScenarios(scenario, cluster) {
         await see(region(page, 'Keys').getByRole('alert'), '/a~9');
     });
 
+    scenario('warns of a number in a string until its type is declared', async (open) => {
+        await cluster.api(1, 'PUT', '/keyspaces/prices', { kind: 'doc' });
+        await cluster.write(1, { keyspace: 'prices', key: 'tea', value: '{"price":"12.50"}' });
+        const path = dataPath({ keyspace: 'prices', where: '/price>=9' });
+        const page = await open(1, path, 'admin');
+        await see(page, 'had a number in a string');
+        await link(page, 'Structure').click();
+        await button(page, 'Add a type').click();
+        await field(modal(page), 'Path').fill('/price');
+        await confirm(page, 'Declare');
+        await closed(page);
+        await page.goto(`${cluster.url(1)}/#/${path}`);
+        await eventually(() => listed(page), ['tea']);
+    });
+
     scenario('shows the progress of a query, and ends it with its filter or page', async (open) => {
         const page = await open(1, 'cluster');
         // The first response of each query is empty, and the second never arrives.

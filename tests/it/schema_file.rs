@@ -13,6 +13,9 @@ id_span = 1000
 [keyspaces.bank.fields]
 "/cents" = { type = "integer" }
 
+[keyspaces.k]
+kind = "mv"
+
 [keyspaces.orders]
 kind = "doc"
 require = ["/customer"]
@@ -40,8 +43,8 @@ fn a_file_is_applied_once_in_a_placement_and_its_export_is_the_same_file() {
     let placed = |line: &str| cluster.at(1, &format!("{line} --placement eu"));
     placed("certify voters 1").ok();
     let apply = |text: &str, options: &str| placed(&format!("schema apply {}{options}", file(&cluster, text)));
-    apply(&SCHEMA.replace("indexes", "indices"), "").exits(2).says("line 13").says("indices");
-    apply(&SCHEMA.replace("\"text\"", "\"txt\""), "").exits(2).says("line 16").says("not a type");
+    apply(&SCHEMA.replace("indexes", "indices"), "").exits(2).says("line 16").says("indices");
+    apply(&SCHEMA.replace("\"text\"", "\"txt\""), "").exits(2).says("line 19").says("not a type");
     apply(&SCHEMA.replace("rules.first", "rules.other"), "").exits(3).says("first");
     assert_eq!(apply(SCHEMA, " --dry-run").ok().text(), apply(SCHEMA, "").ok().text());
     assert_eq!(placed("schema export").ok().text(), SCHEMA);

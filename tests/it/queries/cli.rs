@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use polyarch_client::{Client, Error, Filter, IndexState, KeyspaceKind, Refusal, StateEvent, StreamExt, TryStreamExt};
+use polyarch_client::{
+    Client, Error, Filter, IndexState, KeyspaceKind, Refusal, StateEvent, StateUpdate, StateWatch, StreamExt,
+    TryStreamExt,
+};
 use serde_json::{Value, json};
 
 use crate::support::watcher::Watcher;
@@ -52,7 +55,12 @@ async fn the_commands_find_and_index_documents() {
 }
 
 fn conditions_select_documents(cluster: &Cluster) {
-    let cases: [(&[&str], &str); 9] = [
+    let cases: [(&[&str], &str); 14] = [
+        (&["/customer=ada", "(", "/total<1", "or", "/shop=south", ")"], "b c"),
+        (&["/shop none-of north"], "c d"),
+        (&["/shop contains ut"], "c"),
+        (&["/tags has", "(", r#"""=sale"#, ")"], "a"),
+        (&["--sort", "-/customer,/total", "--skip", "1"], "b a c"),
         (&["/customer=ada", "/total>=100", "--sort", "/total", "--reverse"], "c a"),
         (&["/customer!=ada"], "d"),
         (&["/total<1", "--limit", "1"], "b"),
@@ -70,7 +78,9 @@ fn conditions_select_documents(cluster: &Cluster) {
     assert_eq!(find(cluster, &[]).ok().text(), cluster.at(1, "scan orders").ok().text());
     assert!(find(cluster, &["--prefix", "d", "--json"]).ok().json()["context"].is_string());
     assert_eq!(find(cluster, &["/zip=8001", "/total=100"]).ok().says(r#"'/zip="8001"'"#).text(), "");
-    find(cluster, &["/zip=9"]).ok().keeps_silent();
+    assert_eq!(find(cluster, &["/total=250", "--fields", "/shop"]).ok().text(), "c\t{\"shop\":\"south\"}\n");
+    find(cluster, &["/zip=9"]).ok().says("had a number in a string");
+    find(cluster, &["/total=9"]).ok().keeps_silent();
     find(cluster, &["/total"]).exits(2).says("expected a condition");
     find(cluster, &["--sort", "/tags/*"]).exits(3).says("cannot have `*`");
 }
@@ -188,4 +198,27 @@ async fn the_rust_client_pages_across_nodes_within_its_session() {
     let behind = cluster.client_of(2).with_timeout(Duration::from_secs(1)).resume(&reader.token()).unwrap();
     let result = behind.find("orders", of_ada()).count().await;
     assert!(matches!(result, Err(Error::Refused(Refusal::Behind { .. }) | Error::TimedOut { .. })), "{result:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rust_client_follows_the_first_documents_and_one_key() {
+    async fn next_update(watch: &mut StateWatch) -> StateUpdate {
+        loop {
+            if let StateEvent::Keys(update) = watch.next().await.unwrap().unwrap() {
+                return update;
+            }
+        }
+    }
+
+    let cluster = Cluster::start(1);
+    let client = cluster.client_of(1);
+    put_orders(&client).await;
+    let northern = client.find("orders", Filter::new().equal("shop", "north")).with_default("shop", "north");
+    let mut largest = northern.sort("-total").limit(2).watch().await.unwrap();
+    let mut one = client.watch_key("orders", "a").await.unwrap();
+    assert_eq!(next_update(&mut largest).await.order.unwrap(), ["a", "d"]);
+    assert!(next_update(&mut one).await.keys[0].1.is_some());
+    client.delete("orders", "a").await.unwrap();
+    assert_eq!(next_update(&mut largest).await.order.unwrap(), ["d", "b"]);
+    assert_eq!(next_update(&mut one).await.keys, [("a".into(), None)]);
 }

@@ -221,12 +221,13 @@ impl Pages {
         let indexes: Vec<&Value> = self.responses.iter().map(|page| &page["index"]).collect();
         let case = format!("{} with the indexes {}", self.query, json!(indexes));
         if self.is_totals() {
-            assert_eq!(oracle::parse_totals(self.totals()), oracle::totals(scan, &self.query), "{case}");
+            assert_eq!(oracle::parse_totals(self.totals(), &self.query), oracle::totals(scan, &self.query), "{case}");
             return;
         }
         assert_eq!(self.keys(), oracle::keys(scan, &self.query), "{case}");
         for item in self.items() {
-            assert_eq!(item["document"], scan[text(&item["key"])], "{case}");
+            assert_eq!(item["document"], oracle::selected(&scan[text(&item["key"])], &self.query), "{case}");
+            assert!(self.query["fields"].is_null() || item["context"].is_null(), "{case}");
         }
     }
 }

@@ -71,3 +71,23 @@ fn no_response_depends_on_keys_that_the_user_may_not_read() {
         ada.api.get(&format!("/keyspaces/{keyspace}/indexes")).fails(403, "forbidden");
     }
 }
+
+#[test]
+fn the_choice_of_an_index_does_not_depend_on_other_keys() {
+    let sites = Sites::start(1, "");
+    let admin = Documents::at(sites.admin(1));
+    let ada =
+        Documents::at(sites.user("ada", json!({"grants": [{"access": "read", "keyspace": "doc", "prefix": "b"}]})));
+    admin.fill_from(&json!({"b1": {"n": 1, "m": 1}, "b2": {"n": 2, "m": 1}}));
+    admin.add_index(&["/n"]);
+    admin.add_index(&["/m"]);
+    let both = json!([{"path": "/n", "value": 1}, {"path": "/m", "value": 1}]);
+    let queries = [json!({"where": both}), json!({"where": both, "sort": "/n", "limit": 1, "context": false})];
+    let responses = || queries.each_ref().map(|query| ada.run(query).responses);
+    let before = responses();
+    admin.fill((0..600).map(|number| (format!("a{number}"), json!({"n": 1, "m": "1"}))));
+    assert_eq!(responses(), before);
+    assert_ne!(*admin.run(&queries[0]).index(), before[0][0]["index"]);
+    assert_eq!(View::open(&ada.api, "keyspace=doc&sort=/n&limit=1").order, ["b1"]);
+    ada.api.get("/changes?keyspace=doc&state&key=a1").fails(403, "forbidden");
+}

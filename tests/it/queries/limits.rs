@@ -74,6 +74,7 @@ fn a_long_sort_names_the_index_with_which_it_continues() {
         pages.responses.push(reply.json());
         assert!(!pages.is_finished(), "the sort has no limit");
     };
+    assert_eq!(rejected.json()["reason"], "missing-index");
     assert_malformed(rejected, "`polyarch index add doc /n`");
     assert_eq!(pages.items().count(), 10_000);
     documents.add_index(&["/n"]);
@@ -87,4 +88,27 @@ fn totals_with_too_many_groups_are_rejected() {
     let documents = Documents::at(sites.admin(1));
     documents.put("k", &json!({"list": (0..10_001).collect::<Value>()}));
     assert_malformed(documents.post("totals", json!({"by": "/list/*"})), "at most 10000 groups");
+}
+
+#[test]
+fn each_kind_of_error_has_its_code() {
+    let sites = Sites::start(1, "");
+    let documents = Documents::at(sites.admin(1));
+    let deep = (0..5).fold(json!([]), |inner, _| json!([{"op": "any", "value": [inner]}]));
+    for (query, reason) in [
+        (json!({"where": deep}), "query-limit"),
+        (json!({"skip": 100_001}), "query-limit"),
+        (json!({"sort": vec!["/a"; 9]}), "query-limit"),
+        (json!({"sort": "/a", "skip": 10_000}), "missing-index"),
+        (json!({"sort": "/a", "after": "AAAA"}), "invalid-cursor"),
+        (json!({"where": [{"op": "any", "value": [[{"value": 1}]]}]}), "invalid-query"),
+        (json!({"where": [{"path": "/a", "op": "element", "value": [{"path": "b", "value": 1}]}]}), "invalid-query"),
+    ] {
+        assert_eq!(documents.post("find", query.clone()).fails(400, "malformed").json()["reason"], reason, "{query}");
+    }
+    for (parameters, cause) in
+        [("sort=/a", "needs a limit"), ("limit=1001", "from 1 to 1000"), ("key=", "needs that key")]
+    {
+        assert_malformed(documents.api.get(&format!("/changes?keyspace=doc&state&{parameters}")), cause);
+    }
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use polyarch_store::host::raise_descriptor_limit_by;
+use serde_json::json;
 
 use super::stream::{Stream, View};
 use crate::http::api::{Api, Sites, text};
@@ -126,4 +127,30 @@ fn idle_listeners_add_little_to_the_cost_of_other_writes() {
         assert_eq!(next_key(stream), prefix(number));
         view.reaches(&[&prefix(number + 1)]);
     }
+}
+
+#[test]
+#[ignore = "long; .ci/long runs it"]
+fn views_of_other_values_add_little_to_the_cost_of_a_write() {
+    const VIEWS: usize = 1_000;
+    assert!(raise_descriptor_limit_by(VIEWS) > VIEWS, "this test needs a file descriptor for each view");
+    let mut sites = Sites::start(1, "");
+    let pid = sites.cluster.node(1).pid().unwrap();
+    let api = sites.admin(1);
+    let put = |key: usize, assignee: usize| {
+        _ = api.put(&format!("/keyspaces/doc/keys/{key}"), json!({"assignee": assignee}).to_string()).ok();
+    };
+    let cost = || {
+        let before = cpu_seconds(pid);
+        (0..3_000).for_each(|number| put(number % 100, VIEWS + number));
+        cpu_seconds(pid) - before
+    };
+    let alone = cost();
+    let mut views: Vec<View> =
+        (0..VIEWS).map(|own| View::filtered(&api, &json!([{"path": "/assignee", "value": own}]))).collect();
+    let followed = cost();
+    println!("CPU seconds of 3000 writes: {alone:.2}, beside {VIEWS} views {followed:.2}");
+    assert!(followed < 2.0 * alone + 1.0);
+    put(1, 7);
+    views[7].reaches(&["1"]);
 }

@@ -9,6 +9,7 @@ mod listeners;
 mod million;
 mod oracle;
 mod paging;
+mod plans;
 mod properties;
 mod results;
 mod sites;

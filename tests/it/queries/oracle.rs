@@ -1,9 +1,10 @@
 //! The result of a query, computed from a scan by the rules of the manual. It shares no code with the node.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
-use serde_json::{Number, Value};
+use serde_json::{Number, Value, json};
 
 use crate::http::api::text;
 
@@ -40,16 +41,69 @@ pub(super) type Total = (Rank, u64, Option<f64>);
 
 /// The keys of a query's documents, in its order.
 pub(super) fn keys(scan: &Scan, query: &Value) -> Vec<String> {
-    let mut found: Vec<(Rank, String)> = Vec::new();
-    for (key, document) in scan.iter().filter(|(key, document)| selects(query, key, document)) {
-        let value = query["sort"].as_str().and_then(|path| values(document, path).pop());
-        found.push((value.map_or(Rank::Absent, Rank::of), key.clone()));
+    let sort = &query["sort"];
+    let sort: Vec<&str> = sort.as_str().into_iter().chain(sort.as_array().into_iter().flatten().map(text)).collect();
+    let directed = |order: Ordering, path: &str| {
+        if path.starts_with('-') == (query["reverse"] == true) { order } else { order.reverse() }
+    };
+    let mut found: Vec<_> = scan.iter().filter(|(key, document)| selects(query, key, document)).collect();
+    found.sort_by(|(key, document), (other_key, other)| {
+        let by_paths = sort.iter().map(|signed| {
+            let path = signed.trim_start_matches('-');
+            let rank = |document| values(document, path).pop().map(|value| Rank::of(&meaning(path, value)));
+            directed(rank(document).cmp(&rank(other)), signed)
+        });
+        by_paths.fold(Ordering::Equal, Ordering::then).then(directed(key.cmp(other_key), sort.first().unwrap_or(&"")))
+    });
+    found.into_iter().skip(query["skip"].as_u64().unwrap_or(0) as usize).map(|(key, _)| key.clone()).collect()
+}
+
+/// A document with only the query's fields, which are top-level members.
+pub(super) fn selected(document: &Value, query: &Value) -> Value {
+    match query["fields"].as_array() {
+        None => document.clone(),
+        Some(_) if document.is_array() => Value::Array(Vec::new()),
+        Some(paths) => {
+            paths.iter().map(text).filter_map(|path| Some((&path[1..], document.pointer(path)?.clone()))).collect()
+        }
     }
-    found.sort();
-    if query["reverse"] == true {
-        found.reverse();
+}
+
+/// What a value stands for, if its path is named after a type or is a sum. All times are full hours of one day.
+fn meaning(path: &str, value: &Value) -> Value {
+    match (path, value.as_str()) {
+        ("/number" | "/stock", Some(digits)) => digits.parse().map_or_else(|_| value.clone(), Value::Number),
+        ("/text", Some(text)) => text.to_lowercase().replace('é', "e").into(),
+        ("/time", Some(time)) => {
+            (time[11..13].parse::<i8>().unwrap() - time[19..22].parse::<i8>().unwrap()).to_string().into()
+        }
+        _ => value.clone(),
     }
-    found.into_iter().map(|(_, key)| key).collect()
+}
+
+/// A document with the query's defaults.
+fn completed(document: &Value, query: &Value) -> Value {
+    fn complete(value: &mut Value, names: &[&str], default: &Value) {
+        match (value, names) {
+            (Value::Object(members), [name]) => _ = members.entry(*name).or_insert_with(|| default.clone()),
+            (Value::Array(items), ["*", rest @ ..]) => items.iter_mut().for_each(|item| complete(item, rest, default)),
+            (Value::Object(members), [name, rest @ ..]) if members.contains_key(*name) => {
+                complete(&mut members[*name], rest, default);
+            }
+            _ => {}
+        }
+    }
+    let mut document = document.clone();
+    for (path, default) in query["defaults"].as_object().into_iter().flatten() {
+        complete(&mut document, &path.split('/').skip(1).collect::<Vec<_>>(), default);
+    }
+    document
+}
+
+/// What a condition or a total sees at a path.
+fn meanings(document: &Value, path: &str, query: &Value) -> Vec<Value> {
+    let document = if query["defaults"].get(path).is_some() { &completed(document, query) } else { document };
+    values(document, path).into_iter().map(|value| meaning(path, value)).collect()
 }
 
 pub(super) fn totals(scan: &Scan, query: &Value) -> Vec<Total> {
@@ -58,9 +112,9 @@ pub(super) fn totals(scan: &Scan, query: &Value) -> Vec<Total> {
         groups.insert(Rank::Absent, (0, 0));
     }
     for key in keys(scan, query) {
-        let at = |name: &str| query[name].as_str().map(|path| values(&scan[&key], path)).unwrap_or_default();
-        let amount: i128 = at("sum").into_iter().filter_map(Value::as_number).map(thousandths).sum();
-        let mut own: BTreeSet<Rank> = at("by").into_iter().map(Rank::of).collect();
+        let at = |name: &str| query[name].as_str().map(|path| meanings(&scan[&key], path, query)).unwrap_or_default();
+        let amount: i128 = at("sum").iter().filter_map(Value::as_number).map(thousandths).sum();
+        let mut own: BTreeSet<Rank> = at("by").iter().map(Rank::of).collect();
         if own.is_empty() {
             own.insert(Rank::Absent);
         }
@@ -75,9 +129,9 @@ pub(super) fn totals(scan: &Scan, query: &Value) -> Vec<Total> {
 }
 
 /// The member `totals` of a response.
-pub(super) fn parse_totals(totals: &Value) -> Vec<Total> {
+pub(super) fn parse_totals(totals: &Value, query: &Value) -> Vec<Total> {
     let parse = |total: &Value| {
-        let group = total.get("group").map_or(Rank::Absent, Rank::of);
+        let group = total.get("group").map_or(Rank::Absent, |group| Rank::of(&meaning(text(&query["by"]), group)));
         (group, total["count"].as_u64().unwrap(), total["sum"].as_f64())
     };
     totals.as_array().unwrap().iter().map(parse).collect()
@@ -103,15 +157,28 @@ fn selects(query: &Value, key: &str, document: &Value) -> bool {
     query["prefix"].as_str().is_none_or(|prefix| key.starts_with(prefix))
         && query["start"].as_str().is_none_or(|start| key >= start)
         && query["end"].as_str().is_none_or(|end| key < end)
-        && query["where"].as_array().into_iter().flatten().all(|condition| holds(condition, document))
+        && query["where"].as_array().into_iter().flatten().all(|condition| holds(condition, document, query))
 }
 
-fn holds(condition: &Value, document: &Value) -> bool {
-    let found = values(document, text(&condition["path"]));
+fn holds(condition: &Value, document: &Value, query: &Value) -> bool {
+    let path = condition["path"].as_str().unwrap_or_default();
+    let operand = &condition["value"];
+    let operands = || operand.as_array().unwrap().iter();
+    let all_hold = |group: &Value, value, query| group.as_array().unwrap().iter().all(|one| holds(one, value, query));
+    let found = meanings(document, path, query);
+    let has = |operator, operand| found.iter().any(|value| compares(value, operator, &meaning(path, operand)));
+    let of_element = query["defaults"]
+        .get(format!("{path}/*/m"))
+        .map(|default| json!({"defaults": {"/m": default}}))
+        .unwrap_or_default();
     match condition["op"].as_str().unwrap_or("eq") {
-        "exists" => !found.is_empty(),
-        "absent" => found.is_empty(),
-        operator => found.iter().any(|value| compares(value, operator, &condition["value"])),
+        "exists" => !values(document, path).is_empty(),
+        "absent" => values(document, path).is_empty(),
+        "any" => operands().any(|group| all_hold(group, document, query)),
+        "element" => values(document, &format!("{path}/*")).into_iter().any(|one| all_hold(operand, one, &of_element)),
+        "in" => operands().any(|one| has("eq", one)),
+        "nin" => !operands().any(|one| has("eq", one)),
+        operator => has(operator, operand),
     }
 }
 
@@ -125,7 +192,7 @@ fn compares(value: &Value, operator: &str, operand: &Value) -> bool {
         "lte" => has_type && order.is_le(),
         "gt" => has_type && order.is_gt(),
         "gte" => has_type && order.is_ge(),
-        "in" => operand.as_array().unwrap().iter().any(|one| compares(value, "eq", one)),
+        "contains" => value.as_str().is_some_and(|value| value.contains(text(operand))),
         "prefix" => value.as_str().is_some_and(|value| value.starts_with(text(operand))),
         _ => panic!("`{operator}` is no operator"),
     }

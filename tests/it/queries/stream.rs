@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Lines, Read};
 use std::time::Instant;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::coordination::ring::WITHIN;
 use crate::http::api::{Api, column, text};
@@ -45,6 +45,7 @@ pub(crate) struct View {
     pub(crate) items: BTreeMap<String, Value>,
     /// Every key that an event has named.
     pub(crate) named: BTreeSet<String>,
+    pub(crate) order: Vec<String>,
     pub(crate) resets: usize,
     is_synced: bool,
 }
@@ -70,9 +71,9 @@ impl View {
     }
 
     #[track_caller]
-    fn continuing(api: &Api, parameters: &str, items: BTreeMap<String, Value>) -> Self {
+    pub(super) fn continuing(api: &Api, parameters: &str, items: BTreeMap<String, Value>) -> Self {
         let stream = Stream::open(api, &format!("state&{parameters}"));
-        let mut view = Self { stream, items, named: BTreeSet::new(), resets: 0, is_synced: false };
+        let mut view = Self { stream, items, named: BTreeSet::new(), order: Vec::new(), resets: 0, is_synced: false };
         view.until(|_| true);
         view
     }
@@ -85,6 +86,7 @@ impl View {
             match name.as_str() {
                 "reset" => {
                     self.items.clear();
+                    self.order.clear();
                     self.is_synced = false;
                     self.resets += 1;
                 }
@@ -102,6 +104,9 @@ impl View {
     }
 
     fn apply(&mut self, data: &Value) {
+        if let Some(order) = data.get("order") {
+            self.order = column(order, "key");
+        }
         for item in data["items"].as_array().unwrap() {
             self.named.insert(text(&item["key"]).to_owned());
             self.items.insert(text(&item["key"]).to_owned(), item.clone());
@@ -114,6 +119,15 @@ impl View {
 }
 
 fn filter_parameters(conditions: &Value) -> String {
-    let encoded: String = conditions.to_string().bytes().map(|byte| format!("%{byte:02X}")).collect();
-    format!("keyspace=doc&where={encoded}")
+    query_parameters(&json!({"where": conditions}))
+}
+
+/// The parameters of a view of `doc` that has the members of a query.
+pub(super) fn query_parameters(query: &Value) -> String {
+    let mut parameters = "keyspace=doc".to_owned();
+    for (name, value) in query.as_object().unwrap() {
+        let encoded: String = value.to_string().bytes().map(|byte| format!("%{byte:02X}")).collect();
+        parameters += &format!("&{name}={encoded}");
+    }
+    parameters
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::documents::Documents;
-use super::stream::View;
+use super::oracle;
+use super::stream::{View, query_parameters};
 use crate::http::api::{Sites, text};
 use crate::support::writers::Rng;
 
@@ -89,4 +90,81 @@ fn a_listing_from_an_index_has_all_its_pages() {
     documents.add_index(&["/owner"]);
     let view = View::filtered(&documents.api, &of_owner("ada"));
     assert_eq!((view.items.len(), view.named.len()), (1_100, 1_100));
+}
+
+#[track_caller]
+fn wait_for_first(view: &mut View, documents: &Documents, query: &Value) {
+    let scan = documents.scan();
+    let mut keys = oracle::keys(&scan, query);
+    keys.truncate(query["limit"].as_u64().unwrap() as usize);
+    view.until(|items| {
+        items.len() == keys.len()
+            && keys.iter().all(|key| items.get(key).is_some_and(|item| item["document"] == scan[key]))
+    });
+    assert_eq!(view.order, keys, "{query}");
+}
+
+#[test]
+fn a_limited_view_equals_its_query_after_departures_cuts_and_resumptions() {
+    let sites = Sites::start(2, "");
+    let nodes = [1, 2].map(|server_id| Documents::at(sites.admin(server_id)));
+    let queries = [
+        json!({"limit": 3, "reverse": true}),
+        json!({"limit": 5, "sort": ["-/n"], "where": of_owner("ada")}),
+        json!({"limit": 20, "sort": ["/owner", "-/n"], "where": [{"op": "any", "value": [of_owner("bob"), [{"path": "/n", "value": 3}]]}]}),
+    ];
+    let mut views = queries.each_ref().map(|query| View::open(&nodes[0].api, &query_parameters(query)));
+    let mut rng = Rng(1);
+    for round in 0..4 {
+        let [here, there] = [round, round + 1].map(|at| &nodes[at % 2]);
+        let mut check = || views.iter_mut().zip(&queries).for_each(|(view, query)| wait_for_first(view, here, query));
+        let mut document = || json!({"owner": (["ada", "bob"][rng.below(2) as usize]), "n": rng.below(30)});
+        here.fill((0..200).map(|number| (format!("k{number}"), document())));
+        check();
+        sites.partition(|| {
+            for number in 0..30 {
+                nodes[number % 2].put(&format!("k{}", 85 + number / 2), &document());
+            }
+            // More documents leave than the node has in reserve.
+            oracle::keys(&here.scan(), &queries[round % 3]).iter().take(60).for_each(|key| here.delete(key));
+            check();
+        });
+        check();
+        if round == 1 {
+            here.add_index(&["/owner", "/n"]);
+        }
+        there.put("z", &document());
+        for (view, query) in views.iter_mut().zip(&queries) {
+            let api = there.api.with("Last-Event-ID", &view.stream.cursor);
+            *view = View::continuing(&api, &query_parameters(query), view.items.clone());
+            wait_for_first(view, there, query);
+        }
+    }
+    nodes[0].edit("z", json!({"ttl": 1}));
+    views[0].until(|items| !items.contains_key("z"));
+    wait_for_first(&mut views[0], &nodes[0], &queries[0]);
+}
+
+#[test]
+fn a_limited_view_can_be_larger_than_a_page() {
+    let sites = Sites::start(1, "");
+    let documents = Documents::at(sites.admin(1));
+    (0..8).for_each(|n| _ = documents.put(&n.to_string(), &json!({"n": n, "body": "x".repeat(900_000)})));
+    let view = View::open(&documents.api, "keyspace=doc&sort=-/n&limit=7");
+    assert_eq!((view.order.concat(), view.items.len()), ("7654321".to_owned(), 7));
+}
+
+#[test]
+fn a_view_of_one_key_has_no_longer_key() {
+    let sites = Sites::start(1, "");
+    let api = sites.admin(1);
+    for keyspace in ["doc", "lww", "set"] {
+        let put = |key: &str| api.put(&format!("/keyspaces/{keyspace}/keys/{key}"), "1").ok();
+        put("10");
+        let mut view = View::open(&api, &format!("keyspace={keyspace}&key=1"));
+        put("11");
+        put("1");
+        view.reaches(&["1"]);
+        assert!(view.named.iter().eq(["1"]));
+    }
 }

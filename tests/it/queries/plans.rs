@@ -1,0 +1,44 @@
+//! The documents that queries read when they have several indexes.
+
+use serde_json::{Value, json};
+
+use super::documents::Documents;
+use crate::coordination::ring::WITHIN;
+use crate::http::api::Sites;
+use crate::support::eventually;
+
+#[test]
+fn each_query_of_a_list_screen_reads_only_its_results() {
+    let sites = Sites::start(1, "");
+    let users = Documents::at(sites.admin(1));
+    let url = |n: u32| format!("https://example.com/{}{n}", "a/".repeat(200));
+    let user =
+        |n: u32| json!({"email": n, "created": n, "team": n % 50, "active": !n.is_multiple_of(10), "url": url(n)});
+    users.fill((0..1_000).map(|n| (n.to_string(), user(n))));
+    for paths in [&["/email"][..], &["/created"], &["/active"], &["/url"], &["/team", "/email"]] {
+        users.add_index(paths);
+    }
+    let is = |path: &str, value: Value| json!({"path": path, "value": value});
+    let active = is("/active", json!(true));
+    let either = json!({"op": "any", "value": [[is("/email", json!(7))], [is("/created", json!(8))]]});
+    for (route, query, index, examined) in [
+        ("find", json!({"where": [active, is("/email", json!(7))]}), "/email", 1),
+        ("find", json!({"where": [active], "sort": "-/created", "limit": 20}), "/created", 20),
+        ("find", json!({"where": [is("/team", json!(7))], "sort": "-/created", "limit": 5}), "/team", 5),
+        ("find", json!({"sort": ["/team", "-/email"], "limit": 5}), "/team", 5),
+        ("find", json!({"where": [is("/url", json!(url(7)))]}), "/url", 1),
+        ("find", json!({"where": [active, either]}), "/created", 2),
+        ("totals", json!({"where": [active, {"path": "/team", "op": "nin", "value": [1]}]}), "/active", 0),
+        ("totals", json!({}), "/active", 0),
+        ("totals", json!({"by": "/active"}), "/active", 2),
+    ] {
+        let page = users.post(route, query.clone()).ok();
+        assert_eq!(json!([page["index"][0], page["examined"]]), json!([index, examined]), "{query}");
+    }
+    let wide = vec![json!([{"path": "/email", "op": "gte", "value": 0}]); 200];
+    assert!(users.post("find", json!({"where": [{"op": "any", "value": wide}], "limit": 1})).ok()["index"].is_null());
+    users.edit("7", json!({"ttl": 1}));
+    eventually("the expiry", WITHIN, || {
+        (users.run(&json!({"where": [active]})).totals()[0]["count"] == 899).then_some(())
+    });
+}
