@@ -114,9 +114,10 @@ def test_a_mistake_in_a_query_names_its_cause(db, orders):
             orders.find({"customer": value})
     for kind, cause, mistake in [
         (TypeError, "mapping", lambda: orders.find("order/")),
-        (TypeError, "name or a JSON Pointer", lambda: orders.find(sort=["customer"])),
+        (TypeError, "name or a JSON Pointer", lambda: orders.find(sort=[("customer", -1)])),
         (TypeError, "not one field", lambda: db.add_index(orders.keyspace, "customer")),
         (TypeError, "with `&`", lambda: at_least(1) and at_most(2)),
+        (TypeError, "unpack", lambda: polyarch.none_of(["new"])),
         (TypeError, "must be str", lambda: starts_with(1)),
         (TypeError, "`after`", lambda: orders.find_page(after=1)),
         (ValueError, "any member", lambda: orders.find({"*": "ada"})),

@@ -92,7 +92,7 @@ def test_each_mismatch_without_a_type_has_one_warning(dev, admin, name, indexes)
         ({"tags": "sale"}, None, r"/tags/\*"),
         ({"meta.device": "phone"}, None, "/meta/device"),
         ({"stage": one_of(["a", "b"])}, None, "one by one"),
-        ({}, "-stage", "descending"),
+        ({}, "/-stage", "descending"),
         ({}, "at", "/at=time"),
         ({}, "lasts", "store seconds"),
     ]:

@@ -34,7 +34,7 @@ REMOVE: Final = ABSENT
 
 RESOLUTIONS_MAX = 3
 ALREADY_SAVED = "this read of the document was already saved; read it again, or use `edit`"
-NO_CONTEXT = "the document was read with `context=False`, so it cannot be written back; read it again, or use `edit`"
+NO_CONTEXT = "a document read with `context=False` or `fields` cannot be written back; read it again, or use `edit`"
 
 
 @dataclass(frozen=True)
@@ -505,6 +505,11 @@ class Documents(Queries[F, T, Document[T]]):
             document._error = error
             del document.value
             return document
+
+    def _decode_partial(self, item: Json) -> Document[T]:
+        document = self._undecoded(item, Document)
+        document.value = copy.deepcopy(document._stored)
+        return document
 
     def _undecoded(self, item: Json, kind: type[Document[T]]) -> Document[T]:
         if "siblings" in item and "conflicts" not in item:

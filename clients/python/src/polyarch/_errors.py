@@ -9,7 +9,7 @@ from ._core.effects import Steps
 class Error(Exception):
     """The base class of the client's errors. `code` is stable; `status` is the HTTP status, if a node responded.
 
-    `reason` is the cause of a JWT's rejection, such as `expired` or `signature`.
+    `reason` is the cause of a JWT's rejection, such as `expired`, or of a query's, such as `missing-index`.
     """
 
     def __init__(self, message: str, code: str = "", status: int | None = None, reason: str | None = None) -> None:

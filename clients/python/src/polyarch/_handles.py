@@ -83,13 +83,15 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
         return Items(self._keys(listing))
 
     @iteration
-    def live(self, prefix: Key = "", *, stored: str | bytes | None = None, in_place: bool = False) -> Items[View[V]]:
-        """Yields all keys with this prefix, and again after changes. Successive views share unchanged values.
+    def live(
+        self, prefix: Key = "", *, key: Key | None = None, stored: str | bytes | None = None, in_place: bool = False
+    ) -> Items[View[V]]:
+        """Yields all keys with this prefix, or only `key`, and again after changes. Views share unchanged values.
 
         With the result of `View.to_json` as `stored`, it yields that view first, and then receives only the changes.
         `in_place` saves a copy for each view, which is then read-only, and valid only until the next iteration.
         """
-        selection = Selection(self.keyspace, prefix, self._form)
+        selection = Selection(self.keyspace, prefix, self._form, key=key)
         return Items(LiveView(self._scope, selection, self._decode_viewed, stored, in_place).follow())
 
     @iteration

@@ -1,13 +1,16 @@
 """The methods that select documents by their content."""
 
+from abc import abstractmethod
+from collections.abc import Sequence
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Generic, cast
+from typing import Generic, TypeAlias, cast
 
 from ._core import search, wire
 from ._core.calls import Form
 from ._core.codec import T
-from ._core.conditions import Where, conditions_of
+from ._core.conditions import Where, compared_paths, conditions_of
+from ._core.defaults import query_defaults
 from ._core.effects import Emit, Steps
 from ._core.paths import path_of
 from ._core.search import Search, Total
@@ -17,6 +20,9 @@ from ._core.views import LiveView, View
 from ._core.wire import Json, Key
 from ._forms import F, Items, iteration, operation
 from ._handles import Register, V
+
+Sort: TypeAlias = str | Sequence[str] | None
+"""One field or several. A `-` before one makes its order descending."""
 
 
 @dataclass(frozen=True)
@@ -72,10 +78,12 @@ class Queries(Register[F, T, V]):
         prefix: Key = "",
         start: Key | None = "",
         end: Key | None = "",
-        sort: str | None = None,
+        sort: Sort = None,
         reverse: bool = False,
+        skip: int = 0,
         limit: int | None = None,
         after: str | None = None,
+        fields: Sequence[str] | None = None,
         context: bool = True,
     ) -> Items[tuple[str, V]]:
         """Yields the matching keys and their documents, ordered by the field `sort` and then by key.
@@ -83,10 +91,14 @@ class Queries(Register[F, T, V]):
             for key, order in orders.find({"customer": "ada", "/items/*/price": at_least(100)}, sort="created"):
 
         A field is a top-level member or a JSON Pointer, and a plain value means equality.
+        `sort` can be a list, such as `["stage", "-created"]`. `skip` leaves out the first results.
+        With `fields`, each value is a `dict` with only those, even with a model, and cannot be saved.
         `after` is as for `find_page`, and the other options are as for `scan`.
         """
-        query = self._filter(where, prefix, start, end) | self._order(sort, reverse) | {"context": bool(context)}
-        return Items(self._find(Search(self._scope, self.keyspace, query, limit, after)))
+        query = (
+            self._filter(where, prefix, start, end) | self._order(sort, reverse, skip) | self._content(fields, context)
+        )
+        return Items(self._find(Search(self._scope, self.keyspace, query, limit, after), fields))
 
     @operation
     def find_page(
@@ -96,21 +108,25 @@ class Queries(Register[F, T, V]):
         prefix: Key = "",
         start: Key | None = "",
         end: Key | None = "",
-        sort: str | None = None,
+        sort: Sort = None,
         reverse: bool = False,
+        skip: int = 0,
         limit: int = 100,
         after: str | None = None,
+        fields: Sequence[str] | None = None,
         context: bool = True,
     ) -> Steps[Page[V]]:
         """The next `limit` results of `find`. `after` is the `next` of a page of the same query, from any client."""
         if not isinstance(limit, int) or limit < 1:
             raise ValueError("`limit` must be a positive number of documents")
-        query = self._filter(where, prefix, start, end) | self._order(sort, reverse) | {"context": bool(context)}
+        query = (
+            self._filter(where, prefix, start, end) | self._order(sort, reverse, skip) | self._content(fields, context)
+        )
         results = Search(self._scope, self.keyspace, query, limit, after)
         items: list[Json] = []
         while not results.is_done:
             items += yield from results.next_items()
-        return Page([(wire.key_of(item), self._decode_listed(item)) for item in items], results.cursor)
+        return Page([(wire.key_of(item), self._decode_found(item, fields)) for item in items], results.cursor)
 
     @operation
     def explain(
@@ -120,12 +136,13 @@ class Queries(Register[F, T, V]):
         prefix: Key = "",
         start: Key | None = "",
         end: Key | None = "",
-        sort: str | None = None,
+        sort: Sort = None,
         reverse: bool = False,
+        skip: int = 0,
         limit: int | None = None,
     ) -> Steps[Plan]:
         """Runs a `find`, and returns its cost instead of its documents."""
-        query = self._filter(where, prefix, start, end) | self._order(sort, reverse) | {"context": False}
+        query = self._filter(where, prefix, start, end) | self._order(sort, reverse, skip) | {"context": False}
         results = Search(self._scope, self.keyspace, query, limit)
         returned = 0
         while not results.is_done:
@@ -145,7 +162,7 @@ class Queries(Register[F, T, V]):
         self, where: Where | None, field: str, *, prefix: Key = "", start: Key | None = "", end: Key | None = ""
     ) -> Steps[Decimal]:
         """The exact sum of a field in the matching documents. Other values than numbers cause a `QueryWarning`."""
-        query = self._filter(where, prefix, start, end) | {"sum": self._path(field)}
+        query = self._filter(where, prefix, start, end, sum=field)
         (total,) = yield from search.totals(self._scope, self.keyspace, query)
         return cast(Decimal, total.sum)
 
@@ -161,9 +178,7 @@ class Queries(Register[F, T, V]):
         end: Key | None = "",
     ) -> Steps[list[Total]]:
         """For each value of the field `by`, in order: the number of matching documents, and their field `sum`."""
-        query = self._filter(where, prefix, start, end) | {"by": self._path(by)}
-        if sum is not None:
-            query["sum"] = self._path(sum)
+        query = self._filter(where, prefix, start, end, by=by, **({} if sum is None else {"sum": sum}))
         return search.totals(self._scope, self.keyspace, query)
 
     @iteration
@@ -172,43 +187,89 @@ class Queries(Register[F, T, V]):
         prefix: Key = "",
         *,
         where: Where | None = None,
+        key: Key | None = None,
+        sort: Sort = None,
+        reverse: bool = False,
+        limit: int | None = None,
         stored: str | bytes | None = None,
         in_place: bool = False,
         context: bool = True,
     ) -> Items[View[V]]:
         """Yields all documents with this prefix that match `where`, and again after changes.
 
+        With `limit`, a view has the first results of `find`, in their order. With `key`, it has only that document.
         With the result of `View.to_json` as `stored`, it yields that view first, and then receives only the changes.
         `in_place` saves a copy for each view, which is then read-only, and valid only until the next iteration.
         Successive views share unchanged documents. `context` is as for `scan`.
         """
-        selection = self._selection(prefix, where, context)
+        selection = self._selection(prefix, key, where, self._order(sort, reverse), limit, context)
         return Items(LiveView(self._scope, selection, self._decode_viewed, stored, in_place).follow())
 
     @iteration
     def live_events(
-        self, prefix: Key = "", *, where: Where | None = None, after: str | None = None, context: bool = True
+        self,
+        prefix: Key = "",
+        *,
+        where: Where | None = None,
+        key: Key | None = None,
+        sort: Sort = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        after: str | None = None,
+        context: bool = True,
     ) -> Items[LiveEvent[V]]:
         """Yields the events behind `live`, for a copy in another store. `after` is the cursor of that copy."""
-        selection = self._selection(prefix, where, context)
+        selection = self._selection(prefix, key, where, self._order(sort, reverse), limit, context)
         return Items(LiveEvents(self._scope, selection, self._decode_viewed, after).follow())
 
-    def _find(self, results: Search) -> Steps[None]:
+    def _find(self, results: Search, fields: Sequence[str] | None) -> Steps[None]:
         while not results.is_done:
             for item in (yield from results.next_items()):
-                yield Emit((wire.key_of(item), self._decode_listed(item)))
+                yield Emit((wire.key_of(item), self._decode_found(item, fields)))
 
-    def _filter(self, where: Where | None, prefix: Key, start: Key | None, end: Key | None) -> Json:
-        return {"where": conditions_of(where, self._path)} | search.key_range(prefix, start, end)
+    def _decode_found(self, item: Json, fields: Sequence[str] | None) -> V:
+        return self._decode_listed(item) if fields is None else self._decode_partial(item)
 
-    def _order(self, sort: str | None, reverse: bool) -> Json:
-        order: Json = {"reverse": bool(reverse)}
-        if sort is not None:
-            order["sort"] = self._path(sort)
-        return order
+    @abstractmethod
+    def _decode_partial(self, item: Json) -> V:
+        """Decodes selected fields, which no model describes."""
 
-    def _selection(self, prefix: Key, where: Where | None, context: bool) -> Selection:
-        return Selection(self.keyspace, prefix, form_of(context), conditions_of(where, self._path))
+    def _filter(self, where: Where | None, prefix: Key, start: Key | None, end: Key | None, **totals: str) -> Json:
+        conditions = conditions_of(where, self._path)
+        paths: Json = {name: self._path(field) for name, field in totals.items()}
+        defaults = query_defaults(self._codec.model, [*compared_paths(conditions), *paths.values()])
+        return {"where": conditions} | search.key_range(prefix, start, end) | paths | defaults
+
+    def _order(self, sort: Sort, reverse: bool, skip: int = 0) -> Json:
+        """Only what differs from the default, which older nodes may not know."""
+        if not isinstance(skip, int) or skip < 0:
+            raise ValueError("`skip` must be a number of documents")
+        order: Json = {"reverse": bool(reverse), "skip": skip}
+        if isinstance(sort, list | tuple):
+            order["sort"] = [self._sort_path(field) for field in sort]
+        elif sort is not None:
+            order["sort"] = self._sort_path(cast(str, sort))
+        return {name: value for name, value in order.items() if value}
+
+    def _sort_path(self, field: str) -> str:
+        is_descending = isinstance(field, str) and field.startswith("-")
+        return "-" + self._path(field[1:]) if is_descending else self._path(field)
+
+    def _content(self, fields: Sequence[str] | None, context: bool) -> Json:
+        if fields is None:
+            return {"context": bool(context)}
+        if isinstance(fields, str) or not fields:
+            raise TypeError("`fields` must be a list of at least one field")
+        return {"fields": [self._path(field) for field in fields]}
+
+    def _selection(
+        self, prefix: Key, key: Key | None, where: Where | None, order: Json, limit: int | None, context: bool
+    ) -> Selection:
+        conditions = conditions_of(where, self._path)
+        defaults = query_defaults(self._codec.model, compared_paths(conditions))
+        if limit is not None:
+            order["limit"] = limit
+        return Selection(self.keyspace, prefix, form_of(context), conditions, key, order, defaults)
 
     def _path(self, field: str) -> str:
         return path_of(self._codec.model, field)

@@ -1,7 +1,7 @@
 """The conditions of queries. An operator is an object, so that no JSON from a web request can become one."""
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 from uuid import UUID
 
 from .._errors import InvalidValue
+from . import paths
 from .amounts import json_number
 from .codec import to_plain
 from .fields import dump
@@ -18,7 +19,23 @@ from .wire import Json
 
 VALUES_MAX = 1000
 
-Where: TypeAlias = Mapping[str, object]
+
+class Filter:
+    """Conditions from `any_of`. `&` adds more, as in `{"stage": "new"} & any_of(...)`."""
+
+    def __init__(self, build: Callable[[Callable[[str], str]], list[Json]]) -> None:
+        self._build = build
+
+    def __and__(self, other: "Where") -> "Filter":
+        return Filter(lambda path: conditions_of(self, path) + conditions_of(other, path))
+
+    __rand__ = __and__
+
+    def __bool__(self) -> bool:
+        raise TypeError("combine filters with `&` and `any_of`, not with `and` or `or`")
+
+
+Where: TypeAlias = Mapping[str, object] | Filter
 """Values or operators by the name or JSON Pointer of a field. All must hold, and a plain value means equality."""
 
 
@@ -75,6 +92,38 @@ def one_of(*values: object) -> Operator:
     return Operator({"op": "in", "value": sorted(map(operand, values), key=dump)})
 
 
+def none_of(*values: object) -> Operator:
+    """The field equals none of up to 1,000 values, or does not exist."""
+    if len(values) == 1 and isinstance(values[0], list | tuple):
+        raise TypeError("unpack the values: `none_of(*values)`")
+    return Operator(one_of(*values)._comparisons[0] | {"op": "nin"})
+
+
+def contains(part: str) -> Operator:
+    """The field is a string that contains `part`. The type `text` ignores case and accents."""
+    if not isinstance(part, str):
+        raise TypeError(f"the part must be str, not {type(part).__name__}")
+    return comparison("contains", part)
+
+
+def any_of(*alternatives: Where) -> Filter:
+    """All conditions of at least one alternative hold: `any_of({"owner": "ada"}, {"author": "ada"})`."""
+    if not all(isinstance(one, Mapping | Filter) for one in alternatives):
+        raise TypeError("each alternative must be a mapping of fields to values; for values, use `one_of`")
+    return Filter(
+        lambda path: [{"op": "any", "value": sorted((conditions_of(one, path) for one in alternatives), key=dump)}]
+    )
+
+
+def element(conditions: Where | Operator) -> Operator:
+    """One element of the array meets all conditions, which name its stored fields, or are an operator for its value."""
+    if isinstance(conditions, Operator):
+        return Operator({"op": "element", "value": [{"path": ""} | one for one in conditions._comparisons]})
+    if conditions is None:
+        raise TypeError("`element` needs conditions")
+    return Operator({"op": "element", "value": conditions_of(conditions, lambda field: paths.path_of(None, field))})
+
+
 def starts_with(prefix: str) -> Operator:
     """The field is a string that begins with `prefix`."""
     if not isinstance(prefix, str):
@@ -101,6 +150,8 @@ def conditions_of(where: Where | None, path_of: Callable[[str], str]) -> list[Js
     """The conditions in the JSON of the HTTP API. Their order does not depend on that of `where`."""
     if where is None:
         return []
+    if isinstance(where, Filter):
+        return sorted(where._build(path_of), key=dump)
     if not isinstance(where, Mapping):
         raise TypeError(f"`where` must be a mapping of fields to values, not {type(where).__name__}")
     conditions: list[Json] = []
@@ -108,6 +159,18 @@ def conditions_of(where: Where | None, path_of: Callable[[str], str]) -> list[Js
         operator = wanted if isinstance(wanted, Operator) else comparison("eq", wanted)
         conditions += [{"path": path_of(field)} | one for one in operator._comparisons]
     return sorted(conditions, key=dump)
+
+
+def compared_paths(conditions: list[Json], base: str = "") -> Iterator[str]:
+    """The complete JSON Pointer of each condition with a value."""
+    for one in conditions:
+        if one["op"] == "any":
+            for group in one["value"]:
+                yield from compared_paths(group, base)
+        elif one["op"] == "element":
+            yield from compared_paths(one["value"], base + one["path"].removesuffix("/*") + "/*")
+        elif "value" in one:
+            yield base + one["path"]
 
 
 def comparison(op: str, value: object) -> Operator:

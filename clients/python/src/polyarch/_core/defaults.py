@@ -3,14 +3,18 @@
 import contextlib
 import copy
 import functools
+import itertools
+import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from .codec import adapter, to_plain
 from .fields import ABSENT, dump, is_same, names_of, pointer
 from .paths import FIELD_LISTS, stored_fields
 from .wire import Json
+
+CONTAINERS = ("list", "set", "frozenset", "tuple", "dict", "model", "dataclass", "typed-dict", "definition-ref")
 
 
 def with_defaults(fields: list[Json], stored: Any, assumed: Any) -> list[Json]:
@@ -57,6 +61,40 @@ def default_of(model: Any, path: str) -> Any:
             found = member_at(to_plain(Any, default), functools.reduce(pointer, names, ""))
             if found is not ABSENT:
                 return found
+    return ABSENT
+
+
+def query_defaults(model: Any, paths: Iterable[str]) -> Json:
+    """The member `defaults` of a query: those of its paths, and of the members above them."""
+    found = {}
+    for path in paths if model else ():
+        for member in itertools.accumulate(names_of(path), pointer, initial=""):
+            if (default := constant_default(model, member)) is not ABSENT:
+                found[member] = default
+    return {"defaults": found} if found else {}
+
+
+@functools.lru_cache(maxsize=1024)
+def constant_default(model: Any, path: str) -> Any:
+    """The stored form of a member's own default, or `ABSENT` if it has none or a new one each time."""
+    from pydantic_core import SchemaSerializer, core_schema
+
+    own = (schema for schema, names in schemas_along(model, names_of(path)) if not names)
+    schema = next((one for one in own if one["type"] == "default"), None)
+    if schema is None or schema.get("default_factory_takes_data"):
+        return ABSENT
+    # The factory of a single value is usually a clock or a counter.
+    if "default" not in schema and schema["schema"]["type"] not in CONTAINERS:
+        return ABSENT
+    create = schema.get("default_factory") or (lambda: schema["default"])
+    default = create()
+    definitions = adapter(model).core_schema.get("definitions", [])
+    serializer = SchemaSerializer(core_schema.definitions_schema(schema, definitions))
+    # The serializer of a field can need its model, and a default such as infinity has no JSON.
+    with contextlib.suppress(RuntimeError, ValueError):
+        text = serializer.to_json(default, by_alias=True, warnings=False)
+        if create() == default:
+            return json.loads(text)
     return ABSENT
 
 

@@ -1,6 +1,7 @@
 """The requests of queries. A node works for about a second on each, so any response can be short or empty."""
 
 import json
+import re
 import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -115,7 +116,21 @@ def send(scope: Scope, keyspace: str, route: str, query: Json, cursor: str | Non
         body["after"] = cursor
     call = Call(scope, "read", "POST", f"/v1/keyspaces/{segment(keyspace)}/{route}", body, keyspaces=[keyspace])
     with naming_the_release():
-        return (yield from call.send()).body
+        try:
+            return (yield from call.send()).body
+        except Rejected as error:
+            if not drop_defaults(query, error):
+                raise
+    return (yield from send(scope, keyspace, route, query, cursor))
+
+
+def drop_defaults(query: Json, error: Rejected) -> bool:
+    """Removes a model's defaults if a node of release 0.6 has rejected them. It has no code for that."""
+    if "defaults" not in query or not re.search("unknown (field|query parameter) `defaults`", str(error)):
+        return False
+    warnings.warn("this query ignores the model's defaults; upgrade the nodes to 0.7", QueryWarning, stacklevel=1)
+    del query["defaults"]
+    return True
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from .._errors import Rejected
 from .calls import Form, Scope
 from .effects import Emit, R, Steps
 from .fields import dump
-from .search import too_old
+from .search import drop_defaults, too_old
 from .streams import Follower
 from .wire import Json, Key, key_bytes, key_of
 
@@ -25,12 +25,20 @@ class Selection:
     prefix: Key
     form: Form
     conditions: Sequence[Json] = ()
+    key: Key | None = None
+    order: Json = field(default_factory=dict)
+    """The parameters `sort`, `reverse` and `limit`."""
+    defaults: Json = field(default_factory=dict)
 
     def to_stored(self) -> Json:
         """The members with which a stored copy names its selection."""
         members: Json = {"prefix_base64": base64.b64encode(key_bytes(self.prefix)).decode()}
         if self.conditions:
             members["where"] = dump(self.conditions)
+        if self.key is not None:
+            members["key_base64"] = base64.b64encode(key_bytes(self.key)).decode()
+        if self.order:
+            members["order"] = self.order
         if self.form is Form.WITHOUT_CONTEXT:
             members["context"] = False
         return members
@@ -47,6 +55,8 @@ class LiveEvent(Generic[R]):
     """The keys to store."""
     gone: tuple[str, ...] = ()
     """The keys to remove, which the copy may not have."""
+    order: tuple[str, ...] | None = None
+    """With `limit`: all keys of the copy in their order, if that has changed."""
 
 
 class StateFollower(Follower):
@@ -58,6 +68,10 @@ class StateFollower(Follower):
         self.query["state"] = "true"
         if selection.conditions:
             self.query["where"] = dump(selection.conditions)
+        if selection.key is not None:
+            self.query["key"] = key_bytes(selection.key)
+        for name, value in (selection.order | selection.defaults).items():
+            self.query[name] = value if isinstance(value, str) else dump(value)
 
     def connect(self) -> Steps[None]:
         try:
@@ -83,6 +97,8 @@ class StateFollower(Follower):
         try:
             yield from super().connect()
         except Rejected as error:
+            if drop_defaults(self.query, error):
+                return (yield from self._connect())
             if UNKNOWN_WHERE in str(error):
                 raise too_old(error) from error
             if error.status in (414, 431) and "where" in self.query:
@@ -108,4 +124,5 @@ class LiveEvents(StateFollower):
             yield Emit(LiveEvent("synced", self.cursor))
         elif "items" in data:
             items = {key_of(item): self._decode(item) for item in data["items"]}
-            yield Emit(LiveEvent("keys", self.cursor, items, tuple(map(key_of, data["gone"]))))
+            order = tuple(map(key_of, data["order"])) if "order" in data else None
+            yield Emit(LiveEvent("keys", self.cursor, items, tuple(map(key_of, data["gone"])), order))

@@ -19,6 +19,13 @@ QUIET_SECONDS_MAX = 0.1
 CATCH_UP_SECONDS = 0.25
 RECENT_MAX = 500
 INSERTIONS_MAX = 100
+STORED_OPTIONS = {
+    "prefix_base64": "prefix",
+    "key_base64": "key",
+    "where": "`where`",
+    "context": "`context`",
+    "order": "order or limit",
+}
 
 
 @dataclass(frozen=True)
@@ -40,7 +47,7 @@ class Records:
 
 
 class View(dict[str, R]):
-    """The keys of a live view at one moment, in byte order."""
+    """The keys of a live view at one moment, in byte order or that of its `sort`."""
 
     cursor: str
     """The position of this view in the stream."""
@@ -164,6 +171,8 @@ class LiveView(StateFollower):
         if name == "synced":
             self._is_synced = True
             self._is_changed = True
+        if "order" in data:
+            self._order = list(map(key_of, data["order"]))
         for item in data.get("items", ()):
             self._pending[key_of(item)] = item
             self._is_changed = True
@@ -177,6 +186,7 @@ class LiveView(StateFollower):
         super().reset()
         self._copy = SortedCopy()
         self._records = Records()
+        self._order = []
         self._errors: dict[str, Exception] = {}
         self._pending: dict[str, Json | None] = {}
         self._is_synced = False
@@ -184,13 +194,14 @@ class LiveView(StateFollower):
 
     def _restore(self, stored: Json) -> None:
         selection = self._selection.to_stored()
-        for name, option in {"prefix_base64": "prefix", "where": "`where`", "context": "`context`"}.items():
+        for name, option in STORED_OPTIONS.items():
             if stored.get(name) != selection.get(name):
                 raise ValueError(f"the stored copy belongs to a view with another {option}")
         try:
             self._pending = {key_of(item): item for item in stored["items"]}
             if not all(map(has_value, stored["items"])):
                 raise TypeError("a key has no value")
+            self._order = list(self._pending) if self._selection.order else []
             self._apply_pending()
             self.cursor = stored["cursor"]
             if not isinstance(self.cursor, str) or not self.cursor:
@@ -219,6 +230,10 @@ class LiveView(StateFollower):
         self._is_changed = False
         self._apply_pending()
         view = self._copy.values if self._is_in_place else self._copy.snapshot()
+        if self._order:
+            records = self._records.all()
+            self._records = Records({key: records[key] for key in self._order})
+            view = View((key, view[key]) for key in self._order if key in view)
         view.cursor = self.cursor
         view.is_synced = self._is_synced
         view.errors = dict(self._errors)
