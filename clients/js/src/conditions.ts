@@ -12,6 +12,37 @@ export type Operand = Json | Date;
  */
 export type Where = Readonly<Record<string, Operand | Operator>>;
 
+/** By field: the value that conditions and totals use if an object does not have that member. */
+export type Defaults = Readonly<Record<string, Operand>>;
+
+const SPREAD = Symbol('anyOf');
+
+/** Conditions from `anyOf`. */
+export class Filter {
+    /** @internal */
+    readonly conditions: FilterInput[];
+    /**
+     * A spread copies this, so that it is rejected instead of losing the conditions.
+     * @internal
+     */
+    readonly [SPREAD] = true;
+
+    /** @internal */
+    constructor(conditions: FilterInput[]) {
+        this.conditions = conditions;
+    }
+
+    /** These conditions must hold too. */
+    and(where: Where | Filter): Filter {
+        return new Filter([...this.conditions, ...conditionsOf(where)]);
+    }
+
+    /** Throws a `TypeError`, as for an operator. */
+    toJSON(): never {
+        throw new TypeError('`anyOf` is not a value; pass it as the conditions, and add others with its method `and`');
+    }
+}
+
 interface Comparison {
     op: string;
     /** Omitted for an operator without an operand. */
@@ -64,6 +95,37 @@ export function oneOf(...values: Operand[]): Operator {
     return new Operator([{ op: 'in', value: values }]);
 }
 
+/** The field equals none of at most 1,000 values, or does not exist. */
+export function noneOf(...values: Operand[]): Operator {
+    if (values.length === 1 && Array.isArray(values[0])) throw new TypeError('spread the values: `noneOf(...values)`');
+    return new Operator([{ op: 'nin', value: values }]);
+}
+
+/** The field is a string that contains this one. The type `text` ignores case and accents. */
+export function contains(part: string): Operator {
+    if (typeof part !== 'string') throw new TypeError(`\`contains\` needs a string; found ${typeof part}`);
+    return new Operator([{ op: 'contains', value: part }]);
+}
+
+/**
+ * All conditions of at least one alternative hold.
+ *
+ * @example anyOf({ owner: 'ada' }, { author: 'ada' }).and({ stage: 'new' })
+ */
+export function anyOf(...alternatives: (Where | Filter)[]): Filter {
+    if (!alternatives.every((one) => one instanceof Filter || isObject(one))) {
+        throw new TypeError('each argument of `anyOf` must be an object of conditions; for values, use `oneOf`');
+    }
+    return new Filter([{ path: '', op: 'any', value: alternatives.map(conditionsOf) }]);
+}
+
+/** One element of the array meets all conditions, which name its fields, or are an operator for its value. */
+export function element(where: Where | Filter | Operator): Operator {
+    const isOfValue = where instanceof Operator;
+    const value = isOfValue ? where.comparisons.map((one) => conditionAt('', one)) : conditionsOf(where);
+    return new Operator([{ op: 'element', value }]);
+}
+
 /** The field is a string that begins with this one. */
 export function startsWith(prefix: string): Operator {
     if (typeof prefix !== 'string') throw new TypeError(`\`startsWith\` needs a string; found ${typeof prefix}`);
@@ -93,7 +155,9 @@ export function allOf(...conditions: (Operand | Operator)[]): Operator {
 }
 
 /** Throws a `TypeError` for whatever would otherwise drop a condition, and so match more documents. */
-export function conditionsOf(where: Where | undefined): FilterInput[] {
+export function conditionsOf(where: Where | Filter | undefined): FilterInput[] {
+    if (where instanceof Filter) return where.conditions;
+    if (isObject(where) && SPREAD in where) throw new TypeError('do not spread `anyOf`; use its method `and`');
     if (!isObject(where) || Object.getOwnPropertySymbols(where).length > 0) {
         throw new TypeError('`where` must be a plain object of conditions by field; `{}` matches all documents');
     }
@@ -109,6 +173,18 @@ export function pathOf(field: string): string {
     if (field.startsWith('/')) return field;
     if (field === '*') throw new TypeError('a query cannot name a member "*"; the path "/*" means any member');
     return pointer('', field);
+}
+
+/** The member `sort` of a request. */
+export function sortOf(sort: string | readonly string[] | undefined): string | string[] | undefined {
+    const signed = (field: string) => (/^-/.test(field) ? `-${pathOf(field.slice(1))}` : pathOf(field));
+    if (sort === undefined) return undefined;
+    return Array.isArray(sort) ? sort.map(signed) : signed(sort as string);
+}
+
+/** The member `defaults` of a request. */
+export function defaultsOf(defaults: Defaults | undefined): Defaults | undefined {
+    return defaults && Object.fromEntries(Object.entries(defaults).map(([field, value]) => [pathOf(field), value]));
 }
 
 function comparisonsOf(condition: unknown): Comparison[] {

@@ -25,12 +25,13 @@ export interface StoredView {
     keyspace: string;
     prefix_base64: string;
     where?: string;
+    part?: string;
     cursor: string;
     /** JSON text, which can have integers that `JSON.parse` would round. */
     items: string;
 }
 
-type Source = Pick<StoredView, 'keyspace' | 'prefix_base64' | 'where'>;
+export type Source = Pick<StoredView, 'keyspace' | 'prefix_base64' | 'where' | 'part'>;
 
 /** The step from one complete state to another. */
 export interface Difference {
@@ -38,6 +39,8 @@ export interface Difference {
     changes: Map<string, ListedKey>;
     /** Whether the earlier keys are discarded first. */
     isReset: boolean;
+    /** With a limit: the identities of all keys, in their order. */
+    order?: string[];
     cursor: string;
 }
 
@@ -55,13 +58,14 @@ export class Copy<R> {
         private readonly inPlace: boolean,
     ) {}
 
-    apply({ changes, isReset, cursor }: Difference, isSynced: boolean): View<R> {
+    apply({ changes, isReset, order, cursor }: Difference, isSynced: boolean): View<R> {
         if (isReset) {
             for (const map of [this.#values, this.#errors, this.#binaryKeys]) map.clear();
             this.#log = [];
         }
         for (const [id, item] of changes) this.#store(id, item);
         if (this.#log.length > 2 * (this.#values.size + this.#errors.size)) this.#log = latest(this.#log);
+        if (order) this.#sort(order);
         return this.#view(cursor, isSynced);
     }
 
@@ -71,6 +75,16 @@ export class Copy<R> {
             return key === undefined ? this.#binaryKeys.has(id) : this.#values.has(key) || this.#errors.has(key);
         };
         return isReset || [...changes].some(([id, item]) => isPresent(item) || isKnown(id, item));
+    }
+
+    #sort(order: string[]): void {
+        const items = new Map(this.#log.map((item) => [identity(item), item]));
+        this.#log = order.map((id) => items.get(id)!);
+        for (const id of order) {
+            const key = items.get(id)!.key ?? this.#binaryKeys.get(id)!;
+            const value = Map.prototype.get.call(this.#values, key);
+            if (this.#values.delete(key)) this.#values.set(key, value);
+        }
     }
 
     #store(id: string, item: ListedKey): void {
@@ -132,6 +146,7 @@ export function loadView(stored: StoredView | View<unknown> | string, source: So
         throw new TypeError('`stored` is a view of another keyspace or prefix');
     }
     if (view.where !== source.where) throw new TypeError('`stored` is a view with another `where`');
+    if (view.part !== source.part) throw new TypeError('`stored` is a view with another key, order or limit');
     return { changes, isReset: true, cursor: view.cursor };
 }
 

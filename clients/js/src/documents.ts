@@ -3,7 +3,7 @@
 import { v4 as uuid4 } from 'uuid';
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
-import { pathOf, type Where } from './conditions.js';
+import { pathOf, type Filter, type Where } from './conditions.js';
 import type { View } from './copy.js';
 import { difference, entersArray, isEqual, isWithin, overlaps } from './difference.js';
 import { differsAt, isInArray, withWildcards } from './elements.js';
@@ -11,10 +11,10 @@ import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError,
 import { type Hold, nameOf, Register, type ScanOptions, type WriteOptions } from './handle.js';
 import { type Form, JSON_HEADERS, siblingsOf } from './items.js';
 import { copyOf, isObject, type Json, type JsonInput, type JsonObject, parse, type Patch, stringify } from './json.js';
-import type { DocumentLiveOptions } from './live.js';
+import type { LiveQueryOptions } from './live.js';
 import { checkOptions, checkSurplus, type OptionNames, OPTIONS } from './options.js';
 import { foundPages, totals } from './queries.js';
-import type { FindOptions, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
+import type { QueryOptions, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
 import { readLane } from './queue.js';
 import type { Transport } from './transport.js';
 import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey, Record as KeyRecord } from './wire.js';
@@ -155,8 +155,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         return this.entries(options, formOf(options, OPTIONS.scan));
     }
 
-    /** Yields a map of all matching documents, in no order, and a new one after changes. It can skip versions. */
-    override live(options: DocumentLiveOptions = {}): AsyncGenerator<View<Document<T>>> {
+    /** Yields a map of all matching documents, and a new one after changes. Only one with a `limit` has an order. */
+    override live(options: LiveQueryOptions = {}): AsyncGenerator<View<Document<T>>> {
         return super.live(options);
     }
 
@@ -165,7 +165,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      *
      * @example orders.find({ customer: 'ada', total: atLeast(100) }, { sort: 'created', reverse: true, limit: 20 })
      */
-    async *find(where: Where, options: FindOptions = {}): AsyncGenerator<[Data, Document<T>]> {
+    async *find(where: Where | Filter, options: QueryOptions = {}): AsyncGenerator<[Data, Document<T>]> {
         const form = formOf(options, OPTIONS.find, where);
         for await (const { items } of foundPages(this.transport, this.keyspace, where, options)) {
             for (const item of items) yield [keyOf(item), this.decode(item, form)];
@@ -173,7 +173,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** Like `find`, but returns `limit` documents, by default 100, with a cursor. Only the last page has fewer. */
-    async findPage(where: Where, options: FindOptions = {}): Promise<Page<T>> {
+    async findPage(where: Where | Filter, options: QueryOptions = {}): Promise<Page<T>> {
         const { limit = PAGE_DOCUMENTS_DEFAULT } = checkOptions(options, OPTIONS.find, where);
         if (limit === 0) throw new TypeError('the `limit` of a page must be at least 1');
         const form = formOf(options, OPTIONS.find, where);
@@ -188,7 +188,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** Runs a query, and returns how it was served instead of its documents. */
-    async explain(where: Where, options: FindOptions = {}): Promise<Plan> {
+    async explain(where: Where | Filter, options: QueryOptions = {}): Promise<Plan> {
         const plan: Plan = { index: null, examined: 0 };
         const query = { ...checkOptions(options, OPTIONS.find, where), context: false };
         for await (const part of foundPages(this.transport, this.keyspace, where, query)) {
@@ -199,21 +199,21 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** The number of matching documents. */
-    async count(where: Where, range: KeyRange = {}): Promise<number> {
-        const { prefix, start, end } = checkOptions(range, OPTIONS.count, where);
-        const [total] = await this.totals(where, { prefix, start, end });
+    async count(where: Where | Filter, range: KeyRange = {}): Promise<number> {
+        const { prefix, start, end, defaults } = checkOptions(range, OPTIONS.count, where);
+        const [total] = await this.totals(where, { prefix, start, end, defaults });
         return total.count;
     }
 
     /** The sum of a field's numbers in the matching documents. The node adds exactly, and the client rounds once. */
-    async sum(where: Where, field: string, range: KeyRange = {}): Promise<number | bigint> {
-        const { prefix, start, end } = checkOptions(range, OPTIONS.sum, where);
-        const [total] = await this.totals(where, { prefix, start, end, sum: pathOf(field) });
+    async sum(where: Where | Filter, field: string, range: KeyRange = {}): Promise<number | bigint> {
+        const { prefix, start, end, defaults } = checkOptions(range, OPTIONS.sum, where);
+        const [total] = await this.totals(where, { prefix, start, end, defaults, sum: pathOf(field) });
         return total.sum!;
     }
 
     /** The count and the sum for each value of the field `by`, in the order of those values. */
-    totals(where: Where, options: TotalsOptions = {}): Promise<Total[]> {
+    totals(where: Where | Filter, options: TotalsOptions = {}): Promise<Total[]> {
         return totals(this.transport, this.keyspace, where, options);
     }
 
@@ -343,7 +343,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** @internal */
     decode(item: ListedKey, form?: Form): Document<T> {
         const document = new Document<T>(this.keyspace, item, form === 'lean-without-context');
-        document.origin.serverId = this.transport.connection.lastServerId;
+        // It is not enumerable, so that equal reads from different nodes stay equal.
+        Object.defineProperty(document.origin, 'serverId', { value: this.transport.connection.lastServerId });
         return document;
     }
 
@@ -507,14 +508,15 @@ function pointerOf(path: string): string {
     return path === '' || path.includes('.') ? path : pathOf(path);
 }
 
-function formOf(options: { context?: boolean }, names: OptionNames, where?: Where): Form {
-    return checkOptions(options, names, where).context === false ? 'lean-without-context' : 'lean';
+function formOf(options: QueryOptions, names: OptionNames, where?: Where | Filter): Form {
+    const { context, fields } = checkOptions(options, names, where);
+    return context === false || (where && fields) ? 'lean-without-context' : 'lean';
 }
 
 /** A write without the context of its read would replace values that the program has not seen. */
 function checkWritable({ key, isReadOnly }: Document<unknown>): void {
     if (!isReadOnly) return;
-    const cause = `${nameOf(keyText(key))} was read with \`context: false\`, so it cannot be saved`;
+    const cause = `${nameOf(keyText(key))} was read with \`context: false\` or \`fields\`, so it cannot be saved`;
     throw new TypeError(`${cause}; read it again without that option, or use \`edit\``);
 }
 

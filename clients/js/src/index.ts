@@ -6,17 +6,21 @@ export { bytes, type Codec, json, text } from './codecs.js';
 export {
     absent,
     allOf,
+    anyOf,
     atLeast,
     atMost,
+    contains,
+    element,
     exists,
     greaterThan,
     lessThan,
     mistyped,
     notEqual,
+    noneOf,
     oneOf,
     startsWith,
 } from './conditions.js';
-export type { Operand, Operator, Where } from './conditions.js';
+export type { Defaults, Filter, Operand, Operator, Where } from './conditions.js';
 export type { StoredView, View } from './copy.js';
 export type { Token } from './credentials.js';
 export { Document, Documents, REMOVE } from './documents.js';
@@ -46,8 +50,18 @@ export {
 export { Handle, Register, type ScanOptions, type WriteOptions } from './handle.js';
 export type { Json, JsonInput, JsonObject, Patch } from './json.js';
 export { Counters, Sets, Siblings, Values } from './kinds.js';
-export type { DocumentLiveOptions, LiveOptions } from './live.js';
-export type { FindOptions, Index, KeyRange, Misfits, Plan, Total, TotalsOptions, ValueType } from './queries.js';
+export type { DocumentLiveOptions, LiveOptions, LiveQueryOptions } from './live.js';
+export type {
+    FindOptions,
+    Index,
+    KeyRange,
+    Misfits,
+    Plan,
+    QueryOptions,
+    Total,
+    TotalsOptions,
+    ValueType,
+} from './queries.js';
 export type { StreamOptions } from './streams.js';
 export { Transaction } from './transaction.js';
 export type { CallOptions } from './transport.js';

@@ -1,9 +1,9 @@
 // Live views, which follow the node in the background and yield its latest state.
 
 import { afterInput } from '#runtime';
-import { identity, toBase64 } from './bytes.js';
-import { conditionsOf, type Where } from './conditions.js';
-import { Copy, type Difference, loadView, type StoredView, type View } from './copy.js';
+import { type Data, identity, toBase64 } from './bytes.js';
+import { conditionsOf, type Defaults, defaultsOf, type Filter, sortOf, type Where } from './conditions.js';
+import { Copy, type Difference, loadView, type Source, type StoredView, type View } from './copy.js';
 import type { Form } from './items.js';
 import { parse, stringify } from './json.js';
 import { closable, Stream, type StreamOptions } from './streams.js';
@@ -18,35 +18,56 @@ export interface LiveOptions extends StreamOptions {
     stored?: StoredView | View<unknown> | string | null;
     /** Updates one map between the iterations, instead of yielding a copy each time. */
     inPlace?: boolean;
+    /** Only this key. */
+    key?: Data;
 }
 
 export interface DocumentLiveOptions extends LiveOptions {
     /** Only the documents that match, as in `find`. It needs nodes of release 0.6. */
     where?: Where;
+    defaults?: Defaults;
+    /** Only this many of the first results of `find`, at most 1,000, in their order. `sort` and `reverse` need it. */
+    limit?: number;
+    sort?: string | readonly string[];
+    reverse?: boolean;
+}
+
+/** `DocumentLiveOptions` with alternatives. */
+export interface LiveQueryOptions extends Omit<DocumentLiveOptions, 'where'> {
+    where?: Where | Filter;
 }
 
 export function live<R>(
     transport: Transport,
     keyspace: string,
-    options: DocumentLiveOptions,
+    options: LiveQueryOptions,
     form: Form,
     decode: (item: ListedKey) => R,
 ): AsyncGenerator<View<R>> {
     const conditions = 'where' in options ? conditionsOf(options.where) : [];
     const where = conditions.length > 0 ? stringify(conditions) : undefined;
-    const stream = new Stream(transport, keyspace, options, { form, where }, undefined);
-    return closable(stream, views(transport, keyspace, where, options, decode, stream));
+    const { prefix = '', key, limit, reverse, sort, defaults } = options;
+    if ('key' in options && key === undefined) throw new TypeError('`key` is undefined; leave it out for all keys');
+    const order = {
+        limit: limit?.toString(),
+        reverse: reverse ? 'true' : undefined,
+        sort: sort ? stringify([sortOf(sort)].flat()) : undefined,
+    };
+    const parameters = { where, key, defaults: defaults && stringify(defaultsOf(defaults)), ...order };
+    const part = JSON.stringify({ key: key && toBase64(key), ...order });
+    const source: Source = { keyspace, prefix_base64: toBase64(prefix), ...(where && { where }) };
+    if (part !== '{}') source.part = part;
+    const stream = new Stream(transport, keyspace, options, { form, parameters }, undefined);
+    return closable(stream, views(transport, source, options, decode, stream));
 }
 
 async function* views<R>(
     transport: Transport,
-    keyspace: string,
-    where: string | undefined,
-    { prefix = '', stored, inPlace = false }: LiveOptions,
+    source: Source,
+    { stored, inPlace = false }: LiveOptions,
     decode: (item: ListedKey) => R,
     stream: Stream,
 ): AsyncGenerator<View<R>> {
-    const source = { keyspace, prefix_base64: toBase64(prefix), ...(where && { where }) };
     const copy = new Copy(source, decode, inPlace);
     const start = stored === undefined || stored === null ? undefined : loadView(stored, source);
     stream.cursor = start?.cursor;
@@ -55,7 +76,7 @@ async function* views<R>(
         if (start && !stream.isClosed) yield copy.apply(start, false);
         for (let difference = await inbox.take(); difference; difference = await inbox.take()) {
             // After a resumption, the node does not know which documents have matched before.
-            if (where && !difference.hasSynced && !copy.isChangedBy(difference)) continue;
+            if (source.where && !difference.hasSynced && !copy.isChangedBy(difference)) continue;
             yield copy.apply(difference, true);
         }
     } finally {
@@ -71,6 +92,7 @@ interface News extends Difference {
 /** Merges the events that arrive while the program is busy. It holds each key at most once. */
 class Inbox {
     #changes: Difference['changes'] = new Map();
+    #order?: string[];
     #isReset = false;
     #hasSynced = false;
     #hasNews = false;
@@ -98,7 +120,7 @@ class Inbox {
                 this.#isReset = false;
                 this.#hasSynced = false;
                 this.#hasNews = false;
-                return news;
+                return { ...news, order: this.#order };
             }
             if (this.#failure) throw this.#failure.error;
             if (this.#hasEnded) return undefined;
@@ -131,12 +153,14 @@ class Inbox {
     #merge(event: string | undefined, id: string | undefined, data: string): void {
         if (event === 'reset') {
             this.#changes.clear();
+            this.#order = undefined;
             this.#isReset = true;
         } else if (event === 'synced') {
             this.#hasSynced = true;
         } else if (event === undefined && data) {
             const state = parse(data) as StateObject;
             this.transport.session.join(state.token);
+            this.#order = state.order?.map(identity) ?? this.#order;
             for (const item of state.items) this.#changes.set(identity(item), item);
             for (const key of state.gone) this.#changes.set(identity(key), key);
         }

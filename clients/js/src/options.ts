@@ -19,7 +19,7 @@ const NOT_IN_WRITES = {
 const FILTERS = remedy('conditions are the first argument of a query, or `where` of `live`', ['where', 'filter']);
 const GROUPS = remedy('use `totals` with `by`', ['by', 'groupBy']);
 const WINDOWS = {
-    ...remedy('continue with the option `after` of `findPage`', ['skip', 'offset', 'after', 'startAfter']),
+    ...remedy('use `findPage` with `skip` or `after`', ['skip', 'offset', 'after', 'startAfter']),
     ...remedy('use `find` or `scan`', ['limit', 'start', 'end']),
 };
 const NOT_IN_LISTINGS = {
@@ -47,12 +47,15 @@ export const OPTIONS = {
     edit: { known: ['ttl', 'merge', 'resolve', 'default'], rejected: NOT_IN_WRITES },
     batch: { known: ['local'], rejected: NOT_IN_WRITES },
     scan: { known: SCAN, rejected: NOT_IN_LISTINGS },
-    find: { known: [...SCAN, 'sort', 'after'], rejected: NOT_IN_LISTINGS },
+    find: { known: [...SCAN, 'sort', 'after', 'skip', 'fields', 'defaults'], rejected: NOT_IN_LISTINGS },
     // A list passes the options of its page to get the number of all results.
-    count: { known: RANGE, rejected: { ...FILTERS, ...GROUPS } },
-    sum: { known: RANGE, rejected: { ...FILTERS, ...GROUPS, ...WINDOWS } },
-    totals: { known: [...RANGE, 'sum', 'by'], rejected: { ...NOT_IN_LISTINGS, ...GROUPS } },
-    live: { known: [...STREAM, 'stored', 'inPlace', 'where'], rejected: NOT_IN_LISTINGS },
+    count: { known: [...RANGE, 'defaults'], rejected: { ...FILTERS, ...GROUPS } },
+    sum: { known: [...RANGE, 'defaults'], rejected: { ...FILTERS, ...GROUPS, ...WINDOWS } },
+    totals: { known: [...RANGE, 'sum', 'by', 'defaults'], rejected: { ...NOT_IN_LISTINGS, ...GROUPS } },
+    live: {
+        known: [...STREAM, 'stored', 'inPlace', 'where', 'defaults', 'key', 'sort', 'reverse', 'limit'],
+        rejected: NOT_IN_LISTINGS,
+    },
     watch: { known: [...STREAM, 'after'], rejected: NOT_IN_LISTINGS },
 } satisfies Record<string, OptionNames>;
 
@@ -85,9 +88,9 @@ export function checkSurplus(argument: unknown, names: OptionNames = OPTIONS.cha
     if (isObject(argument)) checkOptions(argument, names);
 }
 
-export function checkLimit(limit = Infinity): number {
+export function checkLimit(limit = Infinity, name = 'limit'): number {
     if (limit !== Infinity && !(Number.isInteger(limit) && limit >= 0)) {
-        throw new TypeError(`\`limit\` must be a whole number that is not negative; found ${String(limit)}`);
+        throw new TypeError(`\`${name}\` must be a whole number that is not negative; found ${String(limit)}`);
     }
     return limit;
 }

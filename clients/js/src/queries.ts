@@ -1,7 +1,7 @@
 // The requests of queries and totals.
 
 import { type Data, segment, toBase64 } from './bytes.js';
-import { conditionsOf, pathOf, type Where } from './conditions.js';
+import { conditionsOf, type Defaults, defaultsOf, type Filter, pathOf, sortOf, type Where } from './conditions.js';
 import { RejectedError } from './errors.js';
 import type { ScanOptions } from './handle.js';
 import { type Json, stringify } from './json.js';
@@ -9,22 +9,32 @@ import { checkLimit, checkOptions, OPTIONS, warnOnce } from './options.js';
 import { PAGE_ITEMS_MAX, pages } from './pages.js';
 import { readLane } from './queue.js';
 import type { Request, Transport } from './transport.js';
-import type { FoundPage, TotalsPage, Warned } from './wire.js';
+import type { FoundPage, QueryProgress, TotalsPage } from './wire.js';
 import { hasCode } from './writes.js';
 
-/** The keys among which a query searches. */
-export type KeyRange = Pick<ScanOptions, 'prefix' | 'start' | 'end'>;
+/** The keys among which a query searches, and its defaults. */
+export type KeyRange = Pick<ScanOptions, 'prefix' | 'start' | 'end'> & { defaults?: Defaults };
 
 export interface FindOptions extends KeyRange {
-    /** The field by which the results are ordered. Default: the key. */
+    /** The field by which the results are ordered. A `-` before it makes the order descending. Default: the key. */
     sort?: string;
     reverse?: boolean;
     /** The query ends after this many documents. */
     limit?: number;
+    /** Leaves out this many of the first results, at most 100,000. `after` continues behind them. */
+    skip?: number;
+    /** The documents have only these fields, and cannot be saved. */
+    fields?: readonly string[];
     /** The `next` of a page of the same query. */
     after?: string | null;
     /** With `false`, the query is faster, but its documents cannot be saved. */
     context?: boolean;
+}
+
+/** `FindOptions` with several sort fields. */
+export interface QueryOptions extends Omit<FindOptions, 'sort'> {
+    /** Such as `['stage', '-created']`. */
+    sort?: string | readonly string[];
 }
 
 export interface TotalsOptions extends KeyRange {
@@ -76,12 +86,17 @@ export interface Index {
 export async function* foundPages(
     transport: Transport,
     keyspace: string,
-    where: Where,
-    options: FindOptions,
+    where: Where | Filter,
+    options: QueryOptions,
 ): AsyncGenerator<FoundPage> {
     const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.find, where));
     const { reverse, context } = options;
-    const query = { ...selection, sort: optionalPath(options.sort), reverse, context };
+    if (options.fields !== undefined && !(Array.isArray(options.fields) && options.fields.length > 0)) {
+        throw new TypeError('`fields` must be an array of at least one field');
+    }
+    const fields = options.fields?.map(pathOf);
+    const skip = checkLimit(options.skip ?? 0, 'skip') || undefined;
+    const query = { ...selection, sort: sortOf(options.sort), reverse, context, skip, fields };
     let left = checkLimit(options.limit);
     if (left === 0) return;
     const read = (after: string | undefined, beforeParse: Request['beforeParse']) => {
@@ -98,7 +113,7 @@ export async function* foundPages(
 export async function totals(
     transport: Transport,
     keyspace: string,
-    where: Where,
+    where: Where | Filter,
     options: TotalsOptions,
 ): Promise<Total[]> {
     const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.totals, where));
@@ -126,15 +141,16 @@ async function post<T>(
     const path = `/v1/keyspaces/${segment(keyspace)}/${route}`;
     const request: Request = { method: 'POST', path, body: stringify(body), beforeParse };
     const lane = readLane(keyspace, transport.options.stale);
-    const page = await transport.read<T & Warned>(request, lane).catch(throwQueryError);
+    const page = await transport.read<T & QueryProgress>(request, lane).catch(throwQueryError);
     for (const one of page.warnings ?? []) warnOnce(`${keyspace} ${one.code} ${one.path}`, one.message);
     return page;
 }
 
-function selectionOf(transport: Transport, where: Where, range: KeyRange): object {
+function selectionOf(transport: Transport, where: Where | Filter, range: KeyRange): object {
     const { prefix, start, end } = range;
     const bounds = { ...bound('prefix', prefix), ...bound('start', start), ...bound('end', end) };
-    return { where: conditionsOf(where), ...bounds, stale: transport.options.stale };
+    const defaults = defaultsOf(range.defaults);
+    return { where: conditionsOf(where), ...bounds, defaults, stale: transport.options.stale };
 }
 
 function bound(name: keyof KeyRange, key: Data | undefined): object {

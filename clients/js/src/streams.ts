@@ -39,8 +39,8 @@ export interface StreamOptions {
 /** What a stream of live state requests. */
 export interface StateSelection {
     form: Form;
-    /** The conditions as JSON text. */
-    where: string | undefined;
+    /** Those that select keys, such as `where`. */
+    parameters: Record<string, Data | undefined>;
 }
 
 /** The events of one connection after another. The event `gap` means that no reachable node can resume the cursor. */
@@ -202,7 +202,7 @@ export class Stream {
         const { keyspace, cursor, state } = this;
         const { node } = turn;
         const { signal } = controller;
-        const selection = { keyspace, prefix: this.options.prefix, state: state && 'true', where: state?.where };
+        const selection = { keyspace, prefix: this.options.prefix, state: state && 'true', ...state?.parameters };
         const path = `/v1/changes${query({ ...selection, after: cursor })}`;
         const request: Request = { method: 'GET', path, headers: state && EVENT_HEADERS[state.form] };
         const send = async (outgoing: Outgoing, silenceMs: number) => {

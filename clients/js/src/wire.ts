@@ -59,8 +59,14 @@ export interface FilterInput {
     value?: unknown;
 }
 
-export interface Warned {
-    warnings?: { path: string; code: string; message: string }[];
+export interface WarningObject {
+    path: string;
+    code: string;
+    message: string;
+}
+
+export interface QueryProgress {
+    warnings?: WarningObject[];
 }
 
 export interface FoundPage {
@@ -115,6 +121,7 @@ export interface Caller {
 export interface StateObject {
     items: ListedKey[];
     gone: KeyText[];
+    order?: KeyText[];
     token: string;
 }
 
