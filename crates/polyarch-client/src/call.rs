@@ -126,7 +126,8 @@ impl Client {
             (false, true) => self.nodes.for_waiting(),
             (false, false) => &*self.nodes,
         };
-        let mut course = Course { nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None };
+        let mut course =
+            Course { nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None, retried: None };
         let waits_for_members =
             request.request.timeout_ms_mut().is_some_and(|timeout_ms| *timeout_ms == UNTIL_DEADLINE);
         let idempotency = request.request.commit().and_then(|commit| commit.idempotency);
@@ -242,6 +243,8 @@ struct Course<'a> {
     behind: Vec<usize>,
     /// The node that this call tries because the current node is behind. Other calls stay on the current node.
     detour: Option<(usize, Refusal)>,
+    /// The last node that rejected the call for now. Its cause is the result if the deadline ends a retry there.
+    retried: Option<(usize, Refusal)>,
 }
 
 impl Course<'_> {
@@ -309,6 +312,7 @@ impl Course<'_> {
             }
             (RetryAdvice::AnyNode, _) => {
                 self.nodes.leave(index, link, refusal == Refusal::Stopping);
+                self.retried = Some((index, refusal.clone()));
                 self.go_on(index, Error::Refused(refusal)).await
             }
             (_, Refusal::OutcomeUnknown { owner }) => {
@@ -343,7 +347,8 @@ impl Course<'_> {
             Unanswered::TimedOutSent if self.is_write => format!("no response within {after:?}"),
             Unanswered::NotSent(cause) | Unanswered::Lost(cause) | Unanswered::Garbled(cause) => cause.to_string(),
             Unanswered::TimedOutUnsent | Unanswered::TimedOutSent | Unanswered::TooLong(_) => {
-                return Err(Error::TimedOut { node, after });
+                let earlier = self.retried.take().filter(|(at, _)| *at == index);
+                return Err(earlier.map_or(Error::TimedOut { node, after }, |(_, refusal)| Error::Refused(refusal)));
             }
         };
         Err(Error::OutcomeUnknown { node, cause })

@@ -106,6 +106,18 @@ async fn when_every_node_rejects_the_last_refusal_is_returned_at_the_deadline() 
 }
 
 #[tokio::test]
+async fn a_retry_of_a_read_that_the_deadline_ends_does_not_hide_the_refusal() {
+    let cluster = Cluster::of(1);
+    let client = cluster.client().with_timeout(Duration::from_secs(2));
+    let call = tokio::spawn(async move { client.get("k", "a").await });
+    let mut stream = cluster.nodes[0].accept().await;
+    let request = stream.next().await;
+    stream.answer(&request, Err(Refusal::NotJoined)).await;
+    let outcome = in_time(call).await.unwrap();
+    assert!(matches!(outcome, Err(Error::Refused(Refusal::NotJoined))), "{outcome:?}");
+}
+
+#[tokio::test]
 async fn a_member_that_accepts_no_writes_is_reported_once_all_others_were_tried() {
     let cluster = Cluster::of(2);
     let call = put(&cluster.client().with_timeout(Duration::from_secs(3600)), "a");
