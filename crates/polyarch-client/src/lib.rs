@@ -141,7 +141,7 @@ pub use settings::ClientSettings;
 pub use snapshot::SnapshotStream;
 pub use state::{StateEvent, StateUpdate, StateWatch};
 pub use transaction::Transaction;
-pub use typed::{Document, Documents};
+pub use typed::{Documents, Editable};
 pub use watch::{Watch, WatchEvent};
 
 // Types of other crates that appear in this API, so that an application needs no dependency on a matching version.

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use self::emptied::from_json;
-pub use self::read::Document;
+pub use self::read::Editable;
 use self::rebase::{needs_declarations, rebase};
 use crate::client::Client;
 use crate::error::Error;

@@ -23,7 +23,7 @@ const TEXT_VERSION: u32 = 1;
 /// One read of a document. Change [`value`](Self::value), and pass the read to [`Documents::save`].
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Document<T> {
+pub struct Editable<T> {
     /// The document.
     pub value: T,
     basis: Basis,
@@ -54,7 +54,7 @@ struct Text {
     read: Basis,
 }
 
-impl<T> Document<T> {
+impl<T> Editable<T> {
     /// This read as text, without later changes of `value`, for example to keep it while a form is open.
     /// [`Documents::restore`] reads the text.
     pub fn to_json(&self) -> String {
@@ -69,7 +69,7 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
     ///
     /// # Errors
     /// As [`get`](Self::get).
-    pub async fn read(&self, key: impl AsRef<[u8]>) -> Result<Option<Document<T>>, Error> {
+    pub async fn read(&self, key: impl AsRef<[u8]>) -> Result<Option<Editable<T>>, Error> {
         let (basis, value) = self.read_basis(key.as_ref()).await?;
         value.map(|value| self.document(basis, value)).transpose()
     }
@@ -79,16 +79,16 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
     ///
     /// # Errors
     /// As [`get`](Self::get).
-    pub async fn read_or(&self, key: impl AsRef<[u8]>, default: T) -> Result<Document<T>, Error> {
+    pub async fn read_or(&self, key: impl AsRef<[u8]>, default: T) -> Result<Editable<T>, Error> {
         let (basis, value) = self.read_basis(key.as_ref()).await?;
         self.document(basis, value.unwrap_or(default))
     }
 
-    /// The read that [`Document::to_json`] has stored. This sends no request.
+    /// The read that [`Editable::to_json`] has stored. This sends no request.
     ///
     /// # Errors
     /// [`Error::Decode`] if the text is not that of a read of this keyspace.
-    pub fn restore(&self, text: &str) -> Result<Document<T>, Error> {
+    pub fn restore(&self, text: &str) -> Result<Editable<T>, Error> {
         let keyspace = self.keyspace.name();
         let parse = || {
             let Text { version, id, read } = serde_json::from_str(text)?;
@@ -96,7 +96,7 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
                 return Err(serde_json::Error::custom("the stored read is of another keyspace or a later release"));
             }
             let id: ReadId = id.parse().map_err(serde_json::Error::custom)?;
-            Ok(Document { value: T::deserialize(&read.before)?, basis: read, member: id.member, id: id.into() })
+            Ok(Editable { value: T::deserialize(&read.before)?, basis: read, member: id.member, id: id.into() })
         };
         parse().map_err(|cause| Error::Decode { keyspace: keyspace.to_owned(), key: Bytes::new(), cause })
     }
@@ -107,8 +107,8 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
     /// # Errors
     /// As [`update`](Self::update). [`Refusal::Outdated`] if the document was deleted since the read.
     /// [`Refusal::AlreadySaved`] if the read was saved with other changes.
-    pub async fn save(&self, document: Document<T>) -> Result<T, Error> {
-        let Document { value, basis, id, .. } = document;
+    pub async fn save(&self, document: Editable<T>) -> Result<T, Error> {
+        let Editable { value, basis, id, .. } = document;
         let Basis { key, stored, before, .. } = &basis;
         let mut updated = self.to_json(key, &value)?;
         if !stored.is_null() {
@@ -134,10 +134,10 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
         Ok((basis, record.map(|record| decode(keyspace, key, &record)).transpose()?))
     }
 
-    fn document(&self, mut basis: Basis, value: T) -> Result<Document<T>, Error> {
+    fn document(&self, mut basis: Basis, value: T) -> Result<Editable<T>, Error> {
         basis.before = self.to_json(&basis.key, &value)?;
         let member = self.keyspace.client().connected_server_id().unwrap_or(0);
-        Ok(Document { value, basis, member, id: OnceLock::new() })
+        Ok(Editable { value, basis, member, id: OnceLock::new() })
     }
 }
 
