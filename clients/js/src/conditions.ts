@@ -175,11 +175,11 @@ export function pathOf(field: string): string {
     return pointer('', field);
 }
 
-/** The member `sort` of a request. */
-export function sortOf(sort: string | readonly string[] | undefined): string | string[] | undefined {
+/** The member `sort` or `order` of a request. */
+export function sortOf(sort: string | readonly string[] | undefined): { sort?: string; order?: string[] } {
     const signed = (field: string) => (/^-/.test(field) ? `-${pathOf(field.slice(1))}` : pathOf(field));
-    if (sort === undefined) return undefined;
-    return Array.isArray(sort) ? sort.map(signed) : signed(sort as string);
+    if (sort === undefined) return {};
+    return Array.isArray(sort) ? { order: sort.map(signed) } : { sort: signed(sort as string) };
 }
 
 /** The member `defaults` of a request. */

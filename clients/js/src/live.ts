@@ -51,7 +51,7 @@ export function live<R>(
     const order = {
         limit: limit?.toString(),
         reverse: reverse ? 'true' : undefined,
-        sort: sort ? stringify([sortOf(sort)].flat()) : undefined,
+        order: sort ? stringify(sortOf([sort].flat()).order) : undefined,
     };
     const parameters = { where, key, defaults: defaults && stringify(defaultsOf(defaults)), ...order };
     const part = JSON.stringify({ key: key && toBase64(key), ...order });

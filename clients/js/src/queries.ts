@@ -96,7 +96,7 @@ export async function* foundPages(
     }
     const fields = options.fields?.map(pathOf);
     const skip = checkLimit(options.skip ?? 0, 'skip') || undefined;
-    const query = { ...selection, sort: sortOf(options.sort), reverse, context, skip, fields };
+    const query = { ...selection, ...sortOf(options.sort), reverse, context, skip, fields };
     let left = checkLimit(options.limit);
     if (left === 0) return;
     const read = (after: string | undefined, beforeParse: Request['beforeParse']) => {

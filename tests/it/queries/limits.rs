@@ -94,14 +94,14 @@ fn totals_with_too_many_groups_are_rejected() {
 fn each_kind_of_error_has_its_code() {
     let sites = Sites::start(1, "");
     let documents = Documents::at(sites.admin(1));
-    let deep = (0..5).fold(json!([]), |inner, _| json!([{"op": "any", "value": [inner]}]));
+    let deep = (0..5).fold(json!([]), |inner, _| json!([{"path": "", "op": "any", "value": [inner]}]));
     for (query, reason) in [
         (json!({"where": deep}), "query-limit"),
         (json!({"skip": 100_001}), "query-limit"),
-        (json!({"sort": vec!["/a"; 9]}), "query-limit"),
+        (json!({"order": vec!["/a"; 9]}), "query-limit"),
         (json!({"sort": "/a", "skip": 10_000}), "missing-index"),
         (json!({"sort": "/a", "after": "AAAA"}), "invalid-cursor"),
-        (json!({"where": [{"op": "any", "value": [[{"value": 1}]]}]}), "invalid-query"),
+        (json!({"where": [{"path": "", "op": "any", "value": [[{"value": 1}]]}]}), "invalid-query"),
         (json!({"where": [{"path": "/a", "op": "element", "value": [{"path": "b", "value": 1}]}]}), "invalid-query"),
     ] {
         assert_eq!(documents.post("find", query.clone()).fails(400, "malformed").json()["reason"], reason, "{query}");

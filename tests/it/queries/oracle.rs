@@ -41,8 +41,8 @@ pub(super) type Total = (Rank, u64, Option<f64>);
 
 /// The keys of a query's documents, in its order.
 pub(super) fn keys(scan: &Scan, query: &Value) -> Vec<String> {
-    let sort = &query["sort"];
-    let sort: Vec<&str> = sort.as_str().into_iter().chain(sort.as_array().into_iter().flatten().map(text)).collect();
+    let sort: Vec<&str> =
+        query["sort"].as_str().into_iter().chain(query["order"].as_array().into_iter().flatten().map(text)).collect();
     let directed = |order: Ordering, path: &str| {
         if path.starts_with('-') == (query["reverse"] == true) { order } else { order.reverse() }
     };

@@ -20,12 +20,12 @@ fn each_query_of_a_list_screen_reads_only_its_results() {
     }
     let is = |path: &str, value: Value| json!({"path": path, "value": value});
     let active = is("/active", json!(true));
-    let either = json!({"op": "any", "value": [[is("/email", json!(7))], [is("/created", json!(8))]]});
+    let either = json!({"path": "", "op": "any", "value": [[is("/email", json!(7))], [is("/created", json!(8))]]});
     for (route, query, index, examined) in [
         ("find", json!({"where": [active, is("/email", json!(7))]}), "/email", 1),
         ("find", json!({"where": [active], "sort": "-/created", "limit": 20}), "/created", 20),
         ("find", json!({"where": [is("/team", json!(7))], "sort": "-/created", "limit": 5}), "/team", 5),
-        ("find", json!({"sort": ["/team", "-/email"], "limit": 5}), "/team", 5),
+        ("find", json!({"order": ["/team", "-/email"], "limit": 5}), "/team", 5),
         ("find", json!({"where": [is("/url", json!(url(7)))]}), "/url", 1),
         ("find", json!({"where": [active, either]}), "/created", 2),
         ("totals", json!({"where": [active, {"path": "/team", "op": "nin", "value": [1]}]}), "/active", 0),
@@ -36,7 +36,10 @@ fn each_query_of_a_list_screen_reads_only_its_results() {
         assert_eq!(json!([page["index"][0], page["examined"]]), json!([index, examined]), "{query}");
     }
     let wide = vec![json!([{"path": "/email", "op": "gte", "value": 0}]); 200];
-    assert!(users.post("find", json!({"where": [{"op": "any", "value": wide}], "limit": 1})).ok()["index"].is_null());
+    assert!(
+        users.post("find", json!({"where": [{"path": "", "op": "any", "value": wide}], "limit": 1})).ok()["index"]
+            .is_null()
+    );
     users.edit("7", json!({"ttl": 1}));
     eventually("the expiry", WITHIN, || {
         (users.run(&json!({"where": [active]})).totals()[0]["count"] == 899).then_some(())

@@ -184,7 +184,7 @@ impl Generator {
                 let group = |sample| {
                     (0..self.pick(&[1, 1, 2])).map(|_| self.clause(paths, scan, sample, depth - 1)).collect::<Value>()
                 };
-                json!({"op": "any", "value": samples.map(group)})
+                json!({"path": "", "op": "any", "value": samples.map(group)})
             }
             2 => {
                 let (array, inner) =
@@ -229,7 +229,8 @@ impl Generator {
             self.totals(others)
         } else {
             let limit = self.pick(&[1, 2, 3, 5, 8, 20, 1_000]);
-            let mut query = json!({"sort": sort, "reverse": self.one_in(2), "limit": limit, "context": self.one_in(2)});
+            let mut query =
+                json!({"order": sort, "reverse": self.one_in(2), "limit": limit, "context": self.one_in(2)});
             query["skip"] = json!(self.pick(&[0, 0, 0, 0, 1, 7]));
             if self.one_in(6) {
                 query["fields"] = json!(["/few", "/items"]);

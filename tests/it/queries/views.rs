@@ -110,8 +110,8 @@ fn a_limited_view_equals_its_query_after_departures_cuts_and_resumptions() {
     let nodes = [1, 2].map(|server_id| Documents::at(sites.admin(server_id)));
     let queries = [
         json!({"limit": 3, "reverse": true}),
-        json!({"limit": 5, "sort": ["-/n"], "where": of_owner("ada")}),
-        json!({"limit": 20, "sort": ["/owner", "-/n"], "where": [{"op": "any", "value": [of_owner("bob"), [{"path": "/n", "value": 3}]]}]}),
+        json!({"limit": 5, "order": ["-/n"], "where": of_owner("ada")}),
+        json!({"limit": 20, "order": ["/owner", "-/n"], "where": [{"path": "", "op": "any", "value": [of_owner("bob"), [{"path": "/n", "value": 3}]]}]}),
     ];
     let mut views = queries.each_ref().map(|query| View::open(&nodes[0].api, &query_parameters(query)));
     let mut rng = Rng(1);

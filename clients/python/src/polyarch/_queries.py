@@ -246,7 +246,7 @@ class Queries(Register[F, T, V]):
             raise ValueError("`skip` must be a number of documents")
         order: Json = {"reverse": bool(reverse), "skip": skip}
         if isinstance(sort, list | tuple):
-            order["sort"] = [self._sort_path(field) for field in sort]
+            order["order"] = [self._sort_path(field) for field in sort]
         elif sort is not None:
             order["sort"] = self._sort_path(cast(str, sort))
         return {name: value for name, value in order.items() if value}

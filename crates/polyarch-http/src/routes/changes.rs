@@ -22,7 +22,7 @@ use crate::problem::Problem;
 /// gone.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// The parameters that only live state has.
-const OF_STATE: [&str; 6] = ["where", "defaults", "key", "limit", "sort", "reverse"];
+const OF_STATE: [&str; 7] = ["where", "defaults", "key", "limit", "sort", "order", "reverse"];
 
 /// The schemas of events, which no response names.
 #[derive(OpenApi)]
@@ -54,7 +54,8 @@ pub(super) fn router() -> OpenApiRouter {
         ("defaults" = Option<String>, Query, description = "With `where`: a JSON object, as in a query."),
         ("key" = Option<String>, Query, description = "With `state`: only this key."),
         ("limit" = Option<u32>, Query, description = "With `state`: only this many of the first documents, up to 1,000."),
-        ("sort" = Option<String>, Query, description = "With `limit`: a path, or a JSON array of paths, as in a query."),
+        ("sort" = Option<String>, Query, description = "With `limit`: a path, as in a query."),
+        ("order" = Option<String>, Query, description = "With `limit`: a JSON array of paths, as in a query."),
         ("reverse" = Option<bool>, Query, description = "With `limit`: reverse the order."),
         ("after" = Option<String>, Query, description = "The cursor to resume after. Default: the present, or with `state` a listing."),
         ("seconds" = Option<u32>, Query, description = "End the stream after this time."),

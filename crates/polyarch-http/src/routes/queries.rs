@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use polyarch_model::client::{RequestV3, ResponseV3, StateOptions};
-use polyarch_model::query::{Condition, Operator, Query, QueryFault, QueryPage, QueryWarning, Totals};
+use polyarch_model::query::{Condition, Operator, Query, QueryPage, QueryWarning, Totals};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -27,9 +27,9 @@ pub(super) fn router() -> OpenApiRouter {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct FilterInput {
-    /// A JSON Pointer, in which `*` stands for any element or member. Only `any` has none.
+    /// A JSON Pointer, in which `*` stands for any element or member. That of `any` is empty.
     #[schema(example = "/customer")]
-    path: Option<String>,
+    path: String,
     #[serde(default)]
     op: OperatorInput,
     /// Any JSON value, including null. `in` and `nin` take an array, and `prefix` and `contains` a string. `exists`, `absent`
@@ -67,9 +67,8 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawV
     Box::deserialize(deserializer).map(Some)
 }
 
-impl FilterInput {
-    fn into_condition(self) -> Result<Condition, Problem> {
-        let Self { path, op, value } = self;
+impl From<FilterInput> for Condition {
+    fn from(FilterInput { path, op, value }: FilterInput) -> Self {
         let operator = match op {
             OperatorInput::Eq => Operator::Equal,
             OperatorInput::Ne => Operator::NotEqual,
@@ -87,10 +86,7 @@ impl FilterInput {
             OperatorInput::Any => Operator::AnyOf,
             OperatorInput::Element => Operator::Element,
         };
-        if path.is_none() && operator != Operator::AnyOf {
-            return Err(QueryFault::Invalid.because("a condition has no `path`").into());
-        }
-        Ok(Condition::of_text(path.unwrap_or_default(), operator, value.as_deref().map(text_of)))
+        Self::of_text(path, operator, value.as_deref().map(text_of))
     }
 }
 
@@ -104,23 +100,15 @@ fn defaults_of(input: &DefaultsInput) -> Vec<(String, Bytes)> {
     input.iter().map(|(path, value)| (path.clone(), text_of(value))).collect()
 }
 
-/// One JSON Pointer or several. A `-` before one makes its order descending.
-#[derive(Deserialize, ToSchema)]
-#[serde(untagged, expecting = "`sort` must be a path or an array of paths")]
-enum SortInput {
-    One(String),
-    Several(Vec<String>),
-}
-
 /// The order, the limit and the defaults in the query parameters of live state.
 pub(super) fn state_options(call: &Call) -> Result<StateOptions, Problem> {
     let mut options = StateOptions::default();
     options.limit = call.query("limit")?;
     options.is_reverse = call.flag("reverse")?;
-    options.sort = match call.query::<String>("sort")? {
-        Some(text) if text.starts_with('[') => serde_json::from_str(&text).map_err(|error| invalid("sort", error))?,
-        path => path.into_iter().collect(),
-    };
+    options.sort.extend(call.query::<String>("sort")?);
+    if let Some(text) = call.query_bytes("order") {
+        options.sort.append(&mut serde_json::from_slice(&text).map_err(|error| invalid("order", error))?);
+    }
     if let Some(text) = call.query_bytes("defaults") {
         options.defaults = defaults_of(&serde_json::from_slice(&text).map_err(|error| invalid("defaults", error))?);
     }
@@ -131,7 +119,7 @@ pub(super) fn state_options(call: &Call) -> Result<StateOptions, Problem> {
 pub(super) fn conditions(call: &Call) -> Result<Vec<Condition>, Problem> {
     let Some(text) = call.query_bytes("where") else { return Ok(Vec::new()) };
     let inputs: Vec<FilterInput> = serde_json::from_slice(&text).map_err(|error| invalid("where", error))?;
-    inputs.into_iter().map(FilterInput::into_condition).collect()
+    Ok(inputs.into_iter().map(Condition::from).collect())
 }
 
 /// Adds the members that select documents to a struct, and `take_query`. serde's `flatten` cannot reject unknown members.
@@ -168,8 +156,7 @@ macro_rules! with_selection {
         impl $name {
             fn take_query(&mut self, call: &Call) -> Result<Query, Problem> {
                 let mut query = Query::new(call.keyspace()?);
-                let conditions = self.conditions.drain(..).map(FilterInput::into_condition);
-                query.conditions = conditions.collect::<Result<_, _>>()?;
+                query.conditions = self.conditions.drain(..).map(Condition::from).collect();
                 query.options.defaults = defaults_of(&self.defaults);
                 query.prefix = edits::bytes("prefix", self.prefix.take(), self.prefix_base64.take())?.unwrap_or_default();
                 query.start = edits::bytes("start", self.start.take(), self.start_base64.take())?.unwrap_or_default();
@@ -184,8 +171,12 @@ macro_rules! with_selection {
 
 with_selection! {
     struct FindInput {
-        /// The paths whose values order the documents. Default: the order of the keys.
-        sort: Option<SortInput>,
+        /// The JSON Pointer whose values order the documents. A `-` before it makes the order descending. Default: the
+        /// order of the keys.
+        sort: Option<String>,
+        /// Several such paths, instead of `sort` or after it.
+        #[serde(default)]
+        order: Vec<String>,
         /// Leave out this many of the first results. `after` continues behind them.
         #[serde(default)]
         #[schema(maximum = 100_000)]
@@ -277,11 +268,7 @@ struct FoundPage {
 async fn find_documents(call: Call) -> Reply {
     let mut input: FindInput = call.json()?;
     let mut query = input.take_query(&call)?;
-    match input.sort {
-        Some(SortInput::One(path)) => query.add_sort(path),
-        Some(SortInput::Several(paths)) => paths.into_iter().for_each(|path| query.add_sort(path)),
-        None => {}
-    }
+    input.sort.into_iter().chain(input.order).for_each(|path| query.add_sort(path));
     query.options.skip = input.skip.try_into().unwrap_or(u32::MAX);
     query.options.fields = input.fields;
     query.is_reverse = input.reverse;

@@ -111,7 +111,9 @@ def any_of(*alternatives: Where) -> Filter:
     if not all(isinstance(one, Mapping | Filter) for one in alternatives):
         raise TypeError("each alternative must be a mapping of fields to values; for values, use `one_of`")
     return Filter(
-        lambda path: [{"op": "any", "value": sorted((conditions_of(one, path) for one in alternatives), key=dump)}]
+        lambda path: [
+            {"path": "", "op": "any", "value": sorted((conditions_of(one, path) for one in alternatives), key=dump)}
+        ]
     )
 
 

@@ -27,7 +27,7 @@ class Selection:
     conditions: Sequence[Json] = ()
     key: Key | None = None
     order: Json = field(default_factory=dict)
-    """The parameters `sort`, `reverse` and `limit`."""
+    """The parameters `sort`, `order`, `reverse` and `limit`."""
     defaults: Json = field(default_factory=dict)
 
     def to_stored(self) -> Json:
