@@ -71,7 +71,7 @@ export function queryScenarios(scenario, cluster) {
         const path = dataPath({ keyspace: 'prices', where: '/price>=9' });
         const page = await open(1, path, 'admin');
         await see(page, 'had a number in a string');
-        await link(page, 'Structure').click();
+        await link(page, 'Structure of prices').click();
         await button(page, 'Add a type').click();
         await field(modal(page), 'Path').fill('/price');
         await confirm(page, 'Declare');

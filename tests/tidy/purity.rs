@@ -12,6 +12,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "bigdecimal",
     "blake3",
     "bytes",
+    "caseless",
     "crdts",
     "indexset",
     "lz4_flex",
@@ -25,6 +26,8 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "serde_json",
     "smallvec",
     "thiserror",
+    "time",
+    "unicode-normalization",
     "xxhash-rust",
 ];
 
@@ -32,6 +35,9 @@ const IMPURE: &[(&str, &str)] = &[
     ("Instant", "time is an argument"),
     ("SystemTime", "time is an argument"),
     ("UNIX_EPOCH", "time is an argument"),
+    ("now_utc", "time is an argument"),
+    ("now_local", "time is an argument"),
+    ("UtcDateTime::now", "time is an argument"),
     ("std::env", "settings are arguments"),
     ("std::fs", "storage is an argument"),
     ("std::net", "messages are arguments"),

@@ -32,6 +32,7 @@ gnrwoa 204 DELETE /login
 --rw-a 422 GET /keyspaces/{keyspace}/keys/{key}/elements
 --rw-a 200 GET /keyspaces/{keyspace}/rules
 --rw-a 200 GET /keyspaces/{keyspace}/required
+--rw-a 200 GET /keyspaces/{keyspace}/types
 --rw-a 200 GET /keyspaces/{keyspace}/ranges
 --rw-a 200 POST /keyspaces/{keyspace}/find {}
 --rw-a 200 POST /keyspaces/{keyspace}/totals {}
@@ -56,6 +57,7 @@ gnrwoa 204 DELETE /login
 -----a 200 PUT /voters {"voters":[1]}
 -----a 200 PUT /keyspaces/{keyspace}/rules {"rules":[{"fields":"/a","rule":"max"}]}
 -----a 200 PUT /keyspaces/{keyspace}/required {"members":[]}
+-----a 200 POST /keyspaces/{keyspace}/types {"path":"/typed","type":"text"}
 -----a 200 POST /keyspaces/{keyspace}/indexes {"paths":["/a"]}
 -----a 200 POST /keyspaces/{keyspace}/indexes/remove {"paths":["/a"]}
 --rw-a 200 POST /keyspaces/{keyspace}/convert {}
