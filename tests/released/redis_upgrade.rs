@@ -37,7 +37,7 @@ fn all_releases_return_the_same_redis_data_during_an_upgrade() {
     let mut cluster = Cluster::start_of(&older.path, 3, &open_gateway());
     write_and_compare(&cluster, 1);
     for id in NODES {
-        if id > 1 {
+        if id > 1 && older.is_before((0, 7)) {
             cluster.at(3, "upgrade finish --timeout 10s").exits(4).says("older release");
             cluster.at(1, "upgrade finish --timeout 2s").exits(4).says("older release");
         }
