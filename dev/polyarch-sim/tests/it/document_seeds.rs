@@ -15,3 +15,11 @@ fn every_seed_keeps_all_invariants() {
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
     assert_eq!(totals.passed, count);
 }
+
+/// These remove an object beside a sum of changes alone, and write or convert after a read whose conflict has ended.
+#[test]
+fn the_ledger_lists_each_removed_shape() {
+    for seed in [13, 15, 21].map(|offset| SEEDS.start + offset) {
+        assert_eq!(run_seeds(seed..seed + 1, 1, None, 3, &|_| {}).passed, 1, "{seed}");
+    }
+}

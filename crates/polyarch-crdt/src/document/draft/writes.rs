@@ -76,14 +76,26 @@ impl Draft<'_> {
                 let held = self.record.siblings(field).iter().find(|sibling| sibling.dot == *dot);
                 held.is_some_and(|held| held.value == EMPTY_OBJECT || self.kept().siblings(field).is_empty())
             };
-            write.is_none_or(|write| write.supersedes.is_empty()) && !self.context.dots(field).iter().all(yields)
+            // A sum can consist of changes alone.
+            let is_sum =
+                || self.context.totals().any(|(number, seen)| number == field.as_str() && seen.conflicting.is_some());
+            write.is_none_or(|write| write.supersedes.is_empty())
+                && (!self.context.dots(field).iter().all(yields) || is_sum())
         };
         let has_other_shape = |path: &&FieldPath| {
             elements::containers(path.as_str())
                 .any(|(outer, form)| remains(&outer.into()) || self.context.other_forms(outer, form).any(remains))
         };
         let was_read = |path: &&FieldPath| self.context.dots_within(path.as_str()).next().is_some();
-        edits.cleared.iter().filter(was_read).filter(has_other_shape).cloned().collect()
+        // `record_shapes` passes over a value that another write has removed since the read, maybe without its conflict.
+        let is_passed_over = |write: &&FieldWrite| {
+            let is_gone = |dot: &Dot| self.record.siblings(&write.path).iter().all(|sibling| sibling.dot != *dot);
+            let mut below = self.context.dots_within(write.path.as_str()).map(|(field, _)| field);
+            write.supersedes.iter().any(is_gone) && (below.any(remains) || has_other_shape(&&write.path))
+        };
+        let removals = writes.iter().filter(|write| write.put.is_none() && write.path.is_of_the_application());
+        let passed_over = removals.filter(is_passed_over).map(|write| &write.path);
+        edits.cleared.iter().filter(was_read).filter(has_other_shape).chain(passed_over).cloned().collect()
     }
 
     /// Supersedes the remnants whose object, or a parent of it, the edits create or rewrite. Returns the totals that the

@@ -89,7 +89,13 @@ impl<S: Storage> Editor<'_, S> {
         }
         let operation = operation(action, parsed.as_ref(), writer);
         let first = changes.len();
-        let (writes, shapes) = self.document_writes(&draft, target, &record, operation, writer)?;
+        let (writes, mut shapes) = self.document_writes(&draft, target, &record, operation, writer)?;
+        // Like any other write, a conversion names the shapes of a conflict that has ended since its read.
+        if let Some(read) = context.as_ref().filter(|_| action.is_conversion()) {
+            let replaced = writes.iter().filter(|write| !write.supersedes.is_empty()).map(|write| &write.path);
+            let was_contested = |path: &&FieldPath| read.has_another_shape(path) && !record.has_another_shape(path);
+            shapes.extend(replaced.filter(|path| path.is_of_the_application()).filter(was_contested).cloned());
+        }
         for FieldWrite { path, mut supersedes, put } in writes {
             // A sum has a total for each process, and internal fields have no conflicts.
             if path.is_of_the_application() {
