@@ -86,28 +86,33 @@ fn a_listener_that_never_reads_delays_no_other() {
     }
 }
 
+/// A node's CPU seconds for some writes. It omits the heartbeats, whose number depends on how busy the machine is.
+fn cost_of(pid: u32, writes: impl FnOnce()) -> f64 {
+    /// Each listener sends one heartbeat in this time.
+    const HEARTBEAT: Duration = Duration::from_secs(10);
+    let before = cpu_seconds(pid);
+    std::thread::sleep(HEARTBEAT);
+    let idle_share = (cpu_seconds(pid) - before) / HEARTBEAT.as_secs_f64();
+
+    let start = Instant::now();
+    let before = cpu_seconds(pid);
+    writes();
+    cpu_seconds(pid) - before - idle_share * start.elapsed().as_secs_f64()
+}
+
 #[test]
 #[ignore = "long; .ci/long runs it"]
 fn idle_listeners_add_little_to_the_cost_of_other_writes() {
     const LISTENERS: usize = 2_000;
     const WRITES: u32 = 3_000;
-    /// Each listener sends one heartbeat in this time.
-    const HEARTBEAT: Duration = Duration::from_secs(10);
     assert!(raise_descriptor_limit_by(LISTENERS) > LISTENERS, "this test needs a file descriptor for each listener");
     let mut sites = Sites::start(1, "");
     let pid = sites.cluster.node(1).pid().unwrap();
     let api = sites.admin(1);
-    let costs = || {
-        let before = cpu_seconds(pid);
-        std::thread::sleep(HEARTBEAT);
-        let idle_share = (cpu_seconds(pid) - before) / HEARTBEAT.as_secs_f64();
-        ["lww", "doc"].map(|keyspace| {
-            let start = Instant::now();
-            let before = cpu_seconds(pid);
-            (0..WRITES).for_each(|number| _ = api.put(&format!("/keyspaces/{keyspace}/keys/other{number}"), "1").ok());
-            cpu_seconds(pid) - before - idle_share * start.elapsed().as_secs_f64()
-        })
+    let write = |keyspace: &str| {
+        (0..WRITES).for_each(|number| _ = api.put(&format!("/keyspaces/{keyspace}/keys/other{number}"), "1").ok());
     };
+    let costs = || ["lww", "doc"].map(|keyspace| cost_of(pid, || write(keyspace)));
     let alone = costs();
     let prefix = |number: usize| format!("own{number:04}");
     let mut watches: Vec<Stream> = (0..LISTENERS).step_by(2).map(|n| watch(&api, "doc", &prefix(n))).collect();
@@ -140,11 +145,7 @@ fn views_of_other_values_add_little_to_the_cost_of_a_write() {
     let put = |key: usize, assignee: usize| {
         _ = api.put(&format!("/keyspaces/doc/keys/{key}"), json!({"assignee": assignee}).to_string()).ok();
     };
-    let cost = || {
-        let before = cpu_seconds(pid);
-        (0..3_000).for_each(|number| put(number % 100, VIEWS + number));
-        cpu_seconds(pid) - before
-    };
+    let cost = || cost_of(pid, || (0..3_000).for_each(|number| put(number % 100, VIEWS + number)));
     let alone = cost();
     let mut views: Vec<View> =
         (0..VIEWS).map(|own| View::filtered(&api, &json!([{"path": "/assignee", "value": own}]))).collect();
