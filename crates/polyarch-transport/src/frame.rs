@@ -11,7 +11,8 @@
 //!
 //! - A length is checked against the limit before it is used.
 //! - Memory use depends on the bytes received, never on the announced length. A peer that opens a thousand streams and
-//!   announces the largest permitted frame on each makes the decoders hold four thousand bytes.
+//!   announces the largest permitted frame on each makes the decoders hold four thousand bytes. Only a caller
+//!   that limits the sum of such frames reserves their memory in advance.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -52,6 +53,16 @@ impl FrameDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
+    /// Allocates the buffer for the next frame, which has `len` bytes. A buffer that grows instead leaves copies with
+    /// the allocator, which can take twice as much memory as the frame.
+    pub(crate) fn reserve(&mut self, len: usize) {
+        let end = FRAME_HEADER_BYTES + len;
+        if len > BUFFER_BYTES_KEPT && self.buffer.capacity() < end {
+            // The last read can include the start of later frames.
+            self.buffer.reserve(end + BUFFER_BYTES_KEPT - self.buffer.len());
+        }
+    }
+
     /// The next complete frame, without its header, or `None` until more bytes are [pushed](Self::push).
     ///
     /// A frame shares its memory with the frames that arrived with it (usually 16 KiB). Copy a frame to keep it for
@@ -70,6 +81,9 @@ impl FrameDecoder {
         let frame = self.buffer.split_to(len).freeze();
         if self.buffer.is_empty() && self.buffer.capacity() > BUFFER_BYTES_KEPT {
             self.buffer = BytesMut::new();
+        } else if len > BUFFER_BYTES_KEPT && self.buffer.len() < len {
+            // The rest shares the frame's allocation, which would otherwise outlive the frame.
+            self.buffer = BytesMut::from(&self.buffer[..]);
         }
         Ok(Some(frame))
     }
@@ -180,6 +194,34 @@ mod tests {
         decoder.push(&encode(&[vec![0; 1 << 20]]));
         drop(decoder.next(1 << 20).unwrap().unwrap());
         assert!(decoder.buffer.capacity() <= BUFFER_BYTES_KEPT);
+    }
+
+    #[test]
+    fn the_decoder_keeps_no_part_of_a_large_frames_buffer() {
+        let bytes = encode(&[vec![0; 1 << 20], vec![7; 3]]);
+        for missing in [0, 1, 7] {
+            let (first, rest) = bytes.split_at(bytes.len() - missing);
+            let mut decoder = FrameDecoder::default();
+            decoder.push(first);
+            assert!(decoder.next(1 << 20).unwrap().unwrap().is_unique());
+            decoder.push(rest);
+            assert_eq!(decoder.next(1 << 20).unwrap().unwrap(), vec![7; 3]);
+        }
+    }
+
+    #[test]
+    fn a_reserved_frame_is_never_moved() {
+        let bytes = encode(&[vec![5; 1 << 20], vec![7; 2_000]]);
+        let mut decoder = FrameDecoder::default();
+        decoder.push(&bytes[..1_000]);
+        decoder.reserve(1 << 20);
+        let capacity = decoder.buffer.capacity();
+        for chunk in bytes[1_000..].chunks(1_000) {
+            decoder.reserve(1 << 20);
+            decoder.push(chunk);
+            assert_eq!(decoder.buffer.capacity(), capacity);
+        }
+        assert_eq!(decoder.next(1 << 20).unwrap().unwrap(), vec![5; 1 << 20]);
     }
 
     proptest! {

@@ -242,6 +242,12 @@ impl FrameReader {
         }
     }
 
+    /// Allocates the memory of an [announced](Self::announced) frame of `len` bytes, so that it is not copied while it
+    /// arrives. The peer chooses that length, so first count it against a limit.
+    pub fn reserve(&mut self, len: usize) {
+        self.decoder.reserve(len);
+    }
+
     /// Bytes that were read and not yet returned as frames.
     pub fn buffered_bytes(&self) -> usize {
         self.decoder.buffered_bytes()

@@ -206,6 +206,7 @@ impl RequestReader {
                 return Ok(Some(request));
             }
             self.permit = self.client.reserve(len).await;
+            self.frames.reserve(len);
         }
         match self.frames.next_unless_stalled(wire::FRAME_BYTES_MAX, self.stall_max).await {
             Ok(frame) => Ok(frame.map(|frame| (frame, self.permit.take()))),
