@@ -608,6 +608,11 @@ pub(crate) fn command() -> Command {
     command_of(&measured::binary())
 }
 
+/// A shell that runs the binary, without those variables too.
+pub(crate) fn shell_command() -> Command {
+    command_of(Path::new(programs::SHELL))
+}
+
 fn command_of(binary: &Path) -> Command {
     let mut command = Command::new(binary);
     command.env_remove("RUST_LOG").env_remove("NO_COLOR");

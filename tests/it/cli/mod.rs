@@ -10,12 +10,11 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::UdpSocket;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
-use crate::support::programs::SHELL;
 use crate::support::programs::send_signal;
-use crate::support::{Cluster, EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish};
+use crate::support::{Cluster, EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish, shell_command};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -543,8 +542,8 @@ fn shell(cluster: &Cluster, script: &str) -> Finished {
 fn run_shell(script: &str, environment: &[(&str, &OsStr)]) -> Finished {
     let binaries = Path::new(env!("CARGO_BIN_EXE_polyarch")).parent().expect("it is in a directory");
     let path = std::env::var("PATH").unwrap_or_default();
-    let mut shell = Command::new(SHELL);
-    shell.args(["-c", script]).env_remove("POLYARCH_PROFILE").env_remove("RUST_LOG").env_remove("NO_COLOR");
+    let mut shell = shell_command();
+    shell.args(["-c", script]);
     shell.env("PATH", format!("{}:{path}", binaries.display())).envs(environment.iter().copied());
     finish(shell, b"")
 }

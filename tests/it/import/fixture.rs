@@ -8,8 +8,7 @@ use std::process::Command;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::support::programs::SHELL;
-use crate::support::{BINARY, Cluster, Finished, finish};
+use crate::support::{BINARY, Cluster, Finished, finish, shell_command};
 
 pub(crate) const KINDS: [&str; 5] = ["lww", "mv", "doc", "set", "counter"];
 
@@ -44,10 +43,10 @@ impl Fixture {
     /// A shell in the cluster's directory, with the binary on its path.
     pub(crate) fn shell_command(&self, script: &str) -> Command {
         let directory = Path::new(BINARY).parent().expect("the binary is in a directory").display();
-        let mut command = Command::new(SHELL);
+        let mut command = shell_command();
         command.args(["-c", script]).current_dir(self.cluster.directory());
         command.env("PATH", format!("{directory}:{}", std::env::var("PATH").unwrap_or_default()));
-        command.env("POLYARCH_PROFILE", self.cluster.profile()).env_remove("RUST_LOG");
+        command.env("POLYARCH_PROFILE", self.cluster.profile());
         command
     }
 

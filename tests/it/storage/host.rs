@@ -9,8 +9,7 @@ use std::process::Command;
 
 use crate::disk_full::namespace::{run_isolated, unmount};
 use crate::storage::{BACKENDS, KEYS_PER_MIB, WITHIN, configured, fill, names, node_with, slow_sync, wrapper};
-use crate::support::programs::SHELL;
-use crate::support::{Cluster, Finished, command, eventually, finish};
+use crate::support::{Cluster, Finished, command, eventually, finish, shell_command};
 
 const MIB: u64 = 8;
 /// A setup with a limit of open files under which a node starts.
@@ -104,7 +103,7 @@ async fn verify_reports_no_damage_wherever_the_descriptors_run_out() {
         let mut cluster = stopped_node(&format!("state_backend = '{backend}'")).await;
         let data = cluster.node(1).data_dir();
         let verify = |free| {
-            let mut verify = Command::new(SHELL);
+            let mut verify = shell_command();
             verify.args(&wrapper(SUFFICIENT_LIMIT)[1..]).args([crate::storage::BINARY, "verify"]).arg(&data);
             // Without descriptors, it cannot remove its copy.
             verify.env("TMPDIR", cluster.directory());

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use crate::support::programs::SHELL;
 use crate::support::writers::Rng;
-use crate::support::{BINARY, Cluster};
+use crate::support::{BINARY, Cluster, shell_command};
 use polyarch_client::{Client, KeyspaceKind};
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -54,8 +54,8 @@ fn wrapper(setup: &str) -> Vec<String> {
 
 /// A command with node 1's configuration, after `setup`.
 fn configured(cluster: &mut Cluster, setup: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new(SHELL);
-    command.env_remove("RUST_LOG").args(&wrapper(setup)[1..]).arg(BINARY).args(arguments);
+    let mut command = shell_command();
+    command.args(&wrapper(setup)[1..]).arg(BINARY).args(arguments);
     command.arg("--config").arg(cluster.node(1).config());
     command
 }
