@@ -95,6 +95,22 @@ pub(super) fn may_be_outdated(site: &Site, source: &Site, member: &str) -> bool 
     site != source && (!is_behind || member == "addr" || site.record.has_expiry())
 }
 
+/// Whether a site has replaced a value of the read, and returns its path in another form. A removal would leave that.
+pub(super) fn has_converted(site: &Site, source: &Site, path: &str) -> bool {
+    let form = |site: &Site| site.read().shown.and_then(|shown| shown.forms.get(path).cloned());
+    let has_same_form = match (form(site), form(source)) {
+        (Some(StoredForm::Elements(now, _)), Some(StoredForm::Elements(read, _))) => now == read,
+        (Some(StoredForm::Whole), Some(StoredForm::Whole)) | (None, None) => true,
+        _ => false,
+    };
+    let is_replaced = |field: &Field| {
+        let held = site.record.siblings(field.path());
+        field.siblings().iter().any(|one| site.applied.includes(one.dot) && !held.contains(one))
+    };
+    let mut read = source.record.fields().iter().filter(|field| is_within(field.path().as_str(), path));
+    !has_same_form && read.any(is_replaced)
+}
+
 fn candidates<'a>(records: impl IntoIterator<Item = &'a Record>) -> Candidates {
     let mut candidates = Candidates::new();
     for field in records.into_iter().flat_map(Record::fields).filter(|field| field.path().is_of_the_application()) {

@@ -145,6 +145,7 @@ impl Write<'_> {
             Err(DocumentError::MissingMember { .. }) if self.source.schema_number() != self.site.schema_number() => {
                 Ok(None)
             }
+            Err(DocumentError::Outdated { path }) if checks::has_converted(self.site, self.source, &path) => Ok(None),
             Err(error) => Err(format!("a removal is rejected: {error}")),
         }
     }

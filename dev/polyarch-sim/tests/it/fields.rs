@@ -26,6 +26,17 @@ fn a_write_of_a_list_places_an_item_whose_insertion_its_read_did_not_have() {
 }
 
 #[test]
+fn a_concurrent_value_in_another_form_is_no_conversion() {
+    assert_eq!(run(541).err(), None);
+}
+
+#[test]
+fn a_current_read_of_an_array_in_two_forms_is_not_outdated() {
+    assert_eq!(run(1_102).err(), None);
+    assert_eq!(run(1_206).err(), None);
+}
+
+#[test]
 fn each_seeded_bug_is_detected() {
     for bug in BUGS {
         polyarch_crdt::switch_on(Some(bug));

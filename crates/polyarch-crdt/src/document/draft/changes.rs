@@ -99,7 +99,11 @@ impl Comparison<'_> {
             return Ok(());
         }
         let read = self.stored_read(path);
-        if read.is_none() && !self.read.dots(&path.into()).is_empty() {
+        let field = FieldPath::from(path);
+        let held = self.record.siblings(&field);
+        // A value that lost a conflict was read but not returned. Reading again would not help.
+        let has_changed = self.read.dots(&field).iter().any(|dot| held.iter().all(|sibling| sibling.dot != *dot));
+        if read.is_none() && has_changed {
             return Err(DocumentError::Outdated { path: path.to_owned() });
         }
         let Some(sum) = changed_sum(declarations, path, &normalized(read.unwrap_or_default()), new) else {

@@ -41,7 +41,7 @@ impl Draft<'_> {
                 Some(StoredForm::Whole) => self.context.is_whole(path),
                 None => false,
             };
-            if has_same_form || !edits.touch(path) || self.is_behind(path) {
+            if has_same_form || !edits.touch(path) || self.is_behind(path) || self.has_all_read(path) {
                 continue;
             }
             let was_converted = match member_at(&shown.value, path) {
@@ -60,5 +60,11 @@ impl Draft<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the node still has every value that the writer read at a path. A conversion would have replaced them.
+    fn has_all_read(&self, path: &str) -> bool {
+        let mut dots = self.context.dots_within(path);
+        dots.all(|(field, dot)| self.record.siblings(field).iter().any(|sibling| sibling.dot == dot))
     }
 }
