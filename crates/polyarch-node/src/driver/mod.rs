@@ -41,6 +41,7 @@ use polyarch_crdt::Dot;
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::peer::{ClusterId, PeerMessage};
+use polyarch_protocol::storage::Storage;
 use polyarch_protocol::{Durability, Event, Input, Output, RequestTag};
 use polyarch_store::Salvage;
 use tokio::runtime::Handle;
@@ -214,8 +215,12 @@ impl Driver {
         self.links.note_round_trips(&mut self.committer.replica);
         self.committer.replica.allow_snapshots_when_full(self.checkpoints.allows_snapshot_when_full());
         let began = self.committer.started.elapsed();
+        let log_end = self.committer.replica.storage().staged_end();
         self.committer.handle(Input::Tick);
-        self.tick_pace.note(began, self.committer.started.elapsed());
+        // Large deletes, sweeps and evictions write one batch in each tick, and a pause would only prolong them.
+        if self.committer.replica.storage().staged_end() == log_end {
+            self.tick_pace.note(began, self.committer.started.elapsed());
+        }
         self.links.signal_targets(&self.committer.replica);
         self.checkpoints.log_state_failure(&mut self.committer);
         self.restore_mark.advance(&mut self.committer);
