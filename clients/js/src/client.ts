@@ -2,6 +2,7 @@ import { defaultHttp, FETCH_CACHE } from '#runtime';
 import { Batch, type BatchOptions } from './batch.js';
 import { type Bytes, query, segment } from './bytes.js';
 import { bytes, type Codec, text } from './codecs.js';
+import { withConcern } from './concern.js';
 import { pathOf } from './conditions.js';
 import { Credentials, headerValue, type Token } from './credentials.js';
 import { Documents } from './documents.js';
@@ -220,11 +221,15 @@ export class Client {
 
     /** Rewrites the stored documents in their declared form. Run it once, while the keyspace is idle. */
     async convert(keyspace: string): Promise<Conversion> {
+        return withConcern(this.#transport, () => this.#convert(keyspace));
+    }
+
+    async #convert(keyspace: string): Promise<Conversion> {
         const path = `/v1/keyspaces/${segment(keyspace)}/convert`;
         const total = { converted: 0, skipped: 0 };
         let after: string | null = null;
         do {
-            const page: Conversion & { next: string | null } = await this.#administer('POST', path, { after });
+            const page: Conversion & { next: string | null } = await this.#send('POST', path, { after });
             total.converted += page.converted;
             total.skipped += page.skipped;
             after = page.next;
@@ -255,14 +260,18 @@ export class Client {
 
     /** Cuts the link between the client's node and a member. Use a client of one node. */
     async cutLink(serverId: number): Promise<void> {
-        await this.#administer('POST', `/v1/links/${segment(String(serverId))}/cut`);
+        await this.#send('POST', `/v1/links/${segment(String(serverId))}/cut`);
     }
 
     async healLink(serverId: number): Promise<void> {
-        await this.#administer('POST', `/v1/links/${segment(String(serverId))}/heal`);
+        await this.#send('POST', `/v1/links/${segment(String(serverId))}/heal`);
     }
 
     #administer<T = void>(method: Request['method'], path: string, body?: JsonObject): Promise<T> {
+        return withConcern(this.#transport, () => this.#send<T>(method, path, body));
+    }
+
+    #send<T = void>(method: Request['method'], path: string, body?: JsonObject): Promise<T> {
         return writeOnce<T>(this.#transport, { lane: 'write' }, { method, path, body: body && stringify(body) });
     }
 }

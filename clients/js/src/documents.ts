@@ -3,6 +3,7 @@
 import { v4 as uuid4 } from 'uuid';
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
+import { awaitConcern, withConcern } from './concern.js';
 import { pathOf, type Filter, type Where } from './conditions.js';
 import type { View } from './copy.js';
 import { difference, entersArray, isEqual, isWithin, overlaps } from './difference.js';
@@ -84,6 +85,8 @@ interface Origin {
     isOfView?: boolean;
     /** The JSON from which an absent key has started. */
     default?: string;
+    /** Whether an edit has resolved conflicts before the read, and still has to wait for their write concern. */
+    followsResolution?: boolean;
 }
 
 /** One read of a document. */
@@ -300,11 +303,15 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      */
     async resolve(target: Data | Document<T>, resolvers: Resolvers): Promise<void> {
         checkSurplus(arguments[2]);
-        const place = this.place(target instanceof Document ? target.key : target);
-        await inOrder(this.transport, [claimOf(place)], async (waitedMs) => {
-            if (target instanceof Document) await this.#resolve(this.own(target), resolvers);
-            else await this.#getResolved(keyOf(place), waitedMs, resolvers);
-        });
+        try {
+            await this.#review(target, (document) => {
+                const fields = resolutions(document.conflicts, resolvers ?? {});
+                return fields.length > 0 ? { fields } : undefined;
+            });
+        } catch (error) {
+            // Another client was faster.
+            if (target instanceof Document || !hasCode(error, ['no-conflict'])) throw error;
+        }
     }
 
     /**
@@ -401,6 +408,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         const edit = this.saving(document, value, options);
         try {
             if (edit) await write(edit);
+            else if (document.origin.followsResolution) await awaitConcern(this.transport);
         } catch (error) {
             if (!mayHaveWritten(error)) document.isSaved = false;
             throw error;
@@ -442,27 +450,24 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         await inOrder(this.transport, [claimOf(place)], async (waitedMs) => {
             const document = target instanceof Document ? target : this.decode(await this.read(keyOf(place), waitedMs));
             const decision = decide(document);
-            if (decision) await this.#decide(document, decision);
+            if (decision) await withConcern(this.transport, () => this.#decide(document, decision));
         });
     }
 
+    /** Does not wait for the write concern, because `UnreplicatedError` would claim that the edit stands. */
     async #getResolved(key: Data, waitedMs: number, resolvers: Resolvers = {}): Promise<Document<T>> {
         const document = this.decode(await this.read(key, waitedMs));
+        const fields = resolutions(document.conflicts, resolvers);
+        if (fields.length === 0) return document;
         try {
-            if (!(await this.#resolve(document, resolvers))) return document;
+            await this.#decide(document, { fields });
         } catch (error) {
             // Another client was faster.
             if (!hasCode(error, ['no-conflict'])) throw error;
         }
-        return this.get(key);
-    }
-
-    /** Returns whether anything was written. */
-    async #resolve(document: Document<T>, resolvers: Resolvers): Promise<boolean> {
-        const fields = resolutions(document.conflicts, resolvers);
-        if (fields.length === 0) return false;
-        await this.#decide(document, { fields });
-        return true;
+        const resolved = await this.get(key);
+        resolved.origin.followsResolution = true;
+        return resolved;
     }
 
     async #decide(document: Document<T>, decision: Decision): Promise<void> {

@@ -36,7 +36,7 @@ const PROBE_DELAY_MS_MAX = 250;
 export interface CallOptions {
     /** How long a request is retried. Default: 15,000. */
     timeoutMs?: number;
-    /** The members that must have a write of keys on disk before it is acknowledged. Default: 1. */
+    /** The members that must have a write on disk before it is acknowledged. Default: 1. */
     writeConcern?: number | 'majority' | 'all';
     /** Reads certified keyspaces without a quorum. */
     stale?: boolean;

@@ -26,7 +26,7 @@ export class Cluster {
     #portRange;
     #ids;
 
-    /** Each test file has its own `portRange`, from 0 to 17, so that no other file takes the port of a killed node. */
+    /** Each test file has its own `portRange`, from 0 to 18, so that no other file takes the port of a killed node. */
     constructor(portRange, ids = IDS) {
         this.#portRange = portRange;
         this.#ids = ids;

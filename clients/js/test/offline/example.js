@@ -17,7 +17,7 @@ export class Example {
 
     async start() {
         this.directory ??= await mkdtemp(join(tmpdir(), 'polyarch-jobs-'));
-        this.port ??= await freePorts(23900, 8);
+        this.port ??= await freePorts(24000, 8);
         const words = ['--port', this.port, '--dir', this.directory, BINARY];
         this.server = spawn(`${process.env.POLYARCH_REPOSITORY}/examples/jobs/run`, words);
         [this.url] = await printed(this.server, /(?<=Open )\S+/);

@@ -14,6 +14,7 @@ from typing_extensions import TypeVar
 from ._batch import Batch, Transaction
 from ._core import wire
 from ._core.calls import Call, Scope
+from ._core.concern import with_concern
 from ._core.credentials import TokenFunction
 from ._core.effects import Invoke, R, Steps
 from ._core.fields import dump
@@ -190,7 +191,8 @@ class Client(Bound[F]):
     ) -> Steps[Misfits]:
         """Declares the type of a field, or removes it. Queries compare by it, and other values cannot be written."""
         path = f"/v1/keyspaces/{wire.segment(keyspace)}/types"
-        found = yield from Call(self._scope, "write", "POST", path, {"path": path_of(None, field), "type": name}).json()
+        call = Call(self._scope, "write", "POST", path, {"path": path_of(None, field), "type": name})
+        found = yield from with_concern(self._scope, call.json())
         return Misfits(found["count"], tuple(found["keys"]), found["complete"])
 
     @operation
@@ -217,11 +219,15 @@ class Client(Bound[F]):
     def remove_rule(self, keyspace: str, fields: str) -> Steps[None]:
         """Removes the merge rule of a pattern, or else its declaration."""
         path = f"/v1/keyspaces/{wire.segment(keyspace)}/rules"
-        yield from Call(self._scope, "write", "DELETE", path, query={"fields": fields}).send()
+        call = Call(self._scope, "write", "DELETE", path, query={"fields": fields})
+        yield from with_concern(self._scope, call.send())
 
     @operation
     def convert(self, keyspace: str) -> Steps[Conversion]:
         """Rewrites the stored documents in their declared form. Run it once, while the keyspace is idle."""
+        return with_concern(self._scope, self._convert(keyspace))
+
+    def _convert(self, keyspace: str) -> Steps[Conversion]:
         path = f"/v1/keyspaces/{wire.segment(keyspace)}/convert"
         converted = 0
         skipped = 0
@@ -258,12 +264,12 @@ class Client(Bound[F]):
     @operation
     def cut_link(self, server_id: int) -> Steps[None]:
         """Cuts the link between a member and the node that responds. Use a client of only that node."""
-        return self._administer("POST", f"/v1/links/{server_id:d}/cut")
+        yield from Call(self._scope, "write", "POST", f"/v1/links/{server_id:d}/cut").send()
 
     @operation
     def heal_link(self, server_id: int) -> Steps[None]:
         """Reverses `cut_link`."""
-        return self._administer("POST", f"/v1/links/{server_id:d}/heal")
+        yield from Call(self._scope, "write", "POST", f"/v1/links/{server_id:d}/heal").send()
 
     def _required_members(self, keyspace: str) -> Steps[list[str]]:
         path = f"/v1/keyspaces/{wire.segment(keyspace)}/required"
@@ -277,7 +283,7 @@ class Client(Bound[F]):
             yield from self._administer("POST", f"/v1/keyspaces/{wire.segment(keyspace)}/{route}", body)
 
     def _administer(self, method: str, path: str, body: object = None) -> Steps[None]:
-        yield from Call(self._scope, "write", method, path, body).send()
+        yield from with_concern(self._scope, Call(self._scope, "write", method, path, body).send())
 
     @overload
     def close(self: "Client[Blocking]") -> None: ...

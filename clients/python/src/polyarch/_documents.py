@@ -15,6 +15,7 @@ from ._core import wire
 from ._core.amounts import Number, json_number
 from ._core.calls import Call
 from ._core.codec import T
+from ._core.concern import await_concern, with_concern
 from ._core.defaults import default_number, default_numbers, with_defaults, with_emptied
 from ._core.effects import Steps
 from ._core.elements import differs_at, is_in_array, with_wildcards
@@ -86,6 +87,8 @@ class Document(Generic[T]):
     _server_id: int = field(default=0, compare=False, repr=False)
     _read_id: str | None = field(default=None, compare=False, repr=False)
     _is_of_view: bool = field(default=False, compare=False, repr=False)
+    # Whether an edit has resolved conflicts before this read, and still has to wait for their write concern.
+    _follows_resolution: bool = field(default=False, compare=False, repr=False)
     remnants: tuple[Remnant, ...] = field(default=(), kw_only=True)
     """The incomplete parts that `value` omits. An absent key can have one. Scans and live views do not have them."""
 
@@ -197,7 +200,10 @@ class Documents(Queries[F, T, Document[T]]):
                 message = f"the function must return the new document, not {type(value).__name__}; nothing was written"
                 raise InvalidValue(message, "invalid-value")
             document.value = value
-            yield from saving([document], wire.commit_in_turn(self._scope, self._edits(document, ttl)))
+            edits = self._edits(document, ttl)
+            yield from saving([document], wire.commit_in_turn(self._scope, edits))
+            if document._follows_resolution and not edits:
+                yield from await_concern(self._scope)
             return value
 
         with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
@@ -248,8 +254,13 @@ class Documents(Queries[F, T, Document[T]]):
     @operation
     def resolve(self, target: Key | Document[T], resolvers: Resolvers) -> Steps[None]:
         """Resolves the open conflicts of the named fields, as they are now or in a `Document` that was read earlier."""
+
+        def resolve(document: Document[T], turn: Turn) -> Steps[None]:
+            if fields := self._resolutions(document, resolvers, turn):
+                yield from with_concern(self._scope, self._decide(document, {"fields": fields}))
+
         try:
-            yield from self._review(target, lambda document, turn: self._resolve(document, resolvers, turn))
+            yield from self._review(target, resolve)
         except Rejected as error:
             if isinstance(target, Document) or error.code != "no-conflict":
                 raise
@@ -263,7 +274,7 @@ class Documents(Queries[F, T, Document[T]]):
 
         def discard(document: Document[T], _: Turn) -> Steps[None]:
             if document.remnants:
-                yield from self._decide(document, {"discard": True})
+                yield from with_concern(self._scope, self._decide(document, {"discard": True}))
 
         if isinstance(target, Document):
             yield from self._review(target, discard)
@@ -286,7 +297,7 @@ class Documents(Queries[F, T, Document[T]]):
             for path in members:
                 check_completes(document, path)
             if fields:
-                yield from self._decide(document, {"fields": fields})
+                yield from with_concern(self._scope, self._decide(document, {"fields": fields}))
 
         return self._review(target, complete)
 
@@ -300,15 +311,14 @@ class Documents(Queries[F, T, Document[T]]):
             self._check_own(target)
             yield from decide(target, turn)
 
-    def _resolve(self, document: Document[T], resolvers: Resolvers, turn: Turn) -> Steps[None]:
+    def _resolutions(self, document: Document[T], resolvers: Resolvers, turn: Turn) -> list[Json]:
         fields = []
         for path, candidates in document.conflicts.items():
             if resolver := resolver_of(path, resolvers):
                 with turn.application():
                     decision = resolver(candidates)
                 fields.append(field_edit(path, decision.value if isinstance(decision, Candidate) else decision))
-        if fields:
-            yield from self._decide(document, {"fields": fields})
+        return fields
 
     def _decide(self, document: Document[T], decision: Json) -> Steps[None]:
         name = base64.urlsafe_b64encode(f"{self.keyspace}/".encode() + wire.key_bytes(document.key))
@@ -332,14 +342,16 @@ class Documents(Queries[F, T, Document[T]]):
         return document
 
     def _read_resolved(self, key: Key, resolvers: Resolvers, turn: Turn) -> Steps[Document[T]]:
-        for _ in range(RESOLUTIONS_MAX):
+        """Does not wait for the write concern, because `Unreplicated` would claim that the edit stands."""
+        for resolutions in range(RESOLUTIONS_MAX):
             item = yield from wire.read(self._scope, self.keyspace, key, self._form, turn.waited_seconds)
             document = self._decode_listed(item)
             if not any(resolver_of(path, resolvers) for path in document.conflicts):
+                document._follows_resolution = resolutions > 0
                 return document
             # The next read shows whether the conflicts are resolved, by this write or by another.
             try:
-                yield from self._resolve(document, resolvers, turn)
+                yield from self._decide(document, {"fields": self._resolutions(document, resolvers, turn)})
             except (OutcomeUnknown, Rejected) as error:
                 if error.code not in ("outcome-unknown", "no-conflict"):
                     raise
@@ -360,6 +372,8 @@ class Documents(Queries[F, T, Document[T]]):
 
         if edits:
             yield from saving([document], commit())
+        elif document._follows_resolution:
+            yield from await_concern(self._scope)
 
     def _commit(self, document: Document[T], edited: Any, edit: Json, waited_seconds: float) -> Steps[None]:
         """A node rejects single members of a whole object that was replaced since the read.

@@ -97,10 +97,14 @@ class Scope:
 
 @dataclass
 class Call:
-    """A request and the state of its attempts. `commit` is a write that accepts an idempotency key."""
+    """A request and the state of its attempts.
+
+    `commit` is a write that accepts an idempotency key. `wait` waits for the write concern, and `check` only validates
+    it; both are retried like a read.
+    """
 
     scope: Scope
-    kind: Literal["read", "stream", "commit", "write"]
+    kind: Literal["read", "stream", "commit", "write", "wait", "check"]
     method: str
     path: str
     body: object = None
@@ -123,7 +127,7 @@ class Call:
 
     def __post_init__(self) -> None:
         self._bearer = self.scope.nodes.credentials.current
-        if self.kind == "commit" and self.scope.write_concern not in (None, 1):
+        if self.kind in ("commit", "wait") and self.scope.write_concern not in (None, 1):
             self._lane = ("concern", str(self.scope.write_concern))
         elif self.kind == "read" and self.scope.stale:
             self._lane = ("stale",)
@@ -324,7 +328,7 @@ class Call:
         return (yield from self.send())
 
     def _attempt(self, node: Node, deadline: float) -> Steps[Response]:
-        if self.kind in ("read", "stream"):
+        if self.kind not in ("commit", "write"):
             return (yield from self._exchange(node, deadline, {}))
         if self._in_doubt_since is not None:
             return (yield from self._exchange(node, deadline, self._idempotency))
@@ -393,11 +397,14 @@ class Call:
             headers["Authorization"] = self._bearer.authorization
         if self.form is not Form.FULL:
             headers["Accept"] = self._expected_type() + self.form.value
-        if self.kind == "commit" and scope.write_concern is not None:
+        if self.kind in ("commit", "wait", "check") and scope.write_concern is not None:
             headers["Polyarch-Write-Concern"] = str(scope.write_concern)
             wait = remaining
         headers["Polyarch-Timeout-Ms"] = str(max(int(wait * 1000), 1))
         silence = wait
+        if self.kind == "check":
+            headers["Polyarch-Timeout-Ms"] = "1"
+            silence = share
         if self.kind in ("commit", "write") and "Idempotency-Key" not in headers:
             silence = remaining
         if self._content is not None:
