@@ -17,6 +17,7 @@ pub mod model;
 pub mod replication;
 pub mod scan;
 pub mod storage;
+pub mod stored;
 
 mod log_search;
 mod text;
@@ -38,6 +39,7 @@ pub use api::query;
 pub use api::ranges;
 pub use api::redis;
 pub use api::redis_limit::RedisLimit;
+pub use api::response_size;
 pub use api::rules;
 pub use api::survey;
 pub use api::users;

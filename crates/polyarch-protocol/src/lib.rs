@@ -33,8 +33,8 @@ pub use polyarch_model::{
     UNDO_READ_HEADER, WatchStep, Watcher, WriteSet, WriteSetError, admin, catalog, certificates, certification, client,
     client_key, codec, commit, compress_part, compression, condition, conflict, conflict_rate, decompress_part, disk,
     edit, element_key, elements_prefix, history, is_of_the_ledger, is_open_entry, key_change, limits, logins,
-    of_all_buckets, one_line, open_entry, open_key, ownership, placements, plural, query, range, ranges, redis, rules,
-    schema, sequence, sets_prefix, split_element, storage, survey, users, voter,
+    of_all_buckets, one_line, open_entry, open_key, ownership, placements, plural, query, range, ranges, redis,
+    response_size, rules, schema, sequence, sets_prefix, split_element, storage, survey, users, voter,
 };
 pub use replica::{
     CoordinationConfig, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica,

@@ -25,6 +25,7 @@ pub mod ranges;
 pub mod redis;
 pub mod redis_limit;
 mod refusal;
+pub mod response_size;
 pub mod rules;
 pub(crate) mod state;
 mod status;

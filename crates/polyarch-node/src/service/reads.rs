@@ -17,7 +17,9 @@ use polyarch_protocol::client::{
 };
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
-use polyarch_protocol::limits::wire;
+use polyarch_protocol::response_size::{
+    PAGE_BYTES, RECORD_BYTES_MAX, RESPONSE_BYTES_MAX, VIEW_BYTES, bytes_of, bytes_of_document, check_fits, too_long,
+};
 use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, sets_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredRecord};
 
@@ -25,19 +27,12 @@ use crate::buckets;
 use crate::request::{Read, Reply};
 use crate::service::access::permissions::Permissions;
 use crate::service::lua_rules::{RuleBudget, ScanPermit};
-use crate::service::render::{self, Renderer, VIEW_BYTES};
+use crate::service::render::{self, Renderer};
 use crate::service::{Service, blocking, unsupported};
 use crate::view::Published;
 
 /// The maximum number of records in one page of a scan.
 pub(super) const PAGE_RECORDS_MAX: usize = 1_000;
-/// Bytes of records that are read for one page.
-pub(super) const PAGE_BYTES: usize = 1 << 20;
-/// Maximum size of a response with several records. It leaves room for the record that crosses [`PAGE_BYTES`], which would
-/// otherwise be read again for the next page.
-pub(super) const RESPONSE_BYTES_MAX: usize = 2 * PAGE_BYTES;
-/// Bytes of siblings that fit a frame, with room for their context.
-pub(crate) const RECORD_BYTES_MAX: usize = wire::FRAME_BYTES_MAX - (512 << 10);
 /// The maximum number of a set's elements in one response.
 const ELEMENTS_MAX: usize = 250_000;
 /// The most that is read of a set. A stored element also has a keyspace id and siblings, so it is larger than in a response.
@@ -323,39 +318,6 @@ pub(super) fn lifetime_at(deadline_ms: Option<u64>, now_ms: u64) -> Lifetime {
 /// The element of a set that a record stores.
 fn element_of((key, record): &(RecordKey, Arc<Record>)) -> Option<(&[u8], &Record)> {
     split_element(key.key()).map(|(_, element)| (element, &**record))
-}
-
-/// The size of a record in a response: its values, and for each field its name in the document and twice in the
-/// context, with a hash and dots.
-pub(super) fn bytes_of(record: &Record) -> usize {
-    let field = |field: &polyarch_crdt::Field| {
-        let values: usize = field.siblings().iter().map(|sibling| sibling.value.len()).sum();
-        let name = field.path().as_str().len();
-        values + if name == 0 { 0 } else { 3 * (name + VIEW_BYTES) + field.siblings().len() * VIEW_BYTES }
-    };
-    record.fields().iter().map(field).sum()
-}
-
-/// The size of a document without open conflicts in a response.
-pub(super) fn bytes_of_document(read: &RecordRead) -> usize {
-    let context = read.view.context.as_ref().map_or(0, |context| context.as_bytes().len());
-    read.view.siblings.iter().fold(context, |bytes, shown| bytes + shown.value.len())
-}
-
-pub(super) fn check_fits(len: usize) -> Result<(), Refusal> {
-    if len > RECORD_BYTES_MAX {
-        Err(Refusal::RecordTooLong { len: len as u64, max: RECORD_BYTES_MAX as u64 })
-    } else {
-        Ok(())
-    }
-}
-
-/// The error for a record that blocks a scan. It names the key, so that the client can resolve the siblings.
-pub(super) fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
-    let key = record_key.key_bytes();
-    let len = len as u64;
-    let max = RECORD_BYTES_MAX as u64;
-    Refusal::RecordOfScanTooLong { key, len, max }
 }
 
 fn keyspaces(catalog: &Catalog) -> Vec<KeyspaceView> {

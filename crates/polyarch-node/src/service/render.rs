@@ -340,6 +340,3 @@ pub(crate) fn set<'a>(elements: impl IntoIterator<Item = (&'a [u8], &'a Record)>
     };
     RecordView { siblings: elements.into_iter().filter_map(element).collect(), context: None }
 }
-
-/// The approximate size of a sibling's view without its value.
-pub(crate) const VIEW_BYTES: usize = size_of::<Hlc>() + 24;

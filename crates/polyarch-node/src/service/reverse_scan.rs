@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{PageRead, Refusal, ScanRequest};
+use polyarch_protocol::response_size::PAGE_BYTES;
 use polyarch_protocol::users::Access;
 use polyarch_protocol::{RecordKey, elements_prefix, sets_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredPage};
@@ -12,7 +13,7 @@ use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredPage};
 use crate::request::Reply;
 use crate::service::Service;
 use crate::service::access::permissions::Permissions;
-use crate::service::reads::{Found, PAGE_BYTES, PAGE_RECORDS_MAX};
+use crate::service::reads::{Found, PAGE_RECORDS_MAX};
 
 /// How many keys are listed at a time.
 const LISTED_KEYS: usize = 64;

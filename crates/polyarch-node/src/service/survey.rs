@@ -6,13 +6,14 @@ use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Supersede};
 use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
 use polyarch_protocol::edit::Action;
+use polyarch_protocol::response_size::{PAGE_BYTES, bytes_of};
 use polyarch_protocol::survey::{Survey, SurveyPage, SurveySubject};
 use polyarch_protocol::{RecordKey, Review};
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use super::Service;
 use super::lua_rules::RuleBudget;
-use super::reads::{Found, PAGE_BYTES, bytes_of};
+use super::reads::Found;
 use crate::config::derived::now;
 
 const PAGE: ScanBudget = ScanBudget::new(4_096, 4 * PAGE_BYTES);

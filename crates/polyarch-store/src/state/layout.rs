@@ -19,7 +19,7 @@ use super::{
 
 /// Distinguishes the keys of records from the key of the metadata.
 pub(super) const RECORD_PREFIX: u8 = b'r';
-pub(super) const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = StoredRecord::VERSION;
 
 /// The mapping of records to a backend's keys and values.
 pub(super) struct Layout {

@@ -23,7 +23,6 @@ mod memory;
 mod range;
 mod run_files;
 mod sled;
-mod stored;
 mod strays;
 mod watchdog;
 
@@ -50,9 +49,9 @@ pub use disk::{DiskState, StateBackend, StateConfig};
 pub(crate) use footprint::{footprint, record_footprint};
 pub(crate) use layout::{decode, decode_record, encode};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
+pub use polyarch_model::stored::{StoredPage, StoredRecord};
 pub use polyarch_model::{ScanBudget, ScanPage};
 pub use range::ScanRange;
-pub use stored::{StoredPage, StoredRecord};
 
 /// One record of a batch; `None` removes it.
 pub type BatchEntry<'a> = (RecordKey, Option<BatchRecord<'a>>);

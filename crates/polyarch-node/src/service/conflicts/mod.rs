@@ -22,6 +22,7 @@ use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictValueQuery, ConflictView,
     REMNANT_RULE, Settler,
 };
+use polyarch_protocol::response_size::RECORD_BYTES_MAX;
 use polyarch_protocol::users::Access;
 use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Review, Settled, WriteSet};
 use polyarch_redis as redis;
@@ -32,7 +33,6 @@ use crate::Reader;
 use crate::config::derived::now;
 use crate::service::Service;
 use crate::service::access::permissions::Permissions;
-use crate::service::reads::RECORD_BYTES_MAX;
 
 /// The maximum number of entries in one page, and its approximate size.
 const PAGE_RECORDS: usize = 1_024;

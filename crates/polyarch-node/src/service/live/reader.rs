@@ -6,6 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::{Record, expiry};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{RecordRead, RecordView, Refusal};
+use polyarch_protocol::response_size::{PAGE_BYTES, VIEW_BYTES, bytes_of, check_fits, too_long};
 use polyarch_protocol::{RecordKey, client_key, sets_prefix};
 use polyarch_redis::Place;
 use polyarch_store::state::{ScanBudget, ScanRange};
@@ -15,8 +16,7 @@ use super::selection::Selection;
 use crate::listeners::Rendering;
 use crate::service::Service;
 use crate::service::query::{Documents, Warnings};
-use crate::service::reads::{Found, PAGE_BYTES, bytes_of, check_fits, too_long};
-use crate::service::render::VIEW_BYTES;
+use crate::service::reads::Found;
 
 /// The records that one step of a scan reads.
 const SCAN_KEYS_MAX: usize = 1_000;

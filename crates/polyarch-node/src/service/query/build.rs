@@ -8,11 +8,11 @@ use std::thread;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_protocol::RecordKey;
+use polyarch_protocol::response_size::PAGE_BYTES;
 use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredRecord};
 
 use super::index::Index;
 use super::{Documents, Slice};
-use crate::service::reads::PAGE_BYTES;
 
 /// The records that a thread reads at a time.
 const BUDGET: ScanBudget = ScanBudget::new(512, PAGE_BYTES);

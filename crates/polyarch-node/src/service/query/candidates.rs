@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use polyarch_protocol::RecordKey;
+use polyarch_protocol::response_size::PAGE_BYTES;
 use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredRecord};
 
 use super::plan::Plan;
 use super::selection::Selection;
 use crate::service::Service;
-use crate::service::reads::PAGE_BYTES;
 
 /// The most records that a scan reads at a time.
 const SCANNED_MAX: usize = 256;

@@ -13,6 +13,9 @@ use polyarch_crdt::totals::Amount as _;
 use polyarch_protocol::RecordKey;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::query::{Query, QueryFault, QueryPage, index_command};
+use polyarch_protocol::response_size::{
+    PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, bytes_of_document, check_fits, too_long,
+};
 use polyarch_store::state::StoredRecord;
 use serde_json::Value;
 
@@ -25,9 +28,7 @@ use super::selection::Selection;
 use super::warnings::{Usage, Warnings};
 use super::{Documents, Slice, fields};
 use crate::service::Service;
-use crate::service::reads::{
-    PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, bytes_of_document, check_fits, too_long, unreadable,
-};
+use crate::service::reads::unreadable;
 
 /// The most results of a sort without an index. Each page of those reads all candidates.
 const RANKED_MAX: u32 = 10_000;

@@ -6,12 +6,13 @@ use polyarch_crdt::{FieldPath, Record};
 use polyarch_protocol::admin::KeyspaceStats;
 use polyarch_protocol::client::{RecordRead, RecordView, Refusal, Response, ScanRequest};
 use polyarch_protocol::edit::{ExplainedField, Explanation, FieldOutcome};
+use polyarch_protocol::response_size::{PAGE_BYTES, check_fits};
 use polyarch_protocol::{KeyspaceId, RecordKey};
 use polyarch_redis::{Aborted, Component, Database, Invocation, Place, Transaction, Value};
 
 use super::source::{PublishedRecords, ReadError, Usage};
 use crate::request::Reply;
-use crate::service::reads::{Found, PAGE_BYTES, check_fits, lifetime_at};
+use crate::service::reads::{Found, lifetime_at};
 use crate::service::{Service, render};
 
 impl Service {

@@ -4,31 +4,33 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_model::RecordKey;
 
-use super::layout::VERSION;
-use super::{ScanBudget, ScanPage};
+use crate::model::keyspace::RecordKey;
+use crate::scan::{ScanBudget, ScanPage};
 
-/// A record in the form in which it was found. [`StateReader::decode`](crate::StateReader::decode) decodes it.
+/// A record in the form in which it was found.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum StoredRecord {
     /// The in-memory form.
     Decoded(Arc<Record>),
-    /// As [`BatchRecord::Encoded`](super::BatchRecord::Encoded).
+    /// [`StoredRecord::VERSION`], and then the record in postcard.
     Encoded(Box<[u8]>),
 }
 
 impl StoredRecord {
+    /// The first byte of an encoded record.
+    pub const VERSION: u8 = 1;
+
     /// The record in postcard, if it was found so.
     pub fn postcard(&self) -> Option<&[u8]> {
         match self {
-            Self::Encoded(bytes) => bytes.strip_prefix(&[VERSION]),
+            Self::Encoded(bytes) => bytes.strip_prefix(&[Self::VERSION]),
             Self::Decoded(_) => None,
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether the record is absent.
+    pub fn is_empty(&self) -> bool {
         matches!(self, Self::Decoded(record) if record.is_empty())
     }
 
@@ -61,6 +63,7 @@ impl StoredPage {
     }
 
     /// Appends a record to a page that is not full, unless the record is empty.
+    #[inline]
     pub fn push(&mut self, key: RecordKey, record: StoredRecord) {
         if !record.is_empty() {
             self.remaining.spend(key.as_bytes().len() + record.encoded_bytes());
@@ -69,11 +72,12 @@ impl StoredPage {
     }
 
     /// The key after which its source has not been read.
-    pub(crate) fn end(&self) -> Option<&RecordKey> {
+    pub fn end(&self) -> Option<&RecordKey> {
         self.records.last().filter(|_| self.is_full()).map(|(key, _)| key)
     }
 
-    pub(crate) fn mark_full(&mut self) {
+    /// Ends the page, although more records may follow.
+    pub fn mark_full(&mut self) {
         self.remaining = ScanBudget::records(0);
     }
 }
