@@ -18,6 +18,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-bench", 4),
     ("polyarch-certify", 4),
     ("polyarch-client", 4),
+    ("polyarch-query", 4),
     ("polyarch-undo", 4),
     ("polyarch-node", 5),
     ("polyarch-sim", 5),

@@ -5,7 +5,8 @@ use crate::code::{has_word, shipped_lines};
 use crate::tree::{Manifest, RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-const PURE: &[&str] = &["polyarch-crdt", "polyarch-model", "polyarch-protocol", "polyarch-redis", "polyarch-undo"];
+const PURE: &[&str] =
+    &["polyarch-crdt", "polyarch-model", "polyarch-protocol", "polyarch-query", "polyarch-redis", "polyarch-undo"];
 
 /// The allowed dependencies of a pure crate. All of them only compute.
 const PURE_DEPENDENCIES: &[&str] = &[
@@ -15,9 +16,12 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "caseless",
     "crdts",
     "indexset",
+    "inline-array",
     "lz4_flex",
     "memchr",
     "murmur2",
+    // Locks, so that the threads of a node can share an index.
+    "parking_lot",
     "polyarch-crdt",
     "polyarch-model",
     "polyarch-redis",

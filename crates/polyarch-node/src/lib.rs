@@ -111,6 +111,8 @@ pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 #[doc(hidden)]
 pub use polyarch_protocol::call::SentinelNotice;
+#[doc(hidden)]
+pub use polyarch_query::advance_forged_cursor;
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_store::{BackupChain, BackupLink, ChainError, StopPoint};
 pub use polyarch_transport::tcp::ClientCertificate;
@@ -123,8 +125,6 @@ pub use service::access::permissions::Permissions;
 pub use service::access::principal::Principal;
 pub use service::authorize::Verb;
 pub use service::local::{LocalConnection, PendingResponse};
-#[doc(hidden)]
-pub use service::query::cursor::advance_forged_cursor;
 #[doc(hidden)]
 pub use service::usage::LoginUsage;
 

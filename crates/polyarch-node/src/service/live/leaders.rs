@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::query::QueryFault;
-
-use crate::service::query::cursor::Position;
+use polyarch_query::Position;
 
 /// The size of all keys and sort values.
 const BYTES_MAX: usize = 8 << 20;
@@ -61,7 +60,7 @@ impl Leaders {
             Extent::UpTo(last) => !position.follows(last, self.is_reverse),
             Extent::All => true,
         };
-        let Some(position) = value.map(|value| Position { value, key: key.clone() }).filter(is_known) else {
+        let Some(position) = value.map(|value| Position::new(value, key.clone())).filter(is_known) else {
             return Ok(());
         };
         self.bytes += position.bytes();
@@ -86,7 +85,7 @@ impl Leaders {
 
     fn remove(&mut self, key: &Bytes) {
         if let Some((key, value)) = self.values.remove_entry(key) {
-            let position = Position { value, key };
+            let position = Position::new(value, key);
             self.bytes -= position.bytes();
             self.positions.remove(&position);
         }

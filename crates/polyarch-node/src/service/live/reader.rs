@@ -8,6 +8,7 @@ use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{RecordRead, RecordView, Refusal};
 use polyarch_protocol::response_size::{PAGE_BYTES, VIEW_BYTES, bytes_of, check_fits, too_long};
 use polyarch_protocol::{RecordKey, client_key, sets_prefix};
+use polyarch_query::Documents;
 use polyarch_redis::Place;
 use polyarch_store::state::{ScanBudget, ScanRange};
 
@@ -15,7 +16,7 @@ use super::changed::Cause;
 use super::selection::Selection;
 use crate::listeners::Rendering;
 use crate::service::Service;
-use crate::service::query::{Documents, Warnings};
+use crate::service::query::KeyspaceSource;
 use crate::service::reads::Found;
 
 /// The records that one step of a scan reads.
@@ -127,19 +128,19 @@ impl KeyReader<'_> {
 
     fn matches(&self, visible: &Record) -> bool {
         self.selection.filter().is_none_or(|filter| {
-            self.documents().inspect(visible, |document| filter.matches_observed(document, &mut |_, _, _| {}))
+            Documents::of(&self.source())
+                .inspect(visible, |document| filter.matches_observed(document, &mut |_, _, _| {}))
         })
     }
 
     /// The sort value of a document at `now_ms`, if it matches.
     pub(super) fn sort_value(&self, record: &Record, now_ms: u64) -> Option<Vec<u8>> {
         let checked = self.selection.checked.as_ref()?;
-        self.documents()
-            .inspect(&record.visible(now_ms), |document| checked.sort_value(document, &mut Warnings::default()))
+        Documents::of(&self.source()).inspect(&record.visible(now_ms), |document| checked.sort_value(document))
     }
 
-    fn documents(&self) -> Documents<'_> {
-        Documents { service: self.service, found: &self.selection.found }
+    fn source(&self) -> KeyspaceSource<'_> {
+        KeyspaceSource { service: self.service, found: &self.selection.found }
     }
 
     /// The first time after `now_ms` at which a deadline changes a key, which may be [`expiry::NEVER`].

@@ -11,10 +11,11 @@ use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, StateOptions, StateRequest};
 use polyarch_protocol::query::{Query, QueryFault};
 use polyarch_protocol::users::Access;
+use polyarch_query::within;
 
 use crate::service::Service;
 use crate::service::access::principal::CachedPermissions;
-use crate::service::query::{self, within};
+use crate::service::query;
 use crate::service::reads::Found;
 use crate::service::render::hash_rendering;
 use crate::view::Published;
@@ -29,7 +30,7 @@ pub(super) struct Selection {
     /// Whether the prefix is the only key.
     pub(super) is_one_key: bool,
     /// The conditions and the order of the request, if it has any.
-    pub(super) checked: Option<query::Selection>,
+    pub(super) checked: Option<polyarch_query::Selection>,
     /// With a limit: the query that the copy equals.
     pub(super) limited: Option<Query>,
     /// It changes if any read may have changed without a write to its key or a deadline. Releases can compute different
@@ -76,7 +77,7 @@ impl Selection {
             options.hash(&mut hasher);
         }
         let query = query_of(request)?;
-        let check = |query| query::Selection::new(found.clone(), query, granted.clone());
+        let check = |query| query::select(&found, query, granted.clone());
         Ok(Self {
             checked: query.as_ref().map(check).transpose()?,
             limited: query.filter(|_| options.limit.is_some()),
@@ -95,7 +96,7 @@ impl Selection {
     }
 
     pub(super) fn filter(&self) -> Option<&Filter> {
-        self.checked.as_ref().map(|checked| &checked.filter)
+        self.checked.as_ref().map(polyarch_query::Selection::filter)
     }
 
     /// Whether keys can have deadlines.

@@ -12,14 +12,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
+use polyarch_protocol::client::Refusal;
 use polyarch_protocol::query::{IndexState, IndexView, index_paths};
 use polyarch_protocol::{Event, KeyspaceId};
-use polyarch_store::state::StateError;
+use polyarch_query::{Index, Indexer, Scans};
 
-use super::build::{Indexer, Progress};
-use super::index::Index;
-use super::scans::Scans;
-use super::{Documents, Slice};
+use super::build::{Build, Progress};
+use super::{KeyspaceSource, Slice};
 use crate::channels::ToDriver;
 use crate::service::Service;
 use crate::service::reads::Found;
@@ -106,8 +105,7 @@ impl Slot {
 
     /// The entries and the bytes.
     fn size(&self) -> (usize, usize) {
-        let entries = self.index().map(|index| index.entries.read());
-        entries.map_or((0, 0), |entries| (entries.len(), entries.memory_bytes()))
+        self.index().map_or((0, 0), |index| index.size())
     }
 }
 
@@ -216,7 +214,7 @@ impl Indexes {
         &self,
         service: &Service,
         found: &Found,
-        work: impl FnOnce(&mut KeyspaceIndexes) -> Result<T, StateError>,
+        work: impl FnOnce(&mut KeyspaceIndexes) -> Result<T, Refusal>,
     ) -> Option<T> {
         let new = || {
             let state = Mutex::new(KeyspaceIndexes::new(found, self.memory.clone()));
@@ -310,7 +308,7 @@ impl KeyspaceIndexes {
         for paths in defined {
             if !self.slots.contains_key(paths) {
                 let parsed = index_paths(paths).expect("the catalog has only valid indexes");
-                let index = Index::new(parsed.into_iter().map(|path| path.typed(self.found.declarations())).collect());
+                let index = Index::new(parsed, self.found.declarations());
                 self.slots.insert(paths.clone(), Slot::Building(Arc::new(index), None));
                 backlog.changed.notify_one();
             }
@@ -318,14 +316,14 @@ impl KeyspaceIndexes {
     }
 
     /// Indexes keys from the backlog, at least one, until `target` have been taken.
-    fn update(&mut self, service: &Service, target: u64, slice: &Slice) -> Result<(), StateError> {
-        let documents = Documents { service, found: &self.found };
-        let indexer = Indexer { documents, indexes: self.slots.values().filter_map(Slot::index).collect() };
+    fn update(&mut self, service: &Service, target: u64, slice: &Slice) -> Result<(), Refusal> {
+        let source = &KeyspaceSource { service, found: &self.found };
+        let indexes: Vec<_> = self.slots.values().filter_map(Slot::index).cloned().collect();
         while self.updates < target
             && let Some(key) = service.view.index_backlog.pop(self.found.keyspace)
         {
             self.updates += 1;
-            indexer.update(&key)?;
+            Indexer::new(source, &indexes).update(key.key())?;
             if slice.is_over() {
                 break;
             }
@@ -334,13 +332,13 @@ impl KeyspaceIndexes {
     }
 
     /// Reads the next records for the indexes whose builds are the least advanced.
-    fn build(&mut self, service: &Service, slice: &Slice) -> Result<(), StateError> {
+    fn build(&mut self, service: &Service, slice: &Slice) -> Result<(), Refusal> {
         let position = |slot: &Slot| if let Slot::Building(_, after) = slot { Some(after.clone()) } else { None };
         while let Some(start) = self.slots.values().filter_map(position).min() {
             let is_next = |slot: &Slot| position(slot).as_ref() == Some(&start);
-            let indexes = self.slots.values().filter(|slot| is_next(slot)).filter_map(Slot::index).collect();
-            let documents = Documents { service, found: &self.found };
-            let progress = Indexer { documents, indexes }.build(start.clone(), slice)?;
+            let indexes = self.slots.values().filter(|slot| is_next(slot)).filter_map(Slot::index).cloned().collect();
+            let source = &KeyspaceSource { service, found: &self.found };
+            let progress = Build { source, indexes }.advance(start.clone(), slice)?;
             for slot in self.slots.values_mut().filter(|slot| is_next(slot)) {
                 let index = slot.index().expect("it is being built").clone();
                 *slot = match &progress {

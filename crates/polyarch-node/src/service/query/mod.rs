@@ -1,25 +1,8 @@
-//! Queries of documents, and the indexes that the node derives for them.
-//!
-//! **Architecture Invariant:** an index changes the cost of a query, and never its result. Each returned document is read,
-//! and meets all conditions.
+//! Runs [`polyarch_query`] in slices on blocking threads, and keeps its indexes current.
 
 mod build;
-mod candidates;
-pub(crate) mod cursor;
-mod documents;
-mod fields;
-mod index;
 mod indexes;
-mod lookup;
-mod order;
-mod plan;
-mod run;
-mod scans;
-mod search;
-mod selection;
-#[cfg(test)]
-mod tests;
-mod warnings;
+mod source;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,22 +10,18 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use polyarch_crdt::query::Filter;
 use polyarch_protocol::Event;
+use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::query::{IndexReport, IndexState, IndexView, Query, QueryPage};
 use polyarch_protocol::users::Access;
+use polyarch_query::{Run, Selection, proposed_keys, within};
 
 use super::access::permissions::Permissions;
 use super::lua_rules::{RuleBudget, ScanPermit};
 use super::reads::Found;
 use super::{Service, blocking};
-pub(super) use documents::Documents;
 pub(crate) use indexes::{IndexMemory, Indexes};
-use order::Order;
-use plan::Plan;
-pub(super) use run::Run;
-use selection::KeyRange;
-pub(super) use selection::{Selection, within};
-pub(super) use warnings::Warnings;
+pub(super) use source::KeyspaceSource;
 
 /// How long a query holds a scan permit, and the work on indexes their lock, at a time.
 const SLICE: Duration = Duration::from_millis(10);
@@ -69,6 +48,43 @@ impl Slice {
     }
 }
 
+/// Checks a query that may read the keys with some prefixes.
+pub(super) fn select(found: &Found, query: &Query, prefixes: Vec<Bytes>) -> Result<Selection, Refusal> {
+    if found.kind != KeyspaceKind::Doc {
+        let keyspace = query.keyspace.clone();
+        return Err(Refusal::WrongKind { keyspace, kind: found.kind, action: "a query".to_owned() });
+    }
+    Selection::new(found.catalog.clone(), found.keyspace, query, prefixes)
+}
+
+/// A request that first brings the indexes of its keyspace up to date.
+pub(super) struct QueryTask {
+    pub(super) run: Run,
+    found: Found,
+    needs_plan: bool,
+    /// For [`Indexes::current`].
+    backlog_target: Option<u64>,
+}
+
+impl QueryTask {
+    pub(super) fn new(run: Run, found: Found) -> Self {
+        Self { needs_plan: run.may_use_indexes(), run, found, backlog_target: None }
+    }
+
+    /// Works for one slice, and returns whether the page is complete. It blocks.
+    pub(super) fn advance(&mut self, service: &Service, slice: &Slice) -> Result<bool, Refusal> {
+        let found = &self.found;
+        if self.needs_plan {
+            let Some(indexes) = service.indexes.current(service, found, &mut self.backlog_target, slice) else {
+                return Ok(false);
+            };
+            self.run.plan(indexes);
+            self.needs_plan = false;
+        }
+        self.run.advance(&KeyspaceSource { service, found }, service.view.expiry_clock(), &|| slice.is_over())
+    }
+}
+
 impl Service {
     /// Responds with the next page of a query.
     pub(super) async fn query(self: Arc<Self>, query: Query, permissions: &Permissions) -> Result<QueryPage, Refusal> {
@@ -79,21 +95,26 @@ impl Service {
         let service = self.clone();
         // Long conditions and cursors take time to parse.
         let starting = self.in_slice(permissions, move |slice| {
-            let mut run = Box::new(Run::new(Selection::new(found, &query, granted)?, query)?);
-            run.advance(&service, slice).map(|is_done| (run, is_done))
+            let run = Run::new(select(&found, &query, granted)?, query)?;
+            let mut task = Box::new(QueryTask::new(run, found));
+            task.advance(&service, slice).map(|is_done| (task, is_done))
         });
-        let (mut run, mut is_done) = starting.await?;
-        while !is_done && (Instant::now() < until || !run.has_begun()) {
+        let (mut task, mut is_done) = starting.await?;
+        while !is_done && (Instant::now() < until || !task.run.has_begun()) {
             let service = self.clone();
-            (run, is_done) = self
-                .in_slice(permissions, move |slice| run.advance(&service, slice).map(|is_done| (run, is_done)))
+            (task, is_done) = self
+                .in_slice(permissions, move |slice| task.advance(&service, slice).map(|is_done| (task, is_done)))
                 .await?;
         }
-        if run.misses_paths() {
+        if task.run.misses_paths() {
             let service = self.clone();
-            run = self.in_slice(permissions, move |_| run.sample_paths(&service).map(|()| run)).await?;
+            let sampling = self.in_slice(permissions, move |_| {
+                task.run.sample_paths(&KeyspaceSource { service: &service, found: &task.found })?;
+                Ok(task)
+            });
+            task = sampling.await?;
         }
-        let mut page = run.into_page(&self.indexes.scans);
+        let mut page = task.run.into_page(&self.indexes.scans);
         page.token = self.view.published().token;
         Ok(page)
     }
@@ -125,9 +146,7 @@ impl Service {
         limit: usize,
     ) -> Option<(Vec<Bytes>, bool)> {
         let indexes = self.indexes.current(self, found, &mut None, &Slice::start())?;
-        let range = KeyRange { prefixes: vec![prefix.clone()], start: Bytes::new(), end: None };
-        let plan = Plan::best(indexes, filter, &Order::default(), &range, false)?;
-        let keys = plan.keys(&[], &range, (after, false), limit);
+        let keys = proposed_keys(indexes, filter, prefix, after, limit)?;
         let has_more = keys.len() == limit;
         Some((keys, has_more))
     }

@@ -6,7 +6,7 @@ use polyarch_crdt::{FieldPath, Record};
 use polyarch_protocol::admin::KeyspaceStats;
 use polyarch_protocol::client::{RecordRead, RecordView, Refusal, Response, ScanRequest};
 use polyarch_protocol::edit::{ExplainedField, Explanation, FieldOutcome};
-use polyarch_protocol::response_size::{PAGE_BYTES, check_fits};
+use polyarch_protocol::response_size::{PAGE_BYTES, VIEW_BYTES, check_fits};
 use polyarch_protocol::{KeyspaceId, RecordKey};
 use polyarch_redis::{Aborted, Component, Database, Invocation, Place, Transaction, Value};
 
@@ -26,7 +26,7 @@ impl Service {
     pub(in crate::service) fn explain_redis(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
         let components = self.with_database(found.keyspace, |database| database.explain(key))?;
         let values = components.iter().flat_map(|component| &component.siblings);
-        check_fits(values.map(|sibling| 2 * sibling.value.len() + render::VIEW_BYTES).sum())?;
+        check_fits(values.map(|sibling| 2 * sibling.value.len() + VIEW_BYTES).sum())?;
         let (fields, token) = (components.into_iter().map(explained).collect(), self.view.published().token);
         Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })))
     }

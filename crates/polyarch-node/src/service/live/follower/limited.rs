@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::expiry;
 use polyarch_protocol::client::{Refusal, StateCursor};
+use polyarch_query::Run;
 
 use super::{Follower, Phase, ROUNDS_MAX};
 use crate::service::live::changed::Cause;
@@ -13,12 +14,12 @@ use crate::service::live::leaders::{Extent, Leaders, RESERVE};
 use crate::service::live::page::Draft;
 use crate::service::live::reader::{Fetched, KeyReader};
 use crate::service::live::selection::Selection;
-use crate::service::query::{self, Run, Slice};
+use crate::service::query::{self, QueryTask, Slice};
 
 pub(super) struct Limited {
     leaders: Leaders,
     /// The query for more leaders. No changed key is placed while it runs, because it extends their extent.
-    refill: Option<Run>,
+    refill: Option<QueryTask>,
     /// The keys of the client's copy, and whether each is current.
     copy: BTreeMap<Bytes, bool>,
     order: Vec<Bytes>,
@@ -37,12 +38,12 @@ impl Limited {
         Self { leaders, refill: None, copy: BTreeMap::new(), order: Vec::new(), rounds: 0 }
     }
 
-    fn start_refill(&self, selection: &Selection) -> Result<Run, Refusal> {
+    fn start_refill(&self, selection: &Selection) -> Result<QueryTask, Refusal> {
         let mut query = selection.limited.clone().expect("the view has a limit");
-        let checked = query::Selection::new(selection.found.clone(), &query, selection.granted.clone())?;
+        let checked = query::select(&selection.found, &query, selection.granted.clone())?;
         query.limit = (self.leaders.missing() + RESERVE) as u32;
         let after = if let Extent::UpTo(last) = &self.leaders.extent { Some(last.clone()) } else { None };
-        Run::of_positions(checked, query, after)
+        Ok(QueryTask::new(Run::of_positions(checked, query, after)?, selection.found.clone()))
     }
 
     /// Records what the client has after a draft.
@@ -114,12 +115,12 @@ impl Follower {
     fn update_leaders(&mut self, reader: &KeyReader<'_>, view: &mut Limited) -> Result<bool, Refusal> {
         let slice = Slice::start();
         while !slice.is_over() {
-            if let Some(mut run) = view.refill.take() {
-                if !run.advance(reader.service, &slice)? {
-                    view.refill = Some(run);
+            if let Some(mut task) = view.refill.take() {
+                if !task.advance(reader.service, &slice)? {
+                    view.refill = Some(task);
                     break;
                 }
-                let (mut positions, is_last) = run.into_positions();
+                let (mut positions, is_last) = task.run.into_positions();
                 positions.iter().for_each(|position| self.changed.insert(position.key.clone(), Cause::Listed));
                 view.leaders.extent = positions.pop().filter(|_| !is_last).map_or(Extent::All, Extent::UpTo);
             } else if let Some((key, _)) = self.changed.pop() {

@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use polyarch_crdt::query::{Filter, QueryPath, Test, kind, successor};
-use polyarch_protocol::query::INDEX_PATHS_MAX;
+use polyarch_model::query::INDEX_PATHS_MAX;
 
-use super::index::{Entries, Entry, STEM_BYTES_MAX, column, first_column, stem};
-use super::order::{Order, is_complete};
-use super::search::Search;
-use super::selection::KeyRange;
-use super::warnings::{Usage, Warnings};
+use crate::index::search::Search;
+use crate::index::{Entries, Entry, STEM_BYTES_MAX, column, first_column, stem};
+use crate::selection::KeyRange;
+use crate::selection::order::{Order, is_complete};
+use crate::warnings::{Usage, Warnings};
 
 /// The most combinations of values that are looked up.
 const PREFIXES_MAX: usize = 1_000;
@@ -22,23 +22,23 @@ const INSPECTED_PREFIXES_MAX: usize = 16;
 type Tests = [(QueryPath, Test)];
 
 /// Equalities on the first paths of an index, and then a range or the sort.
-pub(super) struct Lookup {
+pub(crate) struct Lookup {
     /// The place of the index in its plan.
-    pub(super) index: usize,
+    pub(crate) index: usize,
     paths: Vec<QueryPath>,
     /// The conditions on the paths that it restricts.
-    pub(super) tests: Vec<(QueryPath, Test)>,
+    pub(crate) tests: Vec<(QueryPath, Test)>,
     equalities: usize,
     /// The columns of each combination of their values.
     prefixes: Vec<Vec<u8>>,
     /// The range of the next column, if conditions restrict it.
     range: Option<Range<Vec<u8>>>,
     /// How many of the next columns are those of the sort.
-    pub(super) sorted: usize,
+    pub(crate) sorted: usize,
 }
 
 impl Lookup {
-    pub(super) fn new(index: usize, paths: &[QueryPath], tests: &Tests, sort: &[QueryPath]) -> Self {
+    pub(crate) fn new(index: usize, paths: &[QueryPath], tests: &Tests, sort: &[QueryPath]) -> Self {
         let mut prefixes = vec![Vec::new()];
         let mut equalities = 0;
         for path in paths.iter().take_while(|path| Some(*path) != sort.first()) {
@@ -58,12 +58,12 @@ impl Lookup {
     }
 
     /// Of two lookups with as many entries, the one with the greater rank is faster.
-    pub(super) fn rank(&self) -> impl Ord + use<> {
+    pub(crate) fn rank(&self) -> impl Ord + use<> {
         (self.equalities, self.sorted, self.range.is_some(), std::cmp::Reverse(self.paths.len()))
     }
 
     /// Whether it has only the entries that meet all these conditions, apart from long values.
-    pub(super) fn serves(&self, filter: &Filter) -> bool {
+    pub(crate) fn serves(&self, filter: &Filter) -> bool {
         let is_served = |(path, test): &(QueryPath, Test)| {
             let is_equality = self.paths[..self.equalities].contains(path);
             let is_alone = tests_of(&self.tests, path).count() == 1;
@@ -77,13 +77,13 @@ impl Lookup {
     }
 
     /// Its first entries of allowed keys.
-    pub(super) fn sample<'e>(&self, entries: &'e Entries, allowed: &KeyRange, limit: usize) -> Vec<&'e Entry> {
+    pub(crate) fn sample<'e>(&self, entries: &'e Entries, allowed: &KeyRange, limit: usize) -> Vec<&'e Entry> {
         let spans = self.prefixes.iter().map(|prefix| self.span(prefix)).collect();
         Search { spans, allowed, after: None, is_reverse: false, limit }.sample(entries)
     }
 
     /// Runs a search in its spans. With the order keys of a `window`, it finds only the keys that may have those.
-    pub(super) fn keys<'e>(&self, entries: &'e Entries, window: &[Vec<u8>], mut search: Search<'_>) -> Vec<&'e [u8]> {
+    pub(crate) fn keys<'e>(&self, entries: &'e Entries, window: &[Vec<u8>], mut search: Search<'_>) -> Vec<&'e [u8]> {
         let window = &window[..window.len().min(self.sorted)];
         let has_all_columns =
             self.equalities + window.len() == self.paths.len() && window.last().is_none_or(|last| is_complete(last));
@@ -96,7 +96,7 @@ impl Lookup {
     }
 
     /// The first window that an allowed key has, from a sort value or window on. `includes`: whether that one counts.
-    pub(super) fn next_window(&self, walk: &Walk<'_>, from: &[u8], includes: bool) -> Option<Vec<u8>> {
+    pub(crate) fn next_window(&self, walk: &Walk<'_>, from: &[u8], includes: bool) -> Option<Vec<u8>> {
         let from = walk.order.split(from);
         let windows = self.prefixes.iter().filter_map(|prefix| self.window_below(walk, prefix, 0, &from, includes));
         if walk.order.is_reverse { windows.max() } else { windows.min() }
@@ -140,7 +140,7 @@ impl Lookup {
     }
 
     /// Shows `warnings` the values that the lookup excludes by their type, and a few of the others.
-    pub(super) fn inspect(&self, entries: &Entries, allowed: &KeyRange, warnings: &mut Warnings) {
+    pub(crate) fn inspect(&self, entries: &Entries, allowed: &KeyRange, warnings: &mut Warnings) {
         for (place, path) in self.paths.iter().enumerate().take(self.equalities + 1) {
             let usage = match tests_of(&self.tests, path).find(|test| !test.is_about_presence()) {
                 Some(test) => Usage::Test(test),
@@ -176,10 +176,10 @@ impl Lookup {
 }
 
 /// What the search for the next window reads.
-pub(super) struct Walk<'a> {
-    pub(super) entries: &'a Entries,
-    pub(super) order: &'a Order,
-    pub(super) allowed: &'a KeyRange,
+pub(crate) struct Walk<'a> {
+    pub(crate) entries: &'a Entries,
+    pub(crate) order: &'a Order,
+    pub(crate) allowed: &'a KeyRange,
 }
 
 fn starting_with(prefix: Vec<u8>) -> Range<Vec<u8>> {
@@ -212,7 +212,7 @@ fn column_range(tests: &Tests, path: &QueryPath) -> Option<Range<Vec<u8>>> {
 }
 
 /// The paths of the index that would serve a query best.
-pub(super) fn ideal_index(tests: &Tests, sort: &[QueryPath]) -> Vec<String> {
+pub(crate) fn ideal_index(tests: &Tests, sort: &[QueryPath]) -> Vec<String> {
     let tested = || tests.iter().map(|(path, _)| path);
     let mut equal: Vec<&QueryPath> = tested().filter(|path| equal_keys(tests, path).is_some()).collect();
     equal.sort_by_key(|path| path.as_str());

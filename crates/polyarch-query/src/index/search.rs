@@ -3,8 +3,8 @@
 use std::borrow::Borrow;
 use std::ops::Range;
 
-use super::index::{Entries, Entry};
-use super::selection::KeyRange;
+use crate::index::{Entries, Entry};
+use crate::selection::KeyRange;
 
 /// The entries that one search visits in the order of their values, in addition to four for each wanted key.
 const VISITS_MAX: usize = 16_384;
@@ -12,19 +12,19 @@ const VISITS_MAX: usize = 16_384;
 const SAMPLE_VISITS_MAX: usize = 256;
 
 /// A search for the first keys that have an entry in any of some spans.
-pub(super) struct Search<'a> {
+pub(crate) struct Search<'a> {
     /// In order, and without overlaps.
-    pub(super) spans: Vec<Range<Vec<u8>>>,
-    pub(super) allowed: &'a KeyRange,
-    pub(super) after: Option<&'a [u8]>,
-    pub(super) is_reverse: bool,
-    pub(super) limit: usize,
+    pub(crate) spans: Vec<Range<Vec<u8>>>,
+    pub(crate) allowed: &'a KeyRange,
+    pub(crate) after: Option<&'a [u8]>,
+    pub(crate) is_reverse: bool,
+    pub(crate) limit: usize,
 }
 
 impl Search<'_> {
     /// Visits the spans. `is_in_key_order`: whether the entries of each have the same columns. Returns `None` if they have
     /// so many entries that [`Search::by_key`] is faster.
-    pub(super) fn by_value<'e>(&self, entries: &'e Entries, is_in_key_order: bool) -> Option<Vec<&'e [u8]>> {
+    pub(crate) fn by_value<'e>(&self, entries: &'e Entries, is_in_key_order: bool) -> Option<Vec<&'e [u8]>> {
         let Self { after, is_reverse, limit, .. } = *self;
         let follows = |key: &[u8], other: &[u8]| if is_reverse { key < other } else { key > other };
         let mut visits_left = VISITS_MAX + 4 * limit;
@@ -52,7 +52,7 @@ impl Search<'_> {
     }
 
     /// The first entries of allowed keys, in the order of their values. Other keys affect only the cost.
-    pub(super) fn sample<'e>(&self, entries: &'e Entries) -> Vec<&'e Entry> {
+    pub(crate) fn sample<'e>(&self, entries: &'e Entries) -> Vec<&'e Entry> {
         let is_allowed = |entry: &&Entry| self.allowed.contains(entry.key());
         let mut rest = self.spans.iter().flat_map(|span| entries.range(span, false)).peekable();
         let mut found: Vec<&Entry> =
@@ -75,7 +75,7 @@ impl Search<'_> {
     }
 
     /// Visits the allowed keys.
-    pub(super) fn by_key<'e>(&self, entries: &'e Entries) -> Vec<&'e [u8]> {
+    pub(crate) fn by_key<'e>(&self, entries: &'e Entries) -> Vec<&'e [u8]> {
         let is_selected = |entry: &&Entry| is_in(&self.spans, entry);
         let parts = self.allowed.parts(self.after, self.is_reverse, entries.last_key());
         let selected = parts.iter().flat_map(|part| entries.of_keys(part, self.is_reverse)).filter(is_selected);

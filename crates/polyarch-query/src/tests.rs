@@ -1,12 +1,12 @@
 use bytes::Bytes;
 use polyarch_crdt::query::{Condition, Filter, Operator, QueryPath};
-use polyarch_protocol::KeyspaceId;
-use polyarch_protocol::query::{Query, Totals};
+use polyarch_model::KeyspaceId;
+use polyarch_model::query::{Query, Totals};
 use serde_json::json;
 
-use super::cursor::{Cursor, Position, Ranking};
-use super::lookup::ideal_index;
-use super::selection::{KeyRange, within};
+use crate::plan::lookup::ideal_index;
+use crate::run::cursor::{Cursor, Position, Ranking};
+use crate::selection::{KeyRange, within};
 
 fn position(value: u8) -> Position {
     Position { value: vec![value], key: "k".into() }

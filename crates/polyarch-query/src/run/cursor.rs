@@ -8,10 +8,10 @@ use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::query::string_of_key;
 use polyarch_crdt::totals::Amount as _;
-use polyarch_protocol::KeyspaceId;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::codec::encode_unframed;
-use polyarch_protocol::query::{GroupTotal, Query, QueryFault};
+use polyarch_model::KeyspaceId;
+use polyarch_model::client::Refusal;
+use polyarch_model::codec::encode_unframed;
+use polyarch_model::query::{GroupTotal, Query, QueryFault};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -32,39 +32,48 @@ const CURSOR_BYTES_MAX: usize = 32 << 20;
 
 /// The place of a document in a query's order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::service) struct Position {
+#[non_exhaustive]
+pub struct Position {
     /// Its sort value; empty without a sort.
-    pub(in crate::service) value: Vec<u8>,
-    pub(in crate::service) key: Bytes,
+    pub value: Vec<u8>,
+    /// Its key, which orders ties.
+    pub key: Bytes,
 }
 
 impl Position {
-    pub(in crate::service) fn follows(&self, other: &Self, is_reverse: bool) -> bool {
+    /// The position of a document with this sort value.
+    pub fn new(value: Vec<u8>, key: Bytes) -> Self {
+        Self { value, key }
+    }
+
+    /// Whether it comes after another position in a direction.
+    pub fn follows(&self, other: &Self, is_reverse: bool) -> bool {
         if is_reverse { self < other } else { self > other }
     }
 
-    pub(in crate::service) fn bytes(&self) -> usize {
+    /// Its size.
+    pub fn bytes(&self) -> usize {
         self.value.len() + self.key.len()
     }
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Cursor {
+pub(crate) struct Cursor {
     /// All documents up to here were returned or counted.
-    pub(super) after: Option<Position>,
+    pub(crate) after: Option<Position>,
     /// The last window whose documents were all returned.
-    pub(super) finished: Option<Vec<u8>>,
+    pub(crate) finished: Option<Vec<u8>>,
     /// How many documents were sorted without an index.
-    pub(super) ranked: u32,
-    pub(super) ranking: Option<Ranking>,
-    pub(super) groups: Groups,
+    pub(crate) ranked: u32,
+    pub(crate) ranking: Option<Ranking>,
+    pub(crate) groups: Groups,
     /// How many more results are left out.
     #[serde(skip)]
-    pub(super) skip: u32,
+    pub(crate) skip: u32,
 }
 
 impl Cursor {
-    pub(super) fn of(query: &Query, keyspace: KeyspaceId, types: &str) -> Result<Self, Refusal> {
+    pub(crate) fn of(query: &Query, keyspace: KeyspaceId, types: &str) -> Result<Self, Refusal> {
         let Some(after) = &query.after else { return Ok(Self { skip: query.options.skip, ..Self::default() }) };
         let body_of = |form| {
             let (body, sum) = after.split_last_chunk()?;
@@ -88,7 +97,7 @@ impl Cursor {
         cursor.filter(is_valid).ok_or_else(invalid_cursor)
     }
 
-    pub(super) fn into_bytes(self, query: &Query, keyspace: KeyspaceId, types: &str) -> Bytes {
+    pub(crate) fn into_bytes(self, query: &Query, keyspace: KeyspaceId, types: &str) -> Bytes {
         let (form, body) = match self.skip {
             0 if is_key(query) => return self.after.unwrap_or_default().key,
             0 => (if self.suits_released_nodes() { RELEASED } else { CURRENT }, encode_unframed(&self)),
@@ -98,7 +107,7 @@ impl Cursor {
     }
 
     /// The values of its positions and groups.
-    pub(super) fn order_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+    pub(crate) fn order_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
         let ranked = self.ranking.iter().flat_map(|ranking| &ranking.first);
         self.after.iter().chain(ranked).map(|position| &position.value).chain(self.groups.totals.keys())
     }
@@ -112,7 +121,7 @@ impl Cursor {
     }
 }
 
-pub(super) fn invalid_cursor() -> Refusal {
+pub(crate) fn invalid_cursor() -> Refusal {
     QueryFault::Cursor.because(
         "the cursor is not from this query; pass `next` of its previous page, or start again if a type has changed",
     )
@@ -152,25 +161,25 @@ fn checksum(form: u8, query: &Query, keyspace: KeyspaceId, types: &str, body: &[
 
 /// A pass over candidates that are not in the order of the sort, which keeps the first positions.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Ranking {
+pub(crate) struct Ranking {
     /// If an index has ordered all but some ties: the window that they share.
-    pub(super) window: Option<Vec<u8>>,
+    pub(crate) window: Option<Vec<u8>>,
     /// The last key that was examined.
-    pub(super) after: Option<Bytes>,
-    pub(super) is_complete: bool,
+    pub(crate) after: Option<Bytes>,
+    pub(crate) is_complete: bool,
     /// The first position that was not kept.
-    pub(super) cutoff: Option<Position>,
+    pub(crate) cutoff: Option<Position>,
     #[serde(deserialize_with = "few::<_, Position, _>")]
     first: BTreeSet<Position>,
     bytes: usize,
 }
 
 impl Ranking {
-    pub(super) fn new(window: Option<Vec<u8>>) -> Self {
+    pub(crate) fn new(window: Option<Vec<u8>>) -> Self {
         Self { window, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, position: Position, limit: usize, is_reverse: bool) {
+    pub(crate) fn add(&mut self, position: Position, limit: usize, is_reverse: bool) {
         if self.cutoff.as_ref().is_some_and(|cutoff| !cutoff.follows(&position, is_reverse)) {
             return;
         }
@@ -182,11 +191,11 @@ impl Ranking {
     }
 
     /// The first position in a direction.
-    pub(super) fn peek(&self, is_reverse: bool) -> Option<&Position> {
+    pub(crate) fn peek(&self, is_reverse: bool) -> Option<&Position> {
         if is_reverse { self.first.last() } else { self.first.first() }
     }
 
-    pub(super) fn pop(&mut self, is_reverse: bool) -> Option<Position> {
+    pub(crate) fn pop(&mut self, is_reverse: bool) -> Option<Position> {
         let position = if is_reverse { self.first.pop_last() } else { self.first.pop_first() };
         position.inspect(|position| self.bytes = self.bytes.saturating_sub(position.bytes()))
     }
@@ -194,7 +203,7 @@ impl Ranking {
 
 /// The totals so far, by the order keys of their groups.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Groups {
+pub(crate) struct Groups {
     #[serde(deserialize_with = "few::<_, (Vec<u8>, Group), _>")]
     totals: BTreeMap<Vec<u8>, Group>,
     bytes: usize,
@@ -209,7 +218,7 @@ struct Group {
 
 impl Groups {
     /// Counts a document. `value` returns the JSON text of the group's value.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         key: Vec<u8>,
         value: impl FnOnce() -> Option<Bytes>,
@@ -232,12 +241,12 @@ impl Groups {
     }
 
     /// Counts a document without reading it, if all its groups already have their values.
-    pub(super) fn add_to_known(&mut self, keys: &BTreeSet<Vec<u8>>) -> bool {
+    pub(crate) fn add_to_known(&mut self, keys: &BTreeSet<Vec<u8>>) -> bool {
         keys.iter().all(|key| self.totals.contains_key(key))
             && keys.iter().all(|key| self.add(key.clone(), || None, None).is_ok())
     }
 
-    pub(super) fn into_totals(self, has_groups: bool, has_sum: bool) -> Vec<GroupTotal> {
+    pub(crate) fn into_totals(self, has_groups: bool, has_sum: bool) -> Vec<GroupTotal> {
         let zero = (self.totals.is_empty() && !has_groups).then(Group::default);
         let total = |Group { value, count, sum }| {
             let mut total = GroupTotal::default();

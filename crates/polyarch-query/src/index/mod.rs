@@ -1,5 +1,8 @@
 //! One index: the keys of a keyspace's documents, in the order of their values at up to four paths.
 
+pub(crate) mod indexer;
+pub(crate) mod search;
+
 use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -7,10 +10,11 @@ use std::ops::{Bound, Range};
 
 use inline_array::InlineArray;
 use parking_lot::RwLock;
+use polyarch_crdt::document::Declarations;
 use polyarch_crdt::query::{ABSENT, DocumentSource, QueryPath, key_len};
 
 /// The part of a value's order key that an index keeps. Values that share it are ordered by reading their documents.
-pub(super) const STEM_BYTES_MAX: usize = 255;
+pub(crate) const STEM_BYTES_MAX: usize = 255;
 /// A longer key is followed by its hash, so that an equality finds it.
 const HASH_BYTES: usize = 8;
 /// The memory of an entry in addition to its bytes: its length and reference count, the allocator's rounding, and its places
@@ -18,12 +22,12 @@ const HASH_BYTES: usize = 8;
 const ENTRY_OVERHEAD_BYTES: usize = 8 + 2 * 16;
 
 /// The ordered part of an order key or of its column.
-pub(super) fn stem(key: &[u8]) -> &[u8] {
+pub(crate) fn stem(key: &[u8]) -> &[u8] {
     &key[..key.len().min(STEM_BYTES_MAX)]
 }
 
 /// The column of an order key.
-pub(super) fn column(key: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn column(key: &[u8]) -> Cow<'_, [u8]> {
     if key.len() <= STEM_BYTES_MAX {
         return key.into();
     }
@@ -31,23 +35,32 @@ pub(super) fn column(key: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// The first of some concatenated columns.
-pub(super) fn first_column(columns: &[u8]) -> &[u8] {
+pub(crate) fn first_column(columns: &[u8]) -> &[u8] {
     let len = key_len(columns);
     &columns[..if len > STEM_BYTES_MAX { STEM_BYTES_MAX + HASH_BYTES } else { len }]
 }
 
-pub(super) struct Index {
-    pub(super) paths: Vec<QueryPath>,
-    pub(super) entries: RwLock<Entries>,
+/// An index in memory. Queries can read it while an [`Indexer`](crate::Indexer) changes it.
+pub struct Index {
+    pub(crate) paths: Vec<QueryPath>,
+    pub(crate) entries: RwLock<Entries>,
 }
 
 impl Index {
-    pub(super) fn new(paths: Vec<QueryPath>) -> Self {
+    /// An empty index, whose order follows the declared types.
+    pub fn new(paths: Vec<QueryPath>, declarations: &Declarations) -> Self {
+        let paths = paths.into_iter().map(|path| path.typed(declarations)).collect();
         Self { paths, entries: RwLock::default() }
     }
 
+    /// The number of its entries, and their memory in bytes.
+    pub fn size(&self) -> (usize, usize) {
+        let entries = self.entries.read();
+        (entries.by_value.len(), entries.bytes)
+    }
+
     /// Adds the concatenated columns of each entry that a document has.
-    pub(super) fn add_rows(&self, document: DocumentSource<'_>, all: &mut BTreeSet<Vec<u8>>) {
+    pub(crate) fn add_rows(&self, document: DocumentSource<'_>, all: &mut BTreeSet<Vec<u8>>) {
         if !document.exists() {
             return;
         }
@@ -68,7 +81,7 @@ impl Index {
 /// A header of 2 bytes, the columns, and the document's key. It is ordered by the last two. The header has the length of the
 /// columns, and [`Entry::expires`] in its lowest bit.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Entry(InlineArray);
+pub(crate) struct Entry(InlineArray);
 
 impl Entry {
     fn new(columns: &[u8], key: &[u8], expires: bool) -> Self {
@@ -77,20 +90,20 @@ impl Entry {
     }
 
     /// Whether the document has a deadline, so that it may not have these values now.
-    pub(super) fn expires(&self) -> bool {
+    pub(crate) fn expires(&self) -> bool {
         self.0[0] & 1 == 1
     }
 
-    pub(super) fn columns(&self) -> &[u8] {
+    pub(crate) fn columns(&self) -> &[u8] {
         &self.0[2..self.key_start()]
     }
 
     /// The column of the path at this place in the index.
-    pub(super) fn column(&self, place: usize) -> &[u8] {
+    pub(crate) fn column(&self, place: usize) -> &[u8] {
         first_column((0..place).fold(self.columns(), |rest, _| &rest[first_column(rest).len()..]))
     }
 
-    pub(super) fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         &self.0[self.key_start()..]
     }
 
@@ -138,7 +151,7 @@ impl PartialOrd for ByKey {
 }
 
 #[derive(Default)]
-pub(super) struct Entries {
+pub(crate) struct Entries {
     by_value: BTreeSet<Entry>,
     /// The same entries, for their removal. A changed record no longer has the values under which it was indexed.
     by_key: BTreeSet<ByKey>,
@@ -146,20 +159,12 @@ pub(super) struct Entries {
 }
 
 impl Entries {
-    pub(super) fn len(&self) -> usize {
-        self.by_value.len()
-    }
-
-    pub(super) fn memory_bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(super) fn last_key(&self) -> &[u8] {
+    pub(crate) fn last_key(&self) -> &[u8] {
         self.by_key.last().map_or(&[], |last| last.0.key())
     }
 
     /// Replaces the entries of a key.
-    pub(super) fn set(&mut self, key: &[u8], mut rows: BTreeSet<Vec<u8>>, expires: bool) {
+    pub(crate) fn set(&mut self, key: &[u8], mut rows: BTreeSet<Vec<u8>>, expires: bool) {
         let mut outdated = Vec::new();
         // A build adds keys in order.
         if self.by_key.last().is_some_and(|last| last.0.key() >= key) {
@@ -175,26 +180,26 @@ impl Entries {
         debug_assert_eq!(self.by_key.len(), self.by_value.len());
     }
 
-    pub(super) fn insert(&mut self, entry: Entry) {
+    pub(crate) fn insert(&mut self, entry: Entry) {
         self.bytes += entry.memory_bytes();
         self.by_value.insert(entry.clone());
         self.by_key.insert(ByKey(entry));
     }
 
-    pub(super) fn of_key<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
+    pub(crate) fn of_key<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
         let rest = self.by_key.range(ByKey(Entry::new(&[], key, false))..);
         rest.map(|entry| &entry.0).take_while(move |entry| entry.key() == key)
     }
 
     /// The entries whose keys are in a range, in the order of their keys or its reverse.
-    pub(super) fn of_keys(&self, keys: &Range<Vec<u8>>, is_reverse: bool) -> impl Iterator<Item = &Entry> + use<'_> {
+    pub(crate) fn of_keys(&self, keys: &Range<Vec<u8>>, is_reverse: bool) -> impl Iterator<Item = &Entry> + use<'_> {
         let first_of = |key: &[u8]| ByKey(Entry::new(&[], key, false));
         let mut entries = self.by_key.range(first_of(keys.start.as_slice().min(&keys.end))..first_of(&keys.end));
         std::iter::from_fn(move || if is_reverse { entries.next_back() } else { entries.next() }).map(|entry| &entry.0)
     }
 
     /// The entries whose columns and key are in a range, in either direction.
-    pub(super) fn range(&self, range: &Range<Vec<u8>>, is_reverse: bool) -> impl Iterator<Item = &Entry> + use<'_> {
+    pub(crate) fn range(&self, range: &Range<Vec<u8>>, is_reverse: bool) -> impl Iterator<Item = &Entry> + use<'_> {
         let start = range.start.as_slice().min(&range.end);
         let mut entries = self.by_value.range::<[u8], _>((Bound::Included(start), Bound::Excluded(&*range.end)));
         std::iter::from_fn(move || if is_reverse { entries.next_back() } else { entries.next() })
@@ -211,7 +216,7 @@ mod tests {
         let mut set = |key: &[u8], rows: &[u8]| {
             entries.set(key, rows.iter().map(|row| vec![*row]).collect(), false);
             let all = entries.range(&(vec![]..vec![9]), false).map(|entry| [entry.columns(), entry.key()].concat());
-            (all.collect::<Vec<_>>(), entries.memory_bytes() > 0)
+            (all.collect::<Vec<_>>(), entries.bytes > 0)
         };
         set(b"ab", &[2]);
         set(b"a", &[1, 2]);

@@ -1,15 +1,17 @@
 //! The records that a query examines, in the order of their keys: those that an index proposes, or else all.
 
 use std::collections::VecDeque;
+use std::ops::Bound;
 
 use bytes::Bytes;
-use polyarch_protocol::RecordKey;
-use polyarch_protocol::response_size::PAGE_BYTES;
-use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredRecord};
+use polyarch_model::ScanBudget;
+use polyarch_model::client::Refusal;
+use polyarch_model::response_size::PAGE_BYTES;
+use polyarch_model::stored::StoredRecord;
 
-use super::plan::Plan;
-use super::selection::Selection;
-use crate::service::Service;
+use crate::plan::Plan;
+use crate::selection::Selection;
+use crate::source::Source;
 
 /// The most records that a scan reads at a time.
 const SCANNED_MAX: usize = 256;
@@ -17,10 +19,10 @@ const SCANNED_MAX: usize = 256;
 const PROPOSED_MAX: usize = 16_384;
 
 /// A key, and its record if a scan has read that.
-pub(super) type Candidate = (Bytes, Option<StoredRecord>);
+pub(crate) type Candidate = (Bytes, Option<StoredRecord>);
 
 /// One pass over the candidates.
-pub(super) struct Candidates {
+pub(crate) struct Candidates {
     /// For [`Plan::keys`].
     window: Option<Vec<u8>>,
     is_reverse: bool,
@@ -35,7 +37,7 @@ pub(super) struct Candidates {
 
 impl Candidates {
     /// `expected`: how many the caller will probably need.
-    pub(super) fn new(window: Option<Vec<u8>>, after: Option<Bytes>, is_reverse: bool, expected: usize) -> Self {
+    pub(crate) fn new(window: Option<Vec<u8>>, after: Option<Bytes>, is_reverse: bool, expected: usize) -> Self {
         Self {
             window,
             is_reverse,
@@ -47,16 +49,16 @@ impl Candidates {
     }
 
     /// Whether all are known to have been returned.
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.next.is_empty() && !self.has_more
     }
 
-    pub(super) fn next(
+    pub(crate) fn next(
         &mut self,
-        service: &Service,
+        source: &dyn Source,
         selection: &Selection,
         plan: Option<&Plan>,
-    ) -> Result<Option<Candidate>, StateError> {
+    ) -> Result<Option<Candidate>, Refusal> {
         if self.next.is_empty() && self.has_more {
             match plan {
                 Some(plan) => {
@@ -66,7 +68,7 @@ impl Candidates {
                     self.has_more = keys.len() == self.batch;
                     self.next.extend(keys.into_iter().map(|key| (key, None)));
                 }
-                None => self.scan(service, selection)?,
+                None => self.scan(source, selection)?,
             }
             self.after = self.next.back().map(|(key, _)| key.clone());
             self.batch = (4 * self.batch).min(PROPOSED_MAX);
@@ -75,19 +77,17 @@ impl Candidates {
     }
 
     /// Reads from the first prefix that has records left. No other key is read.
-    fn scan(&mut self, service: &Service, selection: &Selection) -> Result<(), StateError> {
-        let Selection { found, range, .. } = selection;
-        let record_key = |key: &Bytes| RecordKey::new(found.keyspace, key);
+    fn scan(&mut self, source: &dyn Source, selection: &Selection) -> Result<(), Refusal> {
+        let range = &selection.range;
         let budget = ScanBudget::new(self.batch.min(SCANNED_MAX), PAGE_BYTES);
         let mut prefixes = range.prefixes.iter();
         while let Some(prefix) = if self.is_reverse { prefixes.next_back() } else { prefixes.next() } {
-            let all = ScanRange::prefix(found.keyspace, prefix);
             let page = if self.is_reverse {
-                service.last_records(&all, self.after.iter().chain(&range.end).min().map(record_key), budget)?
+                source.scan_back(prefix, self.after.iter().chain(&range.end).min().map(|key| &key[..]), budget)?
             } else if let Some(after) = self.after.as_ref().filter(|after| **after >= range.start) {
-                service.view.records.scan_stored(&all.after(record_key(after)), budget)?
+                source.scan(prefix, Bound::Excluded(after), budget)?
             } else {
-                service.view.records.scan_stored(&all.from(record_key(&range.start)), budget)?
+                source.scan(prefix, Bound::Included(&range.start), budget)?
             };
             let len = page.records.len();
             let is_last = !page.is_full() && prefixes.len() == 0;

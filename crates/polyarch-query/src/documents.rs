@@ -3,55 +3,59 @@
 use polyarch_crdt::document::InPlace;
 use polyarch_crdt::query::{Document, DocumentSource};
 use polyarch_crdt::{FieldPath, Record, Sibling, expiry};
-use polyarch_protocol::RecordKey;
-use polyarch_store::state::{StateError, StoredRecord};
+use polyarch_model::client::Refusal;
+use polyarch_model::stored::StoredRecord;
 use serde_json::Value;
 
-use crate::service::Service;
-use crate::service::reads::Found;
+use crate::source::Source;
 
+/// The documents in the records of a source.
 #[derive(Clone, Copy)]
-pub(in crate::service) struct Documents<'a> {
-    pub(in crate::service) service: &'a Service,
-    pub(in crate::service) found: &'a Found,
+pub struct Documents<'a> {
+    source: &'a dyn Source,
 }
 
-impl Documents<'_> {
-    /// `visible` is a record without its expired values.
-    pub(in crate::service) fn inspect<T>(self, visible: &Record, inspect: impl FnOnce(DocumentSource<'_>) -> T) -> T {
-        let kept = &self.found.declarations().required.split(visible).kept;
+impl<'a> Documents<'a> {
+    /// The documents of a source.
+    pub fn of(source: &'a dyn Source) -> Self {
+        Self { source }
+    }
+
+    /// Inspects a record that has no expired values.
+    pub fn inspect<T>(self, visible: &Record, inspect: impl FnOnce(DocumentSource<'_>) -> T) -> T {
+        let kept = &self.source.declarations().required.split(visible).kept;
         inspect(DocumentSource::Decoded(Document { kept, merge: &self.merge() }))
     }
 
     /// Inspects a record as it is at `now_ms`. If that decodes it, it stays decoded.
-    pub(super) fn inspect_stored<T>(
+    pub(crate) fn inspect_stored<T>(
         self,
         key: &[u8],
         stored: &mut StoredRecord,
         now_ms: u64,
         inspect: impl FnOnce(DocumentSource<'_>) -> T,
-    ) -> Result<T, StateError> {
+    ) -> Result<T, Refusal> {
         if let Some(document) = self.in_place(stored) {
             return Ok(inspect(DocumentSource::InPlace(&document, &self.merge())));
         }
-        let record = self.service.view.records.decode(&RecordKey::new(self.found.keyspace, key), stored)?;
+        let record = self.source.decode(key, stored)?;
         let result = self.inspect(&record.visible(now_ms), inspect);
         *stored = StoredRecord::Decoded(record);
         Ok(result)
     }
 
     /// Inspects a record before and after each of its deadlines, and returns whether it has any.
-    pub(super) fn inspect_always(
+    pub(crate) fn inspect_always(
         self,
-        key: &RecordKey,
+        key: &[u8],
         stored: &StoredRecord,
         mut inspect: impl FnMut(DocumentSource<'_>),
-    ) -> Result<bool, StateError> {
+    ) -> Result<bool, Refusal> {
         if let Some(document) = self.in_place(stored) {
             inspect(DocumentSource::InPlace(&document, &self.merge()));
             return Ok(false);
         }
-        let record = self.service.view.records.decode(key, stored)?;
+        let record = self.source.decode(key, stored)?;
         let mut time_ms = 0;
         while time_ms != expiry::NEVER {
             self.inspect(&record.visible(time_ms), &mut inspect);
@@ -61,11 +65,10 @@ impl Documents<'_> {
     }
 
     fn in_place<'r>(self, stored: &'r StoredRecord) -> Option<InPlace<'r>> {
-        InPlace::new(stored.postcard()?, &self.found.declarations().required)
+        InPlace::new(stored.postcard()?, &self.source.declarations().required)
     }
 
     fn merge(self) -> impl Fn(&FieldPath, &[Sibling]) -> Value {
-        let Found { catalog, keyspace, .. } = self.found;
-        move |path, siblings| self.service.merging.field(catalog, *keyspace, path, siblings).merged.into_value()
+        move |path, siblings| self.source.merge(path, siblings)
     }
 }

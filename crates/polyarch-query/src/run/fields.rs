@@ -2,11 +2,11 @@
 
 use polyarch_crdt::document;
 use polyarch_crdt::query::QueryPath;
-use polyarch_protocol::client::RecordRead;
+use polyarch_model::client::RecordRead;
 use serde_json::{Map, Value};
 
 /// Removes all other fields, and their open conflicts.
-pub(super) fn select(read: &mut RecordRead, fields: &[QueryPath]) {
+pub(crate) fn select(read: &mut RecordRead, fields: &[QueryPath]) {
     let names: Vec<&[String]> = fields.iter().map(QueryPath::names).collect();
     for shown in &mut read.view.siblings {
         let value = selected(document::read(&shown.value), &names);

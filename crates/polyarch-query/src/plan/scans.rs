@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use polyarch_protocol::KeyspaceId;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::query::IndexSuggestion;
+use polyarch_model::KeyspaceId;
+use polyarch_model::catalog::Catalog;
+use polyarch_model::query::IndexSuggestion;
 
 /// A request that reads fewer records needs no index.
 const EXAMINED_MIN: u64 = 1_000;
@@ -14,7 +14,7 @@ const KEPT_MAX: usize = 64;
 
 /// The requests that scanned and the records that they read, by the index that they were missing.
 #[derive(Default)]
-pub(super) struct Scans(Mutex<BTreeMap<(KeyspaceId, Vec<String>), Cost>>);
+pub struct Scans(Mutex<BTreeMap<(KeyspaceId, Vec<String>), Cost>>);
 
 #[derive(Default)]
 struct Cost {
@@ -23,7 +23,7 @@ struct Cost {
 }
 
 impl Scans {
-    pub(super) fn note(&self, keyspace: KeyspaceId, examined: u64, paths: impl FnOnce() -> Vec<String>) {
+    pub(crate) fn note(&self, keyspace: KeyspaceId, examined: u64, paths: impl FnOnce() -> Vec<String>) {
         let Some(paths) = (examined >= EXAMINED_MIN).then(paths).filter(|paths| !paths.is_empty()) else { return };
         let key = (keyspace, paths);
         let mut scans = self.0.lock();
@@ -37,7 +37,7 @@ impl Scans {
     }
 
     /// Those that the catalog does not define, with the most expensive first.
-    pub(super) fn suggestions(&self, catalog: &Catalog) -> Vec<IndexSuggestion> {
+    pub fn suggestions(&self, catalog: &Catalog) -> Vec<IndexSuggestion> {
         let mut scans = self.0.lock();
         scans.retain(|(keyspace, paths), _| {
             catalog.kind(*keyspace).is_some()

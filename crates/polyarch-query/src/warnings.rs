@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::document::ValueType;
 use polyarch_crdt::query::{ABSENT, DocumentSource, QueryPath, Test, kind, string_of_key};
-use polyarch_protocol::query::{QueryWarning, WarningCause};
+use polyarch_model::query::{QueryWarning, WarningCause};
 use serde_json::Value;
 
 /// What a query does with the values at a path.
 #[derive(Clone, Copy)]
-pub(super) enum Usage<'a> {
+pub(crate) enum Usage<'a> {
     Test(&'a Test),
     Sort,
     Sum,
@@ -18,7 +18,7 @@ pub(super) enum Usage<'a> {
 }
 
 #[derive(Default)]
-pub(in crate::service) struct Warnings {
+pub(crate) struct Warnings {
     paths: Vec<Observed>,
 }
 
@@ -31,7 +31,7 @@ struct Observed {
 
 impl Warnings {
     /// Records one value, or its absence.
-    pub(super) fn observe(&mut self, path: &QueryPath, usage: Usage<'_>, key: &[u8]) {
+    pub(crate) fn observe(&mut self, path: &QueryPath, usage: Usage<'_>, key: &[u8]) {
         // Such a condition expects that documents differ.
         if matches!(usage, Usage::Test(test) if test.is_about_presence()) {
             return;
@@ -53,7 +53,7 @@ impl Warnings {
     }
 
     /// Records which of the selected fields a result has.
-    pub(super) fn observe_selected(&mut self, fields: &[QueryPath], document: DocumentSource<'_>) {
+    pub(crate) fn observe_selected(&mut self, fields: &[QueryPath], document: DocumentSource<'_>) {
         for path in fields {
             if !self.paths.iter().any(|one| one.is_present && one.path.as_str() == path.as_str()) {
                 let key = if document.values(path).is_empty() { ABSENT } else { &[kind::NULL] };
@@ -63,16 +63,16 @@ impl Warnings {
     }
 
     /// The paths at which no value was found.
-    pub(super) fn missing_paths(&self) -> Vec<QueryPath> {
+    pub(crate) fn missing_paths(&self) -> Vec<QueryPath> {
         self.paths.iter().filter(|one| one.is_missing()).map(|one| one.path.clone()).collect()
     }
 
     /// Records that a document outside the result has a path.
-    pub(super) fn confirm(&mut self, path: &QueryPath) {
+    pub(crate) fn confirm(&mut self, path: &QueryPath) {
         self.paths.iter_mut().filter(|one| one.path == *path).for_each(|one| one.is_present = true);
     }
 
-    pub(super) fn into_list(self) -> Vec<QueryWarning> {
+    pub(crate) fn into_list(self) -> Vec<QueryWarning> {
         let mut warnings = Vec::new();
         for one in self.paths {
             let missing = one.is_missing().then_some((WarningCause::MissingPath, one.absent));

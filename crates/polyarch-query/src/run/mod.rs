@@ -3,44 +3,47 @@
 //! Candidates come in the order of their keys. That is the order of a query without a sort, and of the documents with one
 //! sort value, whose values an index supplies in order. Any other order needs a [`Ranking`] of all candidates.
 
+mod candidates;
+pub(crate) mod cursor;
+mod fields;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::document;
 use polyarch_crdt::document::sums;
 use polyarch_crdt::query::{ABSENT, DocumentSource, QueryPath, kind};
 use polyarch_crdt::totals::Amount as _;
-use polyarch_protocol::RecordKey;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{Query, QueryFault, QueryPage, index_command};
-use polyarch_protocol::response_size::{
+use polyarch_model::RecordKey;
+use polyarch_model::client::Refusal;
+use polyarch_model::query::{Query, QueryFault, QueryPage, index_command};
+use polyarch_model::response_size::{
     PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, bytes_of_document, check_fits, too_long,
 };
-use polyarch_store::state::StoredRecord;
+use polyarch_model::stored::StoredRecord;
 use serde_json::Value;
 
-use super::candidates::Candidates;
-use super::cursor::{Cursor, Position, Ranking};
-use super::lookup::ideal_index;
-use super::plan::Plan;
-use super::scans::Scans;
-use super::selection::Selection;
-use super::warnings::{Usage, Warnings};
-use super::{Documents, Slice, fields};
-use crate::service::Service;
-use crate::service::reads::unreadable;
+use crate::documents::Documents;
+use crate::index::Index;
+use crate::plan::Plan;
+use crate::plan::lookup::ideal_index;
+use crate::plan::scans::Scans;
+use crate::run::candidates::Candidates;
+use crate::run::cursor::{Cursor, Position, Ranking};
+use crate::selection::Selection;
+use crate::source::Source;
+use crate::warnings::{Usage, Warnings};
 
 /// The most results of a sort without an index. Each page of those reads all candidates.
 const RANKED_MAX: u32 = 10_000;
 /// The documents that are read before a path is reported as missing.
 const SAMPLED_MAX: usize = 64;
 
-pub(in crate::service) struct Run {
+/// One request of a query: [`Run::plan`], then [`Run::advance`] as long as there is time, and then [`Run::into_page`].
+pub struct Run {
     selection: Selection,
     query: Query,
-    /// For [`Indexes::current`](super::Indexes::current), until the query is planned.
-    backlog_target: Option<u64>,
-    is_planned: bool,
     plan: Option<Plan>,
     cursor: Cursor,
     /// The current pass, and for one that is not a ranking the sort value of its documents.
@@ -65,13 +68,15 @@ enum Flow {
 }
 
 impl Run {
-    pub(super) fn new(selection: Selection, query: Query) -> Result<Self, Refusal> {
+    /// Starts or continues the query from which `selection` was made.
+    ///
+    /// # Errors
+    /// If its cursor is from another query.
+    pub fn new(selection: Selection, query: Query) -> Result<Self, Refusal> {
         Ok(Self {
             cursor: selection.cursor(&query)?,
             selection,
             query,
-            backlog_target: None,
-            is_planned: false,
             plan: None,
             pass: None,
             page: QueryPage::default(),
@@ -86,46 +91,51 @@ impl Run {
     }
 
     /// A query for the positions that follow one.
-    pub(in crate::service) fn of_positions(
-        selection: Selection,
-        query: Query,
-        after: Option<Position>,
-    ) -> Result<Self, Refusal> {
+    pub fn of_positions(selection: Selection, query: Query, after: Option<Position>) -> Result<Self, Refusal> {
         let cursor = Cursor { after, ..Cursor::default() };
         Ok(Self { cursor, positions: Some(Vec::new()), ..Self::new(selection, query)? })
     }
 
     /// Its results, and whether they are the last.
-    pub(in crate::service) fn into_positions(self) -> (Vec<Position>, bool) {
+    pub fn into_positions(self) -> (Vec<Position>, bool) {
         (self.positions.unwrap_or_default(), self.is_finished)
     }
 
     /// Whether a response now would bring the query closer to its end.
-    pub(super) fn has_begun(&self) -> bool {
+    pub fn has_begun(&self) -> bool {
         self.has_begun
     }
 
-    /// Works for one slice, and returns whether the page is complete. It blocks.
-    pub(in crate::service) fn advance(&mut self, service: &Service, slice: &Slice) -> Result<bool, Refusal> {
-        if !self.is_planned {
-            let Selection { found, filter, order, range, sum, by, .. } = &self.selection;
-            let is_indexed =
-                |by: &QueryPath| found.catalog.indexes(found.keyspace).iter().flatten().any(|path| path == by.as_str());
-            let is_count = self.query.totals.is_some() && sum.is_none() && by.as_ref().is_none_or(is_indexed);
-            if !filter.is_empty() || !order.is_by_key() || is_count {
-                let Some(indexes) = service.indexes.current(service, found, &mut self.backlog_target, slice) else {
-                    return Ok(false);
-                };
-                self.plan = Plan::best(indexes, filter, order, range, is_count);
-            }
-            if let Some(plan) = self.plan.as_ref().filter(|_| self.query.after.is_none()) {
-                plan.inspect(range, &mut self.warnings);
-            }
-            self.is_planned = true;
+    /// Whether an index can make it faster.
+    pub fn may_use_indexes(&self) -> bool {
+        !self.selection.filter.is_empty() || !self.selection.order.is_by_key() || self.is_count()
+    }
+
+    /// Chooses among indexes that cover all records. Without this call before the first [`Run::advance`], it scans.
+    pub fn plan(&mut self, indexes: Vec<Arc<Index>>) {
+        debug_assert!(!self.has_begun, "a request has one plan");
+        let Selection { filter, order, range, .. } = &self.selection;
+        self.plan = Plan::best(indexes, filter, order, range, self.is_count());
+        if let Some(plan) = self.plan.as_ref().filter(|_| self.query.after.is_none()) {
+            plan.inspect(range, &mut self.warnings);
         }
-        self.now_ms = service.view.expiry_clock();
-        while self.step(service)? == Flow::Continue {
-            if slice.is_over() {
+    }
+
+    /// Whether the entries of indexes can have all that it needs.
+    fn is_count(&self) -> bool {
+        let Selection { catalog, keyspace, sum, by, .. } = &self.selection;
+        let is_indexed = |by: &QueryPath| catalog.indexes(*keyspace).iter().flatten().any(|path| path == by.as_str());
+        self.query.totals.is_some() && sum.is_none() && by.as_ref().is_none_or(is_indexed)
+    }
+
+    /// Works until `is_over`, and returns whether the page is complete. It hides the values that have expired by `now_ms`.
+    ///
+    /// # Errors
+    /// If a record cannot be read, or the result exceeds a limit.
+    pub fn advance(&mut self, source: &dyn Source, now_ms: u64, is_over: &dyn Fn() -> bool) -> Result<bool, Refusal> {
+        self.now_ms = now_ms;
+        while self.step(source)? == Flow::Continue {
+            if is_over() {
                 return Ok(false);
             }
         }
@@ -133,54 +143,53 @@ impl Run {
     }
 
     /// Whether the examined documents were all without one of the query's paths.
-    pub(super) fn misses_paths(&self) -> bool {
+    pub fn misses_paths(&self) -> bool {
         !self.warnings.missing_paths().is_empty()
     }
 
     /// Looks for those paths in a few other documents, because the examined ones may just not use an optional member. A
-    /// later page does not know what the earlier ones had. It blocks.
-    pub(super) fn sample_paths(&mut self, service: &Service) -> Result<(), Refusal> {
-        let documents = Documents { service, found: &self.selection.found };
+    /// later page does not know what the earlier ones had.
+    pub fn sample_paths(&mut self, source: &dyn Source) -> Result<(), Refusal> {
+        let documents = Documents::of(source);
         let mut candidates = Candidates::new(None, None, false, 1);
         for _ in 0..SAMPLED_MAX {
             let missing = self.warnings.missing_paths();
             if missing.is_empty() {
                 break;
             }
-            let Some((key, Some(mut record))) = candidates.next(service, &self.selection, None).map_err(unreadable)?
-            else {
+            let Some((key, Some(mut record))) = candidates.next(source, &self.selection, None)? else {
                 break;
             };
-            let inspected = documents.inspect_stored(&key, &mut record, self.now_ms, |document| {
+            documents.inspect_stored(&key, &mut record, self.now_ms, |document| {
                 let found =
                     missing.iter().filter(|path| self.query.after.is_some() || !document.values(path).is_empty());
                 found.for_each(|path| self.warnings.confirm(path));
-            });
-            inspected.map_err(unreadable)?;
+            })?;
         }
         Ok(())
     }
 
-    pub(super) fn into_page(self, scans: &Scans) -> QueryPage {
+    /// The results so far, with a cursor unless they are the last. `scans` records an index that was missing.
+    pub fn into_page(self, scans: &Scans) -> QueryPage {
         let Self { selection, query, plan, cursor, mut page, .. } = self;
         let has_sort = !selection.order.is_by_key();
         let is_wasteful = has_sort || page.examined >= 10 * self.matches;
         if is_wasteful && plan.as_ref().is_none_or(|plan| has_sort && !plan.is_sorted()) {
-            scans.note(selection.found.keyspace, page.examined, || {
+            scans.note(selection.keyspace, page.examined, || {
                 ideal_index(selection.filter.implied().0.tests(), &selection.order.paths)
             });
         }
         page.warnings = self.warnings.into_list();
         page.index = plan.as_ref().map(Plan::paths);
         if !self.is_finished {
-            page.next = Some(cursor.into_bytes(&query, selection.found.keyspace, &selection.types()));
+            page.next = Some(cursor.into_bytes(&query, selection.keyspace, &selection.types()));
         } else if query.totals.is_some() {
             page.totals = cursor.groups.into_totals(selection.by.is_some(), selection.sum.is_some());
         }
         page
     }
 
-    fn step(&mut self, service: &Service) -> Result<Flow, Refusal> {
+    fn step(&mut self, source: &dyn Source) -> Result<Flow, Refusal> {
         let is_reverse = self.selection.is_reverse();
         // These need no read, and let a full page report the end.
         match &self.cursor.ranking {
@@ -195,9 +204,9 @@ impl Run {
         }
         self.has_begun |= self.cursor.ranking.is_some() || self.pass.is_some();
         match &self.cursor.ranking {
-            Some(ranking) if ranking.is_complete => self.return_ranked(service),
-            Some(_) => self.rank(service),
-            None if self.pass.is_some() => self.examine(service),
+            Some(ranking) if ranking.is_complete => self.return_ranked(source),
+            Some(_) => self.rank(source),
+            None if self.pass.is_some() => self.examine(source),
             None => self.begin_pass(),
         }
     }
@@ -233,14 +242,18 @@ impl Run {
         }
     }
 
-    fn read(&mut self, service: &Service, key: &[u8], scanned: Option<StoredRecord>) -> Result<StoredRecord, Refusal> {
+    fn read(
+        &mut self,
+        source: &dyn Source,
+        key: &[u8],
+        scanned: Option<StoredRecord>,
+    ) -> Result<StoredRecord, Refusal> {
         self.page.examined += 1;
-        let read = || service.view.records.get_stored(&RecordKey::new(self.selection.found.keyspace, key));
-        scanned.map_or_else(read, Ok).map_err(unreadable)
+        scanned.map_or_else(|| source.get(key), Ok)
     }
 
     fn begin_pass(&mut self) -> Result<Flow, Refusal> {
-        let Selection { filter, order, found, .. } = &self.selection;
+        let Selection { filter, order, catalog, keyspace, .. } = &self.selection;
         let is_reverse = self.selection.is_reverse();
         let after = self.cursor.after.as_ref();
         let window = match &self.plan {
@@ -259,10 +272,8 @@ impl Run {
             // The results so far come before the error.
             _ if self.has_begun => return Ok(Flow::Respond),
             _ => {
-                let command = index_command(
-                    &found.catalog.name_of(found.keyspace),
-                    &ideal_index(filter.implied().0.tests(), &order.paths),
-                );
+                let command =
+                    index_command(&catalog.name_of(*keyspace), &ideal_index(filter.implied().0.tests(), &order.paths));
                 return Err(QueryFault::MissingIndex.because(format!(
                     "a sort without a ready index returns at most {RANKED_MAX} documents; run `{command}`, and continue \
                      when `polyarch index list` shows it as ready"
@@ -281,24 +292,24 @@ impl Run {
     }
 
     /// Returns or counts the next candidate, if it matches and belongs to this pass.
-    fn examine(&mut self, service: &Service) -> Result<Flow, Refusal> {
+    fn examine(&mut self, source: &dyn Source) -> Result<Flow, Refusal> {
         let (candidates, value) = self.pass.as_mut().expect("a pass has begun");
-        let next = candidates.next(service, &self.selection, self.plan.as_ref()).map_err(unreadable)?;
+        let next = candidates.next(source, &self.selection, self.plan.as_ref())?;
         let Some((key, record)) = next else { return Ok(self.end_pass()) };
         let position = Position { value: value.clone(), key };
         if self.decide(&position.key).is_some_and(|matches| !matches || self.count_unread(&position.key)) {
             self.cursor.after = Some(position);
             return Ok(Flow::Continue);
         }
-        let mut record = self.read(service, &position.key, record)?;
+        let mut record = self.read(source, &position.key, record)?;
         if self.query.totals.is_none() {
-            return self.offer(service, position, record);
+            return self.offer(source, position, record);
         }
-        let documents = Documents { service, found: &self.selection.found };
+        let documents = Documents::of(source);
         let is_counted = documents.inspect_stored(&position.key, &mut record, self.now_ms, |document| {
             count(&self.selection, document, &mut self.cursor, &mut self.warnings)
         });
-        self.matches += u64::from(is_counted.map_err(unreadable)??);
+        self.matches += u64::from(is_counted??);
         self.cursor.after = Some(position);
         Ok(Flow::Continue)
     }
@@ -316,7 +327,7 @@ impl Run {
     }
 
     /// Adds the next candidate to the ranking.
-    fn rank(&mut self, service: &Service) -> Result<Flow, Refusal> {
+    fn rank(&mut self, source: &dyn Source) -> Result<Flow, Refusal> {
         let limit = self.missing() + self.cursor.skip as usize;
         let is_reverse = self.selection.is_reverse();
         let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
@@ -324,8 +335,7 @@ impl Run {
         let limit = if ranking.window.is_none() { limit.min(left) } else { limit };
         let new = || (Candidates::new(ranking.window.clone(), ranking.after.clone(), false, usize::MAX), Vec::new());
         let (candidates, _) = self.pass.get_or_insert_with(new);
-        let Some((key, record)) = candidates.next(service, &self.selection, self.plan.as_ref()).map_err(unreadable)?
-        else {
+        let Some((key, record)) = candidates.next(source, &self.selection, self.plan.as_ref())? else {
             ranking.is_complete = true;
             self.pass = None;
             return Ok(Flow::Continue);
@@ -334,13 +344,13 @@ impl Run {
         if self.decide(&key) == Some(false) {
             return Ok(Flow::Continue);
         }
-        let mut record = self.read(service, &key, record)?;
+        let mut record = self.read(source, &key, record)?;
         let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
-        let documents = Documents { service, found: &self.selection.found };
+        let documents = Documents::of(source);
         let value = documents.inspect_stored(&key, &mut record, self.now_ms, |document| {
-            self.selection.sort_value(document, &mut self.warnings)
+            self.selection.sort_value_observed(document, &mut self.warnings)
         });
-        if let Some(value) = value.map_err(unreadable)? {
+        if let Some(value) = value? {
             let position = Position { value, key };
             let is_in_window = ranking.window.as_ref().is_none_or(|window| position.value.starts_with(window));
             if is_in_window && self.cursor.after.as_ref().is_none_or(|after| position.follows(after, is_reverse)) {
@@ -351,14 +361,14 @@ impl Run {
     }
 
     /// Reads the first document of a complete ranking again.
-    fn return_ranked(&mut self, service: &Service) -> Result<Flow, Refusal> {
+    fn return_ranked(&mut self, source: &dyn Source) -> Result<Flow, Refusal> {
         let is_reverse = self.selection.is_reverse();
         let ranking = self.cursor.ranking.as_ref().expect("a ranking has begun");
         let position = ranking.peek(is_reverse).expect("an empty ranking has ended").clone();
         // The client has had the cursor, and its grants can have changed.
         if self.selection.range.contains(&position.key) {
-            let record = service.view.records.get_stored(&RecordKey::new(self.selection.found.keyspace, &position.key));
-            if self.offer(service, position, record.map_err(unreadable)?)? == Flow::Respond {
+            let record = source.get(&position.key)?;
+            if self.offer(source, position, record)? == Flow::Respond {
                 return Ok(Flow::Respond);
             }
         }
@@ -377,23 +387,23 @@ impl Run {
 
     /// Adds a document to the page if it matches and has this position, and advances the cursor. If the page has no space
     /// for it, the cursor stays.
-    fn offer(&mut self, service: &Service, position: Position, mut record: StoredRecord) -> Result<Flow, Refusal> {
-        let Selection { found, filter, order, fields, .. } = &self.selection;
+    fn offer(&mut self, source: &dyn Source, position: Position, mut record: StoredRecord) -> Result<Flow, Refusal> {
+        let Selection { filter, order, fields, .. } = &self.selection;
         // The rendering shows whether a document exists.
         let is_listing = filter.is_empty() && order.is_by_key() && self.cursor.skip == 0 && self.positions.is_none();
         let inspect = |document: DocumentSource<'_>| {
             // A ranking has observed its documents.
             let warnings = if self.cursor.ranking.is_some() { &mut Warnings::default() } else { &mut self.warnings };
             let is_result =
-                is_listing || self.selection.sort_value(document, warnings).as_ref() == Some(&position.value);
+                is_listing || self.selection.sort_value_observed(document, warnings).as_ref() == Some(&position.value);
             if is_result && self.cursor.skip == 0 {
                 self.warnings.observe_selected(fields, document);
             }
             is_result
         };
-        let documents = Documents { service, found };
+        let documents = Documents::of(source);
         let is_result = (is_listing && fields.is_empty())
-            || documents.inspect_stored(&position.key, &mut record, self.now_ms, inspect).map_err(unreadable)?;
+            || documents.inspect_stored(&position.key, &mut record, self.now_ms, inspect)?;
         match &mut self.positions {
             _ if !is_result => {}
             _ if self.cursor.skip > 0 => self.cursor.skip -= 1,
@@ -402,7 +412,7 @@ impl Run {
                 positions.push(position.clone());
             }
             None => {
-                if self.push(service, &position.key, &record)? == Flow::Respond {
+                if self.push(source, &position.key, &record)? == Flow::Respond {
                     return Ok(Flow::Respond);
                 }
             }
@@ -412,23 +422,21 @@ impl Run {
     }
 
     /// Renders a document for the page, if it exists and fits.
-    fn push(&mut self, service: &Service, key: &Bytes, stored: &StoredRecord) -> Result<Flow, Refusal> {
-        let Selection { found, fields, .. } = &self.selection;
-        let record_key = RecordKey::new(found.keyspace, key);
+    fn push(&mut self, source: &dyn Source, key: &Bytes, stored: &StoredRecord) -> Result<Flow, Refusal> {
+        let Selection { keyspace, fields, .. } = &self.selection;
         let has_context = self.query.has_contexts && fields.is_empty();
-        let renderer = service.renderer(found);
         let mut len = 0;
-        let mut read = if let Some(read) = renderer.in_place(&record_key, stored, has_context) {
+        let mut read = if let Some(read) = source.render_in_place(key, stored, has_context) {
             read
         } else {
-            let record = service.view.records.decode(&record_key, stored).map_err(unreadable)?;
+            let record = source.decode(key, stored)?;
             let visible = record.visible(self.now_ms);
             len = bytes_of(&visible);
             if self.page_bytes + len > RESPONSE_BYTES_MAX && !self.page.documents.is_empty() {
                 return Ok(Flow::Respond);
             }
-            check_fits(len).map_err(|_| too_long(&record_key, len))?;
-            renderer.document(&record_key, &visible, has_context.then(|| record.expiry_dots()).as_deref())
+            check_fits(len).map_err(|_| too_long(&RecordKey::new(*keyspace, key), len))?;
+            source.render(key, &visible, has_context.then(|| record.expiry_dots()).as_deref())
         };
         if !fields.is_empty() {
             fields::select(&mut read, fields);

@@ -1,42 +1,46 @@
 //! The documents that a query selects.
 
+pub(crate) mod order;
+
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::query::{ABSENT, DocumentSource, Filter, Parser, QueryPath, successor};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX};
+use polyarch_model::KeyspaceId;
+use polyarch_model::catalog::Catalog;
+use polyarch_model::client::Refusal;
+use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX};
 
-use super::cursor::{Cursor, invalid_cursor};
-use super::order::Order;
-use super::warnings::{Usage, Warnings};
-use crate::service::reads::Found;
+use crate::run::cursor::{Cursor, invalid_cursor};
+use crate::selection::order::Order;
+use crate::warnings::{Usage, Warnings};
 
 const FIELDS_MAX: usize = 256;
 
 /// A checked query.
-pub(in crate::service) struct Selection {
-    pub(super) found: Found,
-    pub(super) range: KeyRange,
-    pub(in crate::service) filter: Filter,
-    pub(super) order: Order,
-    pub(super) fields: Vec<QueryPath>,
-    pub(super) sum: Option<QueryPath>,
-    pub(super) by: Option<QueryPath>,
+pub struct Selection {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) keyspace: KeyspaceId,
+    pub(crate) range: KeyRange,
+    pub(crate) filter: Filter,
+    pub(crate) order: Order,
+    pub(crate) fields: Vec<QueryPath>,
+    pub(crate) sum: Option<QueryPath>,
+    pub(crate) by: Option<QueryPath>,
 }
 
 /// The keys that a query names and its client may read.
-pub(super) struct KeyRange {
+pub(crate) struct KeyRange {
     /// In order, and without overlaps.
-    pub(super) prefixes: Vec<Bytes>,
-    pub(super) start: Bytes,
-    pub(super) end: Option<Bytes>,
+    pub(crate) prefixes: Vec<Bytes>,
+    pub(crate) start: Bytes,
+    pub(crate) end: Option<Bytes>,
 }
 
 impl KeyRange {
     /// The keys of each prefix that follow `after` in a direction. `last` is the greatest key that exists.
-    pub(super) fn parts(&self, after: Option<&[u8]>, is_reverse: bool, last: &[u8]) -> Vec<Range<Vec<u8>>> {
+    pub(crate) fn parts(&self, after: Option<&[u8]>, is_reverse: bool, last: &[u8]) -> Vec<Range<Vec<u8>>> {
         let next = |key: &[u8]| [key, &[0]].concat();
         let start = after.filter(|_| !is_reverse).map(next).unwrap_or_default().max(self.start.to_vec());
         let ends = after.filter(|_| is_reverse).into_iter().chain(self.end.as_deref());
@@ -52,7 +56,7 @@ impl KeyRange {
         parts
     }
 
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         let last = self.prefixes.partition_point(|prefix| **prefix <= *key).checked_sub(1);
         last.is_some_and(|last| key.starts_with(&self.prefixes[last]))
             && *self.start <= *key
@@ -61,16 +65,18 @@ impl KeyRange {
 }
 
 impl Selection {
-    pub(in crate::service) fn new(found: Found, query: &Query, prefixes: Vec<Bytes>) -> Result<Self, Refusal> {
-        if found.kind != KeyspaceKind::Doc {
-            return Err(Refusal::WrongKind {
-                keyspace: query.keyspace.clone(),
-                kind: found.kind,
-                action: "a query".to_owned(),
-            });
-        }
+    /// Checks a query of a document keyspace. `prefixes` are those that it may read, as [`within`] returns them.
+    ///
+    /// # Errors
+    /// If the query is invalid, or exceeds a limit.
+    pub fn new(
+        catalog: Arc<Catalog>,
+        keyspace: KeyspaceId,
+        query: &Query,
+        prefixes: Vec<Bytes>,
+    ) -> Result<Self, Refusal> {
         check_limits(query)?;
-        let mut parser = Parser::new(found.declarations(), &query.options.defaults)?;
+        let mut parser = Parser::new(catalog.declarations(keyspace), &query.options.defaults)?;
         let filter = parser.filter(&query.conditions)?;
         let order = Order::of(query, &parser)?;
         let fields = query.options.fields.iter().map(|text| parser.path(text)).collect::<Result<_, _>>()?;
@@ -84,25 +90,31 @@ impl Selection {
             "totals cannot be sorted or skipped; they are in the order of their groups"
         } else {
             let range = KeyRange { prefixes, start: query.start.clone(), end: query.end.clone() };
-            return Ok(Self { found, range, filter, order, fields, sum, by });
+            return Ok(Self { catalog, keyspace, range, filter, order, fields, sum, by });
         };
         Err(QueryFault::Invalid.because(fault))
     }
 
-    pub(in crate::service) fn is_reverse(&self) -> bool {
+    /// Its conditions.
+    pub fn filter(&self) -> &Filter {
+        &self.filter
+    }
+
+    /// Whether its positions descend.
+    pub fn is_reverse(&self) -> bool {
         self.order.is_reverse
     }
 
-    pub(super) fn matches(&self, document: DocumentSource<'_>, warnings: &mut Warnings) -> bool {
+    pub(crate) fn matches(&self, document: DocumentSource<'_>, warnings: &mut Warnings) -> bool {
         self.filter.matches_observed(document, &mut |path, test, key| warnings.observe(path, Usage::Test(test), key))
     }
 
     /// The value by which a matching document is ordered. It is empty without a sort.
-    pub(in crate::service) fn sort_value(
-        &self,
-        document: DocumentSource<'_>,
-        warnings: &mut Warnings,
-    ) -> Option<Vec<u8>> {
+    pub fn sort_value(&self, document: DocumentSource<'_>) -> Option<Vec<u8>> {
+        self.sort_value_observed(document, &mut Warnings::default())
+    }
+
+    pub(crate) fn sort_value_observed(&self, document: DocumentSource<'_>, warnings: &mut Warnings) -> Option<Vec<u8>> {
         if !self.matches(document, warnings) {
             return None;
         }
@@ -116,7 +128,7 @@ impl Selection {
     }
 
     /// The types on which the content of a cursor depends. It is empty if there are none.
-    pub(super) fn types(&self) -> String {
+    pub(crate) fn types(&self) -> String {
         let tested = self.filter.tests().iter().map(|(path, _)| path);
         let declared = self.sum.iter().chain(tested).filter(|path| self.is_declared(path));
         let paths = self.order.paths.iter().chain(&self.by).chain(declared);
@@ -124,12 +136,12 @@ impl Selection {
     }
 
     fn is_declared(&self, path: &QueryPath) -> bool {
-        self.found.declarations().types.at(path.as_str()).is_some()
+        self.catalog.declarations(self.keyspace).types.at(path.as_str()).is_some()
     }
 
     /// Reads the cursor of a query. One of release 0.6 has other order keys for sums and for times in UTC.
-    pub(super) fn cursor(&self, query: &Query) -> Result<Cursor, Refusal> {
-        let read = |types: &str| Cursor::of(query, self.found.keyspace, types);
+    pub(crate) fn cursor(&self, query: &Query) -> Result<Cursor, Refusal> {
+        let read = |types: &str| Cursor::of(query, self.keyspace, types);
         let path = match (&self.order.paths[..], &self.by) {
             ([path], _) | (_, Some(path)) if !self.is_declared(path) && query.after.is_some() => path,
             _ => return read(&self.types()),
@@ -166,7 +178,7 @@ fn check_limits(query: &Query) -> Result<(), Refusal> {
 }
 
 /// The intersections of prefixes with one other prefix.
-pub(in crate::service) fn within(prefixes: Vec<Bytes>, other: &Bytes) -> Vec<Bytes> {
+pub fn within(prefixes: Vec<Bytes>, other: &Bytes) -> Vec<Bytes> {
     if prefixes.iter().any(|prefix| other.starts_with(prefix)) {
         return vec![other.clone()];
     }

@@ -3,6 +3,9 @@
 //! One *access* proposes the keys: a lookup, or for an OR one for each alternative. The entries of all indexes then exclude
 //! keys before their documents are read. A poor choice therefore costs entries, but hardly any documents.
 
+pub(crate) mod lookup;
+pub(crate) mod scans;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -10,12 +13,12 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use polyarch_crdt::query::{ABSENT, Filter, QueryPath, Test};
 
-use super::index::{Entries, Entry, Index, STEM_BYTES_MAX, column, stem};
-use super::lookup::{Lookup, Walk};
-use super::order::Order;
-use super::search::Search;
-use super::selection::KeyRange;
-use super::warnings::{Usage, Warnings};
+use crate::index::search::Search;
+use crate::index::{Entries, Entry, Index, STEM_BYTES_MAX, column, stem};
+use crate::plan::lookup::{Lookup, Walk};
+use crate::selection::KeyRange;
+use crate::selection::order::Order;
+use crate::warnings::{Usage, Warnings};
 
 /// Entries are counted up to each of these numbers in turn, until one access has fewer.
 const COUNTED: [usize; 3] = [16, 256, 4_096];
@@ -30,7 +33,7 @@ const NARROWING_FACTOR: usize = 8;
 type Access = Vec<Lookup>;
 type Locked<'a> = Vec<RwLockReadGuard<'a, Entries>>;
 
-pub(super) struct Plan {
+pub(crate) struct Plan {
     indexes: Vec<Arc<Index>>,
     access: Access,
     /// The access to whose keys the index of the sort is narrowed, and the entries that remain.
@@ -44,7 +47,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// `None` if a scan is as good. `is_count`: whether the query needs nothing but the number of its documents.
-    pub(super) fn best(
+    pub(crate) fn best(
         indexes: Vec<Arc<Index>>,
         filter: &Filter,
         order: &Order,
@@ -65,19 +68,19 @@ impl Plan {
     }
 
     /// Whether the access supplies windows in order.
-    pub(super) fn is_sorted(&self) -> bool {
+    pub(crate) fn is_sorted(&self) -> bool {
         self.access.first().is_some_and(|lookup| lookup.sorted > 0)
     }
 
     /// The paths of the indexes that select the keys.
-    pub(super) fn paths(&self) -> Vec<String> {
+    pub(crate) fn paths(&self) -> Vec<String> {
         let access = self.narrowed.as_ref().map_or(&self.access, |(other, _)| other);
         let used: BTreeSet<usize> = access.iter().map(|lookup| lookup.index).collect();
         used.into_iter().flat_map(|at| &self.indexes[at].paths).map(|path| path.as_str().to_owned()).collect()
     }
 
     /// The first `limit` distinct keys that follow `after` in a direction. `window` is as for [`Lookup::keys`].
-    pub(super) fn keys(
+    pub(crate) fn keys(
         &self,
         window: &[Vec<u8>],
         allowed: &KeyRange,
@@ -98,7 +101,7 @@ impl Plan {
     }
 
     /// As [`Lookup::next_window`], for a plan that is sorted.
-    pub(super) fn next_window(
+    pub(crate) fn next_window(
         &self,
         order: &Order,
         allowed: &KeyRange,
@@ -111,7 +114,7 @@ impl Plan {
     }
 
     /// Whether the document of a key matches, if its entries show that. `warnings` receives their values.
-    pub(super) fn decide(&self, key: &[u8], warnings: &mut Warnings) -> Option<bool> {
+    pub(crate) fn decide(&self, key: &[u8], warnings: &mut Warnings) -> Option<bool> {
         if !self.decides {
             return None;
         }
@@ -137,7 +140,7 @@ impl Plan {
     }
 
     /// The order keys that the document of a key has at a path, if an index has them completely.
-    pub(super) fn keys_at(&self, key: &[u8], path: &QueryPath) -> Option<BTreeSet<Vec<u8>>> {
+    pub(crate) fn keys_at(&self, key: &[u8], path: &QueryPath) -> Option<BTreeSet<Vec<u8>>> {
         let (index, place) = place_of(&self.indexes, path)?;
         let is_known = |column: &&[u8]| column.len() <= STEM_BYTES_MAX;
         let entries = self.indexes[index].entries.read();
@@ -145,7 +148,7 @@ impl Plan {
     }
 
     /// Shows `warnings` the values that the lookups hide.
-    pub(super) fn inspect(&self, allowed: &KeyRange, warnings: &mut Warnings) {
+    pub(crate) fn inspect(&self, allowed: &KeyRange, warnings: &mut Warnings) {
         let locked = lock(&self.indexes);
         for lookup in self.access.iter().chain(self.narrowed.iter().flat_map(|(other, _)| other)) {
             lookup.inspect(&locked[lookup.index], allowed, warnings);
@@ -155,6 +158,20 @@ impl Plan {
     fn entries<'a>(&'a self, locked: &'a Locked<'_>, lookup: &Lookup) -> &'a Entries {
         self.narrowed.as_ref().map_or(&locked[lookup.index], |(_, entries)| entries)
     }
+}
+
+/// The first `limit` keys with a prefix that follow `after`, and that the indexes propose for a filter. `None` if no index
+/// serves the filter.
+pub fn proposed_keys(
+    indexes: Vec<Arc<Index>>,
+    filter: &Filter,
+    prefix: &Bytes,
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Option<Vec<Bytes>> {
+    let range = KeyRange { prefixes: vec![prefix.clone()], start: Bytes::new(), end: None };
+    let plan = Plan::best(indexes, filter, &Order::default(), &range, false)?;
+    Some(plan.keys(&[], &range, (after, false), limit))
 }
 
 /// Compares accesses by their entries. It counts only those of allowed keys, so its choice reveals no other.

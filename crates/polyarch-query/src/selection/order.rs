@@ -4,21 +4,21 @@
 //! complemented. A *window* is the beginning of sort values that an index has.
 
 use polyarch_crdt::query::{Parser, QueryPath, key_len};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{Query, QueryFault};
+use polyarch_model::client::Refusal;
+use polyarch_model::query::{Query, QueryFault};
 
 const PATHS_MAX: usize = 8;
 
 #[derive(Default)]
-pub(super) struct Order {
-    pub(super) paths: Vec<QueryPath>,
+pub(crate) struct Order {
+    pub(crate) paths: Vec<QueryPath>,
     descends: Vec<bool>,
     /// The direction of sort values, and of the keys that order their ties.
-    pub(super) is_reverse: bool,
+    pub(crate) is_reverse: bool,
 }
 
 impl Order {
-    pub(super) fn of(query: &Query, parser: &Parser<'_>) -> Result<Self, Refusal> {
+    pub(crate) fn of(query: &Query, parser: &Parser<'_>) -> Result<Self, Refusal> {
         if query.options.then_by.len() >= PATHS_MAX {
             return Err(QueryFault::Limit.because(format_args!("a sort can have at most {PATHS_MAX} paths")));
         }
@@ -36,22 +36,22 @@ impl Order {
         Ok(order)
     }
 
-    pub(super) fn is_by_key(&self) -> bool {
+    pub(crate) fn is_by_key(&self) -> bool {
         self.paths.is_empty()
     }
 
-    pub(super) fn descends(&self, place: usize) -> bool {
+    pub(crate) fn descends(&self, place: usize) -> bool {
         self.descends[place]
     }
 
     /// Converts between the order key of a path and its part of a sort value.
-    pub(super) fn directed(&self, place: usize, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn directed(&self, place: usize, bytes: &[u8]) -> Vec<u8> {
         let mask = if self.descends[place] == self.is_reverse { 0 } else { u8::MAX };
         bytes.iter().map(|byte| byte ^ mask).collect()
     }
 
     /// The order keys in a window. The last can be incomplete.
-    pub(super) fn split(&self, mut window: &[u8]) -> Vec<Vec<u8>> {
+    pub(crate) fn split(&self, mut window: &[u8]) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         while !window.is_empty() && keys.len() < self.paths.len() {
             let mut key = self.directed(keys.len(), window);
@@ -63,13 +63,13 @@ impl Order {
     }
 
     /// Whether all documents in a window have the same sort value.
-    pub(super) fn is_one_value(&self, window: &[u8]) -> bool {
+    pub(crate) fn is_one_value(&self, window: &[u8]) -> bool {
         let keys = self.split(window);
         keys.len() == self.paths.len() && keys.last().is_none_or(|last| is_complete(last))
     }
 }
 
 /// Whether bytes are an order key, and not only its beginning.
-pub(super) fn is_complete(key: &[u8]) -> bool {
+pub(crate) fn is_complete(key: &[u8]) -> bool {
     key_len(&[key, &[1]].concat()) == key.len()
 }
