@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::documents::{Documents, Pages};
+use super::documents::Documents;
+use super::pages::Pages;
 use super::stream::View;
 use crate::http::api::Sites;
 

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::documents::{Documents, Pages};
+use super::documents::Documents;
+use super::pages::Pages;
 use crate::http::api::{Reply, Sites, text};
 
 #[track_caller]
@@ -67,7 +68,7 @@ fn a_long_sort_names_the_index_with_which_it_continues() {
     documents.fill((0..COUNT).map(|n| (format!("{n:05}"), json!({"n": COUNT - n}))));
     let mut pages = Pages::of(&json!({"sort": "/n", "limit": 999, "context": false}));
     let rejected = loop {
-        let reply = pages.request(&documents);
+        let reply = documents.post("find", pages.request());
         if reply.status != 200 {
             break reply;
         }

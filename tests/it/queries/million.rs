@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::documents::{Documents, Pages};
+use super::documents::Documents;
+use super::pages::Pages;
 use crate::http::api::Sites;
 use crate::support::{as_soon_as, cpu_seconds, eventually};
 

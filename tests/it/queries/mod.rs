@@ -1,5 +1,12 @@
 //! Queries, indexes, filtered views, lean reads and listeners, through HTTP and the command line.
 
+#[path = "../../../crates/polyarch-query/tests/it/generator.rs"]
+mod generator;
+#[path = "../../../crates/polyarch-query/tests/it/oracle.rs"]
+mod oracle;
+#[path = "../../../crates/polyarch-query/tests/it/pages.rs"]
+mod pages;
+
 mod cli;
 mod documents;
 mod grants;
@@ -7,10 +14,7 @@ mod lean;
 mod limits;
 mod listeners;
 mod million;
-mod oracle;
 mod paging;
-mod plans;
-mod properties;
 mod restarts;
 mod results;
 mod sites;

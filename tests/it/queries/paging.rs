@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::documents::{Documents, Pages};
+use super::documents::Documents;
 use super::oracle::{self, Scan};
+use super::pages::Pages;
 use crate::http::api::{Sites, text};
 use crate::support::writers::Rng;
 

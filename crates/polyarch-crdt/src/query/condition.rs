@@ -98,6 +98,14 @@ const NAMES: [(&str, Operator); 15] = [
     ("element", Operator::Element),
 ];
 
+impl Operator {
+    /// The operator with this name in JSON, such as `lte`.
+    #[doc(hidden)]
+    pub fn named(name: &str) -> Option<Self> {
+        NAMES.into_iter().find(|(own, _)| *own == name).map(|(_, operator)| operator)
+    }
+}
+
 /// A condition inside the value of another. It has the JSON of the HTTP API.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a condition with `path`, `op` and `value`")]
@@ -125,7 +133,7 @@ impl<'a> Nested<'a> {
 
     pub(super) fn into_condition(self) -> Result<Condition, String> {
         let name = self.op.unwrap_or("eq");
-        let Some((_, operator)) = NAMES.into_iter().find(|(own, _)| *own == name) else {
+        let Some(operator) = Operator::named(name) else {
             return Err(format!("`{name:.40}` is not an operator"));
         };
         if self.path.is_none() && operator != Operator::AnyOf {

@@ -1,12 +1,10 @@
-//! The result of a query, computed from a scan by the rules of the manual. It shares no code with the node.
+//! The result of a query, computed from a scan by the rules of the manual. It shares no code with the engine.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use serde_json::{Number, Value, json};
-
-use crate::http::api::text;
 
 /// The documents of a keyspace by their keys.
 pub(super) type Scan = BTreeMap<String, Value>;
@@ -216,4 +214,8 @@ fn with_integers(value: &Value) -> Value {
         Value::Object(members) => members.iter().map(|(name, value)| (name.clone(), with_integers(value))).collect(),
         _ => value.clone(),
     }
+}
+
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
 }

@@ -3,14 +3,10 @@
 use serde_json::{Value, json};
 
 use super::documents::Documents;
-use crate::coordination::ring::WITHIN;
-use crate::http::api::Sites;
-use crate::support::eventually;
 
 #[test]
 fn each_query_of_a_list_screen_reads_only_its_results() {
-    let sites = Sites::start(1, "");
-    let users = Documents::at(sites.admin(1));
+    let users = Documents::new();
     let url = |n: u32| format!("https://example.com/{}{n}", "a/".repeat(200));
     let user =
         |n: u32| json!({"email": n, "created": n, "team": n % 50, "active": !n.is_multiple_of(10), "url": url(n)});
@@ -32,16 +28,12 @@ fn each_query_of_a_list_screen_reads_only_its_results() {
         ("totals", json!({}), "/active", 0),
         ("totals", json!({"by": "/active"}), "/active", 2),
     ] {
-        let page = users.post(route, query.clone()).ok();
+        let page = users.page(route, &query);
         assert_eq!(json!([page["index"][0], page["examined"]]), json!([index, examined]), "{query}");
     }
     let wide = vec![json!([{"path": "/email", "op": "gte", "value": 0}]); 200];
-    assert!(
-        users.post("find", json!({"where": [{"path": "", "op": "any", "value": wide}], "limit": 1})).ok()["index"]
-            .is_null()
-    );
-    users.edit("7", json!({"ttl": 1}));
-    eventually("the expiry", WITHIN, || {
-        (users.run(&json!({"where": [active]})).totals()[0]["count"] == 899).then_some(())
-    });
+    let query = json!({"where": [{"path": "", "op": "any", "value": wide}], "limit": 1});
+    assert!(users.page("find", &query)["index"].is_null());
+    users.expire("7");
+    assert_eq!(users.run(&json!({"where": [active]})).totals()[0]["count"], 899);
 }

@@ -1,0 +1,14 @@
+//! Queries over a replica in memory. The process tests share `generator`, `oracle` and `pages`.
+
+#[path = "../../../polyarch-protocol/tests/support/mod.rs"]
+mod support;
+
+mod documents;
+mod generator;
+mod json;
+mod oracle;
+mod pages;
+mod plans;
+mod properties;
+mod results;
+mod source;
