@@ -1,26 +1,31 @@
 //! A Polyarch server: the replica, the store and the transport wired together.
 //!
-//! - `instance`: the root or one placement, with its driver, service and links. A node runs one of each.
+//! Starting and stopping:
+//!
+//! - `node`: a running node, the reload of its configuration, and offline reads of a backup.
 //! - `embedded`: nodes that an application opens with one call, and clusters for its tests.
+//! - `config`: the configuration file and environment variables.
+//! - `lifecycle`: init, join, bootstrap, restore, repair and conversion of the state store.
+//! - `instance`: the root or one placement, with its driver, service and links. A node runs one of each.
 //! - `placements`: the creation, opening and erasure of placements.
-//! - `driver`: the one thread that owns the replica and the log; group commit happens here.
-//! - `service`: client requests, from QUIC or from this process.
+//!
+//! The path of a request:
+//!
+//! - `service`: client requests, from QUIC, from gateways or from this process.
 //! - `request`: the one form in which the service runs the requests of all client protocols.
-//! - `connector`: authentication and connections for gateways.
+//! - `driver`: the one thread that owns the replica and the log; group commit happens here.
+//! - `view`: the published state that reads see, and its listeners.
 //! - `peers`: the links to other members, with their feeds and snapshots.
 //! - `channels`: the messages between the driver and those tasks.
-//! - `blocking`, `pubsub`: the waiters of blocking Redis commands, and Redis channels.
-//! - `view`: the published state that reads see.
-//! - `availability`: whether the node may serve data.
-//! - `certificates`: reload, revocation and expiry of certificates.
-//! - `jwt`: the verification of JSON Web Tokens.
-//! - `reload`: the reload of the configuration file.
+//! - `redis`: blocked clients, channels and running scripts.
+//!
+//! Around them:
+//!
+//! - `security`: certificates, JSON Web Tokens and the audit trail.
+//! - `telemetry`: events, latencies, load and stalls.
 //! - `metrics`: the Prometheus and health endpoints.
-//! - `load`: the load of the last hour, for the console.
-//! - `lifecycle`: init, join, bootstrap, restore, repair and conversion of the state store.
 //! - `host`: file descriptors, disk space and memory.
-//! - `backup_reader`: offline reads of a backup.
-//! - `config`: the configuration file and environment variables.
+//! - `tasks`: boxed futures, and long work on the runtime.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
@@ -32,48 +37,26 @@
 //! # }
 //! ```
 
-mod audit;
-mod availability;
-mod backup_reader;
-mod blocking;
-mod boxed;
-mod buckets;
-mod certificates;
 mod channels;
 mod config;
-mod connector;
 mod driver;
 mod embedded;
 mod error;
-mod events;
-mod first_voters;
-mod gateway_stats;
 mod host;
-mod index_backlog;
 mod instance;
-mod jwt;
-mod latency;
 mod lifecycle;
-mod listeners;
-mod load;
-mod long_work;
 mod metrics;
 mod node;
 mod peers;
 mod placements;
-mod pubsub;
-mod rejections;
-mod reload;
+mod redis;
 mod request;
-mod script_runs;
+mod security;
 mod service;
-mod stalls;
+mod tasks;
+mod telemetry;
 mod view;
 
-pub use audit::names::AUDIT_ACTIONS;
-pub use availability::Availability;
-pub use backup_reader::{BackupReadError, BackupReader};
-pub use blocking::KeyWaiter;
 pub use config::bootstrap::BootstrapConfig;
 pub use config::gateway::{Gateway, GatewayConfig};
 pub use config::jwt::JwtConfig;
@@ -86,13 +69,8 @@ pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
 };
-pub use connector::{Connector, Login};
 pub use embedded::{Invitation, InvitationError, TestCluster};
 pub use error::StartError;
-pub use gateway_stats::{GatewayStats, Tally};
-#[doc(hidden)]
-pub use jwt::JWT_NAME_PREFIX;
-pub use jwt::JwtError;
 pub use lifecycle::bootstrap::bootstrap;
 pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
@@ -104,9 +82,9 @@ pub use lifecycle::restore::{
     RestoreError, RestoreSource, Restored, RestoredNode, check_restore_target, restore, restore_node,
     restore_placement, restore_placement_chain,
 };
-pub use load::LoadSample;
-pub use long_work::work_on;
 pub use metrics::serve_probes_while_joining;
+pub use node::backup_reader::{BackupReadError, BackupReader};
+pub use node::reload::{ReloadError, Reloader};
 pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 #[doc(hidden)]
@@ -117,16 +95,25 @@ pub use polyarch_store::state::StateBackend;
 pub use polyarch_store::{BackupChain, BackupLink, ChainError, StopPoint};
 pub use polyarch_transport::tcp::ClientCertificate;
 pub use polyarch_transport::{CongestionControl, PlacementName};
-pub use pubsub::mailboxes::ReceivedMessage;
-pub use pubsub::subscriptions::Subscriber;
-pub use reload::{ReloadError, Reloader};
+pub use redis::blocking::KeyWaiter;
+pub use redis::pubsub::mailboxes::ReceivedMessage;
+pub use redis::pubsub::subscriptions::Subscriber;
+pub use security::audit::names::AUDIT_ACTIONS;
+#[doc(hidden)]
+pub use security::jwt::JWT_NAME_PREFIX;
+pub use security::jwt::JwtError;
 pub use service::access::passwords::AuthError;
 pub use service::access::permissions::Permissions;
 pub use service::access::principal::Principal;
 pub use service::authorize::Verb;
+pub use service::connector::{Connector, Login};
 pub use service::local::{LocalConnection, PendingResponse};
 #[doc(hidden)]
 pub use service::usage::LoginUsage;
+pub use tasks::long_work::work_on;
+pub use telemetry::gateway_stats::{GatewayStats, Tally};
+pub use telemetry::load::LoadSample;
+pub use view::availability::Availability;
 
 /// The requests and responses of a [`LocalConnection`].
 ///

@@ -18,7 +18,7 @@ use tokio::sync::mpsc::{Sender, UnboundedSender, WeakUnboundedSender};
 
 use super::calls::CallQueue;
 use super::sentinels::Sentinels;
-use crate::stalls::Stalls;
+use crate::telemetry::stalls::Stalls;
 
 /// With more members, the spokes of a star do not all announce their stalls, which the hub would relay to all others.
 const ANNOUNCING_MEMBERS_MAX: usize = 32;

@@ -8,11 +8,11 @@ use polyarch_protocol::{Durability, Input, LogPosition, Now, Replica, Storage};
 use polyarch_store::DiskStore;
 
 use crate::channels::ToDriverSender;
-use crate::events::EventLog;
-use crate::index_backlog::IndexBacklog;
-use crate::latency::Latencies;
 use crate::lifecycle::markers::Markers;
-use crate::listeners::possible_keys;
+use crate::telemetry::events::EventLog;
+use crate::telemetry::latency::Latencies;
+use crate::view::index_backlog::IndexBacklog;
+use crate::view::listeners::possible_keys;
 use crate::view::{Published, View};
 
 /// How long one publication looks for the views of its values. It then wakes those of all values.

@@ -8,7 +8,7 @@ use polyarch_protocol::{BucketsWanted, Input};
 use tracing::{error, warn};
 
 use super::committer::Committer;
-use crate::buckets::keys_of;
+use crate::view::buckets::keys_of;
 
 /// The last scan's thread, and the flag that stops it.
 #[derive(Default)]

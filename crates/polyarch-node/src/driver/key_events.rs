@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Committer;
-use crate::pubsub::Broker;
+use crate::redis::pubsub::Broker;
 
 pub(super) struct KeyEvents {
     broker: Arc<Broker>,

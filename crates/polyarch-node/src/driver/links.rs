@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::channels::call_router::CallRouter;
 use crate::channels::link::{Control, LinkHandle, Targets};
-use crate::pubsub::Broker;
+use crate::redis::pubsub::Broker;
 
 /// The open links.
 pub(crate) struct LinkTable {

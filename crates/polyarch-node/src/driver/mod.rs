@@ -46,12 +46,12 @@ use polyarch_protocol::{Durability, Event, Input, Output, RequestTag};
 use polyarch_store::Salvage;
 use tokio::runtime::Handle;
 
-use crate::availability::Availability;
 use crate::channels::ToDriver;
 use crate::channels::answers::Outbox;
 use crate::channels::link::Control;
 use crate::config::settings::NodeSettings;
 use crate::lifecycle::availability_files::AvailabilityFiles;
+use crate::view::availability::Availability;
 use background_scans::BackgroundScans;
 use chain_hash::chain_hash;
 use checkpoints::Checkpoints;

@@ -16,7 +16,7 @@ use polyarch_store::Salvage;
 use tracing::{info, warn};
 
 use super::committer::Committer;
-use crate::events::EventLog;
+use crate::telemetry::events::EventLog;
 
 /// Bytes of write sets that are passed to the replica at a time, which bounds the work of one sync.
 const BATCH_BYTES: usize = 1 << 20;

@@ -23,7 +23,7 @@ use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::settings::{NodeSettings, RestartCheck};
 use crate::lifecycle::purge::{RAFT_DIRECTORY, recover_raft_log};
 use crate::random_u64;
-use crate::stalls::Stalls;
+use crate::telemetry::stalls::Stalls;
 
 /// How long a stopping node waits for its voter. A runtime that nothing drives would never end it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

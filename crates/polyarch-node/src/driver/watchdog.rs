@@ -7,8 +7,8 @@ use tokio::time::sleep;
 use tracing::error;
 
 use crate::channels::call_router::CallRouter;
-use crate::script_runs::ScriptRuns;
-use crate::stalls::{STALL_MIN, Stalls};
+use crate::redis::script_runs::ScriptRuns;
+use crate::telemetry::stalls::{STALL_MIN, Stalls};
 
 /// A driver that works has this many times the timeout of one that is blocked.
 const WORK_TIMEOUTS: u32 = 10;

@@ -14,11 +14,11 @@ use tracing::warn;
 
 use super::directory::NodeDirectory;
 use super::{Invitation, setup_error};
-use crate::availability::Availability;
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
 use crate::lifecycle::init;
 use crate::node::{Node, NodeBuilder};
+use crate::view::availability::Availability;
 
 /// How long a node that was dropped may need to release its files and its port.
 const RELEASE_MAX: Duration = Duration::from_secs(30);

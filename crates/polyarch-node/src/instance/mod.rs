@@ -14,18 +14,18 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tracing::warn;
 
-use crate::certificates::Certificates;
 use crate::channels::ToDriver;
 use crate::config::settings::NodeSettings;
 use crate::driver::{LastCheckpoint, RestartVotes, hand_over};
-use crate::gateway_stats::AllGatewayStats;
 use crate::host::LineCounter;
-use crate::jwt::Verifier;
 use crate::metrics::Collector;
 use crate::peers::dialling::Seeds;
+use crate::security::certificates::Certificates;
+use crate::security::jwt::Verifier;
 use crate::service::Service;
 use crate::service::access::passwords::Passwords;
 use crate::service::placements::Registry;
+use crate::telemetry::gateway_stats::AllGatewayStats;
 
 /// How long a stop waits for the last responses to be delivered.
 const STREAMS_END_MAX: Duration = Duration::from_secs(5);

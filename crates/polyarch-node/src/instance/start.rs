@@ -13,7 +13,6 @@ use tracing::{Instrument, Span};
 
 use super::data::Data;
 use super::{Instance, Process};
-use crate::audit::AuditTrail;
 use crate::channels::call_router::CallRouter;
 use crate::channels::link::Targets;
 use crate::channels::{ToDriver, ToDriverSender};
@@ -21,16 +20,15 @@ use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
 use crate::driver::{Committer, Driver, LastCheckpoint, LinkTable, Repairs, watch_driver};
 use crate::error::StartError;
-use crate::events::EventLog;
 use crate::host::Host;
-use crate::latency::Latencies;
 use crate::metrics::Collector;
 use crate::peers::dialling::{Seed, Seeds};
 use crate::peers::last_addresses::LastAddresses;
 use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
-use crate::pubsub::Broker;
-use crate::script_runs::ScriptRuns;
+use crate::redis::pubsub::Broker;
+use crate::redis::script_runs::ScriptRuns;
+use crate::security::audit::AuditTrail;
 use crate::service::Service;
 use crate::service::access::AccessControl;
 use crate::service::admission::Clients;
@@ -39,6 +37,8 @@ use crate::service::merge::Merging;
 use crate::service::redis::Redis;
 use crate::service::scope::Scope;
 use crate::service::streams::Streams;
+use crate::telemetry::events::EventLog;
+use crate::telemetry::latency::Latencies;
 use crate::view::View;
 
 /// The longest time between two reports that a feed's group is still arriving.

@@ -10,8 +10,8 @@ use polyarch_store::files::{Directory, Files};
 use polyarch_store::{DiskStore, REPAIRED_FILE};
 use tracing::{info, warn};
 
-use crate::availability::Availability;
 use crate::error::StartError;
+use crate::view::availability::Availability;
 
 /// Exists from a start without data until the node has caught up. After a rebuild, it has the former applied-set in JSON.
 /// After a repair, that is unknown, and the file has the empty set.

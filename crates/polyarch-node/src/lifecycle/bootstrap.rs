@@ -18,13 +18,13 @@ use tracing::info;
 use super::admin_password::admin_password;
 use super::discovery::{Problem, Report, Wait, ask, no_answer, report_empty};
 use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity, lock_vacant};
-use crate::boxed::Boxed;
 use crate::config::bootstrap::BootstrapConfig;
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
 use crate::metrics::serve_probes_while_joining;
 use crate::service::access::passwords;
+use crate::tasks::boxed::Boxed;
 
 /// The pause between two queries of a peer.
 const QUERY_PAUSE: Duration = Duration::from_millis(500);

@@ -6,11 +6,11 @@ use polyarch_transport::Credentials;
 
 use super::admin_password::admin_password;
 use super::init::{NodeIdentity, check_vacant, credentials, identified};
-use crate::certificates::{expiry_alarms, gateway_expiry_alarm};
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
-use crate::jwt::Verifier;
+use crate::security::certificates::{expiry_alarms, gateway_expiry_alarm};
+use crate::security::jwt::Verifier;
 
 /// The result of [`check`].
 #[derive(Debug, Clone)]

@@ -13,12 +13,12 @@ use polyarch_transport::Credentials;
 use serde::{Deserialize, Serialize};
 
 use super::discovery::{Wait, ask_any, no_answer};
-use crate::boxed::Boxed;
 use crate::config::NodeConfig;
 use crate::config::derived::{now, replica_config, store_config};
 use crate::config::placement::PLACEMENTS_DIRECTORY;
 use crate::error::StartError;
-use crate::first_voters;
+use crate::service::first_voters;
+use crate::tasks::boxed::Boxed;
 use crate::{random_u64, random_u128};
 
 pub(crate) const IDENTITY_FILE: &str = "identity.toml";

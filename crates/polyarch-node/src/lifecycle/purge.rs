@@ -9,13 +9,13 @@ use polyarch_crdt::AppliedSet;
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::{ConvertProgress, DirectoryLock, OpenError, PurgeError, Purged};
 
-use crate::audit::AuditTrail;
 use crate::config::NodeConfig;
 use crate::config::derived::store_config;
 use crate::error::StartError;
 use crate::host::descriptors;
 use crate::lifecycle::init::identified;
 use crate::random_u64;
+use crate::security::audit::AuditTrail;
 
 /// The directory of the Raft log, in the data directory.
 pub(crate) const RAFT_DIRECTORY: &str = "raft";

@@ -19,7 +19,6 @@ use polyarch_store::{
 };
 use polyarch_transport::{Credentials, PlacementName};
 
-use crate::audit::AuditTrail;
 use crate::config::NodeConfig;
 use crate::config::derived::store_config;
 use crate::config::placement::PLACEMENTS_DIRECTORY;
@@ -30,6 +29,7 @@ use crate::lifecycle::init::{
     restore_is_unfinished,
 };
 use crate::lifecycle::placements::{create_directories, identity_in};
+use crate::security::audit::AuditTrail;
 
 /// Exists from a restore until the node has marked it in the history.
 pub(crate) const RESTORED_FILE: &str = "restored";

@@ -17,11 +17,11 @@ use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
 use super::text::Exposition;
-use crate::first_voters::FirstVoters;
 use crate::service::Service;
 use crate::service::access::principal::Principal;
 use crate::service::admission::Client;
 use crate::service::authorize::Verb;
+use crate::service::first_voters::FirstVoters;
 use crate::service::local::LocalConnection;
 
 /// How long collected metrics are cached, so that many scrapes cost the driver one request.

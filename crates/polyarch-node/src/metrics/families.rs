@@ -18,8 +18,8 @@ use polyarch_protocol::voter::VoterRole;
 
 use super::text::Exposition;
 use crate::config::gateway::Gateway;
-use crate::gateway_stats::AllGatewayStats;
-use crate::latency::Latencies;
+use crate::telemetry::gateway_stats::AllGatewayStats;
+use crate::telemetry::latency::Latencies;
 
 /// The measurements of a node at one moment.
 pub(super) struct Measured<'a> {

@@ -2,7 +2,7 @@
 
 use super::text::Exposition;
 use crate::config::gateway::Gateway;
-use crate::gateway_stats::{AllGatewayStats, GatewayStats};
+use crate::telemetry::gateway_stats::{AllGatewayStats, GatewayStats};
 
 /// Gateways.
 ///

@@ -36,10 +36,10 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::boxed::Boxed;
 use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::host::descriptors;
+use crate::tasks::boxed::Boxed;
 
 pub(crate) use collector::{Collector, Monitor};
 use quorum::QuorumCheck;

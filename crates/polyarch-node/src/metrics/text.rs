@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Metric, Registry};
 
-use crate::latency::Histogram;
+use crate::telemetry::latency::Histogram;
 
 pub(super) use prometheus_text::CONTENT_TYPE;
 

@@ -1,6 +1,8 @@
 //! A running node.
 
+pub(crate) mod backup_reader;
 mod client;
+pub(crate) mod reload;
 mod start;
 
 use std::net::SocketAddr;
@@ -14,19 +16,19 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tracing::info;
 
-use crate::boxed::Boxed;
 use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
-use crate::connector::Connector;
 use crate::error::StartError;
 use crate::host::LineCounter;
 use crate::instance::{Instance, Process};
+use crate::node::reload::Reloader;
 use crate::placements::Placements;
-use crate::reload::Reloader;
 use crate::service::Service;
 use crate::service::access::principal::Principal;
 use crate::service::admission::Client;
+use crate::service::connector::Connector;
 use crate::service::local::LocalConnection;
+use crate::tasks::boxed::Boxed;
 
 /// The builder of a node, from [`Node::builder`].
 #[derive(Debug, Clone, Default)]

@@ -8,22 +8,22 @@ use tokio::sync::watch;
 use tracing::{error, info};
 
 use super::{Node, NodeBuilder};
-use crate::certificates::Certificates;
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
 use crate::driver::RestartVotes;
 use crate::error::StartError;
-use crate::first_voters::FirstVoters;
 use crate::host::descriptors;
 use crate::instance::data::Data;
 use crate::instance::{Instance, Process};
-use crate::jwt::Verifier;
 use crate::lifecycle::init::{NodeIdentity, identified};
 use crate::lifecycle::placements::stored;
 use crate::metrics::{self, Monitor};
 use crate::peers::dialling::Seed;
 use crate::placements::Placements;
+use crate::security::certificates::Certificates;
+use crate::security::jwt::Verifier;
 use crate::service::access::passwords::Passwords;
+use crate::service::first_voters::FirstVoters;
 use crate::service::placements::Registry;
 use crate::view::scan_permits;
 

@@ -18,7 +18,7 @@ use super::backlog::{Backlog, StreamLimits};
 use crate::channels::ToDriverSender;
 use crate::channels::call_router::CallRouter;
 use crate::channels::calls::QueuedCall;
-use crate::long_work::work_on;
+use crate::tasks::long_work::work_on;
 
 /// Bytes of calls that are written to the stream together.
 const FLUSH_BYTES: usize = 64 << 10;

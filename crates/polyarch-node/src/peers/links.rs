@@ -27,7 +27,6 @@ use crate::channels::call_router::CallRouter;
 use crate::channels::calls::CallQueue;
 use crate::channels::link::{Control, LinkHandle, NewestFeed, Targets};
 use crate::channels::{ToDriver, ToDriverSender};
-use crate::long_work::work_on_log;
 use crate::peers::backlog::{Backlog, StreamLimits};
 use crate::peers::call_stream::{read_calls, write_calls};
 use crate::peers::dial_log::DialLog;
@@ -35,7 +34,8 @@ use crate::peers::dialling::Seeds;
 use crate::peers::feed_reader::FeedReader;
 use crate::peers::last_addresses::LastAddresses;
 use crate::peers::snapshots::{Donor, give_up};
-use crate::pubsub::Broker;
+use crate::redis::pubsub::Broker;
+use crate::tasks::long_work::work_on_log;
 use crate::{CompressionConfig, LogReader};
 
 /// The most control messages that may be queued for a link. A peer that lets more accumulate loses the link.

@@ -1,6 +1,6 @@
 //! What a node does about one placement. The decision is a function of the certificate, the disk and the root.
 
-use crate::availability::Availability;
+use crate::view::availability::Availability;
 
 const NOT_PERMITTED: &str = "this node's certificate does not permit it; install one that does, or delete this node's \
                              copy with `polyarch placement erase`";

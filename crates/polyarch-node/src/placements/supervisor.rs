@@ -20,7 +20,6 @@ use tracing::{debug, error};
 
 use super::opening::{Opened, Opening, is_retryable};
 use super::plan::{Facts, Plan};
-use crate::availability::Availability;
 use crate::config::placement::PLACEMENTS_DIRECTORY;
 use crate::driver::LastCheckpoint;
 use crate::instance::{Instance, Process};
@@ -33,6 +32,7 @@ use crate::service::admission::Client;
 use crate::service::local::LocalConnection;
 use crate::service::placements::{Change, State};
 use crate::view::View;
+use crate::view::availability::Availability;
 
 /// How often a node with placements looks for changes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);

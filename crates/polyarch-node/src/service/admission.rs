@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use super::authorize::Verb;
 use super::usage::LoginUsage;
 use crate::config::Roles;
-use crate::jwt::JWT_NAME_PREFIX;
+use crate::security::jwt::JWT_NAME_PREFIX;
 use crate::view::scans_max;
 
 /// The bytes of incomplete and unanswered requests that all connections of one client may have on a node. Three of the

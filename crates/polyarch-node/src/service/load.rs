@@ -14,10 +14,10 @@ use super::access::principal::Principal;
 use super::admission::Client;
 use super::authorize::Verb;
 use super::local::LocalConnection;
-use crate::gateway_stats::AllGatewayStats;
 use crate::host::memory::MemoryUse;
-use crate::latency::Latencies;
-use crate::load::{INTERVAL, LoadHistory, LoadSample, Requests};
+use crate::telemetry::gateway_stats::AllGatewayStats;
+use crate::telemetry::latency::Latencies;
+use crate::telemetry::load::{INTERVAL, LoadHistory, LoadSample, Requests};
 
 /// The measurements of a service, for the metrics and the console.
 pub(crate) struct Meters {

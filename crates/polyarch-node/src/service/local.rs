@@ -27,9 +27,9 @@ use super::admission::Client;
 use super::edge::{self, Outgoing};
 use super::pipeline::{Pipeline, Received, Transport};
 use super::reads::Step;
-use crate::blocking::KeyWaiter;
-use crate::long_work::work_on;
+use crate::redis::blocking::KeyWaiter;
 use crate::request;
+use crate::tasks::long_work::work_on;
 
 type Caller = oneshot::Sender<Result<ResponseV3, Refusal>>;
 

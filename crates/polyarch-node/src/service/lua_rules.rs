@@ -16,7 +16,7 @@ use polyarch_lua::rule::{self, Accounting, RuleFailure, RuleResult};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::{Feature, Level};
 
-use crate::long_work::wait_in_place;
+use crate::tasks::long_work::wait_in_place;
 
 /// The most failures that are remembered.
 const FAILURES_MAX: usize = 4_096;

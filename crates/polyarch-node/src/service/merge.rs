@@ -26,7 +26,7 @@ use serde_json::Value;
 
 use super::lua_rules::{LuaRules, accounting};
 use crate::channels::{ToDriver, ToDriverSender};
-use crate::long_work::wait_in_place;
+use crate::tasks::long_work::wait_in_place;
 use crate::view::scans_max;
 
 /// How long a custom rule may take for one field.

@@ -15,8 +15,8 @@ use super::access::principal::Principal;
 use super::admission::{Client, RequestPermit};
 use super::edge::{self, Outgoing};
 use super::pipeline::{End, Pipeline, Received, Transport};
-use crate::audit::{Category, Source};
 use crate::peers::snapshots::give_up;
+use crate::security::audit::{Category, Source};
 
 /// Bytes of responses that are queued before they are sent.
 const FLUSH_BYTES: usize = 256 << 10;

@@ -15,7 +15,7 @@ use super::Service;
 use super::pipeline::missing;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::request::Read;
-use crate::stalls::Deadline;
+use crate::telemetry::stalls::Deadline;
 
 /// How long a read waits if its request has no timeout.
 const WAIT_DEFAULT: Duration = Duration::from_secs(2);

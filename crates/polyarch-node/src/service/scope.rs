@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::Service;
 use super::admission::Clients;
-use crate::availability::SharedAvailability;
+use crate::view::availability::SharedAvailability;
 
 /// It keeps no store open. A placement that is opened again has a new scope.
 pub(crate) struct Scope {

@@ -120,7 +120,7 @@ fn check_complete(source: &str, tables: &[Table]) -> Result<(), String> {
 
 /// The settings and tables that a reload ignores when it decides whether a restart is needed.
 fn reloaded() -> Result<Vec<String>, String> {
-    let code = source::file("crates/polyarch-node/src/reload.rs");
+    let code = source::file("crates/polyarch-node/src/node/reload.rs");
     let body = source::between(&code, "fn needs_restart(", "\n    }").unwrap_or_default();
     let of_config = source::between(body, "let NodeConfig { ", ", ..").ok_or("`needs_restart` has another form")?;
     let assigned = body.lines().filter_map(|line| source::between(line, "new.", " = "));

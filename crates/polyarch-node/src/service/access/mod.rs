@@ -12,8 +12,8 @@ use std::sync::Arc;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::users::{Secret, UserChange, UserUpdate};
 
-use crate::audit::AuditTrail;
-use crate::certificates::Certificates;
+use crate::security::audit::AuditTrail;
+use crate::security::certificates::Certificates;
 
 /// The service's credentials, and its audit trail.
 pub(crate) struct AccessControl {

@@ -18,8 +18,8 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::tokens;
-use crate::jwt::JwtError;
 use crate::random_bytes;
+use crate::security::jwt::JwtError;
 use crate::service::blocking;
 
 const PASSWORD_BYTES: RangeInclusive<usize> = 8..=1_024;

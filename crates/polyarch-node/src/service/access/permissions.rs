@@ -9,8 +9,8 @@ use polyarch_protocol::redis::Commands;
 use polyarch_protocol::users::{Access, Account, Grant, Role};
 use polyarch_redis::{CHANNELS, Invocation, KeySpec};
 
-use crate::jwt::{Bearer, JWT_NAME_PREFIX};
 use crate::request::{Batch, Read, Report, Request, Write};
+use crate::security::jwt::{Bearer, JWT_NAME_PREFIX};
 use crate::service::admission::Client;
 use crate::service::authorize::Verb;
 

@@ -11,9 +11,9 @@ use polyarch_transport::PlacementName;
 use tokio::sync::watch;
 
 use super::permissions::Permissions;
-use crate::audit::Source;
 use crate::config::derived::now;
-use crate::jwt::Bearer;
+use crate::security::audit::Source;
+use crate::security::jwt::Bearer;
 use crate::service::Service;
 use crate::service::admission::Client;
 use crate::service::scope::Scope;

@@ -6,10 +6,10 @@ use polyarch_protocol::commit::Commit;
 use polyarch_protocol::redis::Commands;
 
 use super::permissions::Permissions;
-use crate::availability::Availability;
 use crate::request::{Admin, Request, Write};
 use crate::service::Service;
 use crate::service::authorize::Verb;
+use crate::view::availability::Availability;
 
 impl Service {
     /// Authorizes a request of this class.

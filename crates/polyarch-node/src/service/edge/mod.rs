@@ -16,8 +16,8 @@ use super::access::permissions::Permissions;
 use super::admission::RequestPermit;
 use super::pipeline::Received;
 use super::{Service, unsupported};
-use crate::long_work::work_on;
 use crate::request::{Admin, Batch, Envelope, Read, Reply, Report, Request, Write};
+use crate::tasks::long_work::work_on;
 
 /// A response in the form that a transport sends.
 pub(super) type Outgoing = ClientResponse<ResponseV3>;

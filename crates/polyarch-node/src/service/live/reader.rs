@@ -14,10 +14,10 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use super::changed::Cause;
 use super::selection::Selection;
-use crate::listeners::Rendering;
 use crate::service::Service;
 use crate::service::query::KeyspaceSource;
 use crate::service::reads::Found;
+use crate::view::listeners::Rendering;
 
 /// The records that one step of a scan reads.
 const SCAN_KEYS_MAX: usize = 1_000;

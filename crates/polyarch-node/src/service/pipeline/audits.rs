@@ -9,9 +9,9 @@ use polyarch_protocol::history::AuditEntry;
 use polyarch_protocol::redis::{DatabaseId, Mode};
 use polyarch_redis::Value;
 
-use crate::audit::actions::Action;
-use crate::audit::{AuditTrail, Category, Source};
 use crate::request::Request;
+use crate::security::audit::actions::Action;
+use crate::security::audit::{AuditTrail, Category, Source};
 use crate::service::access::principal::Principal;
 use crate::service::admission::Client;
 

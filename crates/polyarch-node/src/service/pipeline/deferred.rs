@@ -8,12 +8,12 @@ use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
 use crate::channels::ToDriver;
-use crate::events::active_alarm;
 use crate::request::{Admin, Read, Reply, Report, Request};
 use crate::service::reads::Step;
 use crate::service::redis::is_script_kill;
 use crate::service::watch::Counted;
 use crate::service::{blocking, unsupported};
+use crate::telemetry::events::active_alarm;
 
 impl<T: Transport> Pipeline<T> {
     pub(super) async fn watch(&mut self, request: &WatchRequest) -> Result<Response, Refusal> {

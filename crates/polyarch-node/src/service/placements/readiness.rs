@@ -12,7 +12,7 @@ use polyarch_protocol::placements::PlacementView;
 use polyarch_transport::PlacementName;
 
 use super::{Registry, State};
-use crate::availability::Availability;
+use crate::view::availability::Availability;
 
 /// Why a node's copy of a placement cannot stand in for the other copies.
 enum Shortfall {

@@ -1,7 +1,7 @@
 //! The building and updating of a node's indexes.
 //!
 //! **Architecture Invariant:** a ready index has entries for all that its documents' records yield at any time, before and
-//! after each deadline, except for the keys in the [backlog](crate::index_backlog). No clock therefore affects an index.
+//! after each deadline, except for the keys in the [backlog](crate::view::index_backlog). No clock therefore affects an index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -22,8 +22,8 @@ use super::admission::Client;
 use super::{Service, blocking};
 use crate::channels::ToDriver;
 use crate::channels::call_router::CallRouter;
-use crate::pubsub::Broker;
-use crate::script_runs::ScriptRuns;
+use crate::redis::pubsub::Broker;
+use crate::redis::script_runs::ScriptRuns;
 pub(super) use scripts::is_script_kill;
 use source::{PublishedRecords, ReadError, Usage};
 

@@ -10,12 +10,12 @@ use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, Sub
 use polyarch_protocol::users::Access;
 use polyarch_redis::{Audience, CHANNELS, ChannelMessage, EventChannel};
 
-use crate::availability::Availability;
-use crate::pubsub::Broker;
-use crate::pubsub::mailboxes::ReceivedMessage;
-use crate::pubsub::subscriptions::{PATTERN_BYTES_MAX, PATTERN_COMPARISONS_MAX, Subscriber};
+use crate::redis::pubsub::Broker;
+use crate::redis::pubsub::mailboxes::ReceivedMessage;
+use crate::redis::pubsub::subscriptions::{PATTERN_BYTES_MAX, PATTERN_COMPARISONS_MAX, Subscriber};
 use crate::service::access::permissions::Permissions;
 use crate::service::local::LocalConnection;
+use crate::view::availability::Availability;
 
 impl LocalConnection {
     /// Publishes a message without waiting for unanswered requests, and returns the number of receivers at this node.

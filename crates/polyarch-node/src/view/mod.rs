@@ -1,5 +1,10 @@
 //! The state that reads see: the durable records and their applied-set.
 
+pub(crate) mod availability;
+pub(crate) mod buckets;
+pub(crate) mod index_backlog;
+pub(crate) mod listeners;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
@@ -7,19 +12,20 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use polyarch_crdt::{AppliedSet, Record, SessionToken, expiry};
+use polyarch_crdt::{AppliedSet, Dot, Record, SessionToken, expiry};
 use polyarch_protocol::LogPosition;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::disk::ShortHistory;
 use tokio::sync::{Semaphore, watch};
 
 use crate::Reader;
-use crate::availability::{Availability, SharedAvailability};
-use crate::blocking::Waiters;
-use crate::index_backlog::IndexBacklog;
-use crate::listeners::{Listeners, Mark};
-use crate::rejections::Rejections;
-use crate::stalls::Stalls;
+use crate::redis::blocking::Waiters;
+use crate::redis::pubsub;
+use crate::redis::rejections::Rejections;
+use crate::telemetry::stalls::Stalls;
+use crate::view::availability::{Availability, SharedAvailability};
+use crate::view::index_backlog::IndexBacklog;
+use crate::view::listeners::{Listeners, Mark};
 
 /// The metadata of the published state.
 #[derive(Debug, Clone, Default)]
@@ -178,5 +184,19 @@ impl View {
         drop(published);
         self.wake();
         mark
+    }
+}
+
+impl pubsub::Progress for View {
+    fn is_applied(&self, dot: Dot) -> bool {
+        self.published.read().applied.includes(dot)
+    }
+
+    fn advanced(&self) -> watch::Receiver<u64> {
+        self.advanced.subscribe()
+    }
+
+    fn postponed_ms(&self) -> u64 {
+        self.stalls.postponed_ms()
     }
 }

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::Connector;
-use crate::audit::{Category, Source};
 use crate::config::gateway::Gateway;
 use crate::host::memory::host_bytes;
-use crate::jwt::JwtError;
+use crate::security::audit::{Category, Source};
+use crate::security::jwt::JwtError;
 use crate::service::access::passwords::AuthError;
 use crate::service::access::principal::{Credential, Principal};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::config::gateway::Gateway;
-use crate::latency::Histogram;
+use crate::telemetry::latency::Histogram;
 
 /// The activity of one gateway since the node started. From [`Connector::stats`](crate::Connector::stats).
 #[derive(Debug, Default)]

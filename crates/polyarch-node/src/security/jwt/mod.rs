@@ -24,11 +24,11 @@ use serde_json::Value;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::certificates::Certificates;
 use crate::config::derived::now;
 use crate::config::gateway::GatewayConfig;
 use crate::config::jwt::{JwtConfig, Templates};
 use crate::error::StartError;
+use crate::security::certificates::Certificates;
 pub(crate) use bearer::Bearer;
 pub use bearer::JWT_NAME_PREFIX;
 use claims::{check_audience, check_purpose, check_required};

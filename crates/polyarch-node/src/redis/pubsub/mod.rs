@@ -24,7 +24,6 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::random_u64;
-use crate::view::View;
 use arrivals::Arrivals;
 use streams::PacketQueue;
 use subscriptions::{Subscriptions, fit_in_packet};
@@ -35,6 +34,17 @@ const QUERY_TIME_MAX: Duration = Duration::from_secs(1);
 /// A member's server id and its [count](Subscriptions::count).
 type Answer = (u32, Option<Vec<(Bytes, u64)>>);
 
+/// How far the node has applied the writes for which messages wait.
+pub(crate) trait Progress: Send + Sync {
+    fn is_applied(&self, dot: Dot) -> bool;
+
+    /// Wakes when more is applied.
+    fn advanced(&self) -> watch::Receiver<u64>;
+
+    /// The total time for which stalls have postponed deadlines.
+    fn postponed_ms(&self) -> u64;
+}
+
 /// Carries messages between a node's clients and its links.
 pub(crate) struct Broker {
     pub(crate) subscriptions: Arc<Subscriptions>,
@@ -42,7 +52,7 @@ pub(crate) struct Broker {
     pub(crate) dropped: AtomicU64,
     server_id: u32,
     process: u64,
-    view: Arc<View>,
+    progress: Arc<dyn Progress>,
     /// The number of this process's last message. The lock keeps the messages in that order on each link.
     published: Mutex<u64>,
     arrivals: Mutex<Arrivals>,
@@ -54,13 +64,13 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    pub(crate) fn new(server_id: u32, view: Arc<View>) -> Self {
+    pub(crate) fn new(server_id: u32, progress: Arc<dyn Progress>) -> Self {
         Self {
             subscriptions: Arc::default(),
             dropped: AtomicU64::new(0),
             server_id,
             process: random_u64(),
-            view,
+            progress,
             published: Mutex::new(0),
             arrivals: Mutex::default(),
             holding: Notify::new(),
@@ -123,7 +133,7 @@ impl Broker {
 
     /// Delivers waiting messages when their writes are applied or their deadlines pass. Runs until it is cancelled.
     pub(crate) async fn deliver_held(self: Arc<Self>) {
-        let mut advanced = self.view.advanced();
+        let mut advanced = self.progress.advanced();
         loop {
             let now = self.hold_clock();
             let deadline = self.release(&mut self.arrivals.lock(), now);
@@ -206,11 +216,11 @@ impl Broker {
 
     /// A clock that stalls slow down, because a message waits for a write that the driver has to apply.
     fn hold_clock(&self) -> Instant {
-        Instant::now() - Duration::from_millis(self.view.stalls.postponed_ms())
+        Instant::now() - Duration::from_millis(self.progress.postponed_ms())
     }
 
     fn release(&self, arrivals: &mut Arrivals, now: Instant) -> Option<Instant> {
-        let is_applied = |dot| self.view.published().applied.includes(dot);
+        let is_applied = |dot| self.progress.is_applied(dot);
         arrivals.release(now, is_applied, |message| self.subscriptions.deliver(message))
     }
 

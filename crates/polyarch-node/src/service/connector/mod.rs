@@ -16,14 +16,12 @@ use polyarch_transport::{PlacementName, ReloadableCredentials};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::audit::{Category, Source};
-use crate::availability::Availability;
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
-use crate::gateway_stats::{AllGatewayStats, GatewayStats};
 use crate::host::descriptors;
 use crate::host::memory::{self, MemoryUse};
-use crate::jwt::Verifier;
+use crate::security::audit::{Category, Source};
+use crate::security::jwt::Verifier;
 use crate::service::Service;
 use crate::service::access::passwords::{AuthError, Passwords};
 use crate::service::access::principal::{Credential, Principal};
@@ -31,6 +29,8 @@ use crate::service::access::tokens;
 use crate::service::local::LocalConnection;
 use crate::service::placements::Registry;
 use crate::service::scope::Scope;
+use crate::telemetry::gateway_stats::{AllGatewayStats, GatewayStats};
+use crate::view::availability::Availability;
 
 /// The user name that Redis clients send when they have only a password.
 const DEFAULT_USER: &str = "default";
