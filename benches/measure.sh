@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures everything that docs/benchmarks.md and the README report, and rewrites their tables and the chart.
+# Measures everything that docs/benchmarks.md reports, and rewrites its tables and its chart.
 set -euo pipefail
 export LC_ALL=C
 # A node would take these as settings, and a test as options.

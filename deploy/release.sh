@@ -82,7 +82,6 @@ set_repository() {
     local chart=deploy/helm/polyarch package
     sed -i "/^\[workspace\.package\]$/a repository = \"$repository\"" Cargo.toml
     sed -i '/^\[package\]$/a repository.workspace = true' Cargo.toml crates/*/Cargo.toml
-    sed -i "s|--git URL|--git $repository|; s|git = \"URL\"|git = \"$repository\"|" README.md
     for package in clients/python deploy/server/python; do
         printf '\n[project.urls]\nRepository = "%s"\n' "$repository" >> $package/pyproject.toml
     done

@@ -1,4 +1,4 @@
-"""Rewrites the tables of docs/benchmarks.md and the README's chart from the results of benches/measure.sh."""
+"""Rewrites the tables and the chart of docs/benchmarks.md from the results of benches/measure.sh."""
 
 import argparse
 import sys
@@ -12,10 +12,8 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def render_files(results: Results) -> dict[str, str]:
-    files = {"docs/benchmarks.svg": render_chart(results)}
-    for page in ["README.md", "docs/benchmarks.md"]:
-        files[page] = fill_page((ROOT / page).read_text(encoding="utf-8"), results)
-    return files
+    page = (ROOT / "docs/benchmarks.md").read_text(encoding="utf-8")
+    return {"docs/benchmarks.svg": render_chart(results), "docs/benchmarks.md": fill_page(page, results)}
 
 
 def main() -> None:

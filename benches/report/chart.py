@@ -1,4 +1,4 @@
-"""The README's chart: for each load, one bar for every system that ran it."""
+"""The chart of docs/benchmarks.md: for each load, one bar for every system that ran it."""
 
 from dataclasses import dataclass
 from html import escape

@@ -129,7 +129,7 @@ def render_block(name: str, results: Results) -> str:
     if name == "setup":
         return render_setup(results)
     if name == "chart":
-        return f"![{describe_chart(results)}](docs/benchmarks.svg)"
+        return f"![{describe_chart(results)}](benchmarks.svg)"
     table = TABLES[name]
     rows = results.rows(name)
     if not rows:
