@@ -185,9 +185,10 @@ fn declarations_wait_for_an_upgrade_from_0_5_0_and_then_serve_its_clients() {
 }
 
 #[test]
-#[ignore = "needs release 0.6.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs release 0.6.0 or later in POLYARCH_OLD_BINARY; .ci/long runs it"]
 fn declared_forms_merge_alike_during_an_upgrade_from_0_6_0() {
-    let mut cluster = Cluster::start_of(&OldBinary::at_least((0, 6)).path, 2, "");
+    let older = OldBinary::at_least((0, 6));
+    let mut cluster = Cluster::start_of(&older.path, 2, "");
     cluster.at(1, "keyspace create d --kind doc --require /name").ok();
     cluster.at(1, "merge set d /stock=@sum /tags=@set").ok();
     cluster.at(1, r#"put d k {"name":"tea","stock":10,"tags":["a"]} --write-concern all"#).ok();
@@ -204,11 +205,21 @@ fn declared_forms_merge_alike_during_an_upgrade_from_0_6_0() {
     for server_id in [1, 2] {
         assert_eq!(cluster.at(server_id, "get d k").ok().text().trim_end(), r#"{"name":"tea","stock":8,"tags":["b"]}"#);
     }
+
+    if older.is_before((0, 7)) {
+        return;
+    }
+    // A cluster of 0.7.0 has types without `upgrade finish`, and a node can return to that release.
+    cluster.at(1, "keyspace type d /name=text --write-concern all").ok();
+    restart_holding(&mut cluster, 1, &older.path);
+    for server_id in [1, 2] {
+        assert_eq!(cluster.at(server_id, "find d /name=TEA --keys-only").ok().text(), "k\n");
+    }
 }
 
 /// Twelve members are enough for the messages of large clusters, which 0.6.0 must never receive.
 #[test]
-#[ignore = "needs release 0.6.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs release 0.6.0 or later in POLYARCH_OLD_BINARY; .ci/long runs it"]
 fn a_star_replicates_through_an_old_and_a_new_hub_during_an_upgrade_from_0_6_0() {
     let mut cluster = Cluster::prepare_of(&OldBinary::at_least((0, 6)).path, 12);
     cluster.begin_star();
