@@ -1,13 +1,14 @@
-//! The declarations and indexes of 0.6.0 still apply, and so do the contexts and cursors that its clients hold.
+//! The declarations and indexes of releases still apply, and so do the contexts and cursors that their clients hold.
 
 use std::fs;
+use std::path::Path;
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
 
 use crate::support::watcher::Watcher;
 use crate::support::{Cluster, EQUAL_MAX, eventually, gateways, http};
-use crate::{Fixture, PLACEMENT, extends, install, serve};
+use crate::{Fixture, PLACEMENT, extends, fixture_text, install, serve};
 
 fn start(fixture: &Fixture) -> Cluster {
     let mut cluster = install(fixture, "sled");
@@ -46,17 +47,57 @@ fn the_declarations_remnants_and_indexes_of_0_6_0_apply_to_new_requests() {
 
 #[test]
 fn the_cursors_and_the_context_of_a_client_of_0_6_0_stay_valid() {
-    let fixture = Fixture::unpack("0.6.0", "sled");
+    check_client_state("0.6.0");
+}
+
+#[test]
+fn the_cursors_and_the_context_of_a_client_of_0_7_0_stay_valid() {
+    check_client_state("0.7.0");
+}
+
+#[test]
+fn the_types_and_the_blocked_login_of_0_7_0_still_apply() {
+    let cluster = start(&Fixture::unpack("0.7.0", "sled"));
+    cluster.at(1, r#"put payments new {"paid":1}"#).exits(3).says("has the type time");
+    cluster.at(1, r#"put payments new {"paid":"2026-03-01T01:00:00+09:00"}"#).ok();
+    assert_eq!(cluster.at(1, "find payments /paid<2026-02-28T17:00:00Z --keys-only").ok().text(), "new\n");
+    assert_eq!(cluster.at(1, "user blocked --json").ok().json()["name"], "jwt:mallory");
+}
+
+#[test]
+fn the_schema_file_of_0_7_0_creates_the_schema_of_its_data_directory() {
+    let text = fixture_text("0.7.0/schema.toml");
+    let created = Cluster::start(1);
+    let file = created.directory().join("schema.toml");
+    fs::write(&file, &text).unwrap();
+    created.at(1, "certify voters 1 --timeout 60s").ok();
+    created.polyarch([Path::new("schema"), Path::new("apply"), &file, Path::new("--timeout=60s")]).ok();
+    for cluster in [created, start(&Fixture::unpack("0.7.0", "sled"))] {
+        let exported = cluster.at(1, "schema export").ok().text();
+        assert!(extends(&toml::from_str(&exported).unwrap(), &toml::from_str(&text).unwrap()), "{exported}");
+    }
+}
+
+/// Continues a query from its cursor.
+fn check_page(cluster: &Cluster, keyspace: &str, held: &Value) {
+    let url = format!("http://{}/v1/keyspaces/{keyspace}/find", cluster.gateway(1, "http"));
+    let query = held["query"].to_string();
+    let response = http::request("POST", &url, &["Content-Type: application/json"], query.as_bytes());
+    let page: Value = serde_json::from_slice(&response.bytes()).unwrap();
+    assert!(extends(&page["items"], &held["page"]), "{page}");
+}
+
+fn check_client_state(version: &str) {
+    let fixture = Fixture::unpack(version, "sled");
     let path = fixture.directory.path().join("held.json");
     let held: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     let text = |name: &str| held[name].as_str().unwrap();
     let cluster = start(&fixture);
 
-    let url = format!("http://{}/v1/keyspaces/shop/find", cluster.gateway(1, "http"));
-    let query = held["query"].to_string();
-    let response = http::request("POST", &url, &["Content-Type: application/json"], query.as_bytes());
-    let page: Value = serde_json::from_slice(&response.bytes()).unwrap();
-    assert!(extends(&page["items"], &held["page"]), "{page}");
+    check_page(&cluster, "shop", &held);
+    for typed in held["payments"].as_array().into_iter().flatten() {
+        check_page(&cluster, "payments", typed);
+    }
 
     let change = Watcher::start(&cluster, &["shop", "--after", text("watch_cursor")]).line();
     assert_eq!(change["changes"][0]["key"], "tail/form", "{change}");

@@ -6,7 +6,7 @@
 //!
 //! Since 0.4.0, the data has the certified database 1 and the placement `eu`, whose backup is `placements/eu/`. Since
 //! 0.5.0, it has a rule in Lua, a data directory has an audit trail, and `chain` has a backup with two increments.
-//! Since 0.6.0, the keyspace `shop` has declared forms, remnants and indexes.
+//! Since 0.6.0, the keyspace `shop` has declared forms, remnants and indexes. Since 0.7.0, `payments` has types.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -14,8 +14,10 @@ mod support;
 mod certified_upgrade;
 mod databases_upgrade;
 mod documents;
+mod embedded;
 mod level_upgrade;
 mod messages;
+mod newest_messages;
 mod old_binary;
 mod openapi;
 mod placements_upgrade;
@@ -168,6 +170,26 @@ fn a_backup_of_0_6_0_is_restored_into_sled() {
 #[test]
 fn a_backup_chain_of_0_6_0_is_restored_into_fjall_and_continued() {
     check_chain("0.6.0");
+}
+
+#[test]
+fn a_sled_data_directory_of_0_7_0_is_read() {
+    check_raft_log(check_data_directory("0.7.0", "sled"));
+}
+
+#[test]
+fn an_fjall_data_directory_of_0_7_0_is_read() {
+    check_raft_log(check_data_directory("0.7.0", "fjall"));
+}
+
+#[test]
+fn a_backup_of_0_7_0_is_restored_into_sled() {
+    check_backup("0.7.0", "sled");
+}
+
+#[test]
+fn a_backup_chain_of_0_7_0_is_restored_into_fjall_and_continued() {
+    check_chain("0.7.0");
 }
 
 fn check_chain(version: &str) {
@@ -403,6 +425,11 @@ fn verify(cluster: &Cluster, directory: &Path) -> Value {
 
 fn fixture_text(path: &str) -> String {
     fs::read_to_string(format!("{}/tests/released/fixtures/{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
+}
+
+/// The folder of a new release's fixtures, for the tests that write some of them.
+fn new_fixtures() -> Option<PathBuf> {
+    std::env::var_os("NEW_FIXTURES").map(PathBuf::from)
 }
 
 fn file_names(directory: &Path) -> Vec<OsString> {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Writes sled.tar.gz, fjall.tar.gz, backup.tar.gz, chain.tar.gz and openapi.json with a released binary. Needs curl,
-# jq, redis-cli and GNU tar, and release 0.6.0 or later.
+# Writes the archives, openapi.json, schema.toml and the clients' fixtures with release 0.7.0 or later. Run it in a
+# checkout of the release, with clients/js built and clients/python installed. Needs curl, jq, redis-cli and GNU tar.
 #
 # Usage: make-fixtures.sh BINARY OUTPUT_DIRECTORY [BASE_PORT]
 #
@@ -8,12 +8,13 @@
 # its arguments and the output of the released binary. The nodes use two UDP and three TCP ports on loopback, from BASE_PORT (7401).
 # The backup of the placement `eu` is `placements/eu/`. In chain.tar.gz, `increment-1/` and `increment-2.tar` continue
 # `data/`, and all three cover the placement. A data directory comes with `held.json`: the contexts, cursors and the
-# session token that a client holds.
+# session token that a client holds. It also comes with `device.v8`, the database of an offline store.
 set -euo pipefail
 
 binary=$(realpath "${1:?the path of the released binary}")
 mkdir -p "${2:?the output directory}"
 output=$(realpath "$2")
+clients=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../clients")
 port=${3:-7401}
 scratch=$(mktemp -d)
 trap 'jobs -p | xargs -r kill -KILL; rm -rf "$scratch"' EXIT
@@ -243,8 +244,37 @@ write_shop() {
     eventually converged "${options[@]}"
 }
 
-# api PATH [CURL OPTION...]: sends node 1 a request about `shop`.
-api() { curl -sSf --noproxy '*' "http://127.0.0.1:$((port + 2))/v1/keyspaces/shop/$1" "${@:2}"; }
+# write_payments PREFIX: the values sort differently with their types than as strings.
+write_payments() {
+    on 1 put payments "$1/1" '{"payer": "Émile", "amount": "9.99", "paid": "2026-03-01T00:30:00+01:00", "parts": "10"}'
+    on 1 put payments "$1/2" '{"payer": "Zoe", "amount": "12.00", "paid": "2026-03-01", "parts": 9, "open": true}'
+    on 1 put payments "$1/3" '{"payer": "ada", "amount": 10, "paid": "2026-02-28T20:00:00-05:00", "code": "007"}'
+}
+
+create_payments() {
+    on 1 keyspace create payments --kind doc
+    on 1 put payments mistyped '{"amount": "unknown"}'
+    on 1 keyspace type payments /payer=text /amount=number /paid=time /parts=integer /open=boolean /code=string
+    on 1 index add payments /paid
+}
+
+# The clients store their texts and the offline database. The texts of the last call belong to sled.tar.gz.
+run_clients() {
+    local url=http://127.0.0.1:$((port + 2))
+    on 1 keyspace create marks --kind lww
+    on 1 user add ada --write shop --write marks:ada/
+    node "$clients/js/test/freeze.js" "$url" "$(on 1 user token ada)" > "$output/javascript-stored.json"
+    python3 - "$url" > "$output/python-stored.json" << 'END'
+import json, sys, polyarch
+shop = polyarch.connect(sys.argv[1]).documents("shop")
+views = {"view": shop.live(where={"name": "Tea"}), "top": shop.live("device/", sort="-stock", limit=2)}
+stored = {name: next(view).to_json() for name, view in views.items()}
+print(json.dumps({"document": shop.get("tea").to_json(), **stored}, indent=2))
+END
+}
+
+# api PATH [CURL OPTION...]: sends node 1 a request about a keyspace.
+api() { curl -sSf --noproxy '*' "http://127.0.0.1:$((port + 2))/v1/keyspaces/$1" "${@:2}"; }
 
 has_cursor() { jq -se 'any(.cursor)' "$1"; }
 
@@ -268,12 +298,18 @@ hold_client_state() {
     wait "${watchers[@]}" || true
     on 1 get shop tail/form --json > form.json
     edit 1 tail/form '.stock -= 3 | .tags += ["later"]'
-    api find --json "$query" | jq "$query + {after: .next}" > query.json
-    api find --json @query.json > page.json
+    api shop/find --json "$query" | jq "$query + {after: .next}" > query.json
+    api shop/find --json @query.json > page.json
+    for query in '"/paid"' '"/amount"' '"/payer", "order": ["-/amount"]'; do
+        query="{\"sort\": $query, \"limit\": 3}"
+        query=$(api payments/find --json "$query" | jq "$query + {after: .next}")
+        api payments/find --json "$query" | jq "{query: $query, page: .items}"
+    done > payments.json
     jq -n --slurpfile form form.json --slurpfile changes changes.jsonl --slurpfile state state.jsonl \
-        --slurpfile query query.json --slurpfile page page.json --argjson document "$product" '{
+        --slurpfile query query.json --slurpfile page page.json --slurpfile payments payments.json \
+        --argjson document "$product" '{
             $document, context: $form[0].context, token: $form[0].token, query: $query[0], page: $page[0].items,
-            watch_cursor: $changes[-1].cursor, state_cursor: ($state | map(.cursor // empty) | last)
+            watch_cursor: $changes[-1].cursor, state_cursor: ($state | map(.cursor // empty) | last), $payments
         }' > held.json
 }
 
@@ -353,6 +389,11 @@ record_all() {
     record conflicts list --all --placement eu
     record_shop
     record_shop --placement eu
+    record keyspace type payments --json
+    record find payments '/paid<2026-03-01' /payer=emile --json
+    record find payments --sort -/parts,/payer --skip 1 --fields /payer --json
+    record find payments '/amount>0' --sum /amount --by /payer --json
+    record find payments '/amount mistyped' --json
     record scan orders --json
     record scan accounts --stale --json
     record ranges list orders --json
@@ -400,6 +441,9 @@ make_data_directory() {
     create_placement
     create_shop
     create_shop --placement eu
+    create_payments
+    on 1 user block jwt:mallory
+    write_payments checkpointed
     write_shop checkpointed
     write_all_kinds checkpointed
     write_redis checkpointed
@@ -417,6 +461,7 @@ make_data_directory() {
     write_databases tail
     write_placement tail
     write_coordinated tail
+    write_payments tail
     write_shop tail
     write_shop tail --placement eu
     on 1 certify voters 1 --timeout 30s
@@ -426,9 +471,11 @@ make_data_directory() {
     on 1 node drain 2
     stop 2 TERM
     on 1 node remove 2
+    run_clients
     hold_client_state
+    on 1 schema export > "$output/schema.toml"
     mkdir "$1"
-    mv held.json "$1"
+    mv held.json device.v8 "$1"
     record_all > expected.jsonl
     # A backup has no audit trail.
     for action in user rule link; do record audit --action "$action" --json; done >> expected.jsonl
@@ -494,4 +541,6 @@ make_chain() {
     make_data_directory sled
     make_backup
     make_chain
+    node "$clients/js/test/names.js" > "$output/javascript-names.txt"
+    python3 "$clients/python/tests/public_names.py" > "$output/python-names.txt"
 } > /dev/null

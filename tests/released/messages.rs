@@ -112,18 +112,24 @@ fn client_messages_of_0_5_0_keep_their_bytes_and_their_meaning() {
 }
 
 #[test]
-fn peer_messages_of_0_6_0_keep_their_bytes_and_their_meaning() {
-    for (name, bytes) in samples("0.6.0", "peer_message") {
-        let message = PeerMessage::decode(&bytes).expect(&name);
-        assert!(has_variant(&name, &message), "{name}: {message:?}");
-        assert_eq!(message.since(), PeerVersion::V6, "{name}");
-        assert_eq!(message.encode(), bytes, "{name}");
-    }
+fn messages_of_0_6_0_keep_their_bytes_and_their_meaning() {
+    check_peer_messages("0.6.0", PeerVersion::V6);
+    check_client_messages("0.6.0", 4);
 }
 
 #[test]
-fn client_messages_of_0_6_0_keep_their_bytes_and_their_meaning() {
-    check_client_messages("0.6.0", 4);
+fn messages_of_0_7_0_keep_their_bytes_and_their_meaning() {
+    check_peer_messages("0.7.0", PeerVersion::V7);
+    check_client_messages("0.7.0", 5);
+}
+
+fn check_peer_messages(version: &str, protocol: PeerVersion) {
+    for (name, bytes) in samples(version, "peer_message") {
+        let message = PeerMessage::decode(&bytes).expect(&name);
+        assert!(has_variant(&name, &message), "{name}: {message:?}");
+        assert_eq!(message.since(), protocol, "{name}");
+        assert_eq!(message.encode(), bytes, "{name}");
+    }
 }
 
 fn check_client_messages(version: &str, protocol: u8) {

@@ -1,32 +1,106 @@
-// What programs for the released clients can name, and what they have stored.
+// What programs for the released clients can name, and what they have stored. `freeze.js` writes the latter.
 
+import 'fake-indexeddb/auto';
 import assert from 'node:assert/strict';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
-import { it } from 'node:test';
-import * as polyarch from 'polyarch';
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { after, before, describe, it } from 'node:test';
+import { deserialize } from 'node:v8';
+import { openDB } from 'idb';
+import { connect } from 'polyarch';
+import { openStore } from 'polyarch/offline';
+import { Cluster, DEADLINE_MS, eventually, run } from './cluster.js';
 import { publicNames } from './names.js';
 
 const FIXTURES = `${process.env.POLYARCH_REPOSITORY}/tests/released/fixtures`;
 
-it('the package has every public name of the released clients', () => {
+const storedBy = (release) => JSON.parse(readFileSync(`${FIXTURES}/${release}/javascript-stored.json`, 'utf8'));
+const disconnected = () => connect('http://127.0.0.1:1', { fetch: () => Promise.reject(new Error('offline')) });
+
+it('the package has every public name of the released clients', async () => {
     const files = readdirSync(FIXTURES).map((release) => `${FIXTURES}/${release}/javascript-names.txt`);
     const released = files.filter(existsSync).flatMap((file) => readFileSync(file, 'utf8').trim().split('\n'));
     assert.ok(released.includes('member ConnectOptions.timeoutMs'));
-    const declared = publicNames(createRequire(import.meta.url).resolve('polyarch').replace(/\.js$/, '.d.ts'));
+    const declared = publicNames();
     assert.deepEqual(released.filter((name) => !declared.includes(name)), []);
-    const values = released.filter((name) => name.startsWith('value ')).map((name) => name.slice('value '.length));
-    assert.deepEqual(values.filter((name) => polyarch[name] === undefined), []);
+    for (const [kind, name, entry = 'polyarch'] of released.map((line) => line.split(' '))) {
+        // React is not installed here.
+        if (kind === 'value' && entry !== 'polyarch/react') assert.ok(name in (await import(entry)), name);
+    }
 });
 
-it('the document and the view that a released client stored are restored', async () => {
-    const stored = JSON.parse(readFileSync(`${FIXTURES}/0.6.0/javascript-stored.json`, 'utf8'));
-    // Neither call sends a request.
-    const shop = polyarch.connect('http://127.0.0.1:1').documents('shop');
-    const tea = { name: 'Tea', stock: 10, tags: ['green'] };
-    assert.deepEqual(shop.restore(stored.document).value, { ...tea, stock: 9 });
-    const views = shop.live({ where: { name: 'Tea' }, stored: stored.view });
-    const first = await views.next();
-    await views.return();
-    assert.deepEqual(first.value.get('tea').value, tea);
+for (const release of ['0.6.0', '0.7.0']) {
+    it(`the document and the views that ${release} stored are restored`, async () => {
+        const stored = storedBy(release);
+        const shop = disconnected().documents('shop');
+        const tea = { name: 'Tea', stock: 10, tags: ['green'] };
+        assert.deepEqual(shop.restore(stored.document).value, { ...tea, stock: 9 });
+        const view = await first(shop.live({ where: { name: 'Tea' }, stored: stored.view }));
+        assert.deepEqual(view.get('tea').value, tea);
+        if (!stored.top) return;
+        const top = await first(shop.live({ prefix: 'device/', sort: '-stock', limit: 2, stored: stored.top }));
+        assert.deepEqual([...top.keys()], ['device/unanswered', 'device/pending']);
+    });
+}
+
+describe('with the data directory of 0.7.0', { timeout: 3 * DEADLINE_MS }, () => {
+    const cluster = new Cluster(19, [1]);
+    let db;
+    before(async () => {
+        await cluster.start();
+        await cluster.kill(0, 'SIGTERM');
+        const data = `${cluster.directory}/data/node-1`;
+        await run('tar', ['-xzf', `${FIXTURES}/0.7.0/sled.tar.gz`, '-C', `${cluster.directory}/data`]);
+        rmSync(data, { recursive: true });
+        renameSync(`${cluster.directory}/data/data`, data);
+        await cluster.serve(1);
+        db = connect(cluster.urls, { token: await cluster.cli('user', 'token', 'ada'), timeoutMs: DEADLINE_MS });
+    });
+    after(() => cluster.remove());
+
+    it('a stored form that is submitted twice counts once', async () => {
+        const shop = db.documents('shop');
+        const submit = () => shop.save(shop.restore(storedBy('0.7.0').document));
+        await submit();
+        await submit();
+        assert.equal((await shop.get('tea')).value.stock, 9);
+    });
+
+    it('an offline store lists its held edit, and uploads each pending edit once', async (context) => {
+        await createDatabase(deserialize(readFileSync(`${cluster.directory}/data/device.v8`)));
+        let store = await openStore(disconnected(), { user: 'ada' });
+        context.after(() => store.close());
+        const stocks = () => store.documents('shop', { prefix: 'device/' }).snapshot().map(({ value }) => value.stock);
+        await eventually(stocks, [14, 1, 12, 13]);
+        assert.equal(store.status.pending, 4);
+        await store.close();
+
+        const shop = db.documents('shop');
+        await shop.add('device/pending', 'stock', 100);
+        store = await openStore(db, { user: 'ada' });
+        const held = (await store.flushed()).map(({ key, path, before, reason }) => [key, path, before, reason]);
+        assert.deepEqual(held, [['device/held', '/name', 'Pump', 'rejected']]);
+        const uploaded = {
+            created: { name: 'Pump', stock: 14 },
+            deleted: undefined,
+            pending: { name: 'Pump', stock: 112, tags: ['new'] },
+            unanswered: { name: 'Pump', stock: 13, tags: ['old'] },
+        };
+        for (const key in uploaded) assert.deepEqual((await shop.get(`device/${key}`)).value, uploaded[key]);
+        await eventually(stocks, [14, 1, 112, 13]);
+    });
 });
+
+async function first(views) {
+    for await (const view of views) return view;
+}
+
+async function createDatabase({ name, version, stores }) {
+    const upgrade = (database) => {
+        for (const { name, options, indexes, keys, values } of stores) {
+            const store = database.createObjectStore(name, options);
+            for (const index of indexes) store.createIndex(...index);
+            values.forEach((value, at) => store.put(value, options.keyPath ? undefined : keys[at]));
+        }
+    };
+    (await openDB(name, version, { upgrade })).close();
+}

@@ -5,6 +5,7 @@ import inspect
 import typing
 
 import polyarch
+import polyarch.testing
 from polyarch._client import CallOptions, Options
 
 
@@ -29,7 +30,7 @@ def class_names(name, kind):
     if dataclasses.is_dataclass(kind):
         yield f"{name} is a dataclass"
         yield from (f"{name}.{one.name}" for one in dataclasses.fields(kind) if not one.name.startswith("_"))
-    if dataclasses.is_dataclass(kind) or issubclass(kind, Exception):
+    if dataclasses.is_dataclass(kind) or issubclass(kind, (Exception, polyarch.testing.TestCluster)):
         yield from parameters(name, kind.__init__)
     own = {member for base in kind.__mro__ if base.__module__.startswith("polyarch") for member in vars(base)}
     for member in own:
@@ -41,8 +42,9 @@ def class_names(name, kind):
 
 def public_names():
     names = set()
-    for name in polyarch.__all__:
-        item = getattr(polyarch, name)
+    items = {name: getattr(polyarch, name) for name in polyarch.__all__}
+    items |= {f"testing.{name}": getattr(polyarch.testing, name) for name in polyarch.testing.__all__}
+    for name, item in items.items():
         names.add(name)
         if inspect.isclass(item):
             names.update(class_names(name, item))

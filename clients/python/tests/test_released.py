@@ -1,6 +1,7 @@
 import json
 from pathlib import Path
 
+import pytest
 from public_names import public_names
 
 FIXTURES = Path(__file__).parents[3] / "tests/released/fixtures"
@@ -13,11 +14,16 @@ def test_every_public_name_of_a_released_client_still_exists():
         assert set(file.read_text().splitlines()) - public_names() == set(), file
 
 
-def test_the_document_and_the_view_that_a_released_client_stored_are_restored(db):
-    stored = json.loads((FIXTURES / "0.6.0/python-stored.json").read_text())
+@pytest.mark.parametrize("release", ["0.6.0", "0.7.0"])
+def test_the_document_and_the_view_that_a_released_client_stored_are_restored(db, release):
+    stored = json.loads((FIXTURES / release / "python-stored.json").read_text())
     shop = db.documents("shop")
     tea = {"name": "Tea", "stock": 10, "tags": ["green"]}
     assert shop.restore(stored["document"]).value == tea
     views = shop.live(where={"name": "Tea"}, stored=stored["view"])
     assert next(views)["tea"].value == tea
     views.close()
+    if "top" in stored:
+        views = shop.live("device/", sort="-stock", limit=2, stored=stored["top"])
+        assert list(next(views)) == ["device/unanswered", "device/pending"]
+        views.close()
