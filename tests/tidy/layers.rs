@@ -22,6 +22,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-undo", 4),
     ("polyarch-node", 5),
     ("polyarch-sim", 5),
+    ("polyarch-transfer", 5),
     ("polyarch-gateway", 6),
     ("polyarch-http", 7),
     ("polyarch-resp", 7),

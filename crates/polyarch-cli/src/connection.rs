@@ -11,6 +11,7 @@ use polyarch_client::{
     Client, ClientSettings, Error, MemberStatus, NodeAddress, PlacementName, PlacementView, Profile, ProfileError,
     Refusal, Session, StatusView, WriteConcern,
 };
+pub(crate) use polyarch_transfer::text::parse_duration;
 use polyarch_transport::PlacementPattern;
 use tokio::runtime::Builder;
 
@@ -245,25 +246,6 @@ impl SessionArguments {
     }
 }
 
-/// A whole number of `ms`, `s`, `m`, `h` or `d`; the default unit is seconds.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let number: u64 = digits.parse().map_err(|_| "expected a duration such as 500ms, 5s, 2m, 8h or 3d".to_owned())?;
-    let millis = match &text[digits.len()..] {
-        "ms" => Some(number),
-        "" | "s" => number.checked_mul(1_000),
-        "m" => number.checked_mul(60_000),
-        "h" => number.checked_mul(3_600_000),
-        "d" => number.checked_mul(86_400_000),
-        _ => return Err("expected a duration such as 500ms, 5s, 2m, 8h or 3d".to_owned()),
-    };
-    match millis {
-        Some(0) => Err("the duration must be at least 1ms".to_owned()),
-        Some(millis) => Ok(Duration::from_millis(millis)),
-        None => Err("the duration is too long".to_owned()),
-    }
-}
-
 /// Adds the members that the node waits for to a quorum failure. The released error has no field for that.
 async fn with_quorum_advice(failure: Failure, client: &Client) -> Failure {
     if !matches!(failure.object(), Some(ErrorObject::NoQuorum { .. })) {
@@ -289,20 +271,5 @@ async fn with_placement_advice(failure: Failure, client: &Client) -> Failure {
             failure.and_hint("the command used the root; if you meant a placement, pass --placement")
         }
         _ => failure,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_has_a_number_and_a_unit() {
-        for (text, millis) in [("500ms", 500), ("5s", 5_000), ("5", 5_000), ("2m", 120_000), ("8h", 28_800_000)] {
-            assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
-        }
-        for text in ["", "s", "0", "1w", "-1s", "1.5s", "99999999999999999999", "18446744073709551615m", "5 s"] {
-            assert!(parse_duration(text).is_err(), "{text}");
-        }
     }
 }

@@ -14,6 +14,7 @@ use polyarch_store::state::StateError;
 use polyarch_store::{
     BackupDirectoryError, DumpError, LockError, OpenError, RepairError, SnapshotError, SurveyError, VerifyError,
 };
+use polyarch_transfer::TransferError;
 use polyarch_transport::CredentialsError;
 use polyarch_transport::certs::IssueError;
 
@@ -325,6 +326,29 @@ impl From<polyarch_client::ProfileError> for Failure {
     }
 }
 
+impl From<TransferError> for Failure {
+    fn from(error: TransferError) -> Self {
+        match error {
+            TransferError::Local(message) => Self::usage(message),
+            TransferError::Unreachable(message) => Self::unreachable(message),
+            TransferError::Incomplete(message) => Self::incomplete(message),
+            TransferError::Client(error) => error.into(),
+            TransferError::Caller(failure) => {
+                *failure.downcast().expect("the callbacks of commands return a `Failure`")
+            }
+            TransferError::At(error, place) => Self::from(*error).after(place),
+            TransferError::Hinted(error, hint) => Self::from(*error).hint(hint),
+            error => Self::refused(error),
+        }
+    }
+}
+
+impl From<Failure> for TransferError {
+    fn from(failure: Failure) -> Self {
+        Self::Caller(Box::new(failure))
+    }
+}
+
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         Self::usage(error)
@@ -542,6 +566,11 @@ mod tests {
         use StopSignal::{HangUp, Interrupt, Terminate};
         let status = |signal| Failure::stopped(signal, "ended").status() as u8;
         assert_eq!([HangUp, Interrupt, Terminate].map(status), [129, 130, 143]);
+    }
+
+    #[test]
+    fn the_failure_of_a_callback_passes_through_a_transfer() {
+        assert!(matches!(TransferError::from(Failure::BrokenPipe).into(), Failure::BrokenPipe));
     }
 
     #[test]

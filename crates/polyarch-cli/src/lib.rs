@@ -22,7 +22,7 @@
 //! - `summary`: reports about a large cluster, with problems first and similar members on one line.
 //! - `waiting`: polling until nodes reach a state.
 //! - `signals`: signals that stop a command gracefully.
-//! - `json`: every object that `--json` prints, and the lines that `batch` and `import` read.
+//! - `json`: every object that `--json` prints.
 //! - `advice`: advice for operators that appears in both the text and the JSON output.
 //! - `diagnosis`: the likely cause of a keyspace's conflicts, and its remedies.
 //! - `alarm_guide`: the meaning of each alarm and the action to take.
@@ -71,11 +71,12 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser};
 use polyarch_node::{Node, NodeBuilder};
+#[doc(inline)]
+pub use polyarch_transfer::json::{BatchChange, ImportRecord, ImportValue};
 
 #[doc(hidden)]
 pub use crate::alarm_guide::GUIDES as ALARM_GUIDES;
 use crate::arguments::Arguments;
-pub use crate::json::{BatchChange, ImportRecord, ImportValue};
 pub use crate::local_cluster::ports::ReservedPorts;
 
 /// Runs the command that this process was given.

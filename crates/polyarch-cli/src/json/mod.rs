@@ -1,4 +1,4 @@
-//! The objects that `--json` prints, and the input lines of `batch` and `import`.
+//! The objects that `--json` prints.
 //!
 //! - Keys and values are bytes. Those that are UTF-8 are printed as `"key"` and `"value"`, others in base64 as
 //!   `"key_base64"` and `"value_base64"`; the same holds for input.
@@ -11,15 +11,10 @@ pub(crate) mod certify;
 mod cluster;
 pub(crate) mod coordination;
 pub(crate) mod disk;
-pub(crate) mod duplicates;
-pub(crate) mod input;
 mod maintenance;
 pub(crate) mod placements;
 pub(crate) mod ranges;
 mod record;
-pub(crate) mod redis;
-pub(crate) mod redis_stream;
-pub(crate) mod scanner;
 pub(crate) mod users;
 
 use polyarch_http::json::gtids;
@@ -28,7 +23,6 @@ pub(crate) use cluster::{
     AlarmObject, ConflictRateObject, DiffObject, DifferenceObject, EventObject, MemberObject, NoStatusObject,
     PausedObject, RetriedObject, Shape, StatusObject, TopologyObject,
 };
-pub use input::{BatchChange, ImportRecord, ImportValue};
 pub(crate) use maintenance::{
     AbandonedObject, BackupObject, BackupReportObject, BackupSetObject, CertificateObject, ForkObject, IdentityObject,
     KeptObject, LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
@@ -36,5 +30,5 @@ pub(crate) use maintenance::{
 pub(crate) use polyarch_http::json::{ConflictObject, FieldRulesObject};
 pub(crate) use record::{
     CountObject, DeletedObject, ExplanationObject, KeyObject, KeyspaceObject, LifetimeObject, RecordObject,
-    WrittenObject,
+    WrittenObject, element_path,
 };

@@ -2,9 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_client::{Explanation, KeyspaceView, Lifetime, Record, Remnant, SealedContext, SiblingView, Written};
+use polyarch_client::{
+    Explanation, KeyspaceView, Lifetime, Record, RecordKey, Remnant, SealedContext, SiblingView, Written,
+};
 use polyarch_http::json::{ConflictsObject, ExplainedFieldObject, RemnantObject, SiblingObject};
 pub(super) use polyarch_http::json::{KeyText as Key, ValueText as Value};
+use polyarch_redis::Place;
 use serde::Serialize;
 
 /// A line of `scan --keys-only`.
@@ -205,13 +208,19 @@ impl<'a> KeyspaceObject<'a> {
     }
 }
 
+/// The element that a record stores, as `/NAME`.
+pub(crate) fn element_path(key: &RecordKey) -> Option<String> {
+    let (of, element) = Place::parse(key.key()).filter(|_| key.keyspace().is_redis())?.element?;
+    Some(of.path_of(element).as_str().to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
     use polyarch_client::{Dot, Hlc, Origin};
 
     use super::*;
-    use crate::json::{ImportRecord, ImportValue};
+    use crate::{ImportRecord, ImportValue};
 
     fn sibling(value: &[u8]) -> SiblingView {
         let dot = Dot::new(Origin::new(3, 0x9f2c_01ab), 42);

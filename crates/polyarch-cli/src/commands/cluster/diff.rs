@@ -22,8 +22,7 @@ use polyarch_protocol::plural;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
-use crate::json::redis::element_path;
-use crate::json::{DiffObject, DifferenceObject};
+use crate::json::{DiffObject, DifferenceObject, element_path};
 use crate::terminal::{Output, escaped};
 use crate::waiting::wait_until;
 

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::path::Path;
 
 use polyarch_client::SealedContext;
+use polyarch_transfer::json::context_of;
 
 use crate::failure::Failure;
-use crate::json::input::context_of;
 use crate::terminal::read_bounded;
 
 /// Longest file for `@FILE`. A context fits in a frame, and base64 adds a third.

@@ -1,7 +1,6 @@
 //! The declared forms and the required members of a keyspace, as commands read and use them.
 
 use polyarch_client::{Client, Error, FieldPath, FieldRule, Refusal};
-pub(crate) use polyarch_crdt::document::member_path;
 use polyarch_crdt::document::{Declarations, DocumentError, elements};
 
 use crate::permission::is_forbidden;

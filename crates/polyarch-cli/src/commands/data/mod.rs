@@ -1,12 +1,10 @@
 //! Commands that read and write data.
 
 pub(crate) mod batch;
-mod code_page;
 mod conditions;
 mod context;
 mod conversion;
 pub(crate) mod declarations;
-mod decoder;
 pub(crate) mod delete;
 pub(crate) mod document;
 pub(crate) mod expiry;

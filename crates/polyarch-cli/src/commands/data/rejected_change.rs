@@ -6,14 +6,13 @@ use bytes::Bytes;
 use polyarch_client::{Action, Client, Error, KeyspaceKind, Refusal, Supersede};
 use polyarch_crdt::counter::NUMBER_MAX;
 use polyarch_crdt::document;
+use polyarch_transfer::json::{BatchStep, LocatedStep};
 use serde_json::Value;
 
-use super::batch::Change;
-use crate::json::input::BatchStep;
-use crate::json::scanner::quoted;
+use crate::terminal::quoted;
 
 /// The line and the key of the change, for an error message.
-pub(super) async fn locate(error: &Error, client: &Client, changes: &[Change]) -> Option<String> {
+pub(super) async fn locate(error: &Error, client: &Client, changes: &[LocatedStep]) -> Option<String> {
     let refusal = error.refusal().filter(|_| !error.is_outcome_unknown())?;
     let keyspaces = match refusal {
         Refusal::Document(_) | Refusal::DuplicateKey | Refusal::NotANumber(_) | Refusal::ElementTooLong { .. } => {
@@ -23,7 +22,7 @@ pub(super) async fn locate(error: &Error, client: &Client, changes: &[Change]) -
     };
     let kinds: HashMap<String, KeyspaceKind> =
         keyspaces.iter().flat_map(|view| [(view.name.clone(), view.kind), (view.id.to_string(), view.kind)]).collect();
-    let has_context = |change: &&Change| matches!(change.step.supersede, Supersede::Shown(_));
+    let has_context = |change: &&LocatedStep| matches!(change.step.supersede, Supersede::Shown(_));
     let change = match refusal {
         Refusal::DuplicateKey => {
             let (earlier, change) = first_repetition(changes, &kinds)?;
@@ -79,7 +78,10 @@ fn accepts(kind: KeyspaceKind, action: &Action) -> bool {
 }
 
 /// The first change of a key, field or element that an earlier line changes too, and that line.
-fn first_repetition<'a>(changes: &'a [Change], kinds: &HashMap<String, KeyspaceKind>) -> Option<(u64, &'a Change)> {
+fn first_repetition<'a>(
+    changes: &'a [LocatedStep],
+    kinds: &HashMap<String, KeyspaceKind>,
+) -> Option<(u64, &'a LocatedStep)> {
     let (mut keys, mut seen_parts) = (HashMap::new(), HashMap::new());
     changes.iter().find_map(|change| {
         let BatchStep { keyspace, key, action, .. } = &change.step;

@@ -8,8 +8,7 @@ use serde::Serialize;
 use super::forms::survey;
 use crate::commands::print_written;
 use crate::failure::Failure;
-use crate::json::scanner::quoted;
-use crate::terminal::{Output, counted, escaped, note};
+use crate::terminal::{Output, counted, escaped, note, quoted};
 
 /// Show, add or remove the members that the documents of a keyspace must have
 #[derive(Debug, Args)]

@@ -1,24 +1,14 @@
-//! Conversion of user-supplied text to UTF-8: gzip, byte order marks (BOM) and other encodings.
+//! Decoding of the values on a command line, which depends on the kind of their keyspace.
 
-use std::io::{self, BufRead, Cursor, Read};
+use std::io::Cursor;
 
-use flate2::read::MultiGzDecoder;
 use polyarch_client::{Client, Error, FieldPath, KeyspaceKind, KeyspaceView, Refusal};
 use polyarch_crdt::document::{self, DocumentError};
+use polyarch_transfer::json::check_unique_names;
+use polyarch_transfer::text::{decode, marked_encoding};
 use serde_json::Value;
 
-use super::decoder::{Charset, Decoder, SIGNATURE_BYTES, marked_encoding};
 use crate::failure::Failure;
-use crate::json::duplicates::check_unique_names;
-
-/// Opens text that may be compressed with gzip. The result is valid UTF-8 without a BOM.
-pub(crate) fn open<'a>(input: impl Read + 'a, charset: Charset) -> io::Result<Box<dyn BufRead + 'a>> {
-    let (signature, input) = peek(input)?;
-    if signature.starts_with(b"\x1f\x8b") {
-        return Ok(Box::new(Decoder::new(Gzip(MultiGzDecoder::new(input)), charset)?));
-    }
-    Ok(Box::new(Decoder::new(input, charset)?))
-}
 
 /// Converts a document or a patch to UTF-8 without a BOM, and rejects duplicate member names.
 pub(crate) fn decoded(bytes: Vec<u8>) -> Result<Vec<u8>, Failure> {
@@ -77,59 +67,4 @@ pub(crate) async fn view_of(client: &Client, keyspace: &str) -> Result<KeyspaceV
     let found =
         keyspaces.into_iter().find(|view| (view.by_name && view.name == keyspace) || view.id.to_string() == keyspace);
     found.ok_or_else(|| Error::Refused(Refusal::UnknownKeyspace(keyspace.to_owned())))
-}
-
-fn decode(input: impl Read) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    Decoder::new(input, Charset::Unicode)?.read_to_end(&mut text)?;
-    Ok(text)
-}
-
-/// Returns the first bytes of the input, and the complete input.
-fn peek(mut input: impl Read) -> io::Result<(Vec<u8>, impl Read)> {
-    let mut signature = Vec::new();
-    input.by_ref().take(SIGNATURE_BYTES).read_to_end(&mut signature)?;
-    Ok((signature.clone(), Cursor::new(signature).chain(input)))
-}
-
-/// A gzip stream whose errors name gzip as their source.
-struct Gzip<R>(MultiGzDecoder<R>);
-
-impl<R: Read> Read for Gzip<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let described = |error: io::Error| io::Error::new(error.kind(), format!("cannot decompress gzip: {error}"));
-        self.0.read(buffer).map_err(described)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns one byte per read, like a slow pipe.
-    struct Trickle<'a>(&'a [u8]);
-
-    impl Read for Trickle<'_> {
-        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            self.0.read(&mut buffer[..1])
-        }
-    }
-
-    #[test]
-    fn characters_that_span_reads_are_decoded() {
-        let text = "{\"é\": \"€ 𝄞\"}";
-        for source in [text.to_owned(), format!("\u{feff}{text}")] {
-            let utf16 = |unit: fn(u16) -> [u8; 2]| source.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
-            for bytes in [source.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-                assert_eq!(decode(Trickle(&bytes)).unwrap(), text.as_bytes());
-            }
-        }
-    }
-
-    #[test]
-    fn invalid_and_truncated_characters_are_errors() {
-        for bytes in [&b"caf\xe9 au lait"[..], b"caf\xc3", b"\xff\xfea\0b", b"\xff\xfea\0\0\xd8b\0"] {
-            assert!(decode(bytes).unwrap_err().to_string().contains("not UTF-8"), "{bytes:?}");
-        }
-    }
 }

@@ -11,8 +11,7 @@ use serde::Serialize;
 use super::filter::parse_path;
 use crate::commands::spinner;
 use crate::failure::Failure;
-use crate::json::scanner::quoted;
-use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word};
+use crate::terminal::{Output, counted, escaped, note, printable_line, quoted, shell_word};
 
 /// Declare, remove or list the types of paths in a document keyspace
 #[derive(Debug, Args)]

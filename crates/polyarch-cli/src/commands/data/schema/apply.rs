@@ -18,8 +18,7 @@ use crate::commands::data::keyspace::Kind;
 use crate::commands::data::types::note_misfits;
 use crate::commands::spinner;
 use crate::failure::Failure;
-use crate::json::scanner::quoted;
-use crate::terminal::{Output, counted, note, printable_line, warn};
+use crate::terminal::{Output, counted, note, printable_line, quoted, warn};
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct ApplyOptions {

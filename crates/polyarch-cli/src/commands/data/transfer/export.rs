@@ -10,18 +10,16 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::redis::DatabaseId;
-use polyarch_client::{
-    Client, Error, KeyspaceKind, KeyspaceView, Lifetime, PlacementName, Refusal, Survey, SurveySubject,
-};
+use polyarch_client::{Client, Error, KeyspaceKind, PlacementName, Record, Refusal, Survey, SurveySubject};
 use polyarch_node::{BackupReadError, BackupReader, NodeBuilder};
+use polyarch_transfer::export;
+use polyarch_transfer::json::{RedisLine, RedisPage};
 use serde::Serialize;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::destination::Destination;
-use super::{database, deadlines};
 use crate::commands::data::declarations::if_available;
 use crate::commands::data::forms::survey;
 use crate::commands::data::text::view_of;
@@ -31,11 +29,8 @@ use crate::commands::maintenance::backup::set::BackupSet;
 use crate::connection::{ConnectionArguments, ReadArguments};
 use crate::failure::Failure;
 use crate::json::RecordObject;
-use crate::json::redis::{RedisLine, RedisPage};
-use crate::json::scanner::quoted;
 use crate::signals::{StopSignal, StopSignals};
-use crate::terminal::counted;
-use crate::terminal::{PathOrStdio, note};
+use crate::terminal::{PathOrStdio, counted, note, quoted};
 
 /// After a signal, how long to wait for a write to a pipe that may have no reader.
 const STALLED_WAIT: Duration = Duration::from_secs(1);
@@ -141,12 +136,20 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
         let session = client.session();
         let view = view_of(client, keyspace).await;
         let has_documents = view.as_ref().is_ok_and(|view| view.kind == KeyspaceKind::Doc);
+        let mut write = |key: &[u8], record: &Record, deadline_ms| {
+            let line = RecordObject::exported(key, record).with_deadlines(std::iter::repeat(deadline_ms));
+            Ok(exporter.write(key, &line)?)
+        };
         match view {
-            Ok(view) if view.id.is_redis() => export_database(&session, &view, &mut exporter).await?,
-            Ok(view) => export_records(&session, keyspace, can_expire(client, &view).await, &mut exporter).await?,
+            Ok(view) if view.id.is_redis() => {
+                export::database(&session, &view, &mut |page| Ok(exporter.write_redis(page)?)).await?;
+            }
+            Ok(view) => {
+                export::records(&session, keyspace, export::can_expire(client, &view).await, &mut write).await?;
+            }
             // The scan reports whether an unlisted keyspace is absent or not granted.
             Err(Error::Refused(Refusal::UnknownKeyspace(_))) => {
-                export_records(&session, keyspace, true, &mut exporter).await?;
+                export::records(&session, keyspace, true, &mut write).await?;
             }
             Err(error) => return Err(error.into()),
         }
@@ -181,47 +184,6 @@ async fn note_remnants(client: &Client, keyspace: &str) {
     }
 }
 
-/// Whether the keyspace can have deadlines. Reading them takes one request for each key.
-async fn can_expire(client: &Client, view: &KeyspaceView) -> bool {
-    !matches!(view.kind, KeyspaceKind::Counter | KeyspaceKind::Set)
-        && !client.certification().await.is_ok_and(|certification| certification.keyspaces.contains(&view.id))
-}
-
-async fn export_records(
-    client: &Client,
-    keyspace: &str,
-    can_expire: bool,
-    exporter: &mut Exporter,
-) -> Result<(), Failure> {
-    let mut scan = client.scan(keyspace, "");
-    while let Some(page) = scan.next_page().await? {
-        let lifetimes = if can_expire {
-            deadlines::lifetimes(client, keyspace, &page.records).await?
-        } else {
-            vec![Lifetime::Unlimited; page.records.len()]
-        };
-        for ((key, record), lifetime) in page.records.iter().zip(lifetimes) {
-            let deadline_ms = match lifetime {
-                // The key has expired or was deleted since the scan.
-                Lifetime::Absent => continue,
-                Lifetime::Unlimited => None,
-                Lifetime::Limited { deadline_ms, .. } => Some(deadline_ms),
-            };
-            exporter.write(key, &RecordObject::exported(key, record).with_deadlines(std::iter::repeat(deadline_ms)))?;
-        }
-    }
-    Ok(())
-}
-
-async fn export_database(client: &Client, view: &KeyspaceView, exporter: &mut Exporter) -> Result<(), Failure> {
-    let database = DatabaseId::named(&view.name).filter(|_| view.by_name).ok_or_else(|| {
-        Failure::refused(format_args!("Redis commands do not reach keyspace {}, so a node cannot export it", view.id))
-            .hint("make a backup, and export the keyspace with --from-backup")
-    })?;
-    let run = async |commands| Ok(database::calls::run(client, database, commands).await?);
-    database::export::export(run, |page| exporter.write_redis(page)).await
-}
-
 /// Blocks, and calls `check_running` before each line.
 fn export_backup(
     reader: &BackupReader,
@@ -233,9 +195,9 @@ fn export_backup(
         reader.deleted_later(keyspace, &mut |key| aside.add(key))?;
     }
     if reader.is_redis(keyspace) {
-        let run = async |commands| Ok(reader.redis_call(keyspace, commands)?);
-        let write = |page: &RedisPage| check_running().and_then(|()| exporter.write_redis(page));
-        return Handle::current().block_on(database::export::export(run, write));
+        let run = |commands| Ok(reader.redis_call(keyspace, commands).map_err(Failure::from)?);
+        let mut write = |page: &RedisPage| Ok(check_running().and_then(|()| exporter.write_redis(page))?);
+        return Ok(Handle::current().block_on(export::local_database(&run, &mut write))?);
     }
     reader.scan_with_deadlines(keyspace, |key, record, deadlines_ms| {
         check_running()?;

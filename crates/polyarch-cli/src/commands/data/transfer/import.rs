@@ -3,27 +3,24 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::Args;
-use encoding_rs::Encoding;
+use clap::builder::PossibleValue;
+use clap::{Args, ValueEnum};
+use futures_util::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Client, Error, KeyspaceKind, Refusal, ValueType};
-use polyarch_crdt::document::Declarations;
+use polyarch_client::{Error, KeyspaceKind, Refusal, Session, ValueType};
+use polyarch_transfer::TransferError;
+use polyarch_transfer::from_redis::{self, Address};
+use polyarch_transfer::import::{self, Format, Progress, ReadOptions, Summary, Target};
+use polyarch_transfer::text::{Encoding, parse_encoding};
+use serde::Serialize;
 
-use super::cells::Typing;
-use super::format::{Format, ReadOptions};
-use super::from_redis::{self, Options};
-use super::pipeline::{Pipeline, read_ahead};
-use super::source::{Dialect, Selection};
-use super::summary::Summary;
-use super::target::Target;
-use crate::commands::data::code_page::parse_encoding;
 use crate::commands::data::declarations::declarations_of;
 use crate::commands::data::text::view_of;
 use crate::connection::ConnectionArguments;
 use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
-use crate::terminal::{Output, PathOrStdio, note};
+use crate::terminal::{Output, PathOrStdio, counted, note};
 
 const FILE_ARGUMENTS: [&str; 14] = [
     "infer_types",
@@ -122,7 +119,7 @@ pub(crate) struct Import {
     from_redis: Option<String>,
     /// The file's format [default: recognized from the content]
     #[arg(long, ignore_case = true)]
-    format: Option<Format>,
+    format: Option<FormatName>,
     /// The file's encoding, such as windows-1251, shift_jis or utf-16le [default: recognized from the content]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
@@ -173,16 +170,7 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match (&self.from_redis, &self.keyspace, &self.file) {
-            (Some(url), ..) => from_redis::run(
-                url,
-                Options {
-                    replaces: self.replace,
-                    allows_partial: self.allow_partial,
-                    is_dry_run: self.dry_run,
-                    json: self.json,
-                },
-                connection,
-            ),
+            (Some(url), ..) => self.import_redis(url, connection),
             (None, Some(keyspace), Some(file)) => {
                 self.import_file(keyspace, &PathOrStdio::from(file.as_os_str()), connection)
             }
@@ -194,16 +182,14 @@ impl Import {
         let (input, file_bytes) = place.open()?;
         connection.run(async |connection| {
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
-            let target = self.target(&connection.bulk_client(), keyspace).await?;
-            let (session, progress) = (target.client.clone(), progress_bar(file_bytes));
-            let mut messages = read_ahead(progress.wrap_read(input), place.name(), self.options(), &target);
-            let mut pipeline = Pipeline::new(target, place.name(), progress);
-            let (summary, mut ended) = tokio::select! {
-                ended = pipeline.run(&mut messages) => pipeline.finish(ended).await,
-                signal = stop_signals.next() => {
-                    (pipeline.finish(Ok(())).await.0, Err(Failure::stopped(signal, signal.name())))
-                }
-            };
+            let session = connection.bulk_client().session();
+            let target = self.target(&session, keyspace).await?;
+            let mut progress = TerminalProgress(progress_bar(file_bytes));
+            let input = Box::new(progress.0.wrap_read(input));
+            let stop = stopped(&mut stop_signals);
+            let (summary, ended) = import::run(input, place.name(), self.options(), target, &mut progress, stop).await;
+            progress.0.finish_and_clear();
+            let mut ended = ended.map_err(Failure::from);
             if let Some(concern) = connection.write_concern.filter(|_| ended.is_ok() && !self.dry_run) {
                 // Unchanged records were not written, and may be from an earlier import whose concern was not met.
                 ended = session.await_replication(concern).await.map_err(Failure::from);
@@ -212,9 +198,30 @@ impl Import {
         })
     }
 
-    async fn target(&self, client: &Client, keyspace: &str) -> Result<Target, Failure> {
-        let client = Client::clone(&client.session());
-        let (kind, database) = match (view_of(&client, keyspace).await, DatabaseId::named(keyspace)) {
+    fn import_redis(&self, url: &str, mut connection: ConnectionArguments) -> Result<(), Failure> {
+        let address = Address::parse(url)?;
+        let mut options = from_redis::Options::default();
+        options.replaces = self.replace;
+        options.is_dry_run = self.dry_run;
+        options.concern = connection.take_write_concern().filter(|_| !self.dry_run);
+        connection.run(async |connection| {
+            let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
+            let session = connection.bulk_client().session();
+            let mut progress = TerminalProgress(ProgressBar::hidden());
+            let stop = stopped(&mut stop_signals);
+            let (summary, ended) = from_redis::run(address, &session, options, &mut progress, stop).await;
+            progress.0.finish_and_clear();
+            summary.notes().for_each(|text| note(&text));
+            if let Err(error) = ended {
+                return Err(Failure::from(error).after(summary.stopped()).or_hint("the import is safe to repeat"));
+            }
+            self.print_total(&summary, &summary.total())?;
+            Ok(summary.check_is_complete(self.allow_partial)?)
+        })
+    }
+
+    async fn target(&self, session: &Session, keyspace: &str) -> Result<Target, Failure> {
+        let (kind, database) = match (view_of(session, keyspace).await, DatabaseId::named(keyspace)) {
             (Ok(view), _) => (view.kind, DatabaseId::named(&view.name).filter(|_| view.id.is_redis() && view.by_name)),
             // The first Redis command creates the keyspace.
             (Err(Error::Refused(Refusal::UnknownKeyspace(_))), Some(database)) => (KeyspaceKind::Lww, Some(database)),
@@ -226,41 +233,38 @@ impl Import {
             return Err(Failure::usage(format_args!("--key-field produces documents, but this is a {kind} keyspace"))
                 .hint("select the column or field with the values with --value-field NAME"));
         }
-        let declarations =
-            if kind == KeyspaceKind::Doc { declarations_of(&client, keyspace).await? } else { Declarations::NONE };
-        Ok(Target {
-            client,
-            declarations,
-            keyspace: keyspace.to_owned(),
-            kind,
-            database,
-            replaces: self.replace,
-            merges: self.merge,
-            is_dry_run: self.dry_run,
-        })
+        let mut target = Target::new(session, keyspace, kind);
+        if kind == KeyspaceKind::Doc {
+            target.declarations = declarations_of(session, keyspace).await?;
+        }
+        target.database = database;
+        target.replaces = self.replace;
+        target.merges = self.merge;
+        target.is_dry_run = self.dry_run;
+        Ok(target)
     }
 
     fn options(&self) -> ReadOptions {
-        let selection = Selection { key: self.key_field.clone(), value: self.value_field.clone() };
-        let has_quotes = (self.quotes || self.no_quotes).then_some(self.quotes);
-        let dialect = Dialect { delimiter: self.delimiter, has_quotes, header_line: self.header_line };
-        let decimal_mark = self.decimal_mark.as_ref().and_then(|mark| mark.parse().ok());
-        let typing =
-            Typing { declarations: None, infers: self.infer_types, decimal_mark, utc_offset: self.utc_offset.clone() };
-        ReadOptions { format: self.format, encoding: self.encoding, dialect, selection, typing }
+        let mut options = ReadOptions::default();
+        options.format = self.format.map(|FormatName(format, ..)| format);
+        options.encoding = self.encoding;
+        options.selection.key = self.key_field.clone();
+        options.selection.value = self.value_field.clone();
+        options.dialect.delimiter = self.delimiter;
+        options.dialect.has_quotes = (self.quotes || self.no_quotes).then_some(self.quotes);
+        options.dialect.header_line = self.header_line;
+        options.typing.infers = self.infer_types;
+        options.typing.decimal_mark = self.decimal_mark.as_ref().and_then(|mark| mark.parse().ok());
+        options.typing.utc_offset = self.utc_offset.clone();
+        options
     }
 
     fn report(&self, summary: &Summary, ended: Result<(), Failure>) -> Result<(), Failure> {
         summary.notes().for_each(|text| note(&text));
         match ended {
-            Ok(()) if self.json => {
-                let mut output = Output::stdout();
-                output.json(summary).and_then(|()| output.flush())?;
-                summary.check_is_complete(self.replace, self.allow_partial)
-            }
             Ok(()) => {
-                note(&summary.total());
-                summary.check_is_complete(self.replace, self.allow_partial)
+                self.print_total(summary, &summary.total())?;
+                Ok(summary.check_is_complete(self.replace, self.allow_partial)?)
             }
             Err(failure @ Failure::Reported { status: Status::Usage, .. }) if summary.records == 0 => Err(failure),
             Err(failure) if self.dry_run => Err(failure.after(summary.stopped())),
@@ -269,6 +273,70 @@ impl Import {
             }
         }
     }
+
+    fn print_total(&self, summary: &impl Serialize, total: &str) -> Result<(), Failure> {
+        if self.json {
+            let mut output = Output::stdout();
+            return output.json(summary).and_then(|()| output.flush());
+        }
+        note(total);
+        Ok(())
+    }
+}
+
+/// A value of `--format`, with its name and its aliases.
+#[derive(Debug, Clone, Copy)]
+struct FormatName(Format, &'static str, &'static [&'static str]);
+
+impl ValueEnum for FormatName {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[
+            Self(Format::Jsonl, "jsonl", &["ndjson", "json-lines"]),
+            Self(Format::Array, "array", &["json-array"]),
+            Self(Format::Map, "map", &["json-map"]),
+            Self(Format::Json, "json", &[]),
+            Self(Format::Csv, "csv", &[]),
+            Self(Format::Tsv, "tsv", &[]),
+            Self(Format::Etcd, "etcd", &[]),
+            Self(Format::Couchdb, "couchdb", &[]),
+            Self(Format::Consul, "consul", &[]),
+        ]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        let Self(_, name, aliases) = *self;
+        Some(PossibleValue::new(name).aliases(aliases))
+    }
+}
+
+struct TerminalProgress(ProgressBar);
+
+impl Progress for TerminalProgress {
+    fn note(&mut self, message: &str) {
+        self.0.suspend(|| note(message));
+    }
+
+    fn set_count(&mut self, count: u64, noun: &str) {
+        if !self.0.is_hidden() {
+            self.0.set_message(counted(count, noun));
+        }
+    }
+
+    fn set_total(&mut self, keys: u64) {
+        self.0 = progress_bar(Some(keys));
+    }
+
+    fn advance(&mut self) {
+        self.0.inc(1);
+    }
+}
+
+/// Completes at the next signal.
+fn stopped(signals: &mut StopSignals) -> LocalBoxFuture<'_, TransferError> {
+    Box::pin(async {
+        let signal = signals.next().await;
+        Failure::stopped(signal, signal.name()).into()
+    })
 }
 
 fn parse_offset(text: &str) -> Result<String, &'static str> {
@@ -285,7 +353,7 @@ fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
 }
 
 /// Drawn on stderr, and only on a terminal. The position counts Redis keys, or bytes before decompression.
-pub(super) fn progress_bar(total: Option<u64>) -> ProgressBar {
+fn progress_bar(total: Option<u64>) -> ProgressBar {
     let (progress, template) = match total {
         Some(total) => (ProgressBar::new(total), "{bar:40} {percent:>3}%  {msg}  {eta} left"),
         None => (ProgressBar::new_spinner(), "{spinner} {msg}  {elapsed}"),

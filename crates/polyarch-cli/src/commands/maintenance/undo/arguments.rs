@@ -10,8 +10,7 @@ use polyarch_undo::{SelectedField, Selection};
 use super::now_ms;
 use crate::commands::data::declarations::check_field;
 use crate::failure::Failure;
-use crate::json::scanner::quoted;
-use crate::terminal::moment;
+use crate::terminal::{moment, quoted};
 use crate::times::parse_stop_time;
 
 /// A period may end with the current minute.

@@ -5,14 +5,13 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use polyarch_redis::Invocation;
-use polyarch_undo::{KeyHistory, KeyName, Replay};
+use polyarch_transfer::export;
+use polyarch_transfer::json::RedisLine;
+use polyarch_undo::{KeyName, Replay};
 
-use crate::commands::data::transfer::database::export::export;
 use crate::commands::data::transfer::destination::Destination;
 use crate::failure::Failure;
 use crate::json::RecordObject;
-use crate::json::redis::{RedisLine, RedisPage};
 use crate::terminal::PathOrStdio;
 
 /// Writes the file `KEYSPACE.jsonl` for each keyspace of the keys. The file of an earlier run stays.
@@ -39,7 +38,8 @@ pub(super) async fn write(directory: &Path, replay: &Replay, names: &[&KeyName])
         for name in keys {
             let key = &replay.keys[name];
             if keyspace.is_redis() {
-                read_redis(key, |page| file.write(&RedisLine::of(page))).await?;
+                let source = |commands| Ok(key.read_old(commands));
+                export::local_database(&source, &mut |page| Ok(file.write(&RedisLine::of(page))?)).await?;
             } else {
                 for (view, deadline_ms) in key.old_values(&keyspace.declarations.required) {
                     let line = RecordObject::exported_view(&name.1, &view);
@@ -50,12 +50,4 @@ pub(super) async fn write(directory: &Path, replay: &Replay, names: &[&KeyName])
         file.finish()?;
     }
     Ok(())
-}
-
-/// Passes the old value of a Redis key to `visit`, a page at a time.
-pub(super) async fn read_redis(
-    key: &KeyHistory,
-    visit: impl FnMut(&RedisPage) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    export(async |commands: Vec<Invocation>| Ok(key.read_old(commands)), visit).await
 }

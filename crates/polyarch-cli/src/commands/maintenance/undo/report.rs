@@ -5,8 +5,7 @@ use polyarch_undo::{KeyName, KeyOutcome, Outcomes, Replay};
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::json::scanner::quoted;
-use crate::terminal::{Output, counted, escaped, note};
+use crate::terminal::{Output, counted, escaped, note, quoted};
 
 #[derive(Serialize)]
 struct KeyObject<'a> {

@@ -6,8 +6,7 @@ use polyarch_protocol::catalog::Catalog;
 use polyarch_undo::{Dropped, SelectedKeyspace, Setting};
 
 use crate::failure::Failure;
-use crate::json::scanner::quoted;
-use crate::terminal::counted;
+use crate::terminal::{counted, quoted};
 
 /// Restores the missing settings, and the keyspace itself if it is absent.
 #[deny(clippy::wildcard_enum_match_arm)]

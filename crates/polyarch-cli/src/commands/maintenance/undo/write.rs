@@ -6,14 +6,10 @@ use bytes::Bytes;
 use polyarch_client::redis::{DatabaseId, Invocation, Value};
 use polyarch_client::{Batch, Client, Dot, Error, RefusalKind, Uuid};
 use polyarch_protocol::commit::{Commit, Condition, KeyExpiry};
+use polyarch_transfer::import::merge_stream;
 use polyarch_undo::{KeyHistory, Requests, SelectedKeyspace, Unsafe};
 
-use super::old_values;
-use crate::commands::data::transfer::database::elements::Elements;
-use crate::commands::data::transfer::database::target::{Outcome, Target};
-use crate::commands::data::transfer::database::{Deadline, Key};
 use crate::failure::Failure;
-use crate::json::redis::{RedisPage, Type};
 
 pub(super) struct KeyWriter<'a> {
     pub(super) client: &'a Client,
@@ -96,18 +92,11 @@ impl KeyWriter<'_> {
 
     /// An import adds only what is missing, and only if the stream has nothing else.
     async fn import_stream(&self) -> Result<(), Stop> {
-        let mut elements = Elements::default();
-        let mut deadline = Deadline::Never;
-        let collect = |page: &RedisPage| {
-            deadline = page.deadline_ms.map_or(Deadline::Never, Deadline::At);
-            elements.extend(page.elements.clone()).map_err(|error| Failure::system("write a stream to $TMPDIR", &error))
-        };
-        old_values::read_redis(self.key, collect).await.map_err(Stop::Failed)?;
-        let target = Target { client: self.client.clone(), replaces: false, merges: true, is_dry_run: false };
-        let key = Key { database: self.database()?, name: self.name.clone(), deadline };
-        match target.import(&key, Type::Stream, elements).await.map_err(Stop::Failed)? {
-            Outcome::Put => Ok(()),
-            _ => Err(Stop::Rejected(Unsafe::Stream.to_string())),
+        let source = |commands| Ok(self.key.read_old(commands));
+        match merge_stream(&source, self.client, self.database()?, self.name.clone()).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Stop::Rejected(Unsafe::Stream.to_string())),
+            Err(error) => Err(Stop::Failed(error.into())),
         }
     }
 

@@ -1,0 +1,260 @@
+//! The types of a table's columns, and the JSON values of their cells.
+
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::document::{self, Declarations, ValueType, member_path};
+use serde_json::Value;
+
+use crate::text::quoted;
+
+/// Longer strings of digits are codes, such as the numbers of accounts.
+const INFERRED_DIGITS_MAX: usize = 15;
+/// The most columns that a note names.
+const NAMED_MAX: usize = 10;
+
+/// What the user and the keyspace specify about types.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Typing {
+    /// `None` unless the keyspace has documents.
+    pub(crate) declarations: Option<Declarations>,
+    /// Whether values without a declared type get an inferred one.
+    pub infers: bool,
+    /// The decimal mark of numbers, `.` or `,`.
+    pub decimal_mark: Option<char>,
+    /// The offset of times that have none, such as `+01:00`.
+    pub utc_offset: Option<String>,
+}
+
+/// Converts the cells of one column.
+#[derive(Debug, Clone)]
+pub(super) struct Column {
+    name: String,
+    declared: Option<ValueType>,
+    /// Whether only `@sum` declares it, which allows other values.
+    is_lenient: bool,
+    /// The type that all cells so far suggest.
+    suggested: Option<ValueType>,
+    /// Countries with a decimal comma have other delimiters.
+    is_comma_separated: bool,
+    /// Whether a number was read with a decimal point, and with a decimal comma.
+    marks: [bool; 2],
+    /// Whether a cell's text is not its number in JSON, or may not be.
+    is_localized: bool,
+}
+
+impl Column {
+    pub(super) fn new(name: &str, is_key: bool, delimiter: u8, typing: &Typing) -> Self {
+        let path = member_path("", name);
+        let declarations = typing.declarations.as_ref();
+        Self {
+            name: name.to_owned(),
+            declared: declarations.and_then(|all| all.type_of(&path)),
+            is_lenient: declarations.is_some_and(|all| all.types.at(&path).is_none()),
+            suggested: (is_key && !typing.infers).then_some(ValueType::String),
+            is_comma_separated: delimiter == b',',
+            marks: [false; 2],
+            is_localized: false,
+        }
+    }
+
+    /// Gives a column without a declaration the type that all its cells have suggested.
+    pub(super) fn infer(&mut self) {
+        self.is_lenient &= self.declared.is_some();
+        self.declared = self.declared.or(self.suggested);
+    }
+
+    /// An empty cell of another type than a string is `null`.
+    pub(super) fn value(&mut self, cell: &str, typing: &Typing) -> Result<Value, String> {
+        let text = cell.trim();
+        let value = match self.declared {
+            None => {
+                self.observe(text, typing);
+                return Ok(cell.into());
+            }
+            Some(ValueType::Text | ValueType::String) => return Ok(cell.into()),
+            Some(_) if text.is_empty() && !self.is_lenient => return Ok(Value::Null),
+            Some(ValueType::Boolean) => {
+                boolean(text).or_else(|| ["0", "1"].contains(&text).then_some(text == "1")).map(Value::from)
+            }
+            Some(ValueType::Time) => time(text, typing.utc_offset.as_deref()),
+            Some(_) if typing.decimal_mark.is_none() && self.is_ambiguous(text) => {
+                return Err(format!(
+                    "column {}: {} can have a decimal mark or a separator of thousands; name the decimal mark with \
+                     --decimal-mark",
+                    quoted(&self.name),
+                    quoted(text)
+                ));
+            }
+            Some(_) => {
+                self.note_mark(text);
+                plain_number(text, typing.decimal_mark).as_deref().and_then(exact_number)
+            }
+        };
+        match (value, self.declared) {
+            (Some(value), Some(declared)) if declared.fits(&value) => Ok(value),
+            (_, Some(declared)) if !self.is_lenient => Err(self.misfit(declared, text)),
+            _ => Ok(cell.into()),
+        }
+    }
+
+    fn misfit(&self, declared: ValueType, text: &str) -> String {
+        let has_no_offset = declared == ValueType::Time && time(text, Some("Z")).is_some();
+        let remedy = if has_no_offset { ". Name the offset of such times with --utc-offset" } else { "" };
+        let expected = declared.description();
+        format!(
+            "column {} has the type {declared}, so it needs {expected}; found {}{remedy}",
+            quoted(&self.name),
+            quoted(text)
+        )
+    }
+
+    /// `1,234` is a thousand in English, and little more than one in German.
+    fn is_ambiguous(&self, text: &str) -> bool {
+        let readings = ['.', ','].map(|mark| plain_number(text, Some(mark)));
+        let expects_point = self.is_comma_separated || self.marks[0];
+        (!expects_point || text.contains(',')) && matches!(&readings, [Some(one), Some(other)] if one != other)
+    }
+
+    fn note_mark(&mut self, text: &str) {
+        let [with_point, with_comma] = ['.', ','].map(|mark| plain_number(text, Some(mark)));
+        if with_point != with_comma {
+            self.marks[usize::from(with_point.is_none())] = true;
+        }
+    }
+
+    fn observe(&mut self, text: &str, typing: &Typing) {
+        if text.is_empty() || self.suggested == Some(ValueType::String) {
+            return;
+        }
+        self.is_localized |= plain_number(text, typing.decimal_mark).is_some_and(|plain| plain != text)
+            || (typing.decimal_mark.is_none() && self.is_ambiguous(text));
+        // Without a stated mark, several dots are more likely an address or a version.
+        let is_dotted = typing.decimal_mark.is_none() && text.matches('.').count() > 1 && !text.contains(',');
+        let is_quantity = |number: String| {
+            let digits = number.trim_start_matches('-');
+            let whole = digits.split('.').next().unwrap_or_default();
+            let is_code = whole.len() > INFERRED_DIGITS_MAX || (whole.len() > 1 && whole.starts_with('0'));
+            !is_code && whole.bytes().all(|byte| byte.is_ascii_digit())
+        };
+        let own = match text {
+            _ if boolean(text).is_some() => ValueType::Boolean,
+            _ if !is_dotted && plain_number(text, typing.decimal_mark).is_some_and(is_quantity) => ValueType::Number,
+            _ => ValueType::String,
+        };
+        self.suggested =
+            Some(if self.suggested.is_none_or(|earlier| earlier == own) { own } else { ValueType::String });
+    }
+}
+
+/// A file has one decimal mark. With both, `1.200` was probably meant as a thousand and more.
+pub(super) fn check_marks(columns: &[Column], typing: &Typing) -> Result<(), String> {
+    match [0, 1].map(|mark| columns.iter().find(|column| column.marks[mark])) {
+        [Some(point), Some(comma)] if typing.decimal_mark.is_none() => Err(format!(
+            "column {} has a decimal comma, and column {} was read with a decimal point; import the file again with \
+             --replace and --decimal-mark",
+            quoted(&comma.name),
+            quoted(&point.name)
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// What turns the columns of [`numeric_names`] into numbers.
+pub(super) fn remedy(columns: &[Column]) -> &'static str {
+    if columns.iter().any(|one| one.is_localized && one.suggested == Some(ValueType::Number)) {
+        return "import the file again with --replace --infer-types. A later type cannot read their separators";
+    }
+    "run `polyarch keyspace type`, or import the file again with --replace --infer-types"
+}
+
+/// The names of the columns without a type whose cells are all numbers.
+pub(super) fn numeric_names(columns: &[Column]) -> Option<String> {
+    let numeric = columns.iter().filter(|one| one.declared.is_none() && one.suggested == Some(ValueType::Number));
+    let mut names: Vec<String> = numeric.map(|one| quoted(&one.name)).take(NAMED_MAX + 1).collect();
+    if let Some(last) = names.get_mut(NAMED_MAX) {
+        *last = "and more".to_owned();
+    }
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// A JSON number, or a decimal string if that would lose digits.
+pub(crate) fn exact_number(text: &str) -> Option<Value> {
+    let exact = Decimal::parse(text.as_bytes())?;
+    let nearest = exact.to_json();
+    Some(if Decimal::of_json(&nearest) == exact { document::normalized(nearest.into()) } else { text.into() })
+}
+
+/// A number with a decimal point, and without separators of thousands.
+fn plain_number(text: &str, mark: Option<char>) -> Option<String> {
+    let Some(mark) = mark else { return plain_number(text, Some('.')).or_else(|| plain_number(text, Some(','))) };
+    let (whole, fraction) =
+        text.split_once(mark).map_or((text, String::new()), |(whole, rest)| (whole, format!(".{rest}")));
+    let groups: Vec<&str> = whole.split(['.', ',', '\'', '\u{2019}', '\u{a0}', '\u{202f}']).collect();
+    let first = groups[0].trim_start_matches('-');
+    let is_grouped =
+        (1..=3).contains(&first.len()) && !first.starts_with('0') && groups[1..].iter().all(|group| group.len() == 3);
+    let plain = groups.concat() + &fraction;
+    ((groups.len() == 1 || is_grouped) && Decimal::is_valid(plain.as_bytes())).then_some(plain)
+}
+
+fn boolean(text: &str) -> Option<bool> {
+    text.to_ascii_lowercase().parse().ok()
+}
+
+/// Databases print a space before the time of day, and PostgreSQL prints only the hours of an offset.
+fn time(text: &str, offset: Option<&str>) -> Option<Value> {
+    let text = text.replacen(' ', "T", 1);
+    let ends = ["", ":00"]
+        .into_iter()
+        .flat_map(|seconds| [seconds.to_owned(), format!("{seconds}{}", offset.unwrap_or_default())]);
+    ends.map(|end| Value::from(format!("{text}{end}"))).find(|value| ValueType::Time.fits(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The JSON of a column's cells after both passes, or the first error.
+    fn inferred(delimiter: u8, decimal_mark: Option<char>, cells: &str) -> String {
+        let typing = Typing { infers: true, decimal_mark, ..Typing::default() };
+        let mut column = Column::new("a", false, delimiter, &typing);
+        cells.split('|').for_each(|cell| _ = column.value(cell, &typing).unwrap());
+        column.infer();
+        let values: Result<Value, _> = cells.split('|').map(|cell| column.value(cell, &typing)).collect();
+        check_marks(&[column], &typing).and(values).map_or_else(|error| error, |values| values.to_string())
+    }
+
+    #[test]
+    fn a_column_is_typed_as_a_whole_and_codes_stay_text() {
+        assert_eq!(inferred(b',', None, "9.99||-0.5|1,234.50|1.234"), "[9.99,null,-0.5,1234.5,1.234]");
+        assert_eq!(inferred(b';', None, "9,99|1.234,50|0,125"), "[9.99,1234.5,0.125]");
+        assert_eq!(inferred(b';', Some(','), "1.234|1,234"), "[1234,1.234]");
+        assert_eq!(inferred(b',', None, "TRUE|false"), "[true,false]");
+        for code in [
+            "01067",
+            "4111111111111111",
+            "+4930123",
+            "12E3",
+            "192.168.100.200",
+            "NaN",
+            "n/a",
+            "8-15",
+            "E0000012",
+            "000000",
+        ] {
+            assert_eq!(inferred(b',', None, &format!("1|{code}")), format!(r#"["1","{code}"]"#));
+        }
+        for (delimiter, ambiguous) in
+            [(b',', "1,234"), (b';', "1.234"), (b'\t', "1.200"), (b',', "1.234|12,50"), (b';', "1.5|1,5")]
+        {
+            assert!(inferred(delimiter, None, ambiguous).contains("--decimal-mark"));
+        }
+    }
+
+    #[test]
+    fn a_time_needs_an_offset_of_its_own_or_a_stated_one() {
+        assert_eq!(time("2026-03-01 09:30:00+01", None), Some("2026-03-01T09:30:00+01:00".into()));
+        assert_eq!(time("2026-03-01 09:30", Some("Z")), Some("2026-03-01T09:30:00Z".into()));
+        assert_eq!([time("2026-03-01 09:30:00", None), time("03/01/2026", Some("Z"))], [None, None]);
+    }
+}

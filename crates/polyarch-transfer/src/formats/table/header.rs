@@ -1,0 +1,180 @@
+//! Detection of a table's header and delimiter.
+
+use csv::{ByteRecord, ReaderBuilder};
+
+use crate::error::InputError;
+use crate::formats::source::{Dialect, Selection};
+use crate::text::quoted;
+
+const DELIMITERS: [u8; 4] = *b",;\t|";
+/// The header must be within this many rows of the start, unless the user gives its line.
+const SAMPLE_ROWS: usize = 50;
+
+/// A row that has the selected columns when it is split at `delimiter`.
+pub(super) struct Header {
+    pub(super) offset: usize,
+    pub(super) delimiter: u8,
+    pub(super) is_padded: bool,
+    is_single_column: bool,
+    names: Vec<String>,
+}
+
+impl Header {
+    /// Finds the header in the first bytes of a file.
+    pub(super) fn find(sample: &[u8], dialect: Dialect, selection: &Selection) -> Result<Self, InputError> {
+        let delimiters = dialect.delimiter.as_ref().map_or(&DELIMITERS[..], std::slice::from_ref);
+        let has_quotes = dialect.has_quotes != Some(false);
+        let mut found: Vec<Self> = match dialect.header_line {
+            None => delimiters.iter().flat_map(|at| Self::candidates(sample, *at, has_quotes, selection)).collect(),
+            Some(line) => Self::on_line(sample, line, delimiters, has_quotes, selection)?,
+        };
+        // A title can consist of the key column's name, so rows with several columns come first.
+        found.sort_by_key(|header| (header.is_single_column, header.offset));
+        match &found[..] {
+            [] => Err(no_header(sample, delimiters, selection)),
+            [one, other, ..] if one.offset == other.offset && !other.is_single_column => {
+                let (line, [one, other]) = (one.line(sample), [one, other].map(|h| quoted([h.delimiter])));
+                let cause = format!("the file is ambiguous: both {one} and {other} could be the header's delimiter");
+                Err(InputError::new(line, cause).hint("select one with --delimiter"))
+            }
+            [first, others @ ..] => {
+                if dialect.header_line.is_none() {
+                    first.check_is_only(others, sample)?;
+                    first.check_title(sample, has_quotes)?;
+                }
+                Ok(found.swap_remove(0))
+            }
+        }
+    }
+
+    fn candidates(sample: &[u8], delimiter: u8, has_quotes: bool, selection: &Selection) -> Vec<Self> {
+        let candidate = |row: ByteRecord| {
+            let has = |name: &str| row.iter().any(|cell| is_named(name_of(cell).trim_matches('"'), name));
+            let names = || row.iter().filter(|cell| !cell.trim_ascii().is_empty());
+            let plain = |cell| name_of(cell).trim_matches(['"', '\u{feff}']).to_lowercase();
+            (has(selection.key_name()) && selection.value_name().is_none_or(has)).then(|| Self {
+                offset: offset_of(&row, sample),
+                delimiter,
+                is_single_column: names().count() == 1,
+                is_padded: names().any(|cell| cell.starts_with(b" ") || cell.ends_with(b" ")),
+                names: names().map(plain).collect(),
+            })
+        };
+        first_rows(sample, delimiter, has_quotes).filter_map(candidate).collect()
+    }
+
+    /// The candidates that start on `line`.
+    fn on_line(
+        sample: &[u8],
+        line: u64,
+        delimiters: &[u8],
+        has_quotes: bool,
+        selection: &Selection,
+    ) -> Result<Vec<Self>, InputError> {
+        let start = line_starts(sample).nth((line - 1) as usize).unwrap_or(sample.len());
+        let found = delimiters.iter().flat_map(|at| Self::candidates(&sample[start..], *at, has_quotes, selection));
+        let found: Vec<Self> =
+            found.filter(|header| header.offset == 0).map(|header| Self { offset: start, ..header }).collect();
+        if found.is_empty() {
+            let wanted: Vec<String> =
+                [selection.key_name()].into_iter().chain(selection.value_name()).map(quoted).collect();
+            let error = InputError::new(line, format_args!("this line is not a header with {}", wanted.join(" and ")));
+            return Err(error.hint("--header-line counts from 1, and the header must be in the first 256 KiB"));
+        }
+        Ok(found)
+    }
+
+    fn line(&self, sample: &[u8]) -> u64 {
+        line_at(&sample[..self.offset])
+    }
+
+    /// Fails if another row could be the header. A repetition of this row is no alternative.
+    fn check_is_only(&self, others: &[Self], sample: &[u8]) -> Result<(), InputError> {
+        let Some(other) = others.iter().find(|other| !other.is_single_column && other.names != self.names) else {
+            return Ok(());
+        };
+        let (one, other) = (self.line(sample), other.line(sample));
+        let cause = format!("the file is ambiguous: both line {one} and line {other} could be the header");
+        Err(InputError::new(one, cause).hint(format_args!("use --header-line {one} or --header-line {other}")))
+    }
+
+    /// Fails if a row above the header fills most of its columns, as a record does.
+    fn check_title(&self, sample: &[u8], has_quotes: bool) -> Result<(), InputError> {
+        let is_record = |row: &ByteRecord| {
+            let filled = row.iter().filter(|cell| !cell.trim_ascii().is_empty()).count();
+            filled > 1 && 2 * filled > self.names.len() && row.len() >= self.names.len()
+        };
+        let Some(row) = first_rows(&sample[..self.offset], self.delimiter, has_quotes).find(is_record) else {
+            return Ok(());
+        };
+        let header = self.line(sample);
+        let cause =
+            format!("the file is ambiguous: this row is either a record or a title above the header on line {header}");
+        Err(InputError::new(line_at(&sample[..offset_of(&row, sample)]), cause).hint(format_args!(
+            "use --header-line {header} to skip the lines above it, or put the header on the first line to import them"
+        )))
+    }
+}
+
+/// The offset of each line. Lines end with LF, CRLF or CR.
+fn line_starts(text: &[u8]) -> impl Iterator<Item = usize> + '_ {
+    let is_start =
+        |at: &usize| *at == 0 || text[at - 1] == b'\n' || (text[at - 1] == b'\r' && text.get(*at) != Some(&b'\n'));
+    (0..=text.len()).filter(is_start)
+}
+
+/// The number of the line that follows `text`.
+pub(super) fn line_at(text: &[u8]) -> u64 {
+    line_starts(text).count() as u64
+}
+
+/// The offset of a row's first byte. The position of a record includes the line breaks before it.
+fn offset_of(row: &ByteRecord, sample: &[u8]) -> usize {
+    let position = row.position().map_or(0, |position| position.byte() as usize);
+    position + sample[position..].iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count()
+}
+
+fn first_rows(sample: &[u8], delimiter: u8, has_quotes: bool) -> impl Iterator<Item = ByteRecord> + '_ {
+    let mut builder = ReaderBuilder::new();
+    builder.delimiter(delimiter).quoting(has_quotes).has_headers(false).flexible(true);
+    builder.from_reader(sample).into_byte_records().map_while(Result::ok).take(SAMPLE_ROWS)
+}
+
+fn no_header(sample: &[u8], delimiters: &[u8], selection: &Selection) -> InputError {
+    let rows = delimiters.iter().flat_map(|delimiter| first_rows(sample, *delimiter, true).take(5));
+    let width = |row: &ByteRecord| row.iter().filter(|cell| !cell.is_empty()).count();
+    let widest = rows.reduce(|best, row| if width(&row) > width(&best) { row } else { best });
+    let text = sample.trim_ascii_start();
+    let mut lines = text.split(|byte| matches!(byte, b'\r' | b'\n')).filter(|line| !line.is_empty());
+    let first = quoted(lines.next().unwrap_or_default());
+    let error = |cause: String| InputError::new(line_at(&sample[..sample.len() - text.len()]), cause);
+    if lines.take(5).any(|line| line.starts_with(b"{") || line.starts_with(b"[")) {
+        return error(format!("{first} precedes the JSON")).hint("JSON has no comments or titles; remove the line");
+    }
+    let is_table = |row: &ByteRecord| width(row) > 1 || row.iter().any(|cell| is_named(name_of(cell), "key"));
+    let Some(row) = widest.filter(|row| is_table(row) || !selection.is_default()) else {
+        return error(format!("unknown format: {first} is neither JSON nor the header of a table")).hint(
+            "write one record per line, as {\"key\": \"a\", \"value\": \"one\"}, or as CSV under the header `key,value`; \
+             `polyarch import --help` lists all formats",
+        );
+    };
+    let line = line_at(&sample[..offset_of(&row, sample)]);
+    let found = row.iter().take(12).map(quoted).collect::<Vec<_>>().join(", ");
+    if selection.is_default() {
+        let cause = format!("the columns are ambiguous: no header has both `key` and `value`; this row has {found}");
+        return InputError::new(line, cause).hint(
+            "if the row is a header, use --key-field NAME to import each row as a document, and add --value-field NAME \
+             to import only one column. Otherwise add the header `key,value`",
+        );
+    }
+    let wanted: Vec<String> = [selection.key_name()].into_iter().chain(selection.value_name()).map(quoted).collect();
+    InputError::new(line, format_args!("no header has {}; this row has {found}", wanted.join(" and ")))
+}
+
+pub(super) fn name_of(cell: &[u8]) -> &str {
+    str::from_utf8(cell).unwrap_or_default().trim()
+}
+
+pub(super) fn is_named(column: &str, name: &str) -> bool {
+    column.to_lowercase() == name.trim().to_lowercase()
+}

@@ -1,0 +1,274 @@
+//! The reader for CSV and TSV: converts rows to records.
+
+pub(crate) mod cells;
+mod header;
+mod rows;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Seek, Write};
+
+use bytes::Bytes;
+use csv::ByteRecord;
+use polyarch_model::plural;
+use serde::Serializer as _;
+
+use self::cells::{Column, Typing, check_marks, numeric_names, remedy};
+use self::header::{Header, is_named, line_at, name_of};
+use self::rows::Rows;
+use super::source::{Dialect, Selection, Sink};
+use crate::error::InputError;
+use crate::json::input::{Content, Entry, checked_key};
+use crate::text::quoted;
+
+/// The header must be within this many bytes of the start.
+const SAMPLE_BYTES: u64 = 256 << 10;
+
+pub(super) fn read(
+    mut input: impl BufRead,
+    dialect: Dialect,
+    selection: &Selection,
+    typing: &Typing,
+    sink: &mut impl Sink,
+) -> Result<(), InputError> {
+    if !typing.infers {
+        let types = read_rows(input, dialect, selection, typing, None, sink)?;
+        if let Some(names) = numeric_names(&types).filter(|_| typing.declarations.is_some()) {
+            sink.note(format!(
+                "the numbers in {names} are stored as strings; to compare and add them, {}",
+                remedy(&types)
+            ));
+        }
+        return Ok(());
+    }
+    // The last cell can change the type of its column, and a pipe can be read only once.
+    let failed = |error| InputError::new(1, format_args!("cannot use a temporary file for --infer-types: {error}"));
+    let mut copy = tempfile::tempfile().map_err(failed)?;
+    let copying = BufReader::new(Copying { input: &mut input, copy: &copy });
+    let mut types = read_rows(copying, dialect, selection, typing, None, &mut Discarding)?;
+    if let Some(names) = numeric_names(&types) {
+        sink.note(format!("reading {names} as numbers"));
+    }
+    types.iter_mut().for_each(Column::infer);
+    copy.rewind().map_err(failed)?;
+    read_rows(BufReader::new(copy), dialect, selection, typing, Some(types), sink).map(drop)
+}
+
+/// A reader that also writes its bytes to a file.
+struct Copying<'a> {
+    input: &'a mut dyn Read,
+    copy: &'a File,
+}
+
+impl Read for Copying<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        let len = self.input.read(buffer)?;
+        self.copy.write_all(&buffer[..len]).map(|()| len)
+    }
+}
+
+struct Discarding;
+
+impl Sink for Discarding {
+    fn record(&mut self, _: u64, _: Entry) -> Result<(), InputError> {
+        Ok(())
+    }
+
+    fn note(&mut self, _: String) {}
+}
+
+/// Returns the columns, with the types that their cells suggest. `types` are those of an earlier pass.
+fn read_rows(
+    mut input: impl BufRead,
+    dialect: Dialect,
+    selection: &Selection,
+    typing: &Typing,
+    types: Option<Vec<Column>>,
+    sink: &mut impl Sink,
+) -> Result<Vec<Column>, InputError> {
+    let mut sample = Vec::new();
+    if let Err(error) = input.by_ref().take(SAMPLE_BYTES).read_to_end(&mut sample) {
+        return Err(InputError::new(line_at(&sample), error));
+    }
+    if sample.trim_ascii().is_empty() && input.fill_buf().is_ok_and(<[u8]>::is_empty) {
+        return Ok(Vec::new());
+    }
+    let header = Header::find(&sample, dialect, selection)?;
+    let (title, rest) = sample.split_at(header.offset);
+    let mut rows =
+        Rows::new(rest.chain(input), title, header.delimiter, header.is_padded, dialect.has_quotes != Some(false));
+    let mut cells = ByteRecord::new();
+    let Some(line) = rows.next(&mut cells)? else { return Ok(Vec::new()) };
+    let mut columns = Columns::new(&cells, selection).map_err(|cause| InputError::new(line, cause))?;
+    let typed = |(at, name): (usize, &String)| Column::new(name, at == columns.key, header.delimiter, typing);
+    columns.types = types.unwrap_or_else(|| columns.names.iter().enumerate().map(typed).collect());
+    if !title.trim_ascii().is_empty() {
+        sink.note(format!("the header is on line {line}; the lines above it are not imported"));
+    }
+    if header.is_padded {
+        sink.note("the header has spaces around its names, so spaces around unquoted cells are removed".to_owned());
+    }
+    let mut is_first = true;
+    while let Some(line) = rows.next(&mut cells)? {
+        if std::mem::take(&mut is_first) && is_rule(&cells, header.delimiter) {
+            sink.note(format!("line {line} underlines the header and is not imported"));
+            continue;
+        }
+        if dialect.has_quotes.is_none() {
+            check_quotes(&cells, header.delimiter, line)?;
+        }
+        if columns.is_header(&cells, line, sink)? {
+            continue;
+        }
+        let entry = columns.entry(&cells, line, typing, sink)?;
+        check_marks(&columns.types, typing).map_err(|cause| InputError::new(line, cause))?;
+        sink.record(line, entry)?;
+    }
+    if rows.has_converted_breaks() {
+        sink.note("CRLF line breaks inside cells are read as LF".to_owned());
+    }
+    Ok(columns.types)
+}
+
+/// Whether a row is the line of dashes under the header of a Markdown table or of a database shell's output.
+fn is_rule(cells: &ByteRecord, delimiter: u8) -> bool {
+    let dashes_min = if delimiter == b'|' { 1 } else { 2 };
+    cells.iter().map(<[u8]>::trim_ascii).filter(|cell| !cell.is_empty()).all(|cell| {
+        cell.iter().all(|byte| b"-:+".contains(byte)) && cell.iter().filter(|byte| **byte == b'-').count() >= dashes_min
+    })
+}
+
+/// Fails if a quoted cell contains what could be further rows. Many programs write TSV without quoting, so that one quote
+/// at the start of a cell and another at the end of a later cell enclose the rows between them.
+fn check_quotes(cells: &ByteRecord, delimiter: u8, line: u64) -> Result<(), InputError> {
+    let has_rows = |cell: &[u8]| cell.contains(&delimiter) && (cell.contains(&b'\n') || cell.contains(&b'\r'));
+    if matches!(delimiter, b',' | b';') || !cells.iter().any(has_rows) {
+        return Ok(());
+    }
+    let cause = "the file is ambiguous: a quote on this line either starts a cell that spans several lines, or is an \
+                 ordinary character";
+    Err(InputError::new(line, cause).hint("use --no-quotes to read each line as a row, or --quotes to read one cell"))
+}
+
+/// The meaning of each column.
+struct Columns {
+    /// Up to the last column that has a name.
+    names: Vec<String>,
+    types: Vec<Column>,
+    key: usize,
+    /// `None` if each row becomes a document.
+    value: Option<usize>,
+    /// The oddities that have been reported; each is reported once.
+    noted: BTreeSet<Oddity>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Oddity {
+    IgnoredColumns,
+    RepeatedHeader,
+    SpaceAroundKey,
+    Total,
+}
+
+impl Columns {
+    fn new(header: &ByteRecord, selection: &Selection) -> Result<Self, String> {
+        let mut names: Vec<String> = header.iter().map(|cell| name_of(cell).to_owned()).collect();
+        while names.pop_if(|name| name.is_empty()).is_some() {}
+        let key = column(&names, selection.key_name())?;
+        let value = selection.value_name().map(|name| column(&names, name)).transpose()?;
+        let mut unique = BTreeSet::new();
+        match names.iter().find(|name| value.is_none() && !name.is_empty() && !unique.insert(*name)) {
+            Some(name) => Err(duplicate(name)),
+            None => Ok(Self { names, types: Vec::new(), key, value, noted: BTreeSet::new() }),
+        }
+    }
+
+    /// Whether a row repeats the header, as in concatenated files. Fails if it has the names in another order.
+    fn is_header(&mut self, cells: &ByteRecord, line: u64, sink: &mut impl Sink) -> Result<bool, InputError> {
+        let key = &self.names[self.key];
+        if !cells.iter().any(|cell| name_of(cell).eq_ignore_ascii_case(key)) {
+            return Ok(false);
+        }
+        let mut found: Vec<String> = cells.iter().map(|cell| name_of(cell).to_lowercase()).collect();
+        while found.pop_if(|name| name.is_empty()).is_some() {}
+        let names: Vec<String> = self.names.iter().map(|name| name.to_lowercase()).collect();
+        if found != names && BTreeSet::from_iter(&found) == BTreeSet::from_iter(&names) {
+            let error = InputError::new(line, "the row repeats the header with its columns in another order");
+            return Err(error.hint("import each table separately"));
+        }
+        if found == names && self.noted.insert(Oddity::RepeatedHeader) {
+            sink.note(format!("line {line} repeats the header; such lines are not imported"));
+        }
+        Ok(found == names)
+    }
+
+    fn entry(
+        &mut self,
+        cells: &ByteRecord,
+        line: u64,
+        typing: &Typing,
+        sink: &mut impl Sink,
+    ) -> Result<Entry, InputError> {
+        let width = self.names.len();
+        if cells.len() < width || cells.iter().skip(width).any(|cell| !cell.trim_ascii().is_empty()) {
+            let cause = format!("the row has {}, but the header has {width}", plural(cells.len() as u64, "column"));
+            let error = InputError::new(line, cause);
+            return Err(if cells.len() < width { error } else { error.hint("quote cells that contain the delimiter") });
+        }
+        self.note_oddities(cells, line, sink);
+        let cell = |column: usize| Content::Text(Bytes::copy_from_slice(&cells[column]));
+        let key = checked_key(cell(self.key)).map_err(|cause| InputError::new(line, cause))?;
+        let content = match self.value {
+            Some(column) => cell(column),
+            None => self.document(cells, typing).map_err(|cause| InputError::new(line, cause))?,
+        };
+        Ok(Entry::new(key, content))
+    }
+
+    /// A cell without a type becomes a string: guessing would change values such as `007` and `1.10`.
+    fn document(&mut self, cells: &ByteRecord, typing: &Typing) -> Result<Content, String> {
+        let mut members = Vec::with_capacity(cells.len());
+        for ((name, column), cell) in self.names.iter().zip(&mut self.types).zip(cells) {
+            if !name.is_empty() {
+                members.push((name, column.value(&String::from_utf8_lossy(cell), typing)?));
+            }
+        }
+        let mut json = Vec::new();
+        serde_json::Serializer::new(&mut json).collect_map(members).expect("JSON can be written to memory");
+        Ok(Content::Json(json.into()))
+    }
+
+    fn note_oddities(&mut self, cells: &ByteRecord, line: u64, sink: &mut impl Sink) {
+        let Self { names, key, value, noted, .. } = self;
+        let is_ignored = |at: &usize| value.map_or(names[*at].is_empty(), |value| ![*key, value].contains(at));
+        let ignored = || (0..names.len()).filter(is_ignored);
+        if ignored().any(|at| !cells[at].is_empty()) && noted.insert(Oddity::IgnoredColumns) {
+            let name = |at: usize| if names[at].is_empty() { format!("column {}", at + 1) } else { quoted(&names[at]) };
+            sink.note(format!("columns that are not imported: {}", ignored().map(name).collect::<Vec<_>>().join(", ")));
+        }
+        let is_total = |word: &&str| name_of(&cells[*key]).trim_end_matches(':').eq_ignore_ascii_case(word);
+        if ["total", "grand total", "sum"].iter().any(is_total) && noted.insert(Oddity::Total) {
+            sink.note(format!("line {line} looks like a row of totals and is imported as a record"));
+        }
+        if name_of(&cells[*key]).len() < cells[*key].len() && noted.insert(Oddity::SpaceAroundKey) {
+            sink.note(format!("line {line}: the white space around {} is part of the key", quoted(&cells[*key])));
+        }
+    }
+}
+
+/// The index of the column with this name. Case matters only if several columns match.
+fn column(names: &[String], wanted: &str) -> Result<usize, String> {
+    let mut found: Vec<usize> = (0..names.len()).filter(|at| is_named(&names[*at], wanted)).collect();
+    if found.len() > 1 && names.iter().any(|name| name == wanted) {
+        found.retain(|at| names[*at] == wanted);
+    }
+    match found[..] {
+        [only] => Ok(only),
+        [] => Err(format!("the header has no column {}", quoted(wanted))),
+        _ => Err(duplicate(wanted)),
+    }
+}
+
+fn duplicate(name: &str) -> String {
+    format!("the header is ambiguous: several columns are named {}", quoted(name))
+}

@@ -1,0 +1,380 @@
+//! The flow of an import: a thread that reads the file, and the writes in flight.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::io::BufRead;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_client::KeyspaceKind;
+use polyarch_client::redis::DatabaseId;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
+
+use super::Progress;
+use super::shape::{Shaped, exceeds_default_limits, shape};
+use super::summary::Summary;
+use super::target::{ELEMENTS_PER_WRITE, Outcome, Target};
+use crate::database::Deadline;
+use crate::database::lines::{JoinedKey, Joiner};
+use crate::deadlines;
+use crate::error::{InputError, TransferError};
+use crate::formats::mongodb::Unwrapper;
+use crate::formats::source::Sink;
+use crate::formats::{self, ReadOptions};
+use crate::json::input::{Entry, InputRecord};
+use crate::json::redis::RedisPage;
+use crate::text::{self, Charset, quoted};
+
+const IN_FLIGHT_MAX: usize = 512;
+const READ_AHEAD_RECORDS: usize = 256;
+/// The memory for records that are queued or in flight.
+const BUFFER_BYTES: usize = 32 << 20;
+/// The memory that a value takes in addition to its bytes.
+const VALUE_OVERHEAD_BYTES: usize = 128;
+/// The number of keys that are remembered to detect repetitions. They take about 70 MiB.
+const KEYS_REMEMBERED_MAX: usize = 3_000_000;
+
+/// The output of the reading thread.
+pub(super) enum Message {
+    /// A record, and the number of its siblings that the keyspace cannot store.
+    Record {
+        job: Job,
+        dropped: u64,
+    },
+    /// The number of values of a record whose deadline has passed.
+    Expired {
+        values: u64,
+        line: u64,
+        key: Bytes,
+    },
+    Note(String),
+    Failed(TransferError),
+    End,
+}
+
+/// A record on its way to the node. Consecutive elements of a set share one job.
+pub(super) struct Job {
+    record: InputRecord,
+    /// The content of a Redis key, whose record has no values.
+    redis: Option<Box<JoinedKey>>,
+    first_line: u64,
+    last_line: u64,
+    memory: OwnedSemaphorePermit,
+}
+
+/// Reads the file on its own thread, so that a slow input does not delay the writes in flight.
+pub(super) fn read_ahead(
+    input: impl BufRead + Send + 'static,
+    name: String,
+    mut options: ReadOptions,
+    target: &Target,
+) -> mpsc::Receiver<Message> {
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_RECORDS);
+    options.typing.declarations = (target.kind == KeyspaceKind::Doc).then(|| target.declarations.clone());
+    let mut queue = Queue {
+        documents: Unwrapper::new(options.typing.clone()),
+        sender,
+        kind: target.kind,
+        database: target.database,
+        joiner: Joiner::default(),
+        memory: Arc::new(Semaphore::new(BUFFER_BYTES)),
+        runtime: Handle::current(),
+    };
+    // Not `spawn_blocking`: at its shutdown the runtime would wait for a read that may never return.
+    std::thread::spawn(move || {
+        let notes = queue.sender.clone();
+        let report = Box::new(move |note| drop(notes.blocking_send(Message::Note(note))));
+        let charset = options.encoding.map_or(Charset::UnicodeOrWestern(report), Charset::Named);
+        let read = match text::open(input, charset) {
+            Ok(text) => formats::read(text, &options, &mut queue)
+                .and_then(|()| queue.joiner.check_is_finished())
+                .map_err(|error| error.in_file(&name)),
+            Err(error) => Err(TransferError::Local(format!("{name}: {error}"))),
+        };
+        // Sending fails if the import has already stopped.
+        let _ = queue.sender.blocking_send(read.map_or_else(Message::Failed, |()| Message::End));
+    });
+    receiver
+}
+
+struct Queue {
+    documents: Unwrapper,
+    sender: mpsc::Sender<Message>,
+    kind: KeyspaceKind,
+    database: Option<DatabaseId>,
+    joiner: Joiner,
+    memory: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+impl Queue {
+    fn send_record(&mut self, line: u64, mut entry: Entry) -> Result<(), InputError> {
+        self.joiner.check_is_finished()?;
+        if let Entry::Siblings(InputRecord { key, values, .. }) = &mut entry {
+            let expired = values.extract_if(.., |value| value.deadline_ms.is_some_and(has_passed)).count() as u64;
+            if expired > 0 {
+                self.send(line, Message::Expired { values: expired, line, key: key.clone() })?;
+            }
+            if values.is_empty() {
+                return Ok(());
+            }
+        }
+        let is_plain = matches!(entry, Entry::Plain { .. });
+        let Shaped { mut record, dropped } = shape(entry, self.kind).map_err(|cause| InputError::new(line, cause))?;
+        let typed = self.documents.apply(&mut record, is_plain);
+        if let Some(message) =
+            typed.map_err(|cause| InputError::new(line, format_args!("key {}: {cause}", quoted(&record.key))))?
+        {
+            self.note(message);
+        }
+        let value_bytes: usize = record.values.iter().map(|value| value.value.len() + VALUE_OVERHEAD_BYTES).sum();
+        let context_bytes = record.context.as_ref().map_or(0, |context| context.as_bytes().len());
+        let memory = self.reserve(record.key.len() + value_bytes + context_bytes);
+        let job = Job { record, redis: None, first_line: line, last_line: line, memory };
+        self.send(line, Message::Record { job, dropped })
+    }
+
+    fn send_redis_key(&mut self, line: u64, database: DatabaseId, page: RedisPage) -> Result<(), InputError> {
+        let Some(joined) = self.joiner.push(database, line, page)? else { return Ok(()) };
+        let key = joined.key.name.clone();
+        let first_line = joined.first_line;
+        if matches!(joined.key.deadline, Deadline::At(deadline_ms) if has_passed(deadline_ms)) {
+            return self.send(line, Message::Expired { values: 1, line: first_line, key });
+        }
+        let memory = self.reserve(key.len() + joined.elements.memory_bytes());
+        let record = InputRecord { key, values: Vec::new(), context: None };
+        let job = Job { record, redis: Some(Box::new(joined)), first_line, last_line: line, memory };
+        self.send(line, Message::Record { job, dropped: 0 })
+    }
+
+    /// Waits until the buffer has space.
+    fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let permit = Arc::clone(&self.memory).acquire_many_owned(bytes.min(BUFFER_BYTES) as u32);
+        self.runtime.block_on(permit).expect("the semaphore is never closed")
+    }
+
+    fn send(&self, line: u64, message: Message) -> Result<(), InputError> {
+        self.sender.blocking_send(message).map_err(|_| InputError::new(line, "the import has stopped"))
+    }
+}
+
+fn has_passed(deadline_ms: u64) -> bool {
+    deadlines::remaining(deadline_ms).is_none()
+}
+
+impl Sink for Queue {
+    fn record(&mut self, line: u64, entry: Entry) -> Result<(), InputError> {
+        match (entry, self.database) {
+            (Entry::Redis(page), Some(database)) => self.send_redis_key(line, database, page),
+            (entry, _) => self.send_record(line, entry),
+        }
+    }
+
+    fn note(&mut self, message: String) {
+        // If the import has stopped, the next record ends this thread.
+        let _ = self.sender.blocking_send(Message::Note(message));
+    }
+}
+
+/// A job whose requests have completed.
+struct Done {
+    key: Bytes,
+    lines: (u64, u64),
+    records: u64,
+    outcome: Result<(Outcome, bool), TransferError>,
+}
+
+/// The writes of a running import.
+pub(super) struct Pipeline<'a> {
+    target: Arc<Target>,
+    file_name: String,
+    progress: &'a mut dyn Progress,
+    jobs: JoinSet<Done>,
+    keys_in_flight: HashSet<Bytes>,
+    /// The elements of a set that have not been sent yet.
+    gathered: Option<Job>,
+    earlier: EarlierRecords,
+    summary: Summary,
+    /// The failed write that comes first in the file, with its line.
+    failed: Option<(u64, TransferError)>,
+}
+
+impl<'a> Pipeline<'a> {
+    pub(super) fn new(target: Target, file_name: String, progress: &'a mut dyn Progress) -> Self {
+        Self {
+            summary: Summary::new(&target),
+            target: Arc::new(target),
+            file_name,
+            progress,
+            jobs: JoinSet::new(),
+            keys_in_flight: HashSet::new(),
+            gathered: None,
+            earlier: EarlierRecords::default(),
+            failed: None,
+        }
+    }
+
+    /// Starts a write for each record, until the input ends or a write fails.
+    pub(super) async fn run(&mut self, messages: &mut mpsc::Receiver<Message>) -> Result<(), TransferError> {
+        while self.failed.is_none() {
+            if messages.is_empty() {
+                self.start_gathered().await;
+            }
+            let message = tokio::select! {
+                message = messages.recv() => message,
+                Some(done) = self.jobs.join_next() => {
+                    self.complete(done.expect("a job neither panics nor is aborted"));
+                    continue;
+                }
+            };
+            match message.expect("the reading thread sends `End` or `Failed` before it exits") {
+                Message::Record { job, dropped } => self.accept(job, dropped).await,
+                Message::Expired { values, line, key } => self.summary.expired.add(values, line, &key),
+                Message::Note(message) => self.progress.note(&message),
+                Message::Failed(failure) => return Err(failure),
+                Message::End => break,
+            }
+        }
+        self.start_gathered().await;
+        while self.complete_one().await {}
+        Ok(())
+    }
+
+    /// Waits for the writes in flight, so that the summary counts them. A failed write takes precedence over `ended`,
+    /// because it comes earlier in the file.
+    pub(super) async fn finish(mut self, ended: Result<(), TransferError>) -> (Summary, Result<(), TransferError>) {
+        self.start_gathered().await;
+        while self.complete_one().await {}
+        (self.summary, self.failed.map_or(ended, |(_, failure)| Err(failure)))
+    }
+
+    async fn accept(&mut self, job: Job, dropped: u64) {
+        let Job { record, first_line: line, .. } = &job;
+        self.summary.dropped.add(dropped, *line, &record.key);
+        if self.target.is_dry_run && job.redis.is_none() && exceeds_default_limits(record, self.target.kind) {
+            self.summary.oversized.add(1, *line, &record.key);
+        }
+        if self.target.kind != KeyspaceKind::Set {
+            return self.start(job).await;
+        }
+        let has_room = |set: &&mut Job| set.record.key == record.key && set.record.values.len() < ELEMENTS_PER_WRITE;
+        match self.gathered.as_mut().filter(has_room) {
+            Some(set) => {
+                set.last_line = job.last_line;
+                set.record.values.extend(job.record.values);
+                set.memory.merge(job.memory);
+            }
+            None => {
+                self.start_gathered().await;
+                self.gathered = Some(job);
+            }
+        }
+    }
+
+    async fn start_gathered(&mut self) {
+        if let Some(job) = self.gathered.take() {
+            self.start(job).await;
+        }
+    }
+
+    /// Starts a job once there is capacity and no other job has its key.
+    async fn start(&mut self, job: Job) {
+        while self.jobs.len() >= IN_FLIGHT_MAX || self.keys_in_flight.contains(&job.record.key) {
+            self.complete_one().await;
+        }
+        if self.failed.is_some() {
+            return;
+        }
+        let if_repeated = self.outcome_if_repeated(&job);
+        self.keys_in_flight.insert(job.record.key.clone());
+        let target = Arc::clone(&self.target);
+        self.jobs.spawn(async move {
+            let Job { record, redis, first_line, last_line, memory } = job;
+            let outcome = match redis {
+                Some(joined) => target.import_redis(*joined).await.map(|outcome| (outcome, false)),
+                None => target.import(&record).await.map_err(TransferError::from),
+            };
+            drop(memory);
+            let records = if target.kind == KeyspaceKind::Set { record.values.len() as u64 } else { 1 };
+            let outcome = outcome.map(|(outcome, is_foreign)| match outcome {
+                Outcome::Put | Outcome::Replaced => (if_repeated.unwrap_or(outcome), is_foreign),
+                _ => (outcome, is_foreign),
+            });
+            Done { key: record.key, lines: (first_line, last_line), records, outcome }
+        });
+    }
+
+    /// Accounts for an earlier record with the same key, which the node does not show to a dry run or to `--replace`.
+    fn outcome_if_repeated(&mut self, Job { record, redis, first_line, .. }: &Job) -> Option<Outcome> {
+        let Target { kind, replaces, is_dry_run, .. } = *self.target;
+        if self.target.missing_member(record).is_some() {
+            return None;
+        }
+        if kind == KeyspaceKind::Set || redis.is_some() || !(replaces || (is_dry_run && record.context.is_none())) {
+            return None;
+        }
+        Some(match (self.earlier.has_equal(record, replaces)?, replaces) {
+            (true, false) => Outcome::Unchanged,
+            (false, false) => Outcome::Skipped,
+            (false, true) => {
+                self.summary.repeated.add(1, *first_line, &record.key);
+                Outcome::Put
+            }
+            (true, true) => Outcome::Put,
+        })
+    }
+
+    /// Waits for one job; `false` if none is in flight.
+    async fn complete_one(&mut self) -> bool {
+        let Some(done) = self.jobs.join_next().await else { return false };
+        self.complete(done.expect("a job neither panics nor is aborted"));
+        true
+    }
+
+    fn complete(&mut self, Done { key, lines, records, outcome }: Done) {
+        self.keys_in_flight.remove(&key);
+        match outcome {
+            Ok((outcome, is_foreign)) => {
+                if self.target.merges && outcome == Outcome::Skipped {
+                    let message = format!("key {} (line {}) keeps another value", quoted(&key), lines.0);
+                    self.progress.note(&message);
+                }
+                self.summary.count(outcome, records, lines.0, &key);
+                self.summary.invalid_contexts.add(u64::from(is_foreign), lines.0, &key);
+            }
+            Err(_) if self.failed.as_ref().is_some_and(|(line, _)| *line <= lines.0) => {}
+            Err(error) => self.failed = Some((lines.0, self.failure(error, &key, lines))),
+        }
+        self.progress.set_count(self.summary.records, self.summary.noun());
+    }
+
+    fn failure(&self, error: TransferError, key: &[u8], (first, last): (u64, u64)) -> TransferError {
+        let lines = if first == last { format!("line {first}") } else { format!("lines {first} to {last}") };
+        error.at(format_args!("{}, {lines}: key {}", self.file_name, quoted(key)))
+    }
+}
+
+/// Hashes of the keys and values that the file has had so far. They affect only the report, never a write.
+#[derive(Default)]
+struct EarlierRecords {
+    hasher: RandomState,
+    values: HashMap<u64, u64>,
+}
+
+impl EarlierRecords {
+    /// Whether the earlier record with this key has the same values; `None` if there is no such record.
+    fn has_equal(&mut self, record: &InputRecord, replaces: bool) -> Option<bool> {
+        if self.values.len() == KEYS_REMEMBERED_MAX {
+            self.values.clear();
+        }
+        let key = self.hasher.hash_one(&record.key);
+        let values = self.hasher.hash_one(record.values.iter().map(|value| &value.value).collect::<Vec<_>>());
+        let earlier = self.values.get(&key).copied();
+        if replaces || earlier.is_none() {
+            self.values.insert(key, values);
+        }
+        earlier.map(|earlier| earlier == values)
+    }
+}

@@ -1,0 +1,253 @@
+//! The keyspace that an import writes to, and the rules for keys that already exist.
+
+use polyarch_client::redis::DatabaseId;
+use polyarch_client::{
+    Action, Batch, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Lifetime, Record, Refusal, SealedContext,
+    Session, SiblingView, Supersede,
+};
+use polyarch_crdt::document::{self, Declarations};
+
+use crate::database::lines::JoinedKey;
+use crate::error::TransferError;
+use crate::json::input::{InputRecord, InputValue};
+use crate::{database, deadlines};
+
+/// The most elements of a set in one write.
+pub(super) const ELEMENTS_PER_WRITE: usize = 500;
+
+/// The keyspace that an import writes to.
+#[non_exhaustive]
+pub struct Target {
+    /// A session, so that earlier writes are visible after a failover.
+    pub(super) client: Client,
+    pub(super) keyspace: String,
+    pub(super) kind: KeyspaceKind,
+    /// The declarations of a document keyspace.
+    pub declarations: Declarations,
+    /// The Redis database that the keyspace stores, if any.
+    pub database: Option<DatabaseId>,
+    /// Whether to overwrite keys that have another value.
+    pub replaces: bool,
+    /// Whether to add missing fields and members to existing keys. It excludes `replaces`.
+    pub merges: bool,
+    /// Whether to count the outcomes without writing.
+    pub is_dry_run: bool,
+}
+
+/// The result of importing a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Put,
+    /// The record was put, and the key had another value.
+    Replaced,
+    /// The key already has the record's values.
+    Unchanged,
+    /// The key was written after the record was exported.
+    Newer,
+    /// The record has no valid context, and the key has another value. Or the key expires before the record.
+    Skipped,
+    /// The document is missing a required member.
+    Rejected,
+}
+
+impl Target {
+    /// A target without declarations, whose existing keys keep their values. `keyspace` is a name or an id.
+    pub fn new(session: &Session, keyspace: &str, kind: KeyspaceKind) -> Self {
+        Self {
+            client: Client::clone(session),
+            keyspace: keyspace.to_owned(),
+            kind,
+            declarations: Declarations::NONE,
+            database: None,
+            replaces: false,
+            merges: false,
+            is_dry_run: false,
+        }
+    }
+
+    /// Returns the outcome, and whether the node rejected the record's context.
+    pub(super) async fn import(&self, record: &InputRecord) -> Result<(Outcome, bool), Error> {
+        match self.import_values(record).await? {
+            (Outcome::Unchanged, is_context_invalid) if !self.merges && self.expires_before(record).await? => {
+                Ok((Outcome::Skipped, is_context_invalid))
+            }
+            imported => Ok(imported),
+        }
+    }
+
+    /// Whether the key in the cluster has an earlier deadline than the record states.
+    async fn expires_before(&self, record: &InputRecord) -> Result<bool, Error> {
+        // Only an export states that a value without a deadline has none.
+        let stated = |value: &InputValue| value.deadline_ms.or(value.gtid.map(|_| u64::MAX));
+        let Some(stated_ms) = record.values.iter().filter_map(stated).max() else {
+            return Ok(false);
+        };
+        match self.client.ttl(&self.keyspace, &record.key).await {
+            Ok(Lifetime::Limited { deadline_ms, .. }) => {
+                Ok(deadline_ms.saturating_add(deadlines::TOLERANCE_MS) < stated_ms)
+            }
+            // Counters and certified keyspaces have no deadlines.
+            Ok(_) | Err(Error::Refused(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn import_values(&self, record: &InputRecord) -> Result<(Outcome, bool), Error> {
+        if self.kind == KeyspaceKind::Set {
+            return Ok((self.add(record).await?, false));
+        }
+        if self.merges {
+            return Ok((self.add_missing(record).await?, false));
+        }
+        if self.missing_member(record).is_some() {
+            return Ok((Outcome::Rejected, false));
+        }
+        if self.replaces && !self.is_dry_run {
+            return Ok((self.put(record, record.values.iter(), Supersede::Held).await?, false));
+        }
+        let current = self.client.get(&self.keyspace, &record.key).await?;
+        let siblings = current.as_ref().map(Record::siblings).unwrap_or_default();
+        if self.replaces {
+            let is_kept = |sibling: &SiblingView| record.values.iter().any(|value| self.is_equal(value, sibling));
+            return Ok((if siblings.iter().all(is_kept) { Outcome::Put } else { Outcome::Replaced }, false));
+        }
+        let mut is_context_invalid = false;
+        if let Some(context) = &record.context {
+            match self.merge(record, context, siblings).await {
+                Err(Error::Refused(Refusal::Context(_))) => is_context_invalid = true,
+                // In a certified keyspace a context is a condition.
+                Err(Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. })) => {}
+                merged => return Ok((merged?, false)),
+            }
+        }
+        let has_bytes = |value: &InputValue| siblings.iter().any(|sibling| self.is_equal(value, sibling));
+        let outcome = match siblings {
+            // A value that is written after the read remains as a sibling, where the kind has siblings.
+            [] => match self.put(record, record.values.iter(), Supersede::Nothing).await {
+                Err(Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. })) => Outcome::Skipped,
+                outcome => outcome?,
+            },
+            _ if record.values.iter().all(has_bytes) => Outcome::Unchanged,
+            _ => Outcome::Skipped,
+        };
+        Ok((outcome, is_context_invalid))
+    }
+
+    /// A required member that the record's document does not have.
+    pub(super) fn missing_member(&self, record: &InputRecord) -> Option<FieldPath> {
+        let required = &self.declarations.required;
+        if required.is_empty() {
+            return None;
+        }
+        record.values.iter().find_map(|value| required.missing("", &document::read(&value.value)))
+    }
+
+    /// A read returns a declared set in its own order.
+    fn is_equal(&self, value: &InputValue, sibling: &SiblingView) -> bool {
+        if self.declarations.forms.is_empty() {
+            return value.value == sibling.value;
+        }
+        self.declarations.is_same("", &document::read(&value.value), &document::read(&sibling.value))
+    }
+
+    /// Whether the key has the exported write itself, or an equal value from another write.
+    fn is_present(&self, value: &InputValue, siblings: &[SiblingView]) -> bool {
+        siblings.iter().any(|sibling| Some(sibling.dot) == value.gtid || self.is_equal(value, sibling))
+    }
+
+    /// Imports a key from the export of a Redis database.
+    pub(super) async fn import_redis(&self, joined: JoinedKey) -> Result<Outcome, TransferError> {
+        use database::target::Outcome as Redis;
+        let JoinedKey { key, of, elements, .. } = joined;
+        let Self { replaces, merges, is_dry_run, .. } = *self;
+        let target = database::target::Target { client: self.client.clone(), replaces, merges, is_dry_run };
+        match target.import(&key, of, elements).await? {
+            Redis::Put if replaces && is_dry_run && target.exists(&key).await? => Ok(Outcome::Replaced),
+            Redis::Put => Ok(Outcome::Put),
+            Redis::Unchanged => Ok(Outcome::Unchanged),
+            Redis::Skipped => Ok(Outcome::Skipped),
+            Redis::TooLarge => Err(TransferError::refused("its name, its value or an element is over the size limits")
+                .hint("remove the key from the file, or raise the node's limits if they are lowered")),
+        }
+    }
+
+    async fn add(&self, record: &InputRecord) -> Result<Outcome, Error> {
+        for chunk in record.values.chunks(ELEMENTS_PER_WRITE).filter(|_| !self.is_dry_run) {
+            self.client.add(&self.keyspace, &record.key, chunk.iter().map(|element| element.value.clone())).await?;
+        }
+        Ok(Outcome::Put)
+    }
+
+    /// Writes the missing values of an exported record. They replace only the values that the export read.
+    async fn merge(
+        &self,
+        record: &InputRecord,
+        context: &SealedContext,
+        siblings: &[SiblingView],
+    ) -> Result<Outcome, Error> {
+        let missing: Vec<&InputValue> =
+            record.values.iter().filter(|value| !self.is_present(value, siblings)).collect();
+        let is_newer = |sibling: &SiblingView| missing.iter().all(|value| Some(sibling.hlc) > value.hlc);
+        match self.kind {
+            _ if missing.is_empty() => Ok(Outcome::Unchanged),
+            KeyspaceKind::Doc if siblings.is_empty() => self.recreate(record, context).await,
+            // An export does not record which fields are older than the current ones.
+            KeyspaceKind::Doc => Ok(Outcome::Newer),
+            // Every write to an `lww` key replaces the current value, whatever its context.
+            KeyspaceKind::Lww if siblings.iter().any(is_newer) => Ok(Outcome::Newer),
+            KeyspaceKind::Lww if !siblings.is_empty() => self
+                .put(record, missing.into_iter(), Supersede::Shown(context.clone()))
+                .await
+                .map(|_| Outcome::Replaced),
+            _ if missing.len() == record.values.len() => {
+                self.put(record, missing.into_iter(), Supersede::Shown(context.clone())).await
+            }
+            // The context would also replace the values that are present.
+            _ => self.put(record, missing.into_iter(), Supersede::Nothing).await,
+        }
+    }
+
+    /// Writes all fields of a deleted document, as a rewrite. A put with a context would write only the fields that differ
+    /// from it, and add to sums.
+    async fn recreate(&self, record: &InputRecord, context: &SealedContext) -> Result<Outcome, Error> {
+        if !self.is_dry_run {
+            let document = &record.values[0];
+            let put = Some(document.value.clone());
+            let (keyspace, key) = (self.keyspace.clone(), record.key.clone());
+            let action = Action::SetFields(vec![FieldEdit { path: FieldPath::from(""), put }]);
+            let supersede = Supersede::Shown(context.clone());
+            let batch = self.client.batch().edit(Edit { keyspace, key, action, supersede });
+            self.with_deadline(batch, record, document).commit().await?;
+        }
+        Ok(Outcome::Put)
+    }
+
+    /// The first value replaces what `supersede` selects, and the others become its siblings.
+    pub(super) async fn put<'a>(
+        &self,
+        record: &InputRecord,
+        values: impl Iterator<Item = &'a InputValue>,
+        mut supersede: Supersede,
+    ) -> Result<Outcome, Error> {
+        if self.is_dry_run {
+            return Ok(Outcome::Put);
+        }
+        for value in values {
+            let bytes = value.value.clone();
+            if value.deadline_ms.is_some() {
+                let batch = self.client.batch().put_with(&self.keyspace, &record.key, bytes, supersede);
+                self.with_deadline(batch, record, value).commit().await?;
+            } else {
+                self.client.put_with(&self.keyspace, &record.key, bytes, supersede).await?;
+            }
+            supersede = Supersede::Nothing;
+        }
+        Ok(Outcome::Put)
+    }
+
+    /// A deadline that has passed since the record was read becomes a time to live of zero.
+    pub(super) fn with_deadline(&self, batch: Batch, record: &InputRecord, value: &InputValue) -> Batch {
+        let Some(deadline_ms) = value.deadline_ms else { return batch };
+        batch.expire(&self.keyspace, &record.key, deadlines::remaining(deadline_ms).unwrap_or_default())
+    }
+}
