@@ -78,6 +78,18 @@ fn raft_config(config: &VoterConfig) -> openraft::Config {
     }
 }
 
+/// The box keeps the code of `openraft` in this crate. Otherwise the node, its tests and the simulator each compile it.
+#[inline(never)]
+fn new_raft(
+    server_id: u32,
+    config: Arc<openraft::Config>,
+    peers: Peers,
+    journal: Journal,
+    machine: Machine,
+) -> BoxFuture<'static, Result<Raft, VoterError>> {
+    async move { Ok(Raft::new(server_id.into(), config, peers, journal, machine).await?) }.boxed()
+}
+
 impl Instance {
     pub(crate) async fn start(
         config: &VoterConfig,
@@ -90,7 +102,7 @@ impl Instance {
         let raft_config = Arc::new(raft_config(config).validate().map_err(Box::new)?);
         let horizon = watch::Sender::new(None);
         let peers = Peers { network, horizon: horizon.subscribe(), heartbeat: config.heartbeat };
-        let raft = Raft::new(config.server_id.into(), raft_config, peers, journal.clone(), machine.clone()).await;
+        let raft = new_raft(config.server_id, raft_config, peers, journal.clone(), machine.clone()).await;
         Ok(Self {
             raft: raft?,
             machine,
