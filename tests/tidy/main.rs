@@ -19,7 +19,6 @@ mod layers;
 mod metrics;
 mod monitoring;
 mod paths;
-mod profiles;
 mod promises;
 mod purity;
 mod shell;
