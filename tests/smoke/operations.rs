@@ -8,7 +8,8 @@ use crate::support::{Cluster, EQUAL_MAX, http};
 #[test]
 fn the_development_cluster_accepts_a_write_and_stops_on_ctrl_c() {
     let project = Project::new();
-    let mut dev = project.start("dev --base-port PORT");
+    let mut dev = project.spawn("dev --base-port 0 --json");
+    assert_eq!(dev.ready()["nodes"][2]["server_id"], 3);
     project.run("put lww greeting hello --write-concern all").ok();
     assert_eq!(project.run("get lww greeting").ok().text(), "hello");
     assert_eq!(dev.interrupt(), Some(0));

@@ -91,6 +91,12 @@ impl Dev {
         });
     }
 
+    /// Waits for the line of `--json`.
+    pub(crate) fn ready(&mut self) -> serde_json::Value {
+        self.wait_for("}\n");
+        serde_json::from_str(self.text().lines().find(|line| line.starts_with('{')).unwrap()).unwrap()
+    }
+
     pub(crate) fn node_pid(&self, server_id: u32) -> u32 {
         let text = self.text();
         let line = text.lines().find(|line| line.starts_with(&format!("  node {server_id} "))).unwrap();

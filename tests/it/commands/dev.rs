@@ -1,6 +1,7 @@
 //! `polyarch dev`, run outside of the repository.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::Stdio;
@@ -100,6 +101,50 @@ fn a_directory_without_gateways_gets_those_whose_ports_are_free() {
         assert!(dev.text().contains(&format!("{command}://{address}")), "{}", dev.text());
         TcpStream::connect(address).unwrap();
     }
+}
+
+#[test]
+fn concurrent_clusters_pick_their_own_ports_and_keep_them() {
+    let project = Project::new();
+    let spawn = |nodes: usize| project.spawn(&format!("dev --base-port 0 --json --nodes {nodes} --dir {nodes}"));
+    // The gateways of eight nodes reach into a second block of ports.
+    let mut clusters = [1, 8].map(spawn);
+    for dev in &mut clusters {
+        for node in dev.ready()["nodes"].as_array().unwrap() {
+            let text = |key: &str| node[key].as_str().unwrap();
+            TcpStream::connect(text("redis_url").strip_prefix("redis://").unwrap()).unwrap();
+            assert_eq!(http::get(&format!("{}/v1/keyspaces", text("http_url"))).status, 200);
+            assert!(fs::read_to_string(text("config")).unwrap().contains(text("address")));
+            assert!(Path::new(text("log")).exists());
+        }
+        assert_eq!(dev.interrupt(), Some(0));
+    }
+    let first = clusters[0].ready();
+    let address = first["nodes"][0]["http_url"].as_str().unwrap().strip_prefix("http://").unwrap();
+    let taken = TcpListener::bind(address).unwrap();
+    assert_eq!(project.run("dev --base-port 0 --json --dir 1").exits(3).says(address).text(), "");
+    drop(taken);
+    assert_eq!(spawn(1).ready()["base_port"], first["base_port"]);
+}
+
+#[test]
+fn the_json_line_is_the_only_output_and_its_reader_can_leave() {
+    let project = Project::new();
+    fs::write(project.path("schema.toml"), "[keyspaces.orders]\nkind = 'doc'").unwrap();
+    let mut command = project.command("dev --nodes 1 --base-port 0 --json --schema schema.toml");
+    let output = tempfile::NamedTempFile::new().unwrap();
+    command.stdout(Stdio::piped()).stderr(output.reopen().unwrap());
+    let mut dev = Dev { child: command.spawn().unwrap(), output };
+    let line = BufReader::new(dev.child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    let ready: serde_json::Value = serde_json::from_str(&line).unwrap();
+    assert!(Path::new(ready["profile"].as_str().unwrap()).exists());
+    project.run("put orders first {}").ok();
+    assert_eq!(dev.interrupt(), Some(0));
+
+    let mut dev = project.spawn("dev --json");
+    dev.ready();
+    assert_eq!(dev.interrupt(), Some(0));
+    assert_eq!(dev.text().lines().filter(|line| !line.starts_with("note:")).count(), 1, "{}", dev.text());
 }
 
 #[test]

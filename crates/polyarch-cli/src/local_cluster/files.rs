@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use polyarch_transport::certs::{CertificateOptions, create_ca, issue};
 use polyarch_transport::{ClientName, ClusterName, Identity};
+use serde::Serialize;
 
 use crate::failure::Failure;
 
@@ -32,6 +33,14 @@ pub(crate) struct ClusterFiles {
     pub(crate) base_port: u16,
 }
 
+/// What `--json` prints about [`ClusterFiles`].
+#[derive(Serialize)]
+pub(crate) struct FilesObject {
+    directory: String,
+    profile: String,
+    base_port: u16,
+}
+
 /// The profile of the client `admin` in a local cluster's directory.
 pub(crate) fn profile_path(directory: &Path) -> PathBuf {
     directory.join("client.toml")
@@ -53,6 +62,11 @@ impl ClusterFiles {
         }
         self.write_certificates(options)?;
         settings.iter().try_for_each(|(path, text)| fs::write(path, text).map_err(|error| Failure::file(path, &error)))
+    }
+
+    pub(crate) fn object(&self) -> FilesObject {
+        let profile = absolute(&profile_path(&self.directory));
+        FilesObject { directory: absolute(&self.directory), profile, base_port: self.base_port }
     }
 
     /// The configuration file of a node.
@@ -135,6 +149,11 @@ impl ClusterFiles {
         let quoted: Vec<String> = server_ids.map(|id| format!("\"{}\"", self.address(id))).collect();
         format!("[{}]", quoted.join(", "))
     }
+}
+
+/// A path for a reader in another working directory.
+pub(crate) fn absolute(path: &Path) -> String {
+    std::path::absolute(path).as_deref().unwrap_or(path).display().to_string()
 }
 
 fn data_dir(server_id: u32) -> String {

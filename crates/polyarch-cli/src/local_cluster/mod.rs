@@ -1,6 +1,7 @@
 //! A cluster of node processes on this machine, for `dev`, `demo` and `bench`.
 
 pub(crate) mod files;
+mod lease;
 pub(crate) mod ports;
 pub(crate) mod process;
 

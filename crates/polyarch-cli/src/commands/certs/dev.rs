@@ -9,6 +9,7 @@ use polyarch_transport::ClusterName;
 use super::Making;
 use crate::failure::Failure;
 use crate::local_cluster::files::{CLUSTER_NAME, ClusterFiles, profile_path};
+use crate::local_cluster::ports::ReservedPorts;
 use crate::terminal::{Output, counted, shell_word};
 
 /// Write the certificates and configuration of a local cluster, and print the commands that start it
@@ -20,6 +21,8 @@ on 127.0.0.1 and store their data under data/ in the same directory.
 
 `polyarch dev` writes the same files and also runs the nodes.
 
+With --json: {\"directory\", \"profile\", \"base_port\"}
+
 Example:
   polyarch certs dev --dir /tmp/cluster")]
 pub(crate) struct Dev {
@@ -29,24 +32,34 @@ pub(crate) struct Dev {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=256))]
     nodes: u32,
-    /// UDP port of node 1; the other nodes use the following ports
-    #[arg(long, value_name = "PORT", default_value_t = 7401, value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    /// UDP port of node 1; the other nodes use the following ports. 0 picks free ports, as in `polyarch dev`
+    #[arg(long, value_name = "PORT", default_value_t = 7401, value_parser = clap::value_parser!(u16).range(0..=65_000))]
     base_port: u16,
     /// Write the files and print nothing
     #[arg(long)]
     quiet: bool,
+    /// Print one JSON line instead of the commands
+    #[arg(long, conflicts_with = "quiet")]
+    json: bool,
     #[command(flatten)]
     making: Making,
 }
 
 impl Dev {
     pub(super) fn run(&self, program: &str) -> Result<(), Failure> {
-        self.files().write(&self.making.options())?;
-        if self.quiet {
-            return Ok(());
+        let mut files = self.files();
+        let reserved = (self.base_port == 0).then(|| ReservedPorts::with_gateways(self.nodes, None)).transpose()?;
+        files.base_port = reserved.as_ref().map_or(self.base_port, ReservedPorts::base);
+        files.write(&self.making.options())?;
+        if let Some(mut ports) = reserved {
+            ports.lease_to(&files.directory);
         }
         let mut output = Output::stdout();
-        output.bytes(self.commands(program).as_bytes())?;
+        if self.json {
+            output.json(&files.object())?;
+        } else if !self.quiet {
+            output.bytes(self.commands(program).as_bytes())?;
+        }
         output.flush()
     }
 

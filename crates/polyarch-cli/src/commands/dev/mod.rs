@@ -3,6 +3,7 @@
 mod databases;
 mod directory;
 mod gateways;
+mod ready;
 mod setup;
 
 use std::net::IpAddr;
@@ -12,18 +13,20 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use polyarch_client::PROFILE_ENV;
+use polyarch_client::{Client, PROFILE_ENV};
 
 use crate::commands::data::schema::{ApplyOptions, Schema};
 use crate::failure::{Failure, Status};
 use crate::local_cluster::LocalCluster;
 use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY};
+use crate::local_cluster::ports::ReservedPorts;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{Output, counted, note, shell_word};
 use crate::version::UNOPTIMIZED_WARNING;
 use databases::Databases;
 use directory::{DevDirectory, Manifest, Stage};
 use gateways::Urls;
+use ready::ReadyObject;
 
 const NODES: RangeInclusive<i64> = 1..=99;
 const NODES_DEFAULT: u32 = 3;
@@ -45,11 +48,15 @@ Later runs continue with the same data, nodes and ports. To start over, delete t
 
 Client commands use ./polyarch-dev/client.toml unless --profile or $POLYARCH_PROFILE names another profile.
 
+With --json, one line when the cluster is ready: {\"directory\", \"profile\", \"base_port\", \"nodes\": [{\"server_id\", \
+\"address\", \"pid\", \"log\", \"config\", \"redis_url\", \"http_url\"}]}
+
 Examples:
   polyarch dev
   polyarch dev --certify 0
   polyarch dev --schema schema.toml
-  polyarch dev --nodes 5 --dir /tmp/five --base-port 7501")]
+  polyarch dev --nodes 5 --dir /tmp/five --base-port 7501
+  polyarch dev --dir /tmp/test --base-port 0 --json")]
 pub(crate) struct Dev {
     /// Number of nodes [default: 3, or as in the first run]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(NODES))]
@@ -57,9 +64,9 @@ pub(crate) struct Dev {
     /// Directory for data, certificates, configuration and logs
     #[arg(long, default_value = DEV_DIRECTORY)]
     dir: PathBuf,
-    /// UDP port of node 1; the other nodes use the following UDP ports, and the gateways the following TCP ports
-    /// [default: 7401, or as in the first run]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(BASE_PORTS))]
+    /// UDP port of node 1; the other nodes use the following UDP ports, and the gateways the following TCP ports.
+    /// 0 picks free ports in the first run [default: 7401, or as in the first run]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(0..=*BASE_PORTS.end()))]
     base_port: Option<u16>,
     /// Listen on this address in this run, such as 0.0.0.0 in a container. Every host that reaches it can read and write
     #[arg(long, value_name = "IP")]
@@ -70,20 +77,28 @@ pub(crate) struct Dev {
     /// Apply this schema file at each start, as `polyarch schema apply` does
     #[arg(long, value_name = "FILE")]
     schema: Option<PathBuf>,
+    /// Print one JSON line when the cluster is ready, and nothing else on standard output
+    #[arg(long)]
+    json: bool,
 }
 
 impl Dev {
     pub(crate) fn run(&self, program: &str) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
-        runtime.block_on(self.run_until_stopped(&shell_word(Path::new(program))))
+        let mut result = runtime.block_on(self.run_until_stopped(&shell_word(Path::new(program))));
+        // A script takes any line on standard output to mean that the cluster is ready.
+        if let Err(Failure::Reported { object, .. }) = &mut result {
+            *object = None;
+        }
+        result
     }
 
     async fn run_until_stopped(&self, program: &str) -> Result<(), Failure> {
         // SIGHUP keeps its default action, so that `nohup` works. The nodes stop however this process ends.
         let mut stop_signals = StopSignals::listen()?;
         let schema = self.schema.as_deref().map(Schema::read).transpose()?;
-        let mut directory = self.open_directory()?;
+        let (mut directory, _ports) = self.open_directory()?;
         let files = self.files(directory.manifest());
         let mut cluster = LocalCluster::of(files.clone()).listening_on(self.listen);
         if let Some(ip) = self.listen.filter(|ip| !ip.is_loopback()) {
@@ -106,22 +121,45 @@ impl Dev {
                 return Err(Failure::stopped(signal, format_args!("a second signal, {}, killed the nodes", signal.name())));
             }
         }
+        self.print_progress(&format!("\nStopped. The data remains in {}.", self.dir.display()))
+    }
+
+    fn print_progress(&self, line: &str) -> Result<(), Failure> {
         let mut output = Output::stdout();
-        output.line(format_args!("\nStopped. The data remains in {}.", self.dir.display()))?;
+        if !self.json {
+            output.line(line)?;
+        }
         output.flush()
     }
 
-    fn open_directory(&self) -> Result<DevDirectory, Failure> {
-        let initial = Manifest::new(self.nodes.unwrap_or(NODES_DEFAULT), self.base_port.unwrap_or(BASE_PORT_DEFAULT));
-        if Manifest::read(&self.dir)?.is_none() {
+    fn picks_ports(&self) -> bool {
+        self.base_port == Some(0)
+    }
+
+    fn open_directory(&self) -> Result<(DevDirectory, Option<ReservedPorts>), Failure> {
+        let mut initial =
+            Manifest::new(self.nodes.unwrap_or(NODES_DEFAULT), self.base_port.unwrap_or(BASE_PORT_DEFAULT));
+        let mut reserved = None;
+        match Manifest::read(&self.dir)? {
+            Some(stored) => initial = stored,
+            None if self.picks_ports() => {
+                let ports = ReservedPorts::with_gateways(initial.nodes, self.listen)?;
+                initial.base_port = ports.base();
+                reserved = Some(ports);
+            }
             // Before anything is written, so that the next attempt can choose other ports.
-            setup::check_ports(&self.files(initial), "choose other ports with --base-port")?;
+            None => setup::check_ports(&self.files(initial), "choose other ports with --base-port")?,
         }
         let directory = DevDirectory::open(&self.dir, initial)?;
+        if let Some(ports) = &mut reserved {
+            ports.lease_to(&self.dir);
+        }
         let Manifest { nodes, base_port, .. } = directory.manifest();
         self.check_unchanged("--nodes", self.nodes, nodes)?;
-        self.check_unchanged("--base-port", self.base_port.map(u32::from), base_port.into())?;
-        Ok(directory)
+        if !self.picks_ports() {
+            self.check_unchanged("--base-port", self.base_port.map(u32::from), base_port.into())?;
+        }
+        Ok((directory, reserved))
     }
 
     fn check_unchanged(&self, option: &str, requested: Option<u32>, stored: u32) -> Result<(), Failure> {
@@ -147,21 +185,35 @@ impl Dev {
         schema: Option<Schema>,
         program: &str,
     ) -> Result<(), Failure> {
-        let mut output = Output::stdout();
         let verb = if directory.manifest().stage == Stage::Ready { "Restarting the" } else { "Creating a" };
         let nodes = counted(files.nodes.into(), "node");
-        output.line(format_args!("{verb} cluster of {nodes} in {}", self.dir.display()))?;
-        output.flush()?;
-        let client = setup::start(directory, files, cluster, self.certify.as_ref()).await?;
+        self.print_progress(&format!("{verb} cluster of {nodes} in {}", self.dir.display()))?;
+        let client = setup::start(directory, files, cluster, self.certify.as_ref(), self.picks_ports()).await?;
         if let Some(schema) = schema {
             let session = client.session();
-            match schema.apply(&session, ApplyOptions::default()).await {
+            match schema.apply(&session, ApplyOptions::default().quiet(self.json)).await {
                 // The documents that prevent a step can only be corrected in a running cluster.
                 Err(failure @ Failure::Reported { status: Status::Incomplete, .. }) => _ = failure.report(),
                 applied => applied?,
             }
             session.synchronize().await?;
         }
+        if !self.json {
+            return self.print_summary(files, cluster, &client, program).await;
+        }
+        let mut output = Output::stdout();
+        output.json(&ReadyObject::new(files, cluster.nodes(), &Urls::of(files, self.listen)?))?;
+        output.flush()
+    }
+
+    async fn print_summary(
+        &self,
+        files: &ClusterFiles,
+        cluster: &LocalCluster,
+        client: &Client,
+        program: &str,
+    ) -> Result<(), Failure> {
+        let mut output = Output::stdout();
         for node in cluster.nodes() {
             let (server_id, pid) = (node.server_id, node.pid().unwrap_or_default());
             let log = files.log(server_id);
@@ -172,7 +224,7 @@ impl Dev {
         output.line(format_args!("  keyspaces  {}", keyspaces.join(", ")))?;
         let urls = Urls::of(files, self.listen)?;
         urls.summary().try_for_each(|line| output.line(line))?;
-        let certified = Databases::certified(&client).await?;
+        let certified = Databases::certified(client).await?;
         urls.of_certified(&certified).try_for_each(|line| output.line(line))?;
         if let Some(warning) = UNOPTIMIZED_WARNING {
             output.line(format_args!("\nWarning: {warning}."))?;

@@ -52,6 +52,7 @@ pub(super) async fn start(
     files: &ClusterFiles,
     cluster: &mut LocalCluster,
     certified: Option<&Databases>,
+    requires_gateways: bool,
 ) -> Result<Client, Failure> {
     // The nodes of a run that was killed need a moment to stop and release their ports.
     for server_id in 1..=files.nodes {
@@ -63,7 +64,7 @@ pub(super) async fn start(
         files.write(&CertificateOptions { overwrite: true, ..CertificateOptions::default() })?;
         directory.record(Stage::Configured)?;
     }
-    gateways::enable(files)?;
+    gateways::enable(files, requires_gateways)?;
     start_nodes(directory, files, cluster).await?;
     let client = cluster.client()?;
     if directory.manifest().stage == Stage::Configured {

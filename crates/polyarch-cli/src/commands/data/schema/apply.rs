@@ -31,6 +31,15 @@ pub(crate) struct ApplyOptions {
     /// Print JSON lines
     #[arg(long)]
     json: bool,
+    /// Print nothing on standard output.
+    #[arg(skip)]
+    quiet: bool,
+}
+
+impl ApplyOptions {
+    pub(crate) fn quiet(self, quiet: bool) -> Self {
+        Self { quiet, ..self }
+    }
 }
 
 #[derive(Serialize)]
@@ -147,7 +156,7 @@ impl Applying<'_> {
         let mut output = Output::stdout();
         if self.options.json {
             output.json(&Difference { change, keyspace, setting })?;
-        } else {
+        } else if !self.options.quiet {
             let place = keyspace.map(|name| format!("{name}: ")).unwrap_or_default();
             output.line(printable_line(&format!("{place}{change} {setting}")))?;
         }
