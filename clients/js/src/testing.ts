@@ -1,7 +1,7 @@
 // A temporary cluster for an application's tests, in Node.js.
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
-import { randomInt, randomUUID } from 'node:crypto';
+import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createRequire } from 'node:module';
 import type { Socket } from 'node:net';
@@ -14,9 +14,6 @@ import { promisify } from 'node:util';
 import { type Client, connect, type ConnectOptions } from './index.js';
 
 const TIMEOUT_MS = 120_000;
-const START_ATTEMPTS = 10;
-/** Below the ports that systems give to outgoing connections. */
-const BASE_PORTS = [10_000, 20_000] as const;
 /** Cleans up at the end of the input. The input also ends when the test process is killed. */
 const SUPERVISOR = `
 directory=$1; shift
@@ -31,6 +28,17 @@ const execute = promisify(execFile);
 export interface TestClusterOptions {
     /** The path or `file:` URL of a schema file. */
     schema?: string | URL;
+}
+
+/** A node as `polyarch dev --json` reports it. `address` is for `--node`; `log` and `config` are paths. */
+export interface ClusterNode {
+    readonly serverId: number;
+    readonly address: string;
+    readonly pid: number;
+    readonly log: string;
+    readonly config: string;
+    readonly redisUrl: string;
+    readonly httpUrl: string;
 }
 
 interface Status {
@@ -54,7 +62,7 @@ export class TestCluster {
     readonly #directory = resolve(tmpdir(), `polyarch-${randomUUID()}`);
     readonly #ids: number[];
     readonly #connected: Set<number>;
-    #basePort = 0;
+    #nodes: ClusterNode[] = [];
     #token = '';
     #supervisor?: ChildProcess;
     #exited?: Promise<unknown>;
@@ -87,7 +95,17 @@ export class TestCluster {
 
     /** The HTTP addresses, in the order of the server ids. */
     get urls(): string[] {
-        return this.#ids.map((id) => `http://127.0.0.1:${this.#basePort + this.#ids.length + id}`);
+        return this.#nodes.map((node) => node.httpUrl);
+    }
+
+    /** The nodes, in the order of the server ids. */
+    get nodes(): readonly ClusterNode[] {
+        return this.#nodes;
+    }
+
+    /** The directory with the nodes' files and the profile `client.toml`. */
+    get directory(): string {
+        return this.#directory;
     }
 
     /** The token of an administrator. */
@@ -140,7 +158,7 @@ export class TestCluster {
     /** Runs a `polyarch` command at a node, and returns its output. Rejects if it fails. */
     async run(serverId: number, ...args: string[]): Promise<string> {
         this.#check(serverId);
-        const flags = [`--profile=${this.#directory}/client.toml`, `--node=127.0.0.1:${this.#basePort + serverId - 1}`];
+        const flags = [`--profile=${this.#directory}/client.toml`, `--node=${this.#nodes[serverId - 1].address}`];
         const running = execute(this.#binary, [...flags, ...args], { maxBuffer: Infinity });
         running.child.stdin?.end();
         return (await running).stdout;
@@ -155,20 +173,7 @@ export class TestCluster {
     }
 
     async #start(flags: string[]): Promise<void> {
-        // A port that a probe finds free can be in use a moment later, so the start itself is the probe.
-        for (let attempt = 1; ; attempt++) {
-            this.#basePort = randomInt(...BASE_PORTS);
-            const output = await this.#spawn([this.#binary, 'dev', `--base-port=${this.#basePort}`, ...flags]);
-            if (output.includes('The cluster is ready')) return;
-            await this.stop();
-            if (!output.includes('already in use') || attempt === START_ATTEMPTS) {
-                throw new Error(`the test cluster did not start; ${this.#binary} printed:\n${output}`);
-            }
-        }
-    }
-
-    /** Returns the output until the cluster is ready or has failed. */
-    async #spawn(command: string[]): Promise<string> {
+        const command = [this.#binary, 'dev', '--json', '--base-port=0', ...flags];
         const args = ['-c', SUPERVISOR, 'sh', this.#directory, ...command];
         const supervisor = spawn('/bin/sh', args, { detached: true, stdio: ['pipe', 'pipe', 'ignore'] });
         await once(supervisor, 'spawn');
@@ -176,13 +181,23 @@ export class TestCluster {
         this.#exited = once(supervisor, 'exit');
         let output = '';
         for await (const line of createInterface(supervisor.stdout)) {
+            if (line.startsWith('{"')) {
+                for (const { server_id, address, pid, log, config, redis_url, http_url } of JSON.parse(line).nodes) {
+                    const urls = { redisUrl: redis_url, httpUrl: http_url };
+                    this.#nodes.push({ serverId: server_id, address, pid, log, config, ...urls });
+                }
+                break;
+            }
             output += `${line}\n`;
-            if (/The cluster is ready|already in use/.test(line)) break;
         }
         // A test that omits `stop` must still end.
         supervisor.unref();
         (supervisor.stdout as Socket).resume().unref();
-        return output;
+        if (this.#nodes.length > 0) return;
+        if (/unexpected argument.*--json/.test(output)) {
+            throw new Error(`the server ${this.#binary} is too old for \`dev --json\`; install version 0.8.0 or newer`);
+        }
+        throw new Error(`the test cluster did not start; ${this.#binary} printed:\n${output}`);
     }
 
     #check(serverId: number): void {

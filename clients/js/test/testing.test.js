@@ -1,9 +1,7 @@
 // `polyarch/testing`. tests/deployment/server_packages.py runs the example of its page.
 
 import assert from 'node:assert/strict';
-import crypto from 'node:crypto';
-import { mkdtemp, readdir, rm } from 'node:fs/promises';
-import { syncBuiltinESMExports } from 'node:module';
+import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { after, it } from 'node:test';
 import { TestCluster } from 'polyarch/testing';
@@ -41,22 +39,21 @@ it('a healed node exchanges writes only with nodes that are not cut off', async 
     await assert.rejects(cluster.sync(), /has stopped/);
 });
 
-it('two test clusters that choose the same ports both start', async (context) => {
-    const port = crypto.randomInt(10_000, 20_000);
-    const { mock } = context.mock.method(crypto, 'randomInt');
-    for (const call of [0, 1]) mock.mockImplementationOnce(() => port, call);
-    syncBuiltinESMExports();
+it('two concurrent test clusters get different ports', async () => {
     const clusters = await Promise.all([TestCluster.start(1), TestCluster.start(1)]);
-    assert.ok(mock.callCount() > 2);
     assert.notDeepEqual(clusters[0].urls, clusters[1].urls);
     await Promise.all(clusters.map((cluster) => cluster.stop()));
     assert.deepEqual(await leftovers(), []);
 });
 
-it('a test cluster reports an invalid schema, a wrong option and a missing server', async () => {
+it('a test cluster reports an invalid schema, a wrong option and a missing or old server', async () => {
     await assert.rejects(TestCluster.start(1, { schema: new URL(import.meta.url) }), /did not start.*testing\.test/s);
     await assert.rejects(TestCluster.start(1, { shema: 'a.toml' }), /unknown options: shema/);
     await assert.rejects(runTest('', { POLYARCH_BINARY: '/missing' }), /`\/missing` is missing.*install the packages/);
+    const old = `${directory}/old`;
+    await writeFile(old, `#!/bin/sh\necho "error: unexpected argument '$2' found" >&2`, { mode: 0o755 });
+    await assert.rejects(runTest('', { POLYARCH_BINARY: old }), /old is too old for `dev --json`/);
+    await rm(old);
     assert.deepEqual(await leftovers(), []);
 });
 

@@ -2,13 +2,12 @@
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 
 import pytest
-from cluster import DEADLINE_SECONDS, eventually, free_ports
+from cluster import DEADLINE_SECONDS, eventually
 
 from polyarch.testing import TestCluster
 
@@ -52,13 +51,8 @@ def test_a_healed_node_exchanges_writes_only_with_nodes_that_are_not_cut_off():
 def test_ports_in_use_and_the_settings_of_another_cluster_are_avoided(monkeypatch):
     monkeypatch.setenv("POLYARCH_PROFILE", "missing.toml")
     monkeypatch.setenv("POLYARCH_DATA_DIR", "/dev/null")
-    base = eventually(lambda: free_ports(range(21100, 21590)))
-    bases = iter(range(base, base + 7))
-    monkeypatch.setattr("secrets.choice", lambda _: next(bases))
-    with socket.socket(type=socket.SOCK_DGRAM) as udp, socket.create_server(("127.0.0.1", base + 3)):
-        udp.bind(("127.0.0.1", base))
-        with TestCluster(1) as cluster:
-            assert cluster.urls == [f"http://127.0.0.1:{base + 5}"]
+    with TestCluster(1) as first, TestCluster(1) as second:
+        assert first.urls != second.urls
 
 
 def test_an_invalid_schema_is_reported(tmp_path):
@@ -71,6 +65,15 @@ def test_an_invalid_schema_is_reported(tmp_path):
 def test_a_missing_server_is_reported(monkeypatch):
     monkeypatch.setenv("POLYARCH_BINARY", "/missing")
     with pytest.raises(FileNotFoundError, match="`/missing` is missing.*install the wheel"):
+        TestCluster()
+
+
+def test_an_old_server_is_reported(tmp_path, monkeypatch):
+    old = tmp_path / "old"
+    old.write_text("""#!/bin/sh\necho "error: unexpected argument '$2' found" >&2""")
+    old.chmod(0o755)
+    monkeypatch.setenv("POLYARCH_BINARY", str(old))
+    with pytest.raises(RuntimeError, match="old is too old for `dev --json`"):
         TestCluster()
 
 

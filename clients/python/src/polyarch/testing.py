@@ -8,18 +8,16 @@ import shutil
 import subprocess
 import tempfile
 import time
+from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Self, Unpack
 
 from ._client import Client, Options, connect
 from ._drivers import Blocking
 
-__all__ = ["TestCluster"]
+__all__ = ["ClusterNode", "TestCluster"]
 
 _TIMEOUT_SECONDS = 120
-_START_ATTEMPTS = 10
-# Below the ports that systems give to outgoing connections.
-_BASE_PORTS = range(10_000, 20_000)
 # Cleans up after a line of input, or at the end of the input. The input also ends when the test process is killed.
 _SUPERVISOR = """
 directory=$1; shift
@@ -28,6 +26,19 @@ trap '' HUP INT TERM
 exec > /dev/null 2>&1
 read -r line; kill $!; wait; command -p rm -rf "$directory"
 """
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClusterNode:
+    """A node as `polyarch dev --json` reports it. `address` is for `--node`; `log` and `config` are paths."""
+
+    server_id: int
+    address: str
+    pid: int
+    log: str
+    config: str
+    redis_url: str
+    http_url: str
 
 
 class TestCluster:
@@ -49,16 +60,20 @@ class TestCluster:
     """The HTTP addresses, in the order of the server ids."""
     token: str
     """The token of an administrator."""
+    directory: Path
+    """The directory with the nodes' files and the profile `client.toml`."""
+    nodes: list[ClusterNode]
+    """The nodes, in the order of the server ids."""
 
     def __init__(self, nodes: int = 3, *, schema: str | os.PathLike[str] | None = None) -> None:
         self._binary = _find_server()
-        self._directory = Path(tempfile.gettempdir(), f"polyarch-{secrets.token_hex(8)}")
+        self.directory = Path(tempfile.gettempdir(), f"polyarch-{secrets.token_hex(8)}")
         self._connected = set(range(1, nodes + 1))
         self._clients: list[Client[Blocking]] = []
         self._supervisor: subprocess.Popen[str] | None = None
         try:
             self._start([f"--nodes={nodes}", *([] if schema is None else [f"--schema={os.fspath(schema)}"])])
-            self.urls = [f"http://127.0.0.1:{self._base_port + nodes + node}" for node in range(1, nodes + 1)]
+            self.urls = [node.http_url for node in self.nodes]
             self.run(1, "user", "add", "test-cluster", "--role=admin")
             self.token = self.run(1, "user", "token", "test-cluster").strip()
             self.sync()
@@ -104,8 +119,8 @@ class TestCluster:
     def run(self, server_id: int, *arguments: str) -> str:
         """Runs a `polyarch` command at a node, and returns its output. Raises `RuntimeError` if it fails."""
         self._check(server_id)
-        address = f"127.0.0.1:{self._base_port + server_id - 1}"
-        command = [self._binary, f"--profile={self._directory}/client.toml", f"--node={address}", *arguments]
+        address = self.nodes[server_id - 1].address
+        command = [self._binary, f"--profile={self.directory}/client.toml", f"--node={address}", *arguments]
         result = subprocess.run(command, input="", capture_output=True, encoding="utf-8", check=False)
         if result.returncode != 0:
             raise RuntimeError(f"`polyarch {' '.join(arguments)}` failed at node {server_id}:\n{result.stderr}")
@@ -127,21 +142,9 @@ class TestCluster:
         self.stop()
 
     def _start(self, options: list[str]) -> None:
-        # A port that a probe finds free can be in use a moment later, so the start itself is the probe.
-        for _ in range(_START_ATTEMPTS):
-            self._base_port = secrets.choice(_BASE_PORTS)
-            output = self._spawn([self._binary, "dev", f"--base-port={self._base_port}", *options])
-            if "The cluster is ready" in output:
-                return
-            self.stop()
-            if "already in use" not in output:
-                break
-        raise RuntimeError(f"the test cluster did not start; {self._binary} printed:\n{output}")
-
-    def _spawn(self, command: list[str]) -> str:
-        """Returns the output until the cluster is ready or has failed."""
+        command = [self._binary, "dev", "--json", "--base-port=0", *options]
         self._supervisor = subprocess.Popen(
-            ["/bin/sh", "-c", _SUPERVISOR, "sh", self._directory, *command],
+            ["/bin/sh", "-c", _SUPERVISOR, "sh", self.directory, *command],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             encoding="utf-8",
@@ -150,10 +153,15 @@ class TestCluster:
         assert self._supervisor.stdout
         output = ""
         for line in self._supervisor.stdout:
+            if line.startswith('{"'):
+                # A newer server can report more.
+                names = [field.name for field in fields(ClusterNode)]
+                self.nodes = [ClusterNode(**{name: node[name] for name in names}) for node in json.loads(line)["nodes"]]
+                return
             output += line
-            if "The cluster is ready" in line or "already in use" in line:
-                break
-        return output
+        if "unexpected argument" in output and "--json" in output:
+            raise RuntimeError(f"the server {self._binary} is too old for `dev --json`; install version 0.8.0 or newer")
+        raise RuntimeError(f"the test cluster did not start; {self._binary} printed:\n{output}")
 
     def _check(self, server_id: int) -> None:
         if not self._supervisor:
