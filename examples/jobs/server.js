@@ -2,15 +2,18 @@
 
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { SignJWT } from 'jose';
 import { connect } from 'polyarch';
 import { build, preview } from 'vite';
 
-const USAGE = 'Usage: examples/jobs/run [--port 8100] [--dir DIR] [BINARY]\nThe nodes use the next seven ports.';
+const USAGE = `Usage: examples/jobs/run [--port 8100] [--dir DIR] [BINARY]
+The nodes use the next seven ports. --port 0 picks free ports.`;
 const TEAMS = new Map([['ada', 'red'], ['bob', 'red'], ['eve', 'blue']]);
 const JOBS = { 'red/1': 'Boiler, 12 Mill Lane', 'red/2': 'Heat pump, Town Library', 'blue/1': 'Chiller, North Dairy' };
 const root = fileURLToPath(new URL('.', import.meta.url));
@@ -31,7 +34,7 @@ if (values.help) {
 }
 const [binary = 'polyarch'] = positionals;
 const port = Number(values.port ?? 8100);
-if (!Number.isInteger(port) || port < 1 || port > 65_000) fail('--port needs a number from 1 to 65000');
+if (!Number.isInteger(port) || port < 0 || port > 65_000) fail('--port needs a number from 0 to 65000');
 const directory = resolve(values.dir ?? `${root}/data/${port}`);
 const secret = `${directory}/jwt.secret`;
 mkdirSync(directory, { recursive: true });
@@ -44,24 +47,21 @@ const env = {
     POLYARCH_HTTP_JWT_SECRET: secret,
     POLYARCH_HTTP_JWT_WRITE: 'jobs:{team}/,marks:{sub}/',
 };
-const words = ['dev', `--dir=${directory}/nodes`, `--base-port=${port + 1}`, `--schema=${root}/schema.toml`];
+const words = [`--dir=${directory}/nodes`, `--base-port=${port && port + 1}`, `--schema=${root}/schema.toml`];
 console.log(`Starting three nodes in ${directory}`);
-const nodes = spawn(binary, words, { env });
+const nodes = spawn(binary, ['dev', '--json', ...words], { env });
 let output = '';
 nodes.on('error', () => fail(`cannot run ${binary}; give the path of a polyarch binary\n${USAGE}`));
 nodes.on('close', (status) => (status ? fail(output) : process.exit()));
 for (const event of ['exit', 'SIGINT', 'SIGTERM']) process.on(event, () => nodes.kill());
-await new Promise((ready) => {
-    for (const stream of [nodes.stdout, nodes.stderr]) {
-        stream.on('data', (text) => {
-            output += text;
-            if (output.includes('cluster is ready')) ready(undefined);
-        });
-    }
-});
+nodes.stderr.on('data', (text) => (output += text));
+/** @type {{base_port: number, nodes: {http_url: string | null}[]}} */
+const ready = JSON.parse((await once(createInterface(nodes.stdout), 'line'))[0]);
+const urls = ready.nodes.map((node) => node.http_url ?? fail(output));
+// The browser stores its data by origin, so the page needs the same port in each run. The cluster has spare ports.
+const pagePort = port || ready.base_port + 7;
 
 // The cluster's name separates the browser's data from that of an earlier, deleted cluster.
-const urls = [5, 6, 7].map((offset) => `http://127.0.0.1:${port + offset}`);
 const db = connect(urls, { writeConcern: 'all' });
 const settings = db.documents('doc');
 if (!(await settings.get('cluster')).exists) {
@@ -88,9 +88,10 @@ const config = {
     // The client is a link into the repository, and must find the example's React.
     resolve: { dedupe: ['react'] },
     build: { outDir: `${directory}/page`, rollupOptions: { treeshake: false, output: { entryFileNames: 'page.js' } } },
-    preview: { host: '127.0.0.1', port, strictPort: true },
+    preview: { host: '127.0.0.1', port: pagePort, strictPort: true },
     plugins: [{ name: 'login', configurePreviewServer: (server) => void server.middlewares.use('/token', logIn) }],
 };
 await build(config);
 await preview(config);
-console.log(`Open http://127.0.0.1:${port}/ in two windows, as Ada and as Bob. Ctrl-C stops the example.`);
+console.log(`The nodes are at ${urls.join(' ')}`);
+console.log(`Open http://127.0.0.1:${pagePort}/ in two windows, as Ada and as Bob. Ctrl-C stops the example.`);

@@ -3,7 +3,7 @@
 #
 #   POLYARCH=target/release/polyarch examples/redis_queue/run.sh celery|bullmq kill|pause|cut [JOBS [BASE_PORT]]
 #
-# Needs jq, seven free ports from BASE_PORT (default 7701), and the library: `pip install 'celery[redis]'`, or
+# Needs jq, seven free ports from BASE_PORT (default 7701; 0 picks them), and the library: `pip install 'celery[redis]'`, or
 # `npm install bullmq ioredis` in the current directory. JOBS is at least 100 (default 10000).
 set -euo pipefail
 
@@ -27,7 +27,7 @@ case ${1:-} in
     bullmq) queue=(node "$here/bullmq_jobs.cjs") ;;
     *) usage ;;
 esac
-[[ $fault =~ ^(kill|pause|cut)$ && $jobs =~ ^[1-9][0-9]{2,}$ && $port =~ ^[1-9][0-9]*$ ]] || usage
+[[ $fault =~ ^(kill|pause|cut)$ && $jobs =~ ^[1-9][0-9]{2,}$ && $port =~ ^[0-9]+$ ]] || usage
 for program in "$polyarch" jq "${queue[0]}"; do
     command -v "$program" > /dev/null || fail "cannot find $program"
 done
@@ -81,29 +81,32 @@ report() {
     echo "  taken twice   $(repeated_jobs | wc -l)"
 }
 
+# of_node SERVER_ID KEY: fails for the URL of a gateway whose port another program has.
+of_node() {
+    jq -er ".nodes[$1 - 1].$2" "$directory/ready" || fail "$(< "$directory/log")"
+}
+
 # link cut|heal: changes the links of the first leader.
 link() {
     local id
     for id in "${followers[@]}"; do
-        "$polyarch" link "$1" "$id" --node "127.0.0.1:$((port + leader - 1))" > /dev/null
+        "$polyarch" link "$1" "$id" --node "$(of_node "$leader" address)" > /dev/null
     done
 }
 
-touch "$directory"/{acknowledged,run-0,run-1}
-"$polyarch" dev --dir "$directory/cluster" --base-port "$port" > "$directory/log" 2>&1 &
+touch "$directory"/{ready,acknowledged,run-0,run-1}
+"$polyarch" dev --dir "$directory/cluster" --base-port "$port" --json > "$directory/ready" 2> "$directory/log" &
 cluster=$!
-await 'the cluster was ready' grep -qs 'The cluster is ready' "$directory/log"
-# Otherwise another program has one of the ports, and would receive the commands.
-if grep 'runs without \[redis\]' "$directory/log" >&2; then exit 1; fi
+await 'the cluster was ready' has_lines 1 ready
 
 leader=$("$polyarch" certify status --json | jq .leader)
-leader_pid=$(sed -n "s/^  node $leader .* pid \([0-9]*\) .*/\1/p" "$directory/log")
+leader_pid=$(of_node "$leader" pid)
 followers=($((leader % 3 + 1)) $(((leader + 1) % 3 + 1)))
 echo "Node $leader leads. Workers connect to nodes ${followers[0]} and ${followers[1]}, and use database 15."
 
 # A worker prints the number of each job that it starts. The producer reads numbers, and prints each acknowledged one.
 for index in 0 1; do
-    url=redis://127.0.0.1:$((port + followers[index]))/15
+    url=$(of_node "${followers[index]}" redis_url)/15
     "${queue[@]}" work "$url" >> "$directory/run-$index" &
     clients+=($!)
 done

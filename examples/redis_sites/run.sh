@@ -3,7 +3,7 @@
 #
 #   POLYARCH=target/release/polyarch examples/redis_sites/run.sh [BASE_PORT]
 #
-# Needs redis-cli, and five free ports from BASE_PORT (default 7601).
+# Needs redis-cli, and five free ports from BASE_PORT (default 7601; 0 picks them).
 set -euo pipefail
 
 polyarch=${POLYARCH:-polyarch}
@@ -14,15 +14,15 @@ done
 
 directory=$(mktemp -d)
 export POLYARCH_PROFILE=$directory/cluster/client.toml
-"$polyarch" dev --nodes 2 --dir "$directory/cluster" --base-port "$port" > "$directory/log" 2>&1 &
+mkfifo "$directory/ready"
+"$polyarch" dev --nodes 2 --dir "$directory/cluster" --base-port "$port" --json > "$directory/ready" &
 cluster=$!
 trap 'kill "$cluster" 2> /dev/null || true; wait; rm -rf "$directory"' EXIT
-until grep -qs 'The cluster is ready' "$directory/log"; do
-    kill -0 "$cluster" 2> /dev/null || { cat "$directory/log" >&2; exit 1; }
-    sleep 0.1
-done
+read -r ready < "$directory/ready"
+port=${ready#*'"base_port":'}
+port=${port%%[!0-9]*}
 # Otherwise another program has one of the ports, and would receive the commands.
-if grep 'runs without \[redis\]' "$directory/log" >&2; then exit 1; fi
+[[ $ready != *'"redis_url":null'* ]] || exit 1
 
 # redis SITE COMMAND...
 redis() {

@@ -10,7 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -47,15 +47,18 @@ class Cluster:
     binary: str
     directory: Path
     base_port: int
+    urls: list[str] = field(default_factory=list)
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        command = [self.binary, "dev", "--dir", str(self.directory), "--base-port", str(self.base_port)]
+        command = [self.binary, "dev", "--json", "--dir", str(self.directory), "--base-port", str(self.base_port)]
         command += ["--schema", str(Path(__file__).with_name("schema.toml"))]
         # In a session of its own, the cluster gets one signal from this process, and none from the terminal.
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True) as dev:
             try:
-                if not any("The cluster is ready" in line for line in dev.stdout or ()):
+                line = dev.stdout and dev.stdout.readline()
+                self.urls = [node["http_url"] for node in json.loads(line)["nodes"]] if line else []
+                if not self.urls or not all(self.urls):
                     sys.exit("error: the cluster did not start; to choose other ports for this example, use --port")
                 yield
             finally:
@@ -70,8 +73,7 @@ class Cluster:
             path.write_text(path.read_text().replace('anonymous_role = "write"\n', "") + JWT_SETTINGS)
 
     def url(self, shop: str) -> str:
-        # The three ports after the base port are for Redis, and the next three for HTTP.
-        return f"http://127.0.0.1:{self.base_port + 3 + SERVER_IDS[shop]}"
+        return self.urls[SERVER_IDS[shop] - 1]
 
     def create_token(self, user: str, *permissions: str) -> str:
         command = [self.binary, "--profile", str(self.directory / "client.toml"), "user"]
@@ -128,14 +130,15 @@ def serve(cluster: Cluster, port: int, issuer: Issuer) -> None:
         app.mounts[f"/{name}"] = create_app(shop, issuer)
     server = make_server("127.0.0.1", port, app, threaded=True)
     print(f"For commands in another terminal: export POLYARCH_PROFILE={cluster.directory / 'client.toml'}")
-    print(f"Open http://127.0.0.1:{port}/ and press Ctrl-C when you are done.", flush=True)
+    print(f"Open http://127.0.0.1:{server.port}/ and press Ctrl-C when you are done.", flush=True)
     server.serve_forever()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="run", description=__doc__)
     parser.add_argument("binary", nargs="?", default="polyarch", help="the `polyarch` command (default: on PATH)")
-    parser.add_argument("--port", type=int, default=7600, help="of the page; the nodes use the next 7 (default: 7600)")
+    ports = "of the page; the nodes use the next 7, and 0 picks free ports (default: 7600)"
+    parser.add_argument("--port", type=int, default=7600, help=ports)
     parser.add_argument("--token-seconds", type=int, default=300, help="the lifetime of a JWT (default: 300)")
     options = parser.parse_args()
     if not shutil.which(options.binary):
@@ -146,7 +149,7 @@ def main() -> None:
     issuer = Issuer(secrets.token_hex(32), timedelta(seconds=options.token_seconds))
     with suppress(KeyboardInterrupt), TemporaryDirectory(prefix="polyarch-retail-") as directory:
         print("Starting three nodes", flush=True)
-        cluster = Cluster(options.binary, Path(directory), options.port + 1)
+        cluster = Cluster(options.binary, Path(directory), options.port + 1 if options.port else 0)
         cluster.create(issuer.secret)
         with cluster.running():
             serve(cluster, options.port, issuer)

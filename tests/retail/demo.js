@@ -3,31 +3,34 @@
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { button, region } from '../console/browser.js';
-import { DEADLINE_MS, eventually, freePorts } from '../console/cluster.js';
+import { DEADLINE_MS, eventually } from '../console/cluster.js';
 
 export const SHOPS = ['north', 'centre', 'south'];
 const RUN = fileURLToPath(new URL('../../examples/retail/run', import.meta.url));
 const BINARY = process.env.POLYARCH_BINARY;
 
 export class Demo {
-    #port;
+    #addresses;
+    #shops;
     #process;
     output = '';
 
     async start(...options) {
-        this.#port = await freePorts(8);
-        this.url = `http://127.0.0.1:${this.#port}`;
-        const child = spawn(RUN, [BINARY, '--port', this.#port, ...options]);
+        const child = spawn(RUN, [BINARY, '--port', 0, ...options]);
         this.#process = child;
         for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (this.output += text));
         await once(child, 'spawn');
-        const isReady = () => this.output.includes(`Open ${this.url}/`);
+        const isReady = () => this.output.includes('press Ctrl-C');
         await eventually(() => isReady() || child.exitCode !== null || this.output, true);
         assert.equal(child.exitCode, null, this.output);
         this.profile = this.output.match(/POLYARCH_PROFILE=(.*)/)[1];
+        this.url = this.output.match(/Open (\S+)\//)[1];
+        this.#addresses = JSON.parse((await readFile(this.profile, 'utf8')).match(/nodes = (.*)/)[1]);
+        this.#shops = await (await fetch(`${this.url}/shops`)).json();
     }
 
     /** Presses Ctrl-C, and returns the exit status. */
@@ -38,12 +41,12 @@ export class Demo {
 
     /** The address of a shop's node for commands. */
     nodeAddress(shop) {
-        return `127.0.0.1:${this.#port + 1 + SHOPS.indexOf(shop)}`;
+        return this.#addresses[SHOPS.indexOf(shop)];
     }
 
     /** The HTTP address of a shop's node. */
     nodeUrl(shop) {
-        return `http://127.0.0.1:${this.#port + 5 + SHOPS.indexOf(shop)}`;
+        return this.#shops[SHOPS.indexOf(shop)].url;
     }
 
     /** Runs a command at a shop's node, as its administrator. */

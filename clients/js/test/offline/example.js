@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'polyarch';
 import { launchChromium } from '../chromium.js';
-import { BINARY, DEADLINE_MS, eventually, freePorts, printed, stop } from '../cluster.js';
+import { BINARY, DEADLINE_MS, eventually, printed, stop } from '../cluster.js';
 
 export const SAVED = 'All changes saved';
 
@@ -17,14 +17,15 @@ export class Example {
 
     async start() {
         this.directory ??= await mkdtemp(join(tmpdir(), 'polyarch-jobs-'));
-        this.port ??= await freePorts(24000, 8);
-        const words = ['--port', this.port, '--dir', this.directory, BINARY];
+        const words = ['--port', 0, '--dir', this.directory, BINARY];
         this.server = spawn(`${process.env.POLYARCH_REPOSITORY}/examples/jobs/run`, words);
-        [this.url] = await printed(this.server, /(?<=Open )\S+/);
+        const [, nodes, url] = await printed(this.server, /The nodes are at (.*)\nOpen (\S+)/);
+        this.nodeUrls = nodes.split(' ');
+        this.url = url;
     }
 
     jobsAt(site) {
-        return connect(`http://127.0.0.1:${this.port + 4 + site}`, { timeoutMs: DEADLINE_MS }).documents('jobs');
+        return connect(this.nodeUrls[site - 1], { timeoutMs: DEADLINE_MS }).documents('jobs');
     }
 
     stop() {
