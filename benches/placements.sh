@@ -7,7 +7,6 @@ set -euo pipefail
 polyarch=$(realpath "${1:?usage: benches/placements.sh BINARY [PLACEMENTS] [SECONDS]}")
 count=${2:-30}
 seconds=${3:-20}
-port=$((20000 + RANDOM % 12000))
 directory=$(mktemp -d)
 node=
 trap '[ -z "$node" ] || kill "$node"; wait; rm -rf "$directory"' EXIT
@@ -52,7 +51,7 @@ measure() {
         END { printf "| %s | %d | %d | %d | %d |\n", name, writes / seconds, cpu_us, mib, threads }' "/proc/$node"/{stat,status}
 }
 
-"$polyarch" certs dev --quiet --nodes 1 --base-port "$port" --dir .
+port=$("$polyarch" certs dev --nodes 1 --base-port 0 --dir . --json | jq .base_port)
 "$polyarch" certs node --dir . --server-id 1 --placement 'p*' --overwrite > /dev/null
 printf '\n[redis]\nlisten = "127.0.0.1:%d"\n' "$port" >> node-1.toml
 "$polyarch" init --config node-1.toml > /dev/null

@@ -2,13 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
-import { randomInt } from 'node:crypto';
-import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { connect, createServer } from 'node:net';
+import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual, promisify } from 'node:util';
 
@@ -19,9 +18,8 @@ export class Cluster {
     #binary;
     #directory;
     #process;
-    #redisPort;
+    #nodes;
     #token;
-    #urls;
 
     constructor(binary) {
         this.#binary = binary;
@@ -32,7 +30,7 @@ export class Cluster {
         this.ids = names.map((_, index) => index + 1);
         this.#directory = await mkdtemp(join(tmpdir(), 'polyarch-console-'));
         // The first run writes the configurations.
-        await this.resume('--nodes', names.length, '--base-port', await freePorts(2 * names.length + 1));
+        await this.resume('--nodes', names.length);
         await this.stop();
         for (const id of this.ids) {
             const path = join(this.#directory, `node-${id}.toml`);
@@ -46,16 +44,11 @@ export class Cluster {
     }
 
     async resume(...options) {
-        const child = spawn(this.#binary, ['dev', '--dir', this.#directory, ...options]);
-        this.#process = child;
-        let output = '';
-        for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text));
-        await once(child, 'spawn');
-        await eventually(() => output.includes('The cluster is ready') || child.exitCode !== null || output, true);
-        assert.equal(child.exitCode, null, output);
-        this.#urls = output.match(/^ +console +(.*)/m)[1].split(/ +/);
-        this.#redisPort = Number(output.match(/redis:.*?:(\d+)/)[1]);
-        assert.equal(this.#urls.length, this.ids.length, output);
+        const words = ['dev', '--json', '--base-port=0', '--dir', this.#directory, ...options];
+        this.#process = spawn(this.#binary, words, { stdio: ['ignore', 'pipe', 'inherit'] });
+        const { value: line } = await createInterface(this.#process.stdout)[Symbol.asyncIterator]().next();
+        assert.ok(line, 'the cluster did not start');
+        this.#nodes = JSON.parse(line).nodes;
     }
 
     async stop() {
@@ -68,7 +61,7 @@ export class Cluster {
     }
 
     url(id) {
-        return this.#urls[id - 1];
+        return this.#nodes[id - 1].http_url;
     }
 
     async cli(words, input) {
@@ -105,7 +98,8 @@ export class Cluster {
 
     /** Sends inline Redis commands to node 1, and returns their replies. */
     async redis(...commands) {
-        const socket = connect({ host: '127.0.0.1', port: this.#redisPort, signal: AbortSignal.timeout(DEADLINE_MS) });
+        const { port } = new URL(this.#nodes[0].redis_url);
+        const socket = connect({ host: '127.0.0.1', port, signal: AbortSignal.timeout(DEADLINE_MS) });
         socket.write(`${commands.join('\r\n')}\r\nQUIT\r\n`);
         const lines = Buffer.concat(await socket.toArray()).toString().split('\r\n').values();
         return commands.map(() => parseReply(lines));
@@ -166,19 +160,4 @@ function parseReply(lines) {
     if (line[0] === ':') return Number(rest);
     if (rest === '-1') return null;
     return line[0] === '$' ? lines.next().value : Array.from({ length: Number(rest) }, () => parseReply(lines));
-}
-
-/** The first of `count` free ports, below the range that the kernel assigns to clients. */
-export async function freePorts(count) {
-    for (let attempt = 0; attempt < 20; attempt++) {
-        const base = randomInt(8200, 9900);
-        const sockets = Array.from({ length: count }, (_, index) => base + index).flatMap((port) => [
-            createServer().listen(port, '127.0.0.1'),
-            createSocket('udp4').bind(port, '127.0.0.1'),
-        ]);
-        const results = await Promise.allSettled(sockets.map((socket) => once(socket, 'listening')));
-        await Promise.all(sockets.map((socket) => new Promise((closed) => socket.close(closed))));
-        if (results.every(({ status }) => status === 'fulfilled')) return base;
-    }
-    throw new Error(`found no ${count} consecutive free ports`);
 }

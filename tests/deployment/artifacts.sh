@@ -79,36 +79,22 @@ check_chart() {
     expect "the chart's image" "$(sed -n 's/^ *image: //p' rendered.yaml | tr -d '"' | sort -u)" "${image,,}:$version"
 }
 
-# Prints the first of seven free ports, below the range that the system gives to outgoing connections.
-free_ports() {
-    python3 - << 'END'
-import contextlib, socket, sys
-
-for base in range(22100, 23000, 7):
-    with contextlib.suppress(OSError), contextlib.ExitStack() as sockets:
-        for port in range(base, base + 7):
-            for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                sockets.enter_context(socket.socket(type=kind)).bind(("127.0.0.1", port))
-        print(base)
-        sys.exit()
-sys.exit("no free ports")
-END
+start_dev() {
+    mkfifo ready
+    archive/polyarch dev --base-port 0 --json > ready &
+    dev=$!
+    read -r -t 120 cluster < ready || fail 'the cluster did not start'
 }
 
-start_dev() {
-    local deadline=$((SECONDS + 120))
-    port=$(free_ports)
-    archive/polyarch dev --base-port "$port" > dev.log 2>&1 &
-    dev=$!
-    until grep -qs 'The cluster is ready' dev.log; do
-        if [ $SECONDS -ge $deadline ] || ! kill -0 "$dev"; then fail "the cluster did not start: $(cat dev.log)"; fi
-        sleep 0.1
-    done
+# node_1 KEY
+node_1() {
+    node -p "JSON.parse(process.argv[1]).nodes[0].$1" "$cluster"
 }
 
 # Each client writes one field of a document at node 1, and reads the document.
 check_clients() {
-    local node=http://127.0.0.1:$((port + 4)) document
+    local node document
+    node=$(node_1 http_url)
     document=$(
         python/bin/python -I - "$node" << 'END'
 import sys
@@ -134,7 +120,7 @@ console.log(JSON.stringify((await jobs.get('job/1')).value));
 END
     )
     expect 'the document in JavaScript' "$document" '{"item":"bike","stage":"repaired"}'
-    expect 'the document on the command line' "$(archive/polyarch get doc job/1 --node "127.0.0.1:$port")" "$document"
+    expect 'the document on the command line' "$(archive/polyarch get doc job/1 --node "$(node_1 address)")" "$document"
 }
 
 # The unpacked crates replace those of the registry, where this version is not published yet.

@@ -10,7 +10,6 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -55,21 +54,12 @@ def setUpModule() -> None:
         Path(name).write_text(example)
 
 
-def free_ports() -> int:
-    for base in range(22100, 23000, 7):
-        with contextlib.suppress(OSError), contextlib.ExitStack() as sockets:
-            for port in range(base, base + 7):
-                for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                    sockets.enter_context(socket.socket(type=kind)).bind(("127.0.0.1", port))
-            return base
-    sys.exit("no free ports")
-
-
 def check_dev(*launcher: str, is_ctrl_c: bool) -> None:
     """Writes to a new cluster, and stops it with Ctrl-C, or with SIGTERM to the launcher alone."""
     started = time.monotonic()
     directory = tempfile.mkdtemp(dir=".")
-    command = [*launcher, "dev", f"--dir={directory}", f"--base-port={free_ports()}"]
+    command = [*launcher, "dev", f"--dir={directory}", "--base-port=0"]
+    # Without --json, the last line shows a graceful stop. The status of npx does not.
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True) as dev:
         try:
             assert dev.stdout and any("The cluster is ready" in line for line in dev.stdout)

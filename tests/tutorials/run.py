@@ -15,13 +15,12 @@ The programs of this interpreter's environment, such as `python` and `celery`, c
 
 import argparse
 import difflib
+import json
 import os
 import pty
-import random
 import re
 import select
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -30,11 +29,13 @@ import tty
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 # Only ends a step that hangs.
 STEP_SECONDS_MAX = 180
 # The ports of `polyarch dev`, as the pages have them.
-PAGE_PORTS = range(7401, 7408)
+PAGE_BASE_PORT = 7401
+PAGE_PORT = re.compile("740[1-7]")
 REPOSITORY = Path(__file__).resolve().parents[2]
 # Where `cargo dev` puts the binary.
 CLONE_BINARY = "target/quick/polyarch"
@@ -55,6 +56,7 @@ class Reader:
         self.directory = directory
         self.processes = processes
         self.node_1_pid: str | None = None
+        self.port_offset = 0
         # `redis-cli` and `polyarch` format their output differently for a pipe.
         self.screen, terminal = pty.openpty()
         processes.callback(os.close, self.screen)
@@ -69,7 +71,9 @@ class Reader:
         with log.open("ab") as output:
             server = self.processes.enter_context(running(words, self.directory, output.fileno()))
         if self.node_1_pid is None:
-            self.node_1_pid = wait_for_cluster(server, log)
+            cluster = wait_for_cluster(server, log)
+            self.node_1_pid = str(cluster["nodes"][0]["pid"])
+            self.port_offset = cluster["base_port"] - PAGE_BASE_PORT
 
     def check_transcript(self, transcript: str) -> None:
         before, *steps = re.split(r"^\$ ", transcript, flags=re.MULTILINE)
@@ -102,12 +106,14 @@ def follow(page: str, reader: Reader) -> None:
     if CARGO_DEV.search(page):
         blocks = [block for block in blocks if block["language"] == "console" or CARGO_DEV.match(block["text"])]
     for block in blocks:
+        text = PAGE_PORT.sub(lambda port: str(int(port[0]) + reader.port_offset), block["text"])
         if block["language"] == "sh":
-            reader.start_server(CARGO_DEV.sub(f"{CLONE_BINARY} dev", block["text"]))
+            text = re.sub(r"^(polyarch|cargo) dev\b", r"\1 dev --base-port 0 --json", text)
+            reader.start_server(CARGO_DEV.sub(f"{CLONE_BINARY} dev", text))
         elif block["language"] == "console":
-            reader.check_transcript(block["text"])
+            reader.check_transcript(text)
         elif block["file"]:
-            (reader.directory / block["file"]).write_text(block["text"])
+            (reader.directory / block["file"]).write_text(text)
         else:
             raise Failure(f"this block has no file name:\n{block['text']}")
 
@@ -128,38 +134,14 @@ def running(command: list[str], directory: Path, output: int) -> Iterator[subpro
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def wait_for_cluster(dev: subprocess.Popen[bytes], log: Path) -> str:
-    """Returns the process id of node 1."""
+def wait_for_cluster(dev: subprocess.Popen[bytes], log: Path) -> Any:
+    """Returns the object that `--json` prints."""
     deadline = time.monotonic() + STEP_SECONDS_MAX
-    while "The cluster is ready" not in (output := log.read_text()):
+    while not (line := re.search(r"^\{.*\n", log.read_text(), re.MULTILINE)):
         if dev.poll() is not None or time.monotonic() > deadline:
             raise Failure("the cluster did not start")
         time.sleep(0.1)
-    if "runs without [" in output:
-        raise Failure("another program has taken a port, and would receive the commands")
-    return str(re.findall(r"node 1 .* pid (\d+)", output)[0])
-
-
-def with_free_ports(page: str) -> str:
-    """The ports are below those that Linux gives to outgoing connections."""
-    for first in random.sample(range(26_000, 26_990), 100):
-        ports = {str(port): first + index for index, port in enumerate(PAGE_PORTS)}
-        if all(is_free(port) for port in ports.values()):
-            break
-    else:
-        raise Failure("no ports are free")
-    page = re.sub("|".join(ports), lambda port: str(ports[port[0]]), page)
-    return re.sub(r"^(polyarch|cargo) dev\b", rf"\1 dev --base-port {first}", page, flags=re.MULTILINE)
-
-
-def is_free(port: int) -> bool:
-    try:
-        for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-            with socket.socket(type=kind) as probe:
-                probe.bind(("127.0.0.1", port))
-    except OSError:
-        return False
-    return True
+    return json.loads(line[0])
 
 
 def install(binary: Path, directory: Path, page: str) -> None:
@@ -179,7 +161,7 @@ def check(page: Path, binary: Path, directory: Path) -> None:
     install(binary, directory, text)
     try:
         with ExitStack() as processes:
-            follow(with_free_ports(text), Reader(directory, processes))
+            follow(text, Reader(directory, processes))
     except Failure as failure:
         for log in [*directory.glob("*.log"), *directory.glob("polyarch-dev/*.log")]:
             last_lines = log.read_text(errors="replace").splitlines()[-20:]

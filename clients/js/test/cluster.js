@@ -2,15 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
-import { randomInt } from 'node:crypto';
-import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual, promisify } from 'node:util';
+import { TestCluster } from 'polyarch/testing';
 
 export const DEADLINE_MS = 90_000;
 export const BINARY = process.env.POLYARCH_BINARY;
@@ -18,28 +14,25 @@ export const IDS = [1, 2, 3];
 export const run = promisify(execFile);
 
 export class Cluster {
-    /** The process of `polyarch dev` under 0, or of each node under its server id. */
+    /** The process of each node under its server id, after `separate`. */
     #processes = new Map();
     /** The nodes that have started since the last `confirm`. */
     #unconfirmed = new Set();
 
-    #portRange;
+    #dev;
     #ids;
 
-    /** Each test file has its own `portRange`, from 0 to 18, so that no other file takes the port of a killed node. */
-    constructor(portRange, ids = IDS) {
-        this.#portRange = portRange;
+    constructor(_unused, ids = IDS) {
         this.#ids = ids;
     }
 
     /** Starts `polyarch dev`, and creates the administrator whose token is `token`. */
     async start() {
-        this.directory = await mkdtemp(join(tmpdir(), 'polyarch-js-'));
+        this.#dev = await TestCluster.start(this.#ids.length);
+        this.directory = this.#dev.directory;
         this.profile = join(this.directory, 'client.toml');
-        this.basePort = await freePorts(22100 + 100 * this.#portRange, 7);
-        const options = ['--dir', this.directory, '--base-port', this.basePort, '--nodes', this.#ids.length];
-        const [line] = await this.#spawn(0, ['dev', ...options], /(?<=console ).*(?=[^]*cluster is ready)/);
-        this.urls = line.match(/http:\S+/g);
+        this.basePort = Number(this.#dev.nodes[0].address.split(':')[1]);
+        this.urls = this.#dev.urls;
         await this.cli('user', 'add', 'owner', '--role', 'admin');
         this.token = await this.cli('user', 'token', 'owner', '--write-concern', 'all');
         this.#unconfirmed = new Set(this.#ids);
@@ -59,18 +52,22 @@ export class Cluster {
      */
     async confirm() {
         for (const id of this.#unconfirmed) {
-            await this.cli('confirm', '--node', `127.0.0.1:${this.basePort + id - 1}`);
+            await this.cli('confirm', '--node', this.#dev.nodes[id - 1].address);
             this.#unconfirmed.delete(id);
         }
     }
 
     serve(id) {
         this.#unconfirmed.add(id);
-        return this.#spawn(id, ['serve', '--config', join(this.directory, `node-${id}.toml`)], /listening on/);
+        this.#processes.set(id, spawn(BINARY, ['serve', '--config', this.#dev.nodes[id - 1].config]));
+        return printed(this.#processes.get(id), /listening on/);
     }
 
+    /** The id 0 stands for all nodes of `polyarch dev`. */
     async kill(id, signal = 'SIGKILL') {
-        await stop(this.#processes.get(id), signal);
+        if (id !== 0) return stop(this.#processes.get(id), signal);
+        for (const { pid } of this.#dev.nodes) process.kill(pid, signal);
+        await eventually(() => this.#dev.nodes.some(({ pid }) => exists(pid)), false);
     }
 
     signal(id, signal) {
@@ -83,7 +80,7 @@ export class Cluster {
 
     async remove() {
         await Promise.all([...this.#processes.keys()].map((id) => this.kill(id, 'SIGTERM')));
-        await rm(this.directory, { recursive: true, force: true });
+        await this.#dev?.stop();
     }
 
     async cli(...words) {
@@ -108,12 +105,6 @@ export class Cluster {
         const headers = { Authorization: `Bearer ${this.token}` };
         return fetch(`${this.urls[id - 1]}/v1${path}`, { method, headers });
     }
-
-    #spawn(id, words, ready) {
-        const child = spawn(BINARY, words);
-        this.#processes.set(id, child);
-        return printed(child, ready);
-    }
 }
 
 /** Waits until a process prints a match of the pattern, and returns the match. */
@@ -127,6 +118,14 @@ export async function printed(child, pattern) {
 
 export async function stop(child, signal) {
     if (isRunning(child) && child.kill(signal)) await once(child, 'exit');
+}
+
+function exists(pid) {
+    try {
+        return process.kill(pid, 0);
+    } catch {
+        return false;
+    }
 }
 
 function isRunning(child) {
@@ -145,19 +144,4 @@ export async function collect(iterable) {
     const items = [];
     for await (const item of iterable) items.push(item);
     return items;
-}
-
-/** The first of `count` free ports, below the range that the kernel assigns to clients. */
-export async function freePorts(first, count) {
-    for (let attempt = 0; attempt < 20; attempt++) {
-        const base = randomInt(first, first + 100 - count);
-        const sockets = Array.from({ length: count }, (_, index) => base + index).flatMap((port) => [
-            createServer().listen(port, '127.0.0.1'),
-            createSocket('udp4').bind(port, '127.0.0.1'),
-        ]);
-        const results = await Promise.allSettled(sockets.map((socket) => once(socket, 'listening')));
-        await Promise.all(sockets.map((socket) => new Promise((closed) => socket.close(closed))));
-        if (results.every(({ status }) => status === 'fulfilled')) return base;
-    }
-    throw new Error(`found no ${count} consecutive free ports`);
 }

@@ -3,7 +3,7 @@
 import contextlib
 import json
 import os
-import random
+import signal
 import socket
 import subprocess
 import threading
@@ -11,6 +11,7 @@ import time
 import urllib.request
 
 import polyarch
+from polyarch.testing import TestCluster
 
 DEADLINE_SECONDS = 120
 WATCH_GAP = (
@@ -41,31 +42,46 @@ def get_json(url, headers=None):
         return json.load(response)
 
 
-def free_ports(bases):
-    """The first of seven free ports, below the range that the system gives to outgoing connections."""
-    base = random.choice(bases)
-    with contextlib.ExitStack() as sockets:
-        for port in range(base, base + 7):
-            for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                try:
-                    sockets.enter_context(socket.socket(type=kind)).bind(("127.0.0.1", port))
-                except OSError:
-                    return None
-    return base
+def is_running(pid):
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    return True
 
 
 class Cluster:
-    """Three nodes with the ports of `polyarch dev`, from one of `bases` on."""
+    """Three nodes."""
 
-    def __init__(self, directory, scheme="http", bases=range(21100, 21590)):
+    def __init__(self, directory):
         self.binary = os.environ["POLYARCH_BINARY"]
         self.directory = directory / "polyarch-dev"
-        self.base_port = eventually(lambda: free_ports(bases))
-        self.urls = [f"{scheme}://127.0.0.1:{self.base_port + 3 + node}" for node in (1, 2, 3)]
         self.options = {"timeout": DEADLINE_SECONDS}
         self.processes = {}
         self.clients = []
         self.unconfirmed = {1, 2, 3}
+
+    @contextlib.contextmanager
+    def running(self):
+        """Runs `polyarch dev`."""
+        with TestCluster() as dev:
+            self.directory.symlink_to(dev.directory)
+            self.nodes = dev.nodes
+            self.base_port = int(dev.nodes[0].address.split(":")[1])
+            self.urls = dev.urls
+            self.admin_token = dev.token
+            try:
+                yield self
+            finally:
+                self.stop()
+
+    def separate(self):
+        """Replaces `polyarch dev` with one process per node, which a test can kill."""
+        for node in self.nodes:
+            os.kill(node.pid, signal.SIGTERM)
+        eventually(lambda: not any(is_running(node.pid) for node in self.nodes))
+        for node in self.nodes:
+            self.start(node.server_id)
 
     def run(self, *arguments, check=True):
         profile = ["--profile", self.directory / "client.toml", "--timeout", f"{DEADLINE_SECONDS}s"]
@@ -95,6 +111,7 @@ class Cluster:
         self.processes.pop(node).wait()
 
     def stop(self):
+        self.close_clients()
         for process in self.processes.values():
             process.terminate()
         for process in self.processes.values():

@@ -1,3 +1,4 @@
+import json
 import uuid
 
 import pytest
@@ -11,24 +12,20 @@ from polyarch._http import blocking
 @pytest.fixture(scope="session")
 def dev(tmp_path_factory):
     """The cluster of `polyarch dev`."""
-    cluster = Cluster(tmp_path_factory.mktemp("dev"))
-    try:
-        arguments = ["dev", "--dir", cluster.directory, "--base-port", str(cluster.base_port)]
-        cluster.spawn("dev", arguments, "The cluster is ready")
-        cluster.admin_token = cluster.token("owner", "--role", "admin")
+    with Cluster(tmp_path_factory.mktemp("dev")).running() as cluster:
         cluster.run("keyspace", "create", "bank", "--kind", "doc", "--certified", "--write-concern", "all")
         yield cluster
-    finally:
-        cluster.stop()
 
 
 @pytest.fixture(scope="session")
 def secure(tmp_path_factory):
     """A cluster with TLS and without anonymous access. Nodes 2 and 3 may hold the placement `shop`."""
-    cluster = Cluster(tmp_path_factory.mktemp("secure"), "https")
+    cluster = Cluster(tmp_path_factory.mktemp("secure"))
     directory = ["--dir", cluster.directory]
     try:
-        cluster.run("certs", "dev", "--base-port", str(cluster.base_port), *directory)
+        files = json.loads(cluster.run("certs", "dev", "--base-port=0", "--json", *directory).stdout)
+        cluster.base_port = files["base_port"]
+        cluster.urls = [f"https://127.0.0.1:{cluster.base_port + node}" for node in (1, 2, 3)]
         cluster.run("certs", "gateway", "--host", "127.0.0.1", "--name", "web", *directory)
         for node, url in enumerate(cluster.urls, 1):
             config = cluster.directory / f"node-{node}.toml"
@@ -44,7 +41,6 @@ def secure(tmp_path_factory):
         cluster.options |= {"token": cluster.admin_token, "tls": cluster.directory / "ca.pem"}
         yield cluster
     finally:
-        cluster.close_clients()
         cluster.stop()
 
 

@@ -50,20 +50,13 @@ class Issuer:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("jwt"))
-    arguments = ["dev", "--dir", cluster.directory, "--base-port", str(cluster.base_port)]
-    try:
-        cluster.spawn("dev", arguments, "The cluster is ready")
-        cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("jwt")).running() as cluster:
         (cluster.directory / "jwt.secret").write_text(SECRET)
         for config in cluster.directory.glob("node-*.toml"):
             config.write_text(config.read_text() + SETTINGS)
-        cluster.spawn("dev", arguments, "The cluster is ready")
+        cluster.separate()
         cluster.confirm()
         yield cluster
-    finally:
-        cluster.close_clients()
-        cluster.stop()
 
 
 def wait_for_expiry(cluster, token):

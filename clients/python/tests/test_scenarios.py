@@ -24,28 +24,14 @@ ERRORS = {
 }
 
 
-def start_cluster(directory, bases):
-    """The cluster of `polyarch dev`, with a process for each node."""
-    cluster = Cluster(directory, bases=bases)
-    try:
-        arguments = ["dev", "--dir", cluster.directory, "--base-port", str(cluster.base_port)]
-        cluster.spawn("dev", arguments, "The cluster is ready")
-        cluster.admin_token = cluster.token("owner", "--role", "admin", placement=("--write-concern", "all"))
-    finally:
-        cluster.stop()
-    return cluster
-
-
 @pytest.fixture(scope="module")
 def clusters(tmp_path_factory):
     """One for each form, so that both wait for their timeouts concurrently."""
-    directories = [tmp_path_factory.mktemp("scenarios") for _ in range(2)]
-    # The ports of a stopped node look free, so no other cluster may choose among them.
-    with ThreadPoolExecutor() as pool:
-        clusters = list(pool.map(start_cluster, directories, [range(21600, 21790), range(21800, 21990)]))
-    yield clusters
-    for cluster in clusters:
-        cluster.stop()
+    clusters = [Cluster(tmp_path_factory.mktemp("scenarios")) for _ in range(2)]
+    with clusters[0].running(), clusters[1].running():
+        for cluster in clusters:
+            cluster.separate()
+        yield clusters
 
 
 @pytest.fixture

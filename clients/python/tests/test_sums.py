@@ -237,18 +237,9 @@ def test_a_change_of_one_item_among_500_replicates_only_that_item(dev, admin, sh
 @pytest.fixture(scope="module")
 def killable(tmp_path_factory):
     """A cluster with a process for each node."""
-    cluster = Cluster(tmp_path_factory.mktemp("sums"), bases=range(22000, 22090))
-    try:
-        arguments = ["dev", "--dir", cluster.directory, "--base-port", str(cluster.base_port)]
-        cluster.spawn("dev", arguments, "The cluster is ready")
-        cluster.admin_token = cluster.token("owner", "--role", "admin", placement=("--write-concern", "all"))
-        cluster.stop()
-        for node in NODES:
-            cluster.start(node)
+    with Cluster(tmp_path_factory.mktemp("sums")).running() as cluster:
+        cluster.separate()
         yield cluster
-    finally:
-        cluster.close_clients()
-        cluster.stop()
 
 
 class Site:

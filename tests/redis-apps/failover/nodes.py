@@ -1,12 +1,13 @@
 """Three voters with default settings, the user `app` and the certified database 1."""
 
+import json
 import signal
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
 from redis import Redis, RedisError
-from servers import free_ports, wait_for
+from servers import wait_for
 
 SERVER_IDS = (1, 2, 3)
 
@@ -22,14 +23,14 @@ class Nodes:
         self.directory = directory
         self.cleanup = cleanup
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        files = json.loads(self.run("certs dev --base-port 0 --json --dir ."))
         # The nodes' UDP ports are followed by those of their gateways.
-        self.base_port = free_ports()
+        self.base_port = files["base_port"]
         self.ports = [self.base_port + 2 + server_id for server_id in SERVER_IDS]
         self.sentinel_ports = self.ports
         if setup == "sentinel-port":
             # The numbers of the UDP ports are also free for TCP.
             self.sentinel_ports = [port - len(SERVER_IDS) for port in self.ports]
-        self.run(f"certs dev --nodes 3 --base-port {self.base_port} --dir .")
         self.ca = None
         if setup == "tls":
             self.run("certs gateway --dir . --host localhost")

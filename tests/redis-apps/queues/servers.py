@@ -1,14 +1,12 @@
 """The servers of one scenario, and the checks that a scenario must not disturb them."""
 
 import json
-import random
-import re
 import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from threading import Event
 from typing import Any
@@ -17,32 +15,29 @@ from client import WAIT_SECONDS_MAX, connect
 
 # As `polyarch dev` sets them up.
 DATABASES = {"active-active": 0, "certified": 15}
-# `polyarch dev` uses this many consecutive ports.
-PORTS = 7
 
 
 @contextmanager
 def reference(binary: str, directory: Path) -> Iterator[str]:
     """Yields the URL of a Redis server."""
-    port = free_ports()
-    log = directory / "redis.log"
+    # Redis cannot pick its own port.
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    url = f"redis://127.0.0.1:{port}/0"
     command = [binary, "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-    with serving(command, log, "Ready to accept"), bystanders([f"{url_of(port)}/0"]):
-        yield f"{url_of(port)}/0"
+    with serving(command, directory / "redis.log", "Ready to"), bystanders([url]):
+        yield url
 
 
 @contextmanager
 def cluster(binary: str, directory: Path, kind: str) -> Iterator[str]:
     """Yields the URL of a database in a cluster of three voters with default settings."""
-    port = free_ports()
-    log = directory / "dev.log"
-    command = [binary, "dev", "--dir", "cluster", "--base-port", str(port)]
+    command = [binary, "dev", "--dir", "cluster", "--base-port=0", "--json"]
 
     def ask_all(*words: str) -> list[dict[str, Any]]:
         profile = directory / "cluster" / "client.toml"
         options = ["--json", "--profile", profile, "--timeout", f"{WAIT_SECONDS_MAX}s"]
-        nodes = [f"127.0.0.1:{port + index}" for index in range(3)]
-        commands = [[binary, *words, *options, "--node", node] for node in nodes]
+        commands = [[binary, *words, *options, "--node", it["address"]] for it in nodes]
         return [json.loads(subprocess.check_output(each)) for each in commands]
 
     def leaders() -> set[tuple[int | None, int]]:
@@ -55,12 +50,9 @@ def cluster(binary: str, directory: Path, kind: str) -> Iterator[str]:
     def are_equal() -> bool:
         return len({(*it["applied"], it["digest"]) for it in ask_all("status")}) == 1
 
-    with serving(command, log, "The cluster is ready"):
-        # A node whose port another program has taken runs without its gateway.
-        gateways = re.findall(r"^  redis +(.*)", log.read_text(), re.MULTILINE)[
-            0
-        ].split()
-        assert len(gateways) == 3, f"the gateways are {gateways}"
+    with serving(command, directory / "dev.log", "}\n") as line:
+        nodes = json.loads(line)["nodes"]
+        gateways = [node["redis_url"] for node in nodes]
         wait_for("a common leader", lambda: len(leaders()) == 1)
         [(leader, term)] = leaders()
         # The leader runs the commands in both cases. Certified ones are forwarded to it.
@@ -76,7 +68,8 @@ def cluster(binary: str, directory: Path, kind: str) -> Iterator[str]:
 
 
 @contextmanager
-def serving(command: list[str], log: Path, ready: str) -> Iterator[None]:
+def serving(command: list[str], log: Path, ready: str) -> Iterator[str]:
+    """Yields the line of the server's output that contains `ready`."""
     with log.open("w") as output:
         server = subprocess.Popen(command, cwd=log.parent, stdout=output, stderr=output)
 
@@ -86,7 +79,7 @@ def serving(command: list[str], log: Path, ready: str) -> Iterator[None]:
 
     try:
         wait_for("the server", is_ready)
-        yield
+        yield next(it for it in log.read_text().splitlines(True) if ready in it)
     finally:
         server.terminate()
         server.wait()
@@ -124,22 +117,3 @@ def wait_for(what: str, is_done: Callable[[], bool]) -> None:
     while not is_done():
         assert time.monotonic() < deadline, f"timed out waiting for {what}"
         time.sleep(0.3)
-
-
-def url_of(port: int) -> str:
-    return f"redis://127.0.0.1:{port}"
-
-
-def free_ports() -> int:
-    """The first of some consecutive free ports, below those that Linux assigns."""
-    for first in random.sample(range(10_000, 20_000, PORTS), 100):
-        with ExitStack() as probes:
-            try:
-                for port in range(first, first + PORTS):
-                    for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                        probe = probes.enter_context(socket.socket(type=kind))
-                        probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return first
-    raise OSError("no free ports")
