@@ -328,10 +328,10 @@ def test_tls_tokens_and_placements(secure):
     context.load_cert_chain(secure.directory / "client-admin.pem", secure.directory / "client-admin.key")
     assert secure.connect(token=None, tls=context, placement="shop").values("orders").get("1") == b"shop"
 
-    # A write concern counts only the holders of the placement.
+    # A write concern counts only the holders of the placement. Node 3 may have joined it by now.
     shop = secure.connect(token=None, tls=context, placement="shop")
-    with pytest.raises(polyarch.Rejected, match="the number of members is 1"):
-        shop.with_options(write_concern=2).create_keyspace("returns", "lww")
+    with pytest.raises(polyarch.Rejected, match="the number of members is [12]"):
+        shop.with_options(write_concern=3).create_keyspace("returns", "lww")
     shop.with_options(write_concern="all").create_keyspace("returns", "lww")
 
 
