@@ -15,7 +15,7 @@ import { Cluster, DEADLINE_MS, eventually, run, stop } from './cluster.js';
 import { sendProblem, startProxy } from './proxy.js';
 
 describe('a page', () => {
-    const cluster = new Cluster(6, [1]);
+    const cluster = new Cluster([1]);
     const scripts = new Map();
     /** What the pages have passed to `report`. Playwright cannot look into a page that returns from the cache. */
     let reports;

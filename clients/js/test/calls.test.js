@@ -19,7 +19,7 @@ const problem = (status, code) => {
 };
 
 describe('the calls of a client', () => {
-    const cluster = new Cluster(4, [1]);
+    const cluster = new Cluster([1]);
     const open = (options, urls = cluster.urls) => connect(urls, { timeoutMs: DEADLINE_MS, ...options });
     const proxy = (context, intercept) => startProxy(context, cluster.urls[0], intercept);
     before(() => cluster.start());

@@ -8,7 +8,7 @@ import { Cluster, collect, DEADLINE_MS } from './cluster.js';
 import { checkInterfaces, checkRequest } from './openapi.js';
 
 describe('a client', () => {
-    const cluster = new Cluster(0);
+    const cluster = new Cluster();
     const requests = [];
     let db;
     let docs;

@@ -22,7 +22,7 @@ export class Cluster {
     #dev;
     #ids;
 
-    constructor(_unused, ids = IDS) {
+    constructor(ids = IDS) {
         this.#ids = ids;
     }
 

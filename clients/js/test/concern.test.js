@@ -9,7 +9,7 @@ import { sendProblem, startProxy } from './proxy.js';
 const LARGEST = { '/price': (candidates) => Math.max(...candidates.map((one) => one.value)) };
 
 describe('a write concern', () => {
-    const cluster = new Cluster(18);
+    const cluster = new Cluster();
     const open = (url, options) => connect(url, { token: cluster.token, timeoutMs: DEADLINE_MS, ...options });
     const unreplicated = (...calls) => Promise.all(calls.map((call) => assert.rejects(call, /^UnreplicatedError/)));
     let everywhere;

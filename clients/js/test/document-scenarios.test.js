@@ -77,7 +77,7 @@ function account(payments, index) {
 }
 
 describe('documents at three sites', () => {
-    const cluster = new Cluster(11);
+    const cluster = new Cluster();
     let sites = [];
 
     before(async () => {

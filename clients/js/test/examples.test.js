@@ -7,7 +7,7 @@ import { connect, json } from 'polyarch';
 import { Cluster, collect, DEADLINE_MS, run } from './cluster.js';
 
 describe('the examples', () => {
-    const cluster = new Cluster(2);
+    const cluster = new Cluster();
     before(() => cluster.start());
     after(() => cluster.remove());
 

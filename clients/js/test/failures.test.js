@@ -15,7 +15,7 @@ const BRIEF = { timeoutMs: 300, fetch: patient };
 const errorOf = (call) => call.then(assert.fail, (error) => error);
 
 describe('a client in a failing cluster', () => {
-    const cluster = new Cluster(1);
+    const cluster = new Cluster();
     const open = (urls, options) => connect(urls, { timeoutMs: DEADLINE_MS, ...options });
     const isBatch = (request) => request.url === '/v1/batch';
 

@@ -40,7 +40,7 @@ function issuer(...lifetimes) {
 }
 
 describe('a JWT', { concurrency: true }, () => {
-    const cluster = new Cluster(10, [1]);
+    const cluster = new Cluster([1]);
     const open = (options, urls = cluster.urls) => connect(urls, { timeoutMs: DEADLINE_MS, ...options });
     before(async () => {
         await cluster.start();

@@ -12,7 +12,7 @@ const limited = (retryAfter, code = 'over-share') => (response) => {
 };
 
 describe('a limited login', () => {
-    const cluster = new Cluster(14, [1]);
+    const cluster = new Cluster([1]);
     before(() => cluster.start());
     after(() => cluster.remove());
 

@@ -6,7 +6,7 @@ import { absent, anyOf, atLeast, connect, contains, element, noneOf } from 'poly
 import { Cluster, collect, DEADLINE_MS } from './cluster.js';
 
 describe('a list screen', () => {
-    const cluster = new Cluster(13, [1]);
+    const cluster = new Cluster([1]);
     let tasks;
     const keys = async (...query) => (await collect(tasks.find(...query))).map(([key]) => key).join(' ');
     const nextKeys = async (views) => [...(await views.next()).value.keys()].join(' ');

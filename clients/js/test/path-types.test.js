@@ -19,7 +19,7 @@ for field, least in [("paid", march), ("amount", Decimal("9.50"))]:
 `;
 
 describe('types of paths', () => {
-    const cluster = new Cluster(12, [1]);
+    const cluster = new Cluster([1]);
     before(() => cluster.start());
     after(() => cluster.remove());
 

@@ -46,7 +46,7 @@ function problem(status, code) {
 /** @type {typeof fetch} A node of release 0.5 ignores the request for the lean form. */
 const inFullForm = (url, init) => fetch(url, { ...init, headers: { ...init.headers, Accept: '*/*' } });
 
-const cluster = new Cluster(9, [1]);
+const cluster = new Cluster([1]);
 const open = (options) => connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS, ...options });
 
 describe('documents', () => {

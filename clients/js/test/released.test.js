@@ -43,7 +43,7 @@ for (const release of ['0.6.0', '0.7.0']) {
 }
 
 describe('with the data directory of 0.7.0', { timeout: 3 * DEADLINE_MS }, () => {
-    const cluster = new Cluster(19, [1]);
+    const cluster = new Cluster([1]);
     let db;
     before(async () => {
         await cluster.start();

@@ -13,7 +13,7 @@ function generator(seed) {
 }
 
 describe('documents with a structure', () => {
-    const cluster = new Cluster(7);
+    const cluster = new Cluster();
     const open = (urls, options) => connect(urls, { token: cluster.token, timeoutMs: DEADLINE_MS, ...options });
     let db;
     let sites;

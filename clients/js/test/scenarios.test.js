@@ -138,7 +138,7 @@ class Run {
 }
 
 describe('the shared scenarios', () => {
-    const cluster = new Cluster(3);
+    const cluster = new Cluster();
     before(async () => {
         await cluster.start();
         await cluster.separate();

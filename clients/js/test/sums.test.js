@@ -80,7 +80,7 @@ class Site {
 }
 
 describe('sums, sets and lists', () => {
-    const cluster = new Cluster(8);
+    const cluster = new Cluster();
     const open = (urls, options) => connect(urls, { token: cluster.token, timeoutMs: DEADLINE_MS, ...options });
     let db;
 

@@ -12,7 +12,7 @@ const offline = () => Promise.reject(new TypeError('Failed to fetch'));
 const valuesOf = (view) => Object.fromEntries([...view].map(([key, document]) => [key, document.value]));
 
 describe('a live view', () => {
-    const cluster = new Cluster(5, [1]);
+    const cluster = new Cluster([1]);
     const open = (options, urls = cluster.urls) => connect(urls, { timeoutMs: DEADLINE_MS, ...options });
     before(() => cluster.start());
     after(() => cluster.remove());

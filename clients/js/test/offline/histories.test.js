@@ -11,7 +11,7 @@ const FIRST = Number(process.env.POLYARCH_SEED ?? 1);
 const COUNT = Number(process.env.POLYARCH_HISTORIES ?? 4);
 
 describe('the offline store', () => {
-    const cluster = new Cluster(16);
+    const cluster = new Cluster();
     before(() => startWithSchema(cluster));
     after(() => cluster.remove());
 

@@ -11,7 +11,7 @@ import { openStore } from 'polyarch/offline';
 import { Cluster, collect, DEADLINE_MS, eventually, run } from '../cluster.js';
 import { isWrite, jwtOf, startWithSchema, valuesOf } from './fixture.js';
 
-const cluster = new Cluster(15, [1]);
+const cluster = new Cluster([1]);
 let admin;
 let devices = 0;
 

@@ -30,7 +30,7 @@ const VIOLATIONS = {
 describe('the histories detect a store that', () => {
     for (const [name, [module, original, replacement, ids = [1]]] of Object.entries(VIOLATIONS)) {
         it(name, async (context) => {
-            const cluster = new Cluster(17, ids);
+            const cluster = new Cluster(ids);
             context.after(() => cluster.remove());
             await startWithSchema(cluster);
             const copy = await mkdtemp(join(DIST, '../polyarch-patched-'));
