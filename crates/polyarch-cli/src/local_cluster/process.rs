@@ -121,10 +121,6 @@ pub(crate) async fn initialize(verb: &str, files: &ClusterFiles, server_id: u32)
     let (config, log) = (files.config(server_id), lock_log(files, server_id).await?);
     let failed = |error| Failure::system("run a command", &error);
     let mut command = command(verb, &config, Lifetime::Supervised)?;
-    if verb == "init" {
-        // The peers' ports were just found free. Querying them would take longer than the rest of the start.
-        command.env("POLYARCH_PEERS", "");
-    }
     let mut child = command.stdout(log).stderr(Stdio::piped()).spawn().map_err(failed)?;
     let _supervision = child.stdin.take();
     let output = child.wait_with_output().await.map_err(failed)?;

@@ -24,6 +24,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const STARTING_MAX: Duration = Duration::from_secs(5);
 /// The pause between two dials of a peer.
 const REDIAL_PAUSE: Duration = Duration::from_millis(200);
+/// The time to send the close of a query. After a dial without a response, all of it passes.
+const CLOSE_TIMEOUT_MS: u64 = 100;
 
 /// A peer's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +87,8 @@ pub(super) async fn ask_any(
     for address in peers {
         let (credentials, address) = (credentials.clone(), address.clone());
         asking.spawn(async move {
-            let endpoint = Endpoint::client(credentials, TransportConfig::default());
+            let config = TransportConfig { close_timeout_ms: CLOSE_TIMEOUT_MS, ..TransportConfig::default() };
+            let endpoint = Endpoint::client(credentials, config);
             let endpoint = endpoint.map_err(|error| Problem::new(&address, error))?;
             let report = ask(&endpoint, &address, wait).await;
             endpoint.close(CloseCode::NONE, "asked").await;
