@@ -1,7 +1,7 @@
 //! Measures the throughput and CPU cost of the log with group commit. The first row is a mostly idle node that writes
 //! one record after each pause, so only its sync times describe the disk.
 //!
-//! `cargo run --release -p polyarch-store --example log_bench [DIRECTORY]`: the directory must be on the disk to
+//! `cargo run --release -p polyarch-store -F benchmarks --example log_bench [DIRECTORY]`: the directory must be on the disk to
 //! measure. The default is a temporary directory. Records have 170 bytes.
 
 use std::error::Error;

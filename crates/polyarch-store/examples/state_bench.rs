@@ -1,6 +1,6 @@
 //! Measures checkpoints, reads and opening in each backend of the state store.
 //!
-//! `cargo run --release -p polyarch-store --example state_bench [RECORDS [DIRECTORY]]`: 1,000,000 records by default,
+//! `cargo run --release -p polyarch-store -F benchmarks --example state_bench [RECORDS [DIRECTORY]]`: 1,000,000 records by default,
 //! with values of 100 B. The directory must be on the disk to measure. The default is the system's temporary directory.
 //! The backends run one after the other, each in its own process, and each is a column of the table.
 
