@@ -7,7 +7,7 @@ The language of a fenced block decides what happens to it:
 - Any other block is a file, and the text before it ends with "as `NAME`:".
 
 A page that starts its cluster with `cargo dev` is read in a clone. Its directory has `examples`, and the binary is at
-`target/quick/polyarch` instead of on the PATH. Only `cargo dev` and the `console` blocks of such a page run.
+`target/debug/polyarch` instead of on the PATH. Only `cargo dev` and the `console` blocks of such a page run.
 
 Free ports replace 7401 to 7407, and the process id of node 1 replaces the word `PID`.
 The programs of this interpreter's environment, such as `python` and `celery`, come first on the PATH.
@@ -38,7 +38,7 @@ PAGE_BASE_PORT = 7401
 PAGE_PORT = re.compile("740[1-7]")
 REPOSITORY = Path(__file__).resolve().parents[2]
 # Where `cargo dev` puts the binary.
-CLONE_BINARY = "target/quick/polyarch"
+CLONE_BINARY = "target/debug/polyarch"
 
 CARGO_DEV = re.compile(r"^cargo dev\b", re.MULTILINE)
 BLOCK = re.compile(r"(?:as `(?P<file>[^`]+)`:\n\n)?^```(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
