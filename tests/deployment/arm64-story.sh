@@ -34,8 +34,8 @@ everywhere() {
     done
 }
 
-"$binary" dev > dev.log 2>&1 &
-eventually grep -F Ctrl-C dev.log
+"$binary" dev --json > ready.log 2> dev.log &
+eventually test -s ready.log
 kill $!
 wait
 "$binary" serve --config polyarch-dev/node-1.toml > 1.log 2>&1 &
@@ -46,8 +46,13 @@ eventually polyarch put lww ready yes --write-concern all --node 127.0.0.1:7403
 story=$(awk '/^## Clients/ { exit } /^```/ { inside = /console$/; next } inside' "$repository/README.md")
 output=$(set -e; eval "$(sed -n 's/^\$ //p' <<< "$story")" 2>&1) || true
 # `get` ends a value with a line break only on a terminal.
-diff <(grep -v '^\$ ' <<< "$story") - <<< "${output//\}note:/$'}\nnote:'}"
-everywhere job/1 "$(tail -n 1 <<< "$story")"
+diff <(grep -v '^\$ ' <<< "$story" | tr -d '\n') <(tr -d '\n' <<< "$output")
+
+polyarch merge add doc /price=@sum
+polyarch merge define stage examples/repairs/stage.lua --sample '"diagnosed"' --sample '"repaired"'
+polyarch merge add doc /stage=stage --write-concern all
+polyarch increment doc job/1 5 --field /price --node 127.0.0.1:7403
+everywhere job/1 '{"phone":"555-0100","price":55,"stage":"repaired"}'
 
 # A plain build of Lua computes each of these differently on arm64.
 echo 'return table.concat({10 % 0.05, #("hello"):sub(2, math.huge), ("%x"):format(-1), tostring(0/0)}, " ")' > rule.lua

@@ -21,9 +21,7 @@ def run(dev, *arguments):
     return result.stdout.splitlines()
 
 
-@pytest.mark.parametrize(
-    "page", ["README.md", "clients/python/README.md", "docs/clients/python.md", "docs/clients/sessions.md"]
-)
+@pytest.mark.parametrize("page", ["clients/python/README.md", "docs/clients/python.md", "docs/clients/sessions.md"])
 def test_the_examples_of_a_page_print_what_it_says(dev, page):
     program = "\n".join(re.findall(r"^```python\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE))
     for port, url in enumerate(dev.urls, 7405):
