@@ -14,7 +14,7 @@ const TESTS: &str = "docs/internals/testing.md";
 const HEADING: &str = "## Promises and their tests";
 /// The columns after the first, with the folders of their tests.
 const LEVELS: [(&str, &[&str]); 7] = [
-    ("properties", &["crates/polyarch-crdt/", "crates/polyarch-redis/"]),
+    ("properties", &["crates/polyarch-crdt/", "crates/polyarch-query/", "crates/polyarch-redis/"]),
     (
         "crates",
         &[
