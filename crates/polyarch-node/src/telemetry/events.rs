@@ -20,6 +20,9 @@ use polyarch_protocol::client::{AlarmView, EventView};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
+/// Operators filter their logs by this name, so it does not follow the module path.
+const LOG_TARGET: &str = "polyarch_node::events";
+
 /// Events kept in memory.
 const EVENTS_MAX: usize = 1_000;
 /// The file is rotated at this size.
@@ -76,7 +79,7 @@ impl EventLog {
         let mut event_log = Self { recent: VecDeque::new(), path, file: None, bytes: 0, alarm_count: Arc::default() };
         let opened = event_log.read_back().and_then(|()| event_log.open_file());
         if let Err(error) = opened {
-            warn!(path = %event_log.path.display(), %error, "events are kept in memory only");
+            warn!(target: LOG_TARGET, path = %event_log.path.display(), %error, "events are kept in memory only");
         }
         event_log
     }
@@ -85,8 +88,8 @@ impl EventLog {
     pub(crate) fn log(&mut self, event: &Event) {
         let (alarm, text) = (event.is_alarm(), event.to_string());
         match alarm {
-            true => warn!("{text}"),
-            false => info!("{text}"),
+            true => warn!(target: LOG_TARGET, "{text}"),
+            false => info!(target: LOG_TARGET, "{text}"),
         }
         let text = shortened(text);
         let time_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
@@ -98,7 +101,7 @@ impl EventLog {
         let line = Line { time_ms, alarm, text, name: event.name().to_owned() };
         if let Err(error) = self.write(&line) {
             self.file = None;
-            warn!(path = %self.path.display(), %error, "events are kept in memory only");
+            warn!(target: LOG_TARGET, path = %self.path.display(), %error, "events are kept in memory only");
         }
         self.keep(line);
     }

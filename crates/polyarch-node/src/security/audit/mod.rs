@@ -31,6 +31,9 @@ use logins::RecentLogins;
 
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
+/// Operators filter their logs by this name, so it does not follow the module path.
+const LOG_TARGET: &str = "polyarch_node::audit";
+
 /// The file that an entry goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Category {
@@ -168,7 +171,7 @@ impl AuditTrail {
             is_counting |= flood.is_counting();
             drop(flood);
             if let Err(error) = part.file.sync() {
-                warn!(%error, "cannot sync the audit trail");
+                warn!(target: LOG_TARGET, %error, "cannot sync the audit trail");
             }
         }
         is_counting
@@ -186,9 +189,9 @@ impl Part {
     fn write(&self, entry: &AuditEntry) {
         let AuditEntry { action, detail, outcome, user, address, via, gtid, count, .. } = entry;
         let address = address.as_ref().map(tracing::field::display);
-        info!(%action, %detail, %outcome, user = user.as_deref(), address, via = via.as_deref(), gtid = gtid.as_deref(), count, "audit");
+        info!(target: LOG_TARGET, %action, %detail, %outcome, user = user.as_deref(), address, via = via.as_deref(), gtid = gtid.as_deref(), count, "audit");
         if let Err(error) = self.file.append(entry) {
-            warn!(%error, "cannot write to the audit trail; the entry is only in this log");
+            warn!(target: LOG_TARGET, %error, "cannot write to the audit trail; the entry is only in this log");
         }
     }
 }
