@@ -67,10 +67,10 @@ impl ReservedPorts {
         // Processes that start concurrently try different blocks first.
         let (before, from) = blocks.split_at(std::process::id() as usize % blocks.len());
         let mut candidates = from.windows(len.max(1)).chain(before.windows(len.max(1)));
-        let is_unleased = |blocks: &[u16]| !blocks.iter().copied().any(lease::exists);
-        // The first check keeps probes off the ports of a starting node. Only the second one, under the markers, is final.
-        let mut unleased = candidates.clone().filter(|blocks| is_unleased(blocks));
-        let found = unleased.find_map(|blocks| Self::try_reserve(blocks, is_usable).filter(|_| is_unleased(blocks)));
+        // A lease can begin until the marker is bound, and a probe must not take a port of a starting node.
+        let is_unleased = |port: u16| !lease::exists(port - port % BLOCK);
+        let mut unleased = candidates.clone().filter(|blocks| blocks.iter().copied().all(is_unleased));
+        let found = unleased.find_map(|blocks| Self::try_reserve(blocks, &|port| is_unleased(port) && is_usable(port)));
         let none = || io::Error::new(io::ErrorKind::AddrInUse, format!("there are no {ports} consecutive free ports"));
         // Abandoned directories must not use up the ports.
         found.or_else(|| candidates.find_map(|blocks| Self::try_reserve(blocks, is_usable))).ok_or_else(none)
@@ -79,7 +79,7 @@ impl ReservedPorts {
     fn try_reserve(blocks: &[u16], is_usable: &dyn Fn(u16) -> bool) -> Option<Self> {
         let reserve = |first: &u16| {
             let marker = TcpListener::bind((Ipv4Addr::LOCALHOST, *first)).ok()?;
-            let is_free = |port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok() && is_usable(port);
+            let is_free = |port| is_usable(port) && UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
             (*first..first + BLOCK).all(is_free).then_some(marker)
         };
         Some(Self { base: *blocks.first()?, markers: blocks.iter().map(reserve).collect::<Option<_>>()? })
@@ -97,20 +97,25 @@ fn is_in_use(ip: IpAddr, port: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::sync::Mutex;
 
     use super::*;
 
+    /// A process tries the same blocks first each time, so the tests take turns.
+    static TURN: Mutex<()> = Mutex::new(());
+
     #[test]
     fn no_port_is_reserved_twice_though_no_node_listens_yet() {
+        let _turn = TURN.lock();
         let reserved = [33, 1, 17, 16].map(|ports| (ports, ReservedPorts::reserve(ports).unwrap()));
         let addresses = reserved.iter().flat_map(|(ports, reserved)| (1..=*ports).map(|id| reserved.address(id)));
         assert_eq!(addresses.collect::<BTreeSet<_>>().len(), 33 + 1 + 17 + 16);
         assert!(ReservedPorts::reserve(u32::MAX).is_err());
     }
 
-    /// A process tries the same blocks first each time.
     #[test]
     fn leased_ports_and_ports_in_use_are_avoided() {
+        let _turn = TURN.lock();
         let reserve = || ReservedPorts::with_gateways(1, None).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let mut reserved = [reserve(), reserve(), reserve()];
