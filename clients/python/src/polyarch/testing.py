@@ -67,12 +67,15 @@ class TestCluster:
 
     def __init__(self, nodes: int = 3, *, schema: str | os.PathLike[str] | None = None) -> None:
         self._binary = _find_server()
-        self.directory = Path(tempfile.gettempdir(), f"polyarch-{secrets.token_hex(8)}")
+        self._directory = Path(tempfile.gettempdir(), f"polyarch-{secrets.token_hex(8)}")
+        # Subclasses can have their own `directory` and `nodes`, so the methods use private attributes.
+        self.directory = self._directory
         self._connected = set(range(1, nodes + 1))
         self._clients: list[Client[Blocking]] = []
         self._supervisor: subprocess.Popen[str] | None = None
         try:
             self._start([f"--nodes={nodes}", *([] if schema is None else [f"--schema={os.fspath(schema)}"])])
+            self._addresses = [node.address for node in self.nodes]
             self.urls = [node.http_url for node in self.nodes]
             self.run(1, "user", "add", "test-cluster", "--role=admin")
             self.token = self.run(1, "user", "token", "test-cluster").strip()
@@ -119,8 +122,8 @@ class TestCluster:
     def run(self, server_id: int, *arguments: str) -> str:
         """Runs a `polyarch` command at a node, and returns its output. Raises `RuntimeError` if it fails."""
         self._check(server_id)
-        address = self.nodes[server_id - 1].address
-        command = [self._binary, f"--profile={self.directory}/client.toml", f"--node={address}", *arguments]
+        address = self._addresses[server_id - 1]
+        command = [self._binary, f"--profile={self._directory}/client.toml", f"--node={address}", *arguments]
         result = subprocess.run(command, input="", capture_output=True, encoding="utf-8", check=False)
         if result.returncode != 0:
             raise RuntimeError(f"`polyarch {' '.join(arguments)}` failed at node {server_id}:\n{result.stderr}")
@@ -144,7 +147,7 @@ class TestCluster:
     def _start(self, options: list[str]) -> None:
         command = [self._binary, "dev", "--json", "--base-port=0", *options]
         self._supervisor = subprocess.Popen(
-            ["/bin/sh", "-c", _SUPERVISOR, "sh", self.directory, *command],
+            ["/bin/sh", "-c", _SUPERVISOR, "sh", self._directory, *command],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             encoding="utf-8",
