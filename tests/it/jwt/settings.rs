@@ -84,7 +84,7 @@ fn an_unusable_file_is_rejected_without_showing_a_secret() {
 fn the_nodes_of_a_development_cluster_inherit_the_variables() {
     let project = Project::new();
     fs::write(project.path("jwt.secret"), SECRET).unwrap();
-    let mut command = project.command("dev --nodes 2 --base-port PORT");
+    let mut command = project.command("dev --nodes 2 --base-port 0 --json");
     command.envs([
         ("POLYARCH_HTTP_JWT_ISSUER", ISSUER),
         ("POLYARCH_HTTP_JWT_AUDIENCE", "boards"),
@@ -96,11 +96,8 @@ fn the_nodes_of_a_development_cluster_inherit_the_variables() {
         ("POLYARCH_HTTP_JWT_GRANTS_MAX", "1024"),
     ]);
     let mut dev = Project::launch(command);
-    dev.wait_for("The cluster is ready");
-    let text = dev.text();
-    let urls: Vec<&str> =
-        text.lines().find_map(|line| line.strip_prefix("  console")).unwrap().split_whitespace().collect();
-    assert_eq!(urls.len(), 2, "{text}");
+    let ready = dev.ready();
+    let urls = [0, 1].map(|node| ready["nodes"][node]["http_url"].as_str().unwrap());
     for url in urls {
         let teams: Vec<String> = (0..300).map(|team| format!("/{team}")).collect();
         let holder = |is_verified: bool| {
