@@ -4,10 +4,11 @@ use serde_json::json;
 
 use super::documents::Documents;
 use super::generator::Generator;
+use super::pages::Pages;
 use crate::http::api::{Sites, text};
 use crate::support::writers::Rng;
 
-/// The tests of `polyarch-query` run many more. These cover the API's options, the store and the rendering.
+/// The tests of `polyarch-query` run many more. These cover the API's options, the updates of indexes and the rendering.
 #[test]
 fn queries_with_every_option_equal_a_filtered_scan() {
     let sites = Sites::start(1, "");
@@ -15,12 +16,20 @@ fn queries_with_every_option_equal_a_filtered_scan() {
     let mut rng = Rng::from_environment().1;
     let mut generator = Generator::new(move || rng.next());
     generator.populate(&documents);
-    let scan = documents.scan();
-    let index = generator.index();
-    documents.add_index(&index);
-    for _ in 0..100 {
+    for _ in 0..5 {
+        let index = generator.index();
         let others = [generator.path(), generator.path()];
-        documents.run(&generator.query(&index, &others, &scan)).check(&scan);
+        documents.add_index(&index);
+        documents.fill(generator.documents(6));
+        documents.scan().keys().filter(|_| generator.one_in(20)).for_each(|key| documents.delete(key));
+        let scan = documents.scan();
+        let mut all: Vec<Pages> = (0..20).map(|_| Pages::of(&generator.query(&index, &others, &scan))).collect();
+        all.iter_mut().for_each(|pages| pages.advance(&documents));
+        documents.remove_index(&index);
+        for mut pages in all {
+            pages.finish(&documents);
+            pages.check(&scan);
+        }
     }
 }
 
