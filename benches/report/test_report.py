@@ -1,4 +1,5 @@
 import json
+import re
 import unittest
 from pathlib import Path
 from xml.etree import ElementTree
@@ -84,7 +85,13 @@ class Report(unittest.TestCase):
 
     def test_the_page_has_a_block_for_every_table(self):
         page = (ROOT / "docs/benchmarks.md").read_text(encoding="utf-8")
-        self.assertCountEqual([block[2] for block in BLOCK.finditer(page)], ["setup", *TABLES])
+        self.assertCountEqual([block[2] for block in BLOCK.finditer(page)], ["chart", "setup", *TABLES])
+
+    def test_the_readme_repeats_results_of_the_page(self):
+        page = (ROOT / "docs/benchmarks.md").read_text(encoding="utf-8")
+        cells = re.findall(r"\| [\d,.]+ ", (ROOT / "README.md").read_text(encoding="utf-8"))
+        self.assertTrue(cells)
+        self.assertEqual([cell for cell in cells if cell not in page], [])
 
     def test_the_chart_names_the_build_and_draws_bars_in_proportion(self):
         panels = [panel for column in COLUMNS for panel in column]
