@@ -1,8 +1,10 @@
 //! `polyarch dev`, run outside of the repository.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -145,6 +147,16 @@ fn the_json_line_is_the_only_output_and_its_reader_can_leave() {
     dev.ready();
     assert_eq!(dev.interrupt(), Some(0));
     assert_eq!(dev.text().lines().filter(|line| !line.starts_with("note:")).count(), 1, "{}", dev.text());
+}
+
+#[test]
+fn a_directory_that_json_cannot_name_is_rejected() {
+    let project = Project::new();
+    for verb in ["certs dev", "dev"] {
+        let mut command = project.command(&format!("{verb} --base-port 0 --json --dir"));
+        command.arg(OsStr::from_bytes(b"\xff"));
+        crate::support::finish(command, b"").exits(2).says("not UTF-8");
+    }
 }
 
 #[test]

@@ -151,6 +151,15 @@ impl ClusterFiles {
     }
 }
 
+/// Rejects a directory whose path JSON cannot represent.
+pub(crate) fn check_json_path(directory: &Path) -> Result<(), Failure> {
+    if std::path::absolute(directory).is_ok_and(|path| path.to_str().is_none()) {
+        let failure = Failure::usage("--json cannot print the directory, because its path is not UTF-8");
+        return Err(failure.hint("choose another one with --dir"));
+    }
+    Ok(())
+}
+
 /// A path for a reader in another working directory.
 pub(crate) fn absolute(path: &Path) -> String {
     std::path::absolute(path).as_deref().unwrap_or(path).display().to_string()

@@ -8,7 +8,7 @@ use polyarch_transport::ClusterName;
 
 use super::Making;
 use crate::failure::Failure;
-use crate::local_cluster::files::{CLUSTER_NAME, ClusterFiles, profile_path};
+use crate::local_cluster::files::{CLUSTER_NAME, ClusterFiles, check_json_path, profile_path};
 use crate::local_cluster::ports::ReservedPorts;
 use crate::terminal::{Output, counted, shell_word};
 
@@ -47,6 +47,9 @@ pub(crate) struct Dev {
 
 impl Dev {
     pub(super) fn run(&self, program: &str) -> Result<(), Failure> {
+        if self.json {
+            check_json_path(&self.making.dir)?;
+        }
         let mut files = self.files();
         let reserved = (self.base_port == 0).then(|| ReservedPorts::with_gateways(self.nodes, None)).transpose()?;
         files.base_port = reserved.as_ref().map_or(self.base_port, ReservedPorts::base);

@@ -18,7 +18,7 @@ use polyarch_client::{Client, PROFILE_ENV};
 use crate::commands::data::schema::{ApplyOptions, Schema};
 use crate::failure::{Failure, Status};
 use crate::local_cluster::LocalCluster;
-use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY};
+use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY, check_json_path};
 use crate::local_cluster::ports::ReservedPorts;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{Output, counted, note, shell_word};
@@ -84,6 +84,9 @@ pub(crate) struct Dev {
 
 impl Dev {
     pub(crate) fn run(&self, program: &str) -> Result<(), Failure> {
+        if self.json {
+            check_json_path(&self.dir)?;
+        }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
         let mut result = runtime.block_on(self.run_until_stopped(&shell_word(Path::new(program))));
