@@ -96,7 +96,7 @@ fn the_features_of_0_3_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_gated_features(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (6, 6));
+    assert_eq!(formats(&mut cluster, "after"), (7, 7));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn the_features_of_0_4_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_4_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (6, 6));
+    assert_eq!(formats(&mut cluster, "after"), (7, 7));
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn the_features_of_0_5_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_5_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (6, 6));
+    assert_eq!(formats(&mut cluster, "after"), (7, 7));
 }
 
 fn use_features_of_0_5_0(cluster: &Cluster, name: &str) {

@@ -19,8 +19,10 @@ impl Level {
     pub const V6: Self = Self(6);
     /// Every member runs 0.7 or later.
     pub const V7: Self = Self(7);
+    /// Every member runs 0.8 or later.
+    pub const V8: Self = Self(8);
     /// The level that `polyarch upgrade finish` sets.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// The level with this number in the system record `Level`.
     pub const fn from_number(number: u32) -> Self {
@@ -41,7 +43,8 @@ impl Level {
             4 => 3,
             5 => 4,
             6 => 5,
-            7.. => 6,
+            7 => 6,
+            8.. => 7,
         }
     }
 }

@@ -144,6 +144,7 @@ impl Call {
     /// The first peer protocol that has the call.
     pub(crate) fn since(&self) -> PeerVersion {
         match self.body {
+            CallBody::Reach { report: Report::NodeOfLevel8, .. } => PeerVersion::V8,
             CallBody::Reach { report: Report::NodeOfLevel7, .. } => PeerVersion::V7,
             CallBody::Reach { report: Report::NodeOfLevel6, .. } | CallBody::Sentinel(_) | CallBody::Script(_) => {
                 PeerVersion::V6
@@ -229,4 +230,6 @@ pub enum Report {
     NodeOfLevel6,
     /// The same for peer protocol 7 and release 0.7.
     NodeOfLevel7,
+    /// The same for peer protocol 8 and release 0.8.
+    NodeOfLevel8,
 }

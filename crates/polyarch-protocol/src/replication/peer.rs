@@ -22,7 +22,7 @@ use crate::replication::call::Call;
 use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
 /// The protocol version of a link: the newest that both ends support, negotiated when it connects (ALPN
-/// `polyarch-peer/1` to `polyarch-peer/7`).
+/// `polyarch-peer/1` to `polyarch-peer/8`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
     /// The protocol of 0.1.0. Its messages are frozen, and any other message closes such a link.
@@ -39,11 +39,13 @@ pub enum PeerVersion {
     V6,
     /// Version 6, the barrier of level 7, and the messages of large clusters.
     V7,
+    /// Version 7, and the barrier of level 8.
+    V8,
 }
 
 impl PeerVersion {
     /// The newest.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// The version with this number in the ALPN; `None` for an unknown number.
     pub fn of(number: u8) -> Option<Self> {
@@ -55,6 +57,7 @@ impl PeerVersion {
             5 => Some(Self::V5),
             6 => Some(Self::V6),
             7 => Some(Self::V7),
+            8 => Some(Self::V8),
             _ => None,
         }
     }

@@ -240,9 +240,17 @@ fn gated_features_are_rejected_until_the_upgrade_is_finished() {
 
 #[test]
 fn an_older_member_prevents_the_upgrade_and_gets_no_link_after_it() {
-    [PeerVersion::V1, PeerVersion::V2, PeerVersion::V3, PeerVersion::V4, PeerVersion::V5, PeerVersion::V6]
-        .into_iter()
-        .for_each(check_older_member);
+    [
+        PeerVersion::V1,
+        PeerVersion::V2,
+        PeerVersion::V3,
+        PeerVersion::V4,
+        PeerVersion::V5,
+        PeerVersion::V6,
+        PeerVersion::V7,
+    ]
+    .into_iter()
+    .for_each(check_older_member);
 }
 
 #[test]

@@ -93,7 +93,8 @@ impl<S: Storage> Replica<S> {
                 | Report::NodeOfLevel4
                 | Report::NodeOfLevel5
                 | Report::NodeOfLevel6
-                | Report::NodeOfLevel7 => {
+                | Report::NodeOfLevel7
+                | Report::NodeOfLevel8 => {
                     self.report(caller, None, self.frontier.digest.total(), now);
                 }
                 Report::Keyspace(keyspace) => self.scan_for(caller, keyspace),

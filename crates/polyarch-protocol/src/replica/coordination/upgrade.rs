@@ -73,7 +73,8 @@ fn oldest_version(level: Level) -> PeerVersion {
         4 => PeerVersion::V4,
         5 => PeerVersion::V5,
         6 => PeerVersion::V6,
-        7.. => PeerVersion::V7,
+        7 => PeerVersion::V7,
+        8.. => PeerVersion::V8,
     }
 }
 
@@ -84,6 +85,7 @@ fn oldest_release(level: Level) -> &'static str {
         4 => "0.4",
         5 => "0.5",
         6 => "0.6",
-        7.. => "0.7",
+        7 => "0.7",
+        8.. => "0.8",
     }
 }
