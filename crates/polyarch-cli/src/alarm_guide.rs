@@ -59,7 +59,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "The availability of the node. No data is lost.",
         action: "Check the node's clock. Then install a new certificate and key, and a new CA if that has expired. The \
             node reloads the files within seconds.",
-        notes: "The node cannot be restarted with these files. `/readyz` returns 503, unless only a gateway's \
+        notes: "The node still starts, and serves its gateways. `/readyz` returns 503, unless only a gateway's \
             certificate has expired. See [Renewal](../../certs/README.md#renewal), [Replacing the \
             CA](../../certs/README.md#replacing-the-ca).",
     },
@@ -72,6 +72,15 @@ pub const GUIDES: &[AlarmGuide] = &[
             --host HOSTS --overwrite`, and install it with its key. The node reloads the files. To replace the CA, first \
             add the new one to the `ca` file of every node and client. Renew client certificates of the same age too.",
         notes: "See [Renewal](../../certs/README.md#renewal).",
+    },
+    AlarmGuide {
+        name: "certificate-not-yet-valid",
+        meaning: "By the node's clock, its certificate or a CA certificate is not valid yet. Usually the clock \
+            has lost its time. New links and logins with certificates fail.",
+        risk: "Replication. The node still serves HTTP and Redis clients, and no data is lost.",
+        action: "Set the node's clock, and check its battery. The links return within seconds. If the clock is \
+            correct, check the clock of the machine that issued the certificate.",
+        notes: "See [A site's bad day](../operations/bad-days.md).",
     },
     AlarmGuide {
         name: "certificate-revoked",

@@ -46,6 +46,9 @@ struct Shared {
     issuer: Issuer,
     trusted_sha256: Vec<String>,
     trust_changes_at: Option<SystemTime>,
+    trust_changed_at: Option<SystemTime>,
+    /// Why no peer is accepted, if the credentials were loaded while none of their CAs was valid.
+    distrust: Option<PeerRefusal>,
     roots: Arc<RootCertStore>,
     certified_key: Arc<CertifiedKey>,
     reset_key: ResetKey,
@@ -80,6 +83,24 @@ impl Credentials {
         Self::load_at(authority.as_ref().into(), certificate.as_ref().into(), key.as_ref().into(), SystemTime::now())
     }
 
+    /// As [`Credentials::load`], but also accepts files that are valid only at another time. Peers reject them until then.
+    ///
+    /// # Errors
+    ///
+    /// As [`Credentials::load`].
+    #[doc(hidden)]
+    pub fn load_ignoring_dates(authority: &Path, certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
+        let now = SystemTime::now();
+        let bundle = Bundle::of_any_date(authority, read_certificates(authority.into())?, now)?;
+        let (identity, chain) = load_chain(certificate.into())?;
+        // If periods overlap, one of them begins in all others.
+        let starts = chain.iter().map(|(one, _)| one.not_before).chain(bundle.starts());
+        let verify = |time| bundle.at(time).issuer(certificate, &chain, &identity);
+        let issuer = verify(now).or_else(|error| starts.map(verify).find_map(Result::ok).ok_or(error));
+        let issuer = issuer.map_err(|error| check_validity(certificate, &chain[0].0, now).err().unwrap_or(error))?;
+        Self::assemble(&bundle, issuer, identity, &chain, certificate, key.into())
+    }
+
     /// Checks a CA certificate, a certificate and its private key that are given as PEM text, for example from a secret
     /// store. No file is read.
     ///
@@ -107,18 +128,31 @@ impl Credentials {
         now: SystemTime,
     ) -> Result<Self, CredentialsError> {
         let bundle = Bundle::new(authority.path, read_certificates(authority)?, now)?;
-        let (identity, chain) = load_chain(certificate, now)?;
+        let (identity, chain) = load_chain(certificate)?;
+        check_validity(certificate.path, &chain[0].0, now)?;
         let issuer = bundle.issuer(certificate.path, &chain, &identity)?;
+        Self::assemble(&bundle, issuer, identity, &chain, certificate.path, key)
+    }
 
+    fn assemble(
+        bundle: &Bundle<'_>,
+        issuer: Issuer,
+        identity: Identity,
+        chain: &[Parsed],
+        certificate: &Path,
+        key: PemSource<'_>,
+    ) -> Result<Self, CredentialsError> {
         let private_key = load_key(key)?;
         let reset_key = ResetKey::derive(private_key.secret_der());
-        let certified_key = certified_key(&chain, private_key, certificate.path, key.path)?;
+        let certified_key = certified_key(chain, private_key, certificate, key.path)?;
         let shared = Shared {
             identity,
             certificate: chain[0].0.clone(),
             issuer,
             trusted_sha256: bundle.fingerprints(),
             trust_changes_at: bundle.next_change(),
+            trust_changed_at: bundle.last_change(),
+            distrust: bundle.distrust(),
             roots: bundle.roots()?,
             certified_key: Arc::new(certified_key),
             reset_key,
@@ -144,7 +178,18 @@ impl Credentials {
     /// Whether a CA certificate of the bundle has become valid or has expired since it was loaded. Only a reload changes
     /// which CAs are trusted.
     pub fn is_trust_outdated(&self) -> bool {
-        self.shared.trust_changes_at.is_some_and(|date| date < SystemTime::now())
+        let now = SystemTime::now();
+        self.shared.trust_changes_at.is_some_and(|date| date < now)
+            || self.shared.trust_changed_at.is_some_and(|date| date > now)
+    }
+
+    /// The first moment at which the certificate and the CAs that it depends on are valid.
+    pub fn not_before(&self) -> SystemTime {
+        self.shared.certificate.not_before.max(self.shared.issuer.not_before)
+    }
+
+    pub(crate) fn distrust(&self) -> Option<PeerRefusal> {
+        self.shared.distrust.clone()
     }
 
     /// The earliest expiry of the issuing CA and the intermediate CAs.
@@ -410,14 +455,14 @@ fn read_key(path: &Path) -> Result<Vec<u8>, CredentialsError> {
 }
 
 /// The certificates of a node's or client's file, and the identity in the first.
-fn load_chain(source: PemSource<'_>, now: SystemTime) -> Result<(Identity, Vec<Parsed>), CredentialsError> {
+fn load_chain(source: PemSource<'_>) -> Result<(Identity, Vec<Parsed>), CredentialsError> {
     let (path, chain) = (source.path, read_certificates(source)?);
     let own = &chain[0].0;
     let problem = match own.name.clone() {
         _ if chain.len() > CHAIN_MAX => {
             return Err(CredentialsError::ChainTooLong { path: path.to_owned(), max: CHAIN_MAX });
         }
-        Ok(CertificateName::Member(identity)) => return check_validity(path, own, now).map(|()| (identity, chain)),
+        Ok(CertificateName::Member(identity)) => return Ok((identity, chain)),
         Err(problem) if !own.is_authority => problem,
         _ => CertificateNameError::IsAuthority,
     };

@@ -117,6 +117,16 @@ impl ServerCertificate {
     /// # Errors
     /// If a file is invalid, the certificate is not valid now, or the key does not match it.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
+        let loaded = Self::load_ignoring_dates(certificate, key)?;
+        check_validity(certificate, &loaded.current.borrow().details, SystemTime::now())?;
+        Ok(loaded)
+    }
+
+    /// As [`ServerCertificate::load`], but leaves the check of the dates to the clients, which have their own clocks.
+    ///
+    /// # Errors
+    /// If a file is invalid, or the key does not match the certificate.
+    pub fn load_ignoring_dates(certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
         let current = watch::Sender::new(read(certificate, key)?);
         Ok(Self { certificate: certificate.to_owned(), key: key.to_owned(), current })
     }
@@ -129,7 +139,9 @@ impl ServerCertificate {
         let version = version(&self.certificate, &self.key);
         let has_changed = self.current.borrow().version != version;
         if has_changed {
-            self.current.send_replace(read(&self.certificate, &self.key)?);
+            let loaded = read(&self.certificate, &self.key)?;
+            check_validity(&self.certificate, &loaded.details, SystemTime::now())?;
+            self.current.send_replace(loaded);
         }
         Ok(has_changed)
     }
@@ -152,7 +164,6 @@ fn version(certificate: &Path, key: &Path) -> FilesVersion {
 fn read(certificate: &Path, key: &Path) -> Result<Loaded, CredentialsError> {
     let version = version(certificate, key);
     let chain = read_certificates(certificate.into())?;
-    check_validity(certificate, &chain[0].0, SystemTime::now())?;
     let key = Arc::new(certified_key(&chain, load_key(key.into())?, certificate, key)?);
     Ok(Loaded { version, details: chain[0].0.clone(), key })
 }

@@ -193,6 +193,7 @@ pub(crate) fn server_config(
 ) -> Result<QuicServerConfig, rustls::Error> {
     let verifier = MemberVerifier {
         is_mandatory: true,
+        distrust: credentials.distrust(),
         chain: chain_verifier(credentials.roots())?,
         cluster: credentials.identity().cluster().clone(),
         revoked,
@@ -216,7 +217,14 @@ pub(crate) fn gateway_config(
     own: Arc<CertifiedKey>,
 ) -> Result<rustls::ServerConfig, rustls::Error> {
     let (chain, cluster) = (chain_verifier(credentials.roots())?, credentials.identity().cluster().clone());
-    let verifier = MemberVerifier { is_mandatory: false, chain, cluster, revoked, refusal: Arc::default() };
+    let verifier = MemberVerifier {
+        is_mandatory: false,
+        distrust: credentials.distrust(),
+        chain,
+        cluster,
+        revoked,
+        refusal: Arc::default(),
+    };
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(Arc::new(verifier))
@@ -238,6 +246,7 @@ pub(crate) fn client_config(
 ) -> Result<QuicClientConfig, rustls::Error> {
     let verifier = NodeVerifier {
         roots: credentials.roots(),
+        distrust: credentials.distrust(),
         algorithms: provider().signature_verification_algorithms,
         cluster: credentials.identity().cluster().clone(),
         revoked,
@@ -291,6 +300,7 @@ fn check_not_revoked(certificate: &[u8], revoked: &RevokedKeys) -> Result<(), Pe
 #[derive(Debug)]
 struct MemberVerifier {
     is_mandatory: bool,
+    distrust: Option<PeerRefusal>,
     chain: Arc<dyn ClientCertVerifier>,
     cluster: ClusterName,
     revoked: RevokedKeys,
@@ -315,6 +325,7 @@ impl ClientCertVerifier for MemberVerifier {
         let verified = self.chain.verify_client_cert(end_entity, intermediates, now).inspect_err(|error| {
             let _ = self.refusal.set(refusal_of(error));
         })?;
+        check_trust(self.distrust.as_ref(), &self.refusal)?;
         match check_member(end_entity, &self.cluster).and_then(|_| check_not_revoked(end_entity, &self.revoked)) {
             Ok(()) => Ok(verified),
             Err(refusal) => Err(not_wanted(refusal, &self.refusal)),
@@ -347,6 +358,7 @@ impl ClientCertVerifier for MemberVerifier {
 /// The dialler's verifier, which requires the expected node of the cluster.
 #[derive(Debug)]
 struct NodeVerifier {
+    distrust: Option<PeerRefusal>,
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
     cluster: ClusterName,
@@ -382,6 +394,7 @@ impl ServerCertVerifier for NodeVerifier {
             let _ = self.refusal.set(refusal_of(&error));
             return Err(error);
         }
+        check_trust(self.distrust.as_ref(), &self.refusal)?;
         self.check_identity(end_entity).map_err(|refusal| not_wanted(refusal, &self.refusal))?;
         Ok(ServerCertVerified::assertion())
     }
@@ -424,6 +437,10 @@ fn verify_node_chain(
 ) -> Result<(), rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
     verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)
+}
+
+fn check_trust(distrust: Option<&PeerRefusal>, record: &OnceLock<PeerRefusal>) -> Result<(), rustls::Error> {
+    distrust.map_or(Ok(()), |refusal| Err(not_wanted(refusal.clone(), record)))
 }
 
 /// Records why a valid certificate is rejected, and returns the alert `certificate_revoked` or `access_denied`.

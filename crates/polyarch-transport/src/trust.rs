@@ -25,11 +25,25 @@ pub(crate) struct Issuer {
     pub(crate) fingerprint_sha256: String,
     /// The earliest expiry of that CA and the intermediate CAs of the path.
     pub(crate) not_after: SystemTime,
+    /// The latest start of their periods.
+    pub(crate) not_before: SystemTime,
 }
 
 impl<'a> Bundle<'a> {
     /// Accepts any CA certificate, also one without a Polyarch name. At least one must be valid at `now`.
     pub(crate) fn new(path: &'a Path, authorities: Vec<Parsed>, now: SystemTime) -> Result<Self, CredentialsError> {
+        let bundle = Self::of_any_date(path, authorities, now)?;
+        if bundle.valid().next().is_none() {
+            check_validity(path, &bundle.authorities[0].0, now)?;
+        }
+        Ok(bundle)
+    }
+
+    pub(crate) fn of_any_date(
+        path: &'a Path,
+        authorities: Vec<Parsed>,
+        now: SystemTime,
+    ) -> Result<Self, CredentialsError> {
         for (details, _) in &authorities {
             let problem = match &details.name {
                 Ok(CertificateName::Member(_)) => CertificateNameError::IsNoAuthority,
@@ -38,11 +52,24 @@ impl<'a> Bundle<'a> {
             };
             return Err(CredentialsError::certificate(path, problem.into()));
         }
-        let bundle = Self { path, authorities, now };
-        if bundle.valid().next().is_none() {
-            check_validity(path, &bundle.authorities[0].0, now)?;
+        Ok(Self { path, authorities, now })
+    }
+
+    /// The same CAs at another time.
+    pub(crate) fn at(&self, now: SystemTime) -> Self {
+        Self { path: self.path, authorities: self.authorities.clone(), now }
+    }
+
+    pub(crate) fn starts(&self) -> impl Iterator<Item = SystemTime> {
+        self.authorities.iter().map(|(ca, _)| ca.not_before)
+    }
+
+    /// Why the bundle verifies nothing, if none of its CAs is valid.
+    pub(crate) fn distrust(&self) -> Option<PeerRefusal> {
+        if self.valid().next().is_some() {
+            return None;
         }
-        Ok(bundle)
+        Some(if self.starts().any(|start| start > self.now) { PeerRefusal::NotYetValid } else { PeerRefusal::Expired })
     }
 
     /// The verifier ignores the dates of a trusted root, so they are checked here.
@@ -50,14 +77,23 @@ impl<'a> Bundle<'a> {
         self.authorities.iter().filter(|(details, _)| check_validity(self.path, details, self.now).is_ok())
     }
 
+    /// A verifier needs a root, even if it then rejects every peer for [`Self::distrust`].
     pub(crate) fn roots(&self) -> Result<Arc<RootCertStore>, CredentialsError> {
-        self.store(self.valid())
+        if self.distrust().is_some() { self.store(self.authorities.iter()) } else { self.store(self.valid()) }
     }
 
     /// The next time at which a CA of the bundle becomes valid or expires.
     pub(crate) fn next_change(&self) -> Option<SystemTime> {
-        let dates = self.authorities.iter().flat_map(|(ca, _)| [ca.not_before, ca.not_after]);
-        dates.filter(|date| *date >= self.now).min()
+        self.dates().filter(|date| *date >= self.now).min()
+    }
+
+    /// The last such time. A clock can be set back before it.
+    pub(crate) fn last_change(&self) -> Option<SystemTime> {
+        self.dates().filter(|date| *date < self.now).max()
+    }
+
+    fn dates(&self) -> impl Iterator<Item = SystemTime> {
+        self.authorities.iter().flat_map(|(ca, _)| [ca.not_before, ca.not_after])
     }
 
     pub(crate) fn fingerprints(&self) -> Vec<String> {
@@ -99,7 +135,8 @@ impl<'a> Bundle<'a> {
                 }
             }
             let not_after = needed.iter().map(|(ca, _)| ca.not_after).fold(authority.not_after, SystemTime::min);
-            return Ok(Issuer { fingerprint_sha256: authority.fingerprint_sha256.clone(), not_after });
+            let not_before = needed.iter().map(|(ca, _)| ca.not_before).fold(authority.not_before, SystemTime::max);
+            return Ok(Issuer { fingerprint_sha256: authority.fingerprint_sha256.clone(), not_after, not_before });
         }
         Err(self.not_issued(path, &chain[0].0, cause))
     }

@@ -263,6 +263,8 @@ pub enum Event {
         /// How far ahead, in milliseconds.
         ahead_ms: u64,
     },
+    /// Alarm: by the node's clock, its certificate or a CA certificate that it depends on is not valid yet.
+    CertificateNotYetValid,
     /// An operator resumed quarantined feeds.
     FeedsRetried {
         /// The origins of the feeds.
@@ -623,6 +625,7 @@ impl Event {
             Self::ClockAhead { .. } => "clock-ahead",
             Self::ClockRight => "clock-right",
             Self::OwnStampsAhead { .. } => "own-stamps-ahead",
+            Self::CertificateNotYetValid => "certificate-not-yet-valid",
             Self::FeedsRetried { .. } => "feeds-retried",
             Self::OwnWritesLost { .. } => "own-writes-lost",
             Self::OwnWritesRegained { .. } => "own-writes-regained",

@@ -331,6 +331,10 @@ impl fmt::Display for Event {
                     ahead_ms / 1_000
                 )
             }
+            Self::CertificateNotYetValid => write!(
+                f,
+                "this node's certificate is not valid yet by its clock, so new connections fail; set the clock"
+            ),
             Self::FeedsRetried { origins } => {
                 let origins: Vec<String> = origins.iter().map(Origin::to_string).collect();
                 write!(f, "an operator resumed quarantined feeds: {}", origins.join(", "))

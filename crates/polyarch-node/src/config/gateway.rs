@@ -139,10 +139,10 @@ impl GatewayConfig {
     /// Loads `cert` and `key`, if the gateway is enabled and has them.
     ///
     /// # Errors
-    /// If the files are not a valid certificate and its key.
+    /// If the files are not a certificate and its key. An expired certificate only raises an alarm.
     pub fn certificate(&self) -> Result<Option<ServerCertificate>, CredentialsError> {
         let files = self.listen.and(self.cert.as_ref()).zip(self.key.as_ref());
-        files.map(|(cert, key)| ServerCertificate::load(cert, key)).transpose()
+        files.map(|(cert, key)| ServerCertificate::load_ignoring_dates(cert, key)).transpose()
     }
 
     /// Whether the gateway listens on an address other than loopback.

@@ -85,7 +85,7 @@ impl Invitation {
 
     /// Checks that an existing node is the invited one. Another would start, and never replicate.
     pub(super) fn check(&self, config: &NodeConfig) -> Result<(), StartError> {
-        let found = config.credential_files().load()?;
+        let found = Credentials::load_ignoring_dates(&config.ca, &config.cert, &config.key)?;
         let wanted = Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?;
         let is_trusted = found.trusted_sha256().iter().any(|authority| authority == wanted.authority_sha256());
         if is_trusted && found.identity() == wanted.identity() {

@@ -240,7 +240,15 @@ pub(super) fn adopt(config: &NodeConfig, identity: NodeIdentity) -> Result<NodeI
 /// # Errors
 /// When they cannot be loaded or are a client's.
 pub(crate) fn credentials(config: &NodeConfig) -> Result<(Credentials, String, u32), StartError> {
-    let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
+    of_node(Credentials::load(&config.ca, &config.cert, &config.key)?)
+}
+
+/// As [`credentials`], for a node that has data. It serves its site even while its certificate is not valid.
+pub(crate) fn credentials_of_any_date(config: &NodeConfig) -> Result<(Credentials, String, u32), StartError> {
+    of_node(Credentials::load_ignoring_dates(&config.ca, &config.cert, &config.key)?)
+}
+
+fn of_node(credentials: Credentials) -> Result<(Credentials, String, u32), StartError> {
     let identity = credentials.identity();
     let cluster = identity.cluster().as_str().to_owned();
     let server_id = identity.server_id().ok_or_else(|| StartError::NotANode { identity: identity.to_string() })?;
@@ -252,7 +260,7 @@ pub(crate) fn credentials(config: &NodeConfig) -> Result<(Credentials, String, u
 /// # Errors
 /// When either cannot be read, or they do not match.
 pub(crate) fn identified(config: &NodeConfig) -> Result<(Credentials, NodeIdentity), StartError> {
-    let (credentials, cluster, server_id) = credentials(config)?;
+    let (credentials, cluster, server_id) = credentials_of_any_date(config)?;
     let directory = config.data_dir.clone();
     let Some(identity) = NodeIdentity::read(&directory)? else {
         return Err(match directory.join("log").exists() {

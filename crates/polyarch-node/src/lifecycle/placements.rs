@@ -10,7 +10,7 @@ use polyarch_protocol::peer::ClusterId;
 use polyarch_store::files::{Directory, Files};
 use polyarch_transport::PlacementName;
 
-use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity, unusable};
+use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials_of_any_date, found, identity, unusable};
 use crate::config::NodeConfig;
 use crate::config::placement::PLACEMENTS_DIRECTORY;
 use crate::error::StartError;
@@ -60,7 +60,7 @@ pub fn placement_directories(root: &Path) -> Result<BTreeMap<PlacementName, Path
 
 /// Initializes the vacant directory of a placement, whose settings `config` has.
 pub(crate) fn begin(config: &NodeConfig, cluster_id: ClusterId, beginning: Beginning) -> Result<(), StartError> {
-    let (_, cluster, server_id) = credentials(config)?;
+    let (_, cluster, server_id) = credentials_of_any_date(config)?;
     create_directories(&config.data_dir)?;
     match beginning {
         Beginning::Create(level) => {

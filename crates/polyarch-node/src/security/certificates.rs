@@ -153,10 +153,11 @@ impl Certificates {
         }
     }
 
-    /// Credentials whose own CA has expired cannot be loaded again, and have their own alarm.
+    /// Credentials that are not valid now cannot be loaded again, and have their own alarm.
     fn has_other_authorities_now(&self) -> bool {
         let current = self.credentials.current();
-        current.is_trust_outdated() && current.authority_not_after().min(current.not_after()) > SystemTime::now()
+        let period = current.not_before()..current.authority_not_after().min(current.not_after());
+        current.is_trust_outdated() && period.contains(&SystemTime::now())
     }
 
     fn load(&self, source: &mut Source) -> Result<(), String> {
@@ -214,13 +215,15 @@ impl Certificates {
     }
 }
 
-/// The alarms about the expiry of a node's certificate and of its CA.
+/// The alarms about the dates of a node's certificate and of its CA.
 pub(crate) fn expiry_alarms(credentials: &Credentials, warning_days: u32) -> impl Iterator<Item = Event> {
     let dates = [(false, credentials.not_after()), (true, credentials.authority_not_after())];
-    dates.into_iter().filter_map(move |(is_authority, not_after)| match remaining_days(not_after) {
+    let is_early = SystemTime::now() < credentials.not_before();
+    let expiries = dates.into_iter().filter_map(move |(is_authority, not_after)| match remaining_days(not_after) {
         Some(days) => (days <= u64::from(warning_days)).then_some(Event::CertificateExpiring { is_authority, days }),
         None => Some(Event::CertificateExpired { is_authority }),
-    })
+    });
+    expiries.chain(is_early.then_some(Event::CertificateNotYetValid))
 }
 
 /// The alarm about the expiry of a gateway's own certificate.
