@@ -28,6 +28,17 @@ pub(crate) fn find(name: &str) -> Option<&'static AlarmGuide> {
 /// All alarms, in alphabetical order.
 pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
+        name: "address-missing",
+        meaning: "No interface of the host has an address on which the node is configured to listen.",
+        risk: "Replication and native clients if the setting is `listen`, otherwise the clients of that \
+            listener. No data is lost.",
+        action: "Connect the host to its network; the node then uses the address within seconds. If the host has \
+            moved, change the setting and restart. A node that listens on a wildcard address dials from any \
+            network.",
+        notes: "The alarm stays if another process has taken the port meanwhile. Except on Linux, a node does \
+            not start while the address of a gateway or of the metrics is missing.",
+    },
+    AlarmGuide {
         name: "backup-gap",
         meaning: "The node's log no longer reaches back to the last incremental backup that the node sent.",
         risk: "Recovery to a point after that backup, unless another member has sent a later backup or has a \

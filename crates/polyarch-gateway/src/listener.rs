@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use polyarch_node::{Connector, Gateway, GatewayConfig};
 use polyarch_transport::CredentialsError;
 use polyarch_transport::tcp::ServerCertificate;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -242,8 +242,6 @@ impl Shutdown {
 }
 
 fn listen(address: SocketAddr) -> io::Result<(SocketAddr, TcpListener)> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    Ok((socket.local_addr()?, socket.listen(BACKLOG)?))
+    let listener = polyarch_transport::tcp::listen(address, BACKLOG)?;
+    Ok((listener.local_addr()?, listener))
 }

@@ -1,6 +1,7 @@
 //! TCP connections of gateways, with optional TLS.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -8,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use rustls::sign::CertifiedKey;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 use crate::certificate::CertificateDetails;
@@ -83,6 +84,20 @@ struct Loaded {
     version: FilesVersion,
     details: CertificateDetails,
     key: Arc<CertifiedKey>,
+}
+
+/// Listens on an address. On Linux, the host need not have that address yet. Must be called on a tokio runtime.
+///
+/// # Errors
+/// If the address cannot be bound.
+pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    // The option also applies to IPv6. If a sandbox lacks it, `bind` reports a missing address.
+    #[cfg(target_os = "linux")]
+    let _ = SockRef::from(&socket).set_freebind_v4(true);
+    socket.bind(address)?;
+    socket.listen(backlog)
 }
 
 /// Disables Nagle's algorithm and enables keepalive probes.

@@ -265,6 +265,13 @@ pub enum Event {
     },
     /// Alarm: by the node's clock, its certificate or a CA certificate that it depends on is not valid yet.
     CertificateNotYetValid,
+    /// Alarm: the host does not have an address on which the node is configured to listen.
+    AddressMissing {
+        /// The setting.
+        setting: &'static str,
+        /// Its value.
+        address: String,
+    },
     /// An operator resumed quarantined feeds.
     FeedsRetried {
         /// The origins of the feeds.
@@ -626,6 +633,7 @@ impl Event {
             Self::ClockRight => "clock-right",
             Self::OwnStampsAhead { .. } => "own-stamps-ahead",
             Self::CertificateNotYetValid => "certificate-not-yet-valid",
+            Self::AddressMissing { .. } => "address-missing",
             Self::FeedsRetried { .. } => "feeds-retried",
             Self::OwnWritesLost { .. } => "own-writes-lost",
             Self::OwnWritesRegained { .. } => "own-writes-regained",

@@ -335,6 +335,11 @@ impl fmt::Display for Event {
                 f,
                 "this node's certificate is not valid yet by its clock, so new connections fail; set the clock"
             ),
+            Self::AddressMissing { setting, address } => write!(
+                f,
+                "`{setting}` is {address}, which this host does not have now, so nothing connects there; \
+                 restore the address, or change the setting and restart"
+            ),
             Self::FeedsRetried { origins } => {
                 let origins: Vec<String> = origins.iter().map(Origin::to_string).collect();
                 write!(f, "an operator resumed quarantined feeds: {}", origins.join(", "))

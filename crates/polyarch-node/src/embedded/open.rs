@@ -16,6 +16,7 @@ use super::directory::NodeDirectory;
 use super::{Invitation, setup_error};
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
+use crate::host::addresses::is_missing;
 use crate::lifecycle::init;
 use crate::node::{Node, NodeBuilder};
 use crate::view::availability::Availability;
@@ -135,6 +136,8 @@ impl NodeBuilder {
                 "the cluster is on a network, so this node needs an address; use `Node::builder().listen`",
             ));
         }
+        // A new node has no data to serve, and its address is probably mistyped.
+        self.listen.filter(|listen| is_missing(*listen)).map(probe).transpose()?;
         directory.create(self.listen.map_or_else(free_address, Ok)?, &self.advertise, invitation)?;
         let config = directory.settings()?.config;
         match invitation {
@@ -147,7 +150,9 @@ impl NodeBuilder {
         let begun = Instant::now();
         loop {
             // A start would open all data before it finds the port taken.
-            let started = probe(settings.config.listen).and_then(|_| self.clone().start_with(settings));
+            let listen = settings.config.listen;
+            let probed = if is_missing(listen) { Ok(listen) } else { probe(listen) };
+            let started = probed.and_then(|_| self.clone().start_with(settings));
             match &started {
                 Err(error) if is_in_use(error) && begun.elapsed() < RELEASE_MAX => std::thread::sleep(POLL_INTERVAL),
                 _ => return started,

@@ -1,5 +1,6 @@
 //! The resources of the machine that a node runs on: file descriptors, disk space, memory and the log's destination.
 
+pub(crate) mod addresses;
 pub(crate) mod descriptors;
 #[cfg(target_os = "macos")]
 mod macos;
@@ -16,6 +17,7 @@ use polyarch_store::state::StateBackend;
 /// What a node reports about its host.
 pub(crate) struct Host {
     pub(crate) data_dir: PathBuf,
+    pub(crate) addresses: Arc<addresses::Addresses>,
     pub(crate) backend: StateBackend,
     pub(crate) dropped_log_lines: Option<LineCounter>,
 }

@@ -18,6 +18,7 @@ use crate::channels::ToDriver;
 use crate::config::settings::NodeSettings;
 use crate::driver::{LastCheckpoint, RestartVotes, hand_over};
 use crate::host::LineCounter;
+use crate::host::addresses::Addresses;
 use crate::metrics::Collector;
 use crate::peers::dialling::Seeds;
 use crate::security::certificates::Certificates;
@@ -38,6 +39,7 @@ pub(crate) struct Process {
     pub(crate) cluster: String,
     pub(crate) server_id: u32,
     pub(crate) endpoint: Endpoint,
+    pub(crate) addresses: Arc<Addresses>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) placements: Arc<Registry>,
     pub(crate) passwords: Arc<Passwords>,

@@ -105,6 +105,7 @@ impl Instance {
         let service = Arc::new_cyclic(|service: &Weak<Service>| Service {
             merging: Merging::new(process.rules.clone(), driver.clone()),
             host: Host {
+                addresses: process.addresses.clone(),
                 data_dir: config.data_dir.clone(),
                 backend: config.storage.state_backend,
                 dropped_log_lines: process.dropped_log_lines.clone(),

@@ -19,7 +19,6 @@ mod text;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,21 +49,17 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 const EXCHANGE_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failure to accept, such as when file descriptors are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const BACKLOG: u32 = 128;
 
 /// Listens at the address that the configuration gives. Must be called on a tokio runtime.
 pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
-    let listener = bind(address).map_err(|cause| StartError::Metrics { address, cause })?;
+    let listener =
+        polyarch_transport::tcp::listen(address, BACKLOG).map_err(|cause| StartError::Metrics { address, cause })?;
     info!(%address, "serving metrics");
     if !address.ip().is_loopback() {
         warn!(%address, "metrics are served without authentication or TLS; listen on 127.0.0.1 to keep them local");
     }
     Ok(listener)
-}
-
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener = std::net::TcpListener::bind(address)?;
-    listener.set_nonblocking(true)?;
-    TcpListener::from_std(listener)
 }
 
 /// Answers `/healthz` with 200 and `/readyz` with 503 at the metrics address, for a node that is waiting for

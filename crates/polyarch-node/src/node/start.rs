@@ -12,6 +12,7 @@ use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
 use crate::driver::RestartVotes;
 use crate::error::StartError;
+use crate::host::addresses::Addresses;
 use crate::host::descriptors;
 use crate::instance::data::Data;
 use crate::instance::{Instance, Process};
@@ -50,9 +51,12 @@ impl Node {
         let credentials = certificates.credentials();
         // Before the endpoint, whose port a failed start would keep until the runtime has run its tasks.
         let listener = config.metrics.listen.map(metrics::listen).transpose()?;
-        let endpoint =
-            Endpoint::bind_with(credentials, config.listen, transport_config(config), network.congestion_control)?;
-        let address = endpoint.local_address().map_err(StartError::Address)?;
+        let addresses = Arc::new(addresses_of(settings));
+        let substitute = addresses.substitute();
+        let listen = substitute.unwrap_or(config.listen);
+        let endpoint = Endpoint::bind_with(credentials, listen, transport_config(config), network.congestion_control)?;
+        let bound = endpoint.local_address().map_err(StartError::Address)?;
+        let address = if substitute.is_some() { config.listen } else { bound };
         let (registry, changes) = Registry::new(certificates.credentials());
         let registry = Arc::new(registry);
         let process = Arc::new(Process {
@@ -60,6 +64,7 @@ impl Node {
             cluster: cluster.clone(),
             server_id,
             endpoint: endpoint.clone(),
+            addresses: addresses.clone(),
             certificates: certificates.clone(),
             placements: registry.clone(),
             passwords: Arc::new(Passwords::new()),
@@ -80,7 +85,9 @@ impl Node {
         endpoint.admit_placements(move |placement| holding.holding(placement));
         let first_voters = Arc::new(FirstVoters::new(settings));
         let (collectors, of_placements) = watch::channel(Vec::new());
+        let events = certificates.clone();
         let mut tasks = vec![
+            tokio::spawn(addresses.watch(endpoint.clone(), move |alarm| events.log(alarm))),
             tokio::spawn(accept(endpoint, registry)),
             tokio::spawn(certificates.clone().watch_revocations(service.view.clone())),
             tokio::spawn(certificates.clone().watch_files()),
@@ -104,6 +111,15 @@ impl Node {
             lock: None,
         })
     }
+}
+
+fn addresses_of(settings: &NodeSettings) -> Addresses {
+    let others = [
+        ("metrics.listen", settings.config.metrics.listen),
+        ("redis.listen", settings.redis.listen),
+        ("http.listen", settings.http.listen),
+    ];
+    Addresses::new(settings.config.listen, &others)
 }
 
 /// Passes each incoming connection to the root or to its placement.

@@ -355,6 +355,14 @@ impl Endpoint {
         }
     }
 
+    /// Moves the endpoint to another address.
+    ///
+    /// # Errors
+    /// If the address cannot be bound. The endpoint then keeps its socket.
+    pub fn rebind(&self, address: SocketAddr) -> io::Result<()> {
+        self.shared.quinn.rebind(open_socket(address, &self.shared.config)?.into())
+    }
+
     /// Frees the port soon, even if connections or handles remain. One that its peer aborted during the handshake can
     /// remain for over 30 s.
     ///
@@ -362,8 +370,11 @@ impl Endpoint {
     /// If no other socket can be opened.
     pub fn release_port(&self) -> io::Result<()> {
         let any_port = SocketAddr::new(self.local_address()?.ip(), 0);
+        // The host may have lost that address.
+        let bind =
+            || std::net::UdpSocket::bind(any_port).or_else(|_| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)));
         // quinn also keeps the previous socket.
-        (0..2).try_for_each(|_| self.shared.quinn.rebind(std::net::UdpSocket::bind(any_port)?))
+        (0..2).try_for_each(|_| self.shared.quinn.rebind(bind()?))
     }
 
     /// Statistics since the endpoint was opened.

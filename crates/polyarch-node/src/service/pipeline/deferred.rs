@@ -208,6 +208,7 @@ impl<T: Transport> Pipeline<T> {
         let mut alarms = [service.index_alarms(), service.login_alarms(), service.redis.script_runs.alarms()].concat();
         if service.scope.placement.is_none() {
             alarms = [service.access.certificates.alarms(), service.placements.alarms(), alarms].concat();
+            alarms.extend(service.host.addresses.alarms());
         }
         if service.redis.script_runs.is_held_up() {
             return Ok(Reply::Plain(Response::Alarms(alarms.iter().map(active_alarm).collect())));
