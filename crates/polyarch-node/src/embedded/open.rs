@@ -5,15 +5,17 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use polyarch_client::{Client, Error};
+use polyarch_client::{Client, Error, MemberStatus};
 use polyarch_store::host::HostFault;
 use polyarch_store::{LockError, OpenError};
 use polyarch_transport::BindError;
 use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::directory::NodeDirectory;
 use super::{Invitation, setup_error};
+use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
 use crate::host::addresses::is_missing;
@@ -27,6 +29,10 @@ const RELEASE_MAX: Duration = Duration::from_secs(30);
 const PORT_WAIT: Duration = Duration::from_secs(1);
 /// How long a joining node waits for a link.
 const UNLINKED_MAX: Duration = Duration::from_secs(30);
+/// The same if an interrupted call has loaded the data. The node then opens, and becomes active with its next link.
+const UNLINKED_WITH_DATA_MAX: Duration = Duration::from_secs(3);
+/// How long a cancelled call may need to release the directory.
+const LOCK_WAIT: Duration = Duration::from_secs(3);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Node {
@@ -53,7 +59,8 @@ impl Node {
     }
 
     /// Like [`Node::open`], but a new directory becomes the member that an [invitation](Node::invite) names. The first
-    /// call waits until the node has the cluster's data. Later calls need no other member, and neither does `open`.
+    /// call waits until the node has the cluster's data, and is an active member. Later calls need no other member,
+    /// and neither does `open`. A cancelled call can be repeated.
     ///
     /// # Errors
     /// As [`Node::open`]. Also if the inviting node does not respond, or the directory is that of another node.
@@ -77,10 +84,13 @@ impl NodeBuilder {
     /// As [`Node::join`].
     pub async fn join(self, directory: impl AsRef<Path>, invitation: &Invitation) -> Result<Node, StartError> {
         let node = self.open_as(directory.as_ref().to_owned(), Some(invitation.clone())).await?;
+        let had_data = node.connector().availability() != Availability::Loading;
         let mut linked_at = Instant::now();
-        while node.connector().availability() == Availability::Loading {
+        while is_joining(&node).await.map_err(setup_error)? {
             if is_linked(&node.client()).await.map_err(setup_error)? {
                 linked_at = Instant::now();
+            } else if had_data && linked_at.elapsed() > UNLINKED_WITH_DATA_MAX {
+                break;
             } else if linked_at.elapsed() > UNLINKED_MAX {
                 node.stop().await;
                 return Err(setup_error(
@@ -93,16 +103,37 @@ impl NodeBuilder {
     }
 
     async fn open_as(self, path: PathBuf, invitation: Option<Invitation>) -> Result<Node, StartError> {
-        tokio::task::spawn_blocking(move || self.open_blocking(&path, invitation.as_ref()))
-            .await
-            .map_err(setup_error)?
+        let builder = self.clone();
+        let invited = invitation.clone();
+        let prepared = spawn_blocking(move || builder.prepare(&path, invited.as_ref()));
+        let (directory, unjoined) = prepared.await.map_err(setup_error)??;
+        // Not on a blocking thread, so that a cancelled call releases the directory.
+        if let Some(config) = unjoined {
+            init::join(&config).await?;
+        }
+        spawn_blocking(move || self.start_in(directory, invitation.as_ref())).await.map_err(setup_error)?
     }
 
-    fn open_blocking(mut self, path: &Path, invitation: Option<&Invitation>) -> Result<Node, StartError> {
-        let directory = NodeDirectory::lock(path, invitation.is_some())?;
-        if directory.is_new()? {
-            self.create(&directory, invitation)?;
+    /// Locks the directory, and creates its files. Also returns the configuration of a node that has yet to join.
+    fn prepare(
+        &self,
+        path: &Path,
+        invitation: Option<&Invitation>,
+    ) -> Result<(NodeDirectory, Option<NodeConfig>), StartError> {
+        let directory = lock_when_released(path, invitation.is_some())?;
+        if !directory.is_new()? {
+            return Ok((directory, None));
         }
+        self.create(&directory, invitation)?;
+        let config = directory.settings()?.config;
+        if invitation.is_some() {
+            return Ok((directory, Some(config)));
+        }
+        Handle::current().block_on(init::init(&config))?;
+        Ok((directory, None))
+    }
+
+    fn start_in(mut self, directory: NodeDirectory, invitation: Option<&Invitation>) -> Result<Node, StartError> {
         directory.mark_created()?;
         let mut settings = directory.settings()?;
         let config = &mut settings.config;
@@ -138,12 +169,7 @@ impl NodeBuilder {
         }
         // A new node has no data to serve, and its address is probably mistyped.
         self.listen.filter(|listen| is_missing(*listen)).map(probe).transpose()?;
-        directory.create(self.listen.map_or_else(free_address, Ok)?, &self.advertise, invitation)?;
-        let config = directory.settings()?.config;
-        match invitation {
-            Some(_) => Handle::current().block_on(init::join(&config)).map(drop),
-            None => Handle::current().block_on(init::init(&config)).map(drop),
-        }
+        directory.create(self.listen.map_or_else(free_address, Ok)?, &self.advertise, invitation)
     }
 
     fn start_when_released(&self, settings: &mut NodeSettings, may_move: bool) -> Result<Node, StartError> {
@@ -163,6 +189,23 @@ impl NodeBuilder {
             }
         }
     }
+}
+
+fn lock_when_released(path: &Path, is_joining: bool) -> Result<NodeDirectory, StartError> {
+    let begun = Instant::now();
+    loop {
+        match NodeDirectory::lock(path, is_joining) {
+            Err(error) if is_in_use(&error) && begun.elapsed() < LOCK_WAIT => std::thread::sleep(POLL_INTERVAL),
+            result => return result,
+        }
+    }
+}
+
+async fn is_joining(node: &Node) -> Result<bool, Error> {
+    if node.connector().availability() == Availability::Loading {
+        return Ok(true);
+    }
+    Ok(matches!(node.client().status().await?.status, None | Some(MemberStatus::Joining)))
 }
 
 /// A node that receives a snapshot knows no peers until the end.

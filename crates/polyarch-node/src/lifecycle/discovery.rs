@@ -100,9 +100,11 @@ pub(super) async fn ask_any(
     }
     let mut problems = Vec::new();
     while let Some(answer) = asking.join_next().await {
-        match answer.expect("asking neither panics nor is aborted") {
-            Ok(founded) => return Ok(founded),
-            Err(problem) => problems.push(problem),
+        match answer {
+            Ok(Ok(founded)) => return Ok(founded),
+            Ok(Err(problem)) => problems.push(problem),
+            // The runtime is shutting down.
+            Err(error) => problems.push(Problem::new("a peer", error)),
         }
     }
     problems.sort_by_cached_key(Problem::to_string);
