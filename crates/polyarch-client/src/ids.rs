@@ -73,6 +73,10 @@ impl Client {
     /// [`Refusal::Unconfirmed`], [`Refusal::IdsExhausted`],
     /// and the errors of [`Client::get`].
     pub async fn next_ids(&self, keyspace: &str, scheme: IdScheme, count: usize) -> Result<Vec<Id>, Error> {
+        self.ids(keyspace, scheme, count, false).await
+    }
+
+    async fn ids(&self, keyspace: &str, scheme: IdScheme, count: usize, allows_random: bool) -> Result<Vec<Id>, Error> {
         let uuids = |generate: fn() -> Uuid| Ok((0..count).map(|_| Id::Uuid(generate())).collect());
         match scheme {
             IdScheme::Uuid4 => return uuids(Uuid::new_v4),
@@ -88,6 +92,7 @@ impl Client {
             let mut request = IdRequest::new(keyspace.to_owned(), (count - ids.len()).min(IDS_MAX as usize) as u32);
             (request.is_snowflake, request.concern) = (scheme == IdScheme::Snowflake, self.concern);
             request.timeout_ms = UNTIL_DEADLINE;
+            request.allows_random = allows_random;
             ids.extend(self.call(Request::NextIds(Box::new(request)), numbers).await?.into_iter().map(Id::Number));
         }
         Ok(ids)
@@ -103,6 +108,8 @@ impl Client {
 
     /// Puts a value under a new id, and returns the id.
     ///
+    /// A node that has restarted while it is cut off uses random numbers of 19 digits instead of its sequence.
+    ///
     /// # Errors
     /// [`Refusal::Changed`] if a sequence id is the key of a record that was written in another way:
     /// [skip](Client::skip_ids) such ids. Otherwise as for [`Client::next_ids`] and [`Client::put`].
@@ -114,7 +121,7 @@ impl Client {
     ) -> Result<(Id, Written), Error> {
         // In one session the record depends on the reservation, so every member that has the record has both.
         let session = self.in_session();
-        let id = Self { concern: None, ..session.clone() }.next_id(keyspace, scheme).await?;
+        let id = Self { concern: None, ..session.clone() }.ids(keyspace, scheme, 1, true).await?[0];
         let key = id.to_string();
         if scheme == IdScheme::Sequence
             && let Some(record) = session.get(keyspace, &key).await?

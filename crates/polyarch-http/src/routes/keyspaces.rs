@@ -195,6 +195,9 @@ struct IdsInput {
     #[schema(minimum = 1, maximum = 65536)]
     count: Option<u32>,
     scheme: Option<IdScheme>,
+    /// Whether a node that has restarted while it is cut off returns random numbers of 19 digits instead of an error.
+    /// Default: false.
+    allow_random: Option<bool>,
 }
 
 /// Default: `sequence`.
@@ -220,6 +223,7 @@ async fn next_ids(call: Call) -> Reply {
     let input: IdsInput = call.json()?;
     let mut request = IdRequest::new(call.keyspace()?, input.count.unwrap_or(1));
     request.is_snowflake = matches!(input.scheme, Some(IdScheme::Snowflake));
+    request.allows_random = input.allow_random.unwrap_or(false);
     (request.concern, request.timeout_ms) = (writes::concern(&call)?, call.timeout_ms);
     match call.send(Request::NextIds(Box::new(request))).await? {
         Response::Ids { ids, .. } => json(&Ids { ids: ids.iter().map(u64::to_string).collect() }),

@@ -2,7 +2,7 @@
 
 use crate::api::adapter::KnownErrors;
 use crate::api::v3::{self, RequestV3, ResponseV3};
-use crate::api::{ClientRequest, ClientResponse, Refusal, Response};
+use crate::api::{ClientRequest, ClientResponse, Refusal, Request, Response};
 use crate::codec::CodecError;
 use crate::limits::wire;
 
@@ -88,7 +88,8 @@ impl ClientCodec {
 
     /// Encodes a request as a frame. A node rejects a request whose [class](RequestV3::class) needs a later version.
     pub fn encode(self, request: &ClientRequest<RequestV3>) -> Vec<u8> {
-        if self.version < V3
+        let is_for_ids = matches!(request.request, RequestV3::Frozen(Request::NextIds(_)));
+        if (self.version < V3 || (is_for_ids && self.version < 6))
             && let Some(frozen) = request.request.clone().into_frozen()
         {
             request.clone().map(|_| frozen).encode()

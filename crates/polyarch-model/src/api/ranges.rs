@@ -67,11 +67,14 @@ pub struct IdRequest {
     pub concern: Option<WriteConcern>,
     /// How long the node may wait for other members, in milliseconds.
     pub timeout_ms: u32,
+    /// Whether a node that is not confirmed returns large random ids instead of an error. Nodes before 0.8 ignore it.
+    #[serde(skip)]
+    pub allows_random: bool,
 }
 
 impl IdRequest {
     /// A request for ids of the keyspace's sequence.
     pub fn new(keyspace: String, count: u32) -> Self {
-        Self { keyspace, is_snowflake: false, count, concern: None, timeout_ms: 0 }
+        Self { keyspace, is_snowflake: false, count, concern: None, timeout_ms: 0, allows_random: false }
     }
 }

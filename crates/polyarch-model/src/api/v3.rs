@@ -18,6 +18,7 @@ use crate::api::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 use crate::api::logins::LoginReport;
 use crate::api::placements::PlacementView;
 use crate::api::query::{Condition, IndexReport, Query, QueryOptions, QueryPage, QueryWarning};
+use crate::api::ranges::IdRequest;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::state::{StateOptions, StatePage, StateRequest};
@@ -152,6 +153,7 @@ enum EncodedRequest<'a> {
     ExtendedState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>, StateOptions),
     ShortHistory,
     Logins,
+    IdsOrRandom(IdRequest),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -318,6 +320,9 @@ fn encode_frozen_request<R>(header: &ClientRequest<R>, request: &Request) -> Vec
         Request::Commands(commands) if commands.typed().is_none() || commands.mode == Mode::Unwatch => {
             frame(Kind::RequestV3, header, &EncodedRequest::Invocations(commands.mode, commands.invocations().into()))
         }
+        Request::NextIds(ids) if ids.allows_random => {
+            frame(Kind::RequestV3, header, &EncodedRequest::IdsOrRandom(IdRequest::clone(ids)))
+        }
         request => frame(Kind::Request, header, request),
     }
 }
@@ -337,6 +342,9 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::ReverseScan(scan, is_stale) => RequestV3::ReverseScan { scan: scan.into_owned(), is_stale },
         EncodedRequest::AuditedCommit(audited) => RequestV3::AuditedCommit(Box::new(audited.into_owned())),
         EncodedRequest::ShortHistory => RequestV3::ShortHistory,
+        EncodedRequest::IdsOrRandom(ids) => {
+            RequestV3::Frozen(Request::NextIds(Box::new(IdRequest { allows_random: true, ..ids })))
+        }
         EncodedRequest::Logins => RequestV3::Logins,
         EncodedRequest::LogStart => RequestV3::LogStart,
         EncodedRequest::AuditUndo(text) => RequestV3::AuditUndo(text.into_owned()),

@@ -78,6 +78,8 @@ Example:
 #[command(after_help = "\
 If the keyspace has ranges, the id must be in one of them; see --id-span in `polyarch keyspace create --help`.
 
+A node that has restarted while it is cut off uses random numbers of 19 digits instead of its sequence.
+
 Each run uses a new id. For an insert that is safe to repeat, use `polyarch id next` and then `polyarch put`.
 
 With --json: {\"key\", \"gtid\", \"hlc\", \"token\"}

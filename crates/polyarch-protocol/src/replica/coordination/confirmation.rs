@@ -98,7 +98,7 @@ impl Confirmation {
         self.is_confirmed() && tenures.is_subset(&self.tenures)
     }
 
-    fn is_confirmed(&self) -> bool {
+    pub(super) fn is_confirmed(&self) -> bool {
         matches!(self.standing, Standing::ByMajority | Standing::ByAll)
     }
 
@@ -312,6 +312,12 @@ impl<S: Storage> Replica<S> {
             && self.faults.failure().is_none()
             && !self.is_fully_confirmed()
             && self.reaches_enough_members()
+    }
+
+    /// Whether a request that has an alternative should still wait for the running barrier.
+    pub(super) fn expects_confirmation(&self, now: Now) -> bool {
+        let wait_ms = if self.reaches_enough_members() { 3 * PROMPT_BARRIER_MS } else { PROMPT_BARRIER_MS };
+        self.coordination.confirmation.started_ms.is_some_and(|started_ms| now.mono_ms < started_ms + wait_ms)
     }
 
     fn reaches_enough_members(&self) -> bool {

@@ -4,6 +4,9 @@
 //! issues ids from it, and the rest of the block is lost with the process. A confirmed process has the greatest mark that
 //! any member has, so it repeats no id after its disk was restored.
 //!
+//! A process that is not confirmed cannot trust its mark. If the request allows it, the process counts from a random
+//! point far above all sequences instead.
+//!
 //! Rejected: a local file of reservations, which would be restored with the image.
 
 use std::collections::BTreeMap;
@@ -27,12 +30,20 @@ const BLOCK_IDS_MAX: u64 = 100_000;
 const BLOCKS_MIN: u64 = 1_000;
 /// How far ahead of the clock a block of Snowflake ids reaches.
 const SNOWFLAKE_BLOCK_MS: u64 = 10_000;
+/// The least random id. All fit a signed 64-bit integer.
+const RANDOM_MIN: u64 = 1 << 62;
+/// A process starts among this many ids, which leaves more above them than it can issue.
+const RANDOM_STARTS: u64 = RANDOM_MIN - (1 << 52);
 /// Stands in for a keyspace in the key of a Snowflake mark, which all keyspaces share.
 const SNOWFLAKE: KeyspaceId = KeyspaceId::SYSTEM;
 
 /// The blocks of this process, by keyspace.
 #[derive(Debug, Default)]
-pub(super) struct Blocks(BTreeMap<KeyspaceId, Block>);
+pub(super) struct Blocks {
+    reserved: BTreeMap<KeyspaceId, Block>,
+    /// The next random id, which all keyspaces share.
+    next_random: Option<u64>,
+}
 
 /// Reserved indexes of ids.
 #[derive(Debug, Clone, Copy)]
@@ -71,15 +82,28 @@ pub(super) struct Rest {
 impl Blocks {
     /// Keeps the rest of a block, which the write set `mark` has reserved.
     pub(super) fn keep(&mut self, Rest { keyspace, next, end }: Rest, mark: Dot) {
-        self.0.insert(keyspace, Block { next, end, mark });
+        self.reserved.insert(keyspace, Block { next, end, mark });
+    }
+
+    /// The next ids after a point that depends on nothing on the disk.
+    pub(super) fn random(&mut self, count: u32, boot_id: u128, now: Now) -> Vec<u64> {
+        let first = self.next_random.unwrap_or_else(|| {
+            let hash =
+                blake3::Hasher::new().update(&boot_id.to_le_bytes()).update(&now.wall_ms.to_le_bytes()).finalize();
+            let bytes = hash.as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes");
+            RANDOM_MIN + u64::from_le_bytes(*bytes) % RANDOM_STARTS
+        });
+        let end = first + u64::from(count);
+        self.next_random = Some(end);
+        (first..end).collect()
     }
 
     /// Checks what must hold between two inputs.
     pub(super) fn validate(&self, server_id: u32) -> Result<(), &'static str> {
-        if self.0.values().any(|block| block.next > block.end) {
+        if self.reserved.values().any(|block| block.next > block.end) {
             return Err("ids were issued beyond their block");
         }
-        if self.0.values().any(|block| block.mark.origin.server_id != server_id) {
+        if self.reserved.values().any(|block| block.mark.origin.server_id != server_id) {
             return Err("a block of ids was reserved by another server");
         }
         Ok(())
@@ -111,7 +135,7 @@ impl<S: Storage> IdIssuer<'_, S> {
         let sequence = self.view.catalog.sequence(named);
         let (mark, held) = self.mark(keyspace, server_id)?;
         // An operator, or an earlier process whose writes have come back, may have raised the mark.
-        let block = self.view.state.id_blocks.0.get(&keyspace).copied().filter(|block| block.end >= mark);
+        let block = self.view.state.id_blocks.reserved.get(&keyspace).copied().filter(|block| block.end >= mark);
         let mut first = block.map_or(if seeded_bug("id-mark-ignored") { 0 } else { mark }, |block| block.next);
         let (ids, block_end): (Option<Vec<u64>>, u64) = if request.is_snowflake {
             first = first.max(snowflake_index(now.wall_ms));

@@ -21,6 +21,7 @@ use crate::api::{Refusal, Response, Written};
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
+use crate::model::range::KeyOrder;
 use crate::model::write_set::{Change, WriteSet};
 use crate::replica::faults::{adds_no_data, mostly_deletes};
 use crate::replica::{Now, Replica, Requester};
@@ -282,6 +283,19 @@ impl<S: Storage> Replica<S> {
             None if self.durable.applied.includes(mark) => self.answer(tag, Ok(response)),
             None => self.answer_when_durable(tag, Ok(response)),
         }
+    }
+
+    /// Whether a request can get random ids. They would be outside the integer ranges that keep inserts local.
+    pub(in crate::replica) fn allows_random_ids(&self, request: &IdRequest) -> bool {
+        let ownership = self.catalog.keyspace(&request.keyspace).and_then(|(id, _)| self.catalog.ownership(id));
+        request.allows_random
+            && !request.is_snowflake
+            && ownership.is_none_or(|ownership| ownership.order() != Some(KeyOrder::Integer))
+    }
+
+    pub(in crate::replica) fn answer_random_ids(&mut self, tag: Requester, count: u32, now: Now) {
+        let ids = self.writes.id_blocks.random(count, self.config.boot_id, now);
+        self.answer(tag, Ok(Response::Ids { ids, token: self.nothing_written().token }));
     }
 
     /// Returns the ids, and the write set that reserved them.

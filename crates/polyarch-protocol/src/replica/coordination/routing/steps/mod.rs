@@ -140,6 +140,10 @@ impl<S: Storage> Replica<S> {
             return Ok(route);
         }
         self.start_confirmation(now);
+        if matches!(&queued.submission.work, Work::Ids(request) if self.allows_random_ids(request)) {
+            let waits = now.mono_ms < queued.deadline_ms && self.expects_confirmation(now);
+            return Ok(if waits { Route::Wait } else { Route::Here });
+        }
         if needs.always_needs_confirmation() {
             return if now.mono_ms < queued.deadline_ms { Ok(Route::Wait) } else { Err(self.reject_unconfirmed()) };
         }
@@ -205,6 +209,11 @@ impl<S: Storage> Replica<S> {
             Work::Move { keyspace, range, to, .. } => {
                 let result = self.change_catalog(now, |editor| editor.move_range(&keyspace, range, to));
                 self.answer_when_durable(tag, result.map(Response::Written));
+            }
+            Work::Ids(request)
+                if self.allows_random_ids(&request) && !self.coordination.confirmation.is_confirmed() =>
+            {
+                self.answer_random_ids(tag, request.count, now);
             }
             Work::Ids(request) => self.answer_ids(tag, &request, deadline_ms, now),
             Work::ReadBarrier { .. } | Work::Certified { .. } | Work::Batch(_) => {
