@@ -272,6 +272,13 @@ pub enum Event {
         /// Its value.
         address: String,
     },
+    /// This node asks the other members to replicate around it.
+    RelayPaused {
+        /// The cause.
+        reason: &'static str,
+    },
+    /// This node has its place in the topology again.
+    RelayResumed,
     /// An operator resumed quarantined feeds.
     FeedsRetried {
         /// The origins of the feeds.
@@ -634,6 +641,8 @@ impl Event {
             Self::OwnStampsAhead { .. } => "own-stamps-ahead",
             Self::CertificateNotYetValid => "certificate-not-yet-valid",
             Self::AddressMissing { .. } => "address-missing",
+            Self::RelayPaused { .. } => "relay-paused",
+            Self::RelayResumed => "relay-resumed",
             Self::FeedsRetried { .. } => "feeds-retried",
             Self::OwnWritesLost { .. } => "own-writes-lost",
             Self::OwnWritesRegained { .. } => "own-writes-regained",
@@ -712,6 +721,8 @@ impl Event {
                 | Self::StateConverted
                 | Self::FeedsRetried { .. }
                 | Self::ClockRight
+                | Self::RelayResumed
+                | Self::RelayPaused { .. }
                 | Self::KeyRevoked { .. }
                 | Self::UserChanged { .. }
                 | Self::Reloaded { .. }

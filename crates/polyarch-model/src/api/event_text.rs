@@ -340,6 +340,8 @@ impl fmt::Display for Event {
                 "`{setting}` is {address}, which this host does not have now, so nothing connects there; \
                  restore the address, or change the setting and restart"
             ),
+            Self::RelayPaused { reason } => write!(f, "other members replicate around this node, because {reason}"),
+            Self::RelayResumed => write!(f, "this node relays the writes of other members again"),
             Self::FeedsRetried { origins } => {
                 let origins: Vec<String> = origins.iter().map(Origin::to_string).collect();
                 write!(f, "an operator resumed quarantined feeds: {}", origins.join(", "))

@@ -12,8 +12,9 @@ use parking_lot::RwLock;
 use polyarch_crdt::Dot;
 use polyarch_protocol::admin::CoordinationCounters;
 use polyarch_protocol::call::{Call, CallBody, CallRoutes, ScriptCall};
+use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::voter::{Group, ToVoter};
-use polyarch_protocol::{LinkId, Replica, Storage};
+use polyarch_protocol::{LinkId, LinkState, Replica, Storage};
 use tokio::sync::mpsc::{Sender, UnboundedSender, WeakUnboundedSender};
 
 use super::calls::CallQueue;
@@ -36,6 +37,8 @@ pub(crate) struct CallRouter {
 #[derive(Default)]
 struct State {
     routes: CallRoutes,
+    /// The newest link state of this node.
+    link_state: Option<LinkState>,
     queues: HashMap<LinkId, CallQueue>,
     /// The voter's group and inbox. The driver ends the voter by closing that.
     voter: Option<(Dot, WeakUnboundedSender<ToVoter>)>,
@@ -66,6 +69,22 @@ impl CallRouter {
         let changed = replica.call_routes(&self.state.read().routes);
         if let Some(routes) = changed {
             self.state.write().routes = routes;
+        }
+    }
+
+    pub(crate) fn follow_link_state(&self, own: &LinkState) {
+        let known = self.state.read().link_state.as_ref().map(|known| known.version);
+        if known != Some(own.version) {
+            self.state.write().link_state = Some(own.clone());
+        }
+    }
+
+    /// Asks all members to replicate around this node, whose driver cannot.
+    pub(crate) fn announce_blocked(&self) {
+        let state = self.state.read();
+        let Some(entry) = state.link_state.clone().map(LinkState::without_relaying) else { return };
+        for (_, queue) in state.queues.iter().filter(|(link, _)| state.routes.has_link(**link)) {
+            queue.send_control(PeerMessage::LinkStates(vec![entry.clone()]));
         }
     }
 

@@ -49,11 +49,15 @@ impl CallQueue {
         let is_urgent = call.is_urgent() && self.control.capacity() > self.control.max_capacity() / 2;
         let message = PeerMessage::Call(call);
         if is_urgent {
-            // The link may have ended.
-            let _ = self.control.try_send(Control::Message(message));
+            self.send_control(message);
         } else {
             self.push(message.encode());
         }
+    }
+
+    pub(crate) fn send_control(&self, message: PeerMessage) {
+        // The link may have ended.
+        let _ = self.control.try_send(Control::Message(message));
     }
 
     /// Queues a frame, or drops it if the queue is full: every caller repeats its call or has a deadline.

@@ -96,7 +96,7 @@ impl LinkTable {
     pub(super) fn signal_targets(&self, replica: &Replica<DiskStore>) {
         let dial: Vec<_> = replica.members_to_dial().cloned().collect();
         let cut = replica.cut().clone();
-        let (seen, wants_seeds) = (replica.reachable_servers(), replica.wants_seeds());
+        let (seen, wants_seeds) = (replica.relayed_servers(), replica.wants_seeds());
         let removed = replica.catalog().members().filter(|member| member.status == MemberStatus::Removed);
         let (removed, is_removed) = (removed.map(|member| member.server_id).collect(), replica.is_removed());
         let targets =

@@ -428,6 +428,7 @@ impl Driver {
     }
 
     fn perform_outputs(&mut self) {
+        self.links.router.follow_link_state(self.committer.replica.link_state());
         let durable = self.committer.replica.storage().durable_end();
         while let Some(output) = self.committer.replica.poll_output(durable) {
             match output {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use polyarch_protocol::{BLOCKED_MS, Input};
 use tokio::time::sleep;
 use tracing::error;
 
+use crate::channels::ToDriverSender;
 use crate::channels::call_router::CallRouter;
 use crate::redis::script_runs::ScriptRuns;
 use crate::telemetry::stalls::{STALL_MIN, Stalls};
@@ -28,8 +30,10 @@ pub(crate) async fn watch_driver(
     stalls: Arc<Stalls>,
     router: Arc<CallRouter>,
     scripts: Arc<ScriptRuns>,
+    driver: ToDriverSender,
     timeout: Duration,
 ) {
+    let mut bypassed_at = None;
     let mut task = Task::default();
     loop {
         sleep(STALL_MIN).await;
@@ -41,7 +45,13 @@ pub(crate) async fn watch_driver(
         }
         let Some(stall_ms) = stalls.own_stall() else { continue };
         scripts.report_if_slow();
-        task.check(stalls.steps(), stalls.cpu_time());
+        let steps = stalls.steps();
+        if stall_ms >= BLOCKED_MS && bypassed_at.replace(steps) != Some(steps) {
+            router.announce_blocked();
+            // The driver may have stopped.
+            let _ = driver.send(Input::Blocked.into());
+        }
+        task.check(steps, stalls.cpu_time());
         if !task.is_stuck(timeout) {
             router.announce_stall(stall_ms);
         } else if !stalls.is_stuck() {

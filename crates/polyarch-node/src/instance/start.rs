@@ -71,7 +71,8 @@ impl Instance {
         let interpreter = Interpreter::new(settings.script_time_max(), scripts.clone());
         replica.set_interpreter(Box::new(script_runs.supervise(interpreter)));
         let stall_timeout = Duration::from_millis(settings.cluster.stall_timeout_ms.get().into());
-        let watchdog = watch_driver(view.stalls.clone(), router.clone(), script_runs.clone(), stall_timeout);
+        let watchdog =
+            watch_driver(view.stalls.clone(), router.clone(), script_runs.clone(), driver.clone(), stall_timeout);
         let link_table = LinkTable::new(targets_sender, broker.clone(), router.clone());
         let latencies = Arc::new(Latencies::default());
         let events = EventLog::open(&config.data_dir);

@@ -28,6 +28,8 @@ use crate::service::local::LocalConnection;
 const FRESH: Duration = Duration::from_secs(1);
 /// The time after which the driver counts as unresponsive.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// A node with a full disk stays ready for reads and deletes, unless it has fallen this far behind.
+const FULL_LAG_MS_MAX: u64 = 3_000;
 
 /// The sources of a node's metrics and health.
 pub(crate) struct Monitor {
@@ -119,7 +121,8 @@ impl Collector {
             latest.asking = None;
         }
         let collected = answer.and_then(Result::ok).flatten().map(|answers| {
-            let refusal = answers.status.writes_refused.clone().filter(|message| !is_disk_full(message));
+            let is_stale = answers.status.feeds.iter().any(|feed| feed.behind_ms >= FULL_LAG_MS_MAX);
+            let refusal = answers.status.writes_refused.clone().filter(|message| is_stale || !is_disk_full(message));
             let unavailable = || self.service.view.availability.get().refusal().map(|refusal| refusal.to_string());
             let writes_refused = refusal.or_else(unavailable).or_else(|| self.service.access.certificates.rejection());
             Arc::new(Collected { answers, text: OnceCell::new(), writes_refused })

@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::flood::{self, Entry, FloodUpdate, Flooded};
 use crate::cluster::topology::{self, Edge};
 
+/// In [`LinkState::linked`], the mark of a server that does not relay.
+const NO_RELAY: u32 = 0;
+
 /// The members that one server reports links to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkState {
@@ -34,7 +37,8 @@ pub struct LinkState {
     /// proves nothing. A terminated process may have left several entries, each newer than the last, in parts of the
     /// cluster that become reachable one after the other.
     pub outdates: Option<u128>,
-    /// The members to which it has an established link, sorted and without duplicates.
+    /// The members to which it has an established link, sorted and without duplicates. A server that does not relay
+    /// also lists 0, which is no member. Releases before 0.8 forward that mark, and otherwise ignore it.
     pub linked: Vec<u32>,
 }
 
@@ -45,6 +49,31 @@ impl LinkState {
     /// The highest version that is accepted. The maximum integer could never be superseded, and counting never
     /// approaches this limit.
     pub const VERSION_MAX: u64 = flood::VERSION_MAX;
+
+    /// The members to which the server has a link.
+    pub fn peers(&self) -> &[u32] {
+        self.linked.strip_prefix(&[NO_RELAY]).unwrap_or(&self.linked)
+    }
+
+    /// Whether other members may rely on the server to pass on their write sets.
+    pub fn relays(&self) -> bool {
+        !self.names(NO_RELAY)
+    }
+
+    fn set_relays(&mut self, relays: bool) {
+        self.linked.retain(|id| *id != NO_RELAY);
+        if !relays {
+            self.linked.insert(0, NO_RELAY);
+        }
+    }
+
+    /// The entry that [`LinkStates::set_relays`] would issue after this one to stop relaying.
+    #[must_use]
+    pub fn without_relaying(mut self) -> Self {
+        self.version = (self.version + u64::from(self.relays())).min(Self::VERSION_MAX);
+        self.set_relays(false);
+        self
+    }
 
     /// Whether the entry lists a link to the server.
     pub fn names(&self, server_id: u32) -> bool {
@@ -132,13 +161,29 @@ impl LinkStates {
     pub fn set_own(&mut self, linked: &BTreeSet<u32>) -> Option<LinkState> {
         let own = self.own();
         let others = linked.iter().copied().filter(|id| *id != own.server_id);
-        let linked: Vec<u32> = others.take(LinkState::LINKED_MAX).collect();
+        let mark = (!own.relays()).then_some(NO_RELAY);
+        let linked: Vec<u32> = mark.into_iter().chain(others).take(LinkState::LINKED_MAX).collect();
         if linked == own.linked {
             return None;
         }
         self.entries.revise(|own| own.linked = linked);
         self.changes += 1;
         Some(self.own().clone())
+    }
+
+    /// Sets whether this process relays. If that changed, returns the entry to send on all links.
+    pub fn set_relays(&mut self, relays: bool) -> Option<LinkState> {
+        if self.own().relays() == relays {
+            return None;
+        }
+        self.entries.revise(|own| own.set_relays(relays));
+        self.changes += 1;
+        Some(self.own().clone())
+    }
+
+    /// The servers whose last entry states that they do not relay.
+    pub fn not_relaying(&self) -> BTreeSet<u32> {
+        self.entries().filter(|entry| !entry.relays()).map(|entry| entry.server_id).collect()
     }
 
     /// Handles an entry that a peer issued or forwarded.
@@ -180,7 +225,7 @@ impl LinkStates {
     /// count, because the other end's entry may still be in flight.
     pub fn edges(&self) -> BTreeSet<Edge> {
         let me = self.own().server_id;
-        let own = self.own().linked.iter().map(|id| Edge::new(me, *id));
+        let own = self.own().peers().iter().map(|id| Edge::new(me, *id));
         let both = |one: u32, two: u32| self.entries.other(two).is_some_and(|entry| entry.names(one));
         let others = self.entries.others().flat_map(|entry| {
             let later = entry.linked.iter().filter(|id| **id > entry.server_id && both(entry.server_id, **id));

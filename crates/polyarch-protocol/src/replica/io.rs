@@ -23,6 +23,9 @@ use crate::replication::feed::{Feed, FeedExtension};
 use crate::replication::peer::{PeerMessage, PeerVersion};
 use crate::storage::LogPosition;
 
+/// A member whose driver serves no input for this long is no longer used as a relay.
+pub const BLOCKED_MS: u64 = 8_000;
+
 /// Identifies a request for the caller; the replica only returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestTag {
@@ -162,6 +165,8 @@ pub enum Input {
     Tick,
     /// The driver has served its inbox, so waiting scripts can run.
     ScriptTurn,
+    /// The driver has served no input for [`BLOCKED_MS`], for example because the disk hangs.
+    Blocked,
 }
 
 impl Input {

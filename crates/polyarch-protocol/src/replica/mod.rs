@@ -47,7 +47,7 @@ pub use config::{CoordinationConfig, Durability, ReplicaConfig, Timings};
 use conflicts::Conflicts;
 use coordination::Coordination;
 use faults::Faults;
-pub use io::{Input, Now, Output, RequestTag};
+pub use io::{BLOCKED_MS, Input, Now, Output, RequestTag};
 use members::Membership;
 pub use members::REMOVED_DIAL_INTERVAL_MS;
 use outputs::OutputQueue;
@@ -242,6 +242,7 @@ impl<S: Storage> Replica<S> {
             Input::BucketsScanned(keys) => self.take_scanned(keys),
             Input::Durable(position) => self.synced(position),
             Input::StorageFailed(reason) => self.fail(reason),
+            Input::Blocked => self.review_relaying(Some("its disk or a long command has blocked it"), now),
             Input::ScriptTurn => self.start_script_turn(now),
             Input::Tick => {
                 self.ticks.note_tick(now);

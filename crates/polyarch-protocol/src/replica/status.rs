@@ -17,8 +17,9 @@ impl<S: Storage> Replica<S> {
         let mut live = self.peers.link_states().component(me);
         let present = self.catalog.present();
         live.retain(|id| *id == me || present.contains(id));
-        let planned: BTreeSet<u32> =
-            self.catalog.topology().edges(&live).into_iter().filter_map(|edge| edge.other(me)).collect();
+        let topology = self.catalog.topology();
+        let bypass = topology.edges(&(&live - &self.peers.link_states().not_relaying()));
+        let planned: BTreeSet<u32> = topology.edges(&live).union(&bypass).filter_map(|edge| edge.other(me)).collect();
         let others = self.catalog.members().filter(|member| member.server_id != me);
         others.map(|member| self.peer_view(member, &live, &planned)).collect()
     }
@@ -39,7 +40,7 @@ impl<S: Storage> Replica<S> {
             planned: planned.contains(&server_id),
             reachable,
             // The last entry of an unreachable member is stale.
-            links: entry.filter(|_| reachable).map(|entry| entry.linked.clone()).unwrap_or_default(),
+            links: entry.filter(|_| reachable).map(|entry| entry.peers().to_vec()).unwrap_or_default(),
             cut: self.cut().contains(&server_id),
             behind: theirs.map_or(0, |theirs| missing(ours, theirs)),
             ahead: theirs.map_or(0, |theirs| missing(theirs, ours)),
@@ -49,7 +50,9 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn feed_views(&self, now: Now) -> Vec<FeedView> {
-        let (known, held) = (self.peers.known_of_others(), self.frontier.heads.applied());
+        let mut known = self.peers.known_of_others();
+        self.peers.add_unrelayed(&mut known, self.catalog.bases());
+        let held = self.frontier.heads.applied();
         let current = self.writes.open_origin();
         // No member is known to have more of the epochs in the base.
         let beyond_base = known.beyond(held.base());
@@ -58,9 +61,10 @@ impl<S: Storage> Replica<S> {
         let of = |origin: Origin| {
             let behind = known.seq(origin).saturating_sub(held.seq(origin));
             let lag_since_ms = self.peers.lag_since_ms(origin).filter(|_| behind > 0);
+            let source = self.peers.feed_session(origin).filter(|_| !self.peers.is_unrelayed(origin.server_id));
             FeedView {
                 origin,
-                from: self.peers.feed_session(origin).map(|session| session.server_id),
+                from: source.map(|session| session.server_id),
                 behind,
                 behind_ms: lag_since_ms.map_or(0, |since_ms| now.mono_ms.saturating_sub(since_ms)),
                 paused: self.peers.is_paused(origin),

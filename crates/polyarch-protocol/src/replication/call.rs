@@ -185,6 +185,11 @@ impl CallRoutes {
         Call { from: self.server_id, to, caller: self.boot_id, id, hops_left: self.hops_max, body }
     }
 
+    /// Whether a link is established.
+    pub fn has_link(&self, link: LinkId) -> bool {
+        self.links.contains_key(&link)
+    }
+
     /// Whether this node is the recipient of a call.
     pub fn ends_here(&self, call: &Call) -> bool {
         call.to == self.server_id

@@ -189,7 +189,7 @@ impl World {
         let mut wanted: BTreeSet<usize> =
             process.replica.members_to_dial().map(|member| member.server_id as usize - 1).collect();
         if process.links.is_empty() || process.replica.wants_seeds() {
-            let seen = process.replica.reachable_servers();
+            let seen = process.replica.relayed_servers();
             let is_there = |to: &usize| !process.links.is_empty() && seen.contains(&(*to as u32 + 1));
             wanted.extend((0..self.scenario.seeds_max).filter(|to| *to != at && !is_there(to)));
         }

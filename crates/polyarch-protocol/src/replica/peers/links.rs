@@ -17,6 +17,11 @@ impl Peers {
         &self.link_states
     }
 
+    /// Whether a member is reachable only through members that do not relay.
+    pub(in crate::replica) fn is_unrelayed(&self, server_id: u32) -> bool {
+        self.link_plan.unrelayed().any(|id| id == server_id)
+    }
+
     /// Whether the links must be planned now. That is the case after a change, and with each tick.
     pub(super) fn take_links_due(&mut self) -> bool {
         std::mem::take(&mut self.links_due)
@@ -42,6 +47,20 @@ impl Linker<'_> {
         }
         self.state.gossip.changed = true;
         self.state.links_due = true;
+    }
+
+    /// Stops relaying for a fault that is present, or else resumes when that is due.
+    pub(super) fn review_relaying(&mut self, fault: Option<&'static str>, now: Now) {
+        let Peers { relaying, lags, link_states, .. } = &mut *self.state;
+        let event = match fault {
+            Some(reason) => relaying.pause(reason, now.mono_ms),
+            None => relaying.resume(lags.values().map(|lag| lag.since_ms), now.mono_ms),
+        };
+        if let Some((event, own)) = event.zip(link_states.set_relays(!relaying.is_paused())) {
+            self.outbox.event(event);
+            self.flood_link_states(vec![own], None);
+            self.state.links_due = true;
+        }
     }
 
     /// Sends all known link states on a new link.

@@ -20,6 +20,7 @@ mod outbox;
 pub(super) mod progress;
 mod quarantine;
 mod queries;
+mod relaying;
 mod routes;
 pub(super) mod sessions;
 mod snapshots;
@@ -53,6 +54,7 @@ use messages::Unreadable;
 use outbox::Outbox;
 use progress::{HeldProgress, Lag};
 use quarantine::Quarantine;
+use relaying::Relaying;
 use sessions::Sessions;
 use snapshots::Snapshots;
 use twins::Twins;
@@ -96,6 +98,7 @@ pub(super) struct Peers {
     cut: BTreeSet<u32>,
     gossip: Gossip,
     loading: Loading,
+    relaying: Relaying,
 }
 
 /// Decides on handshakes, on the links to dial and to close, and on floods of link states and progress.
@@ -182,6 +185,7 @@ impl Peers {
             cut: BTreeSet::new(),
             gossip: Gossip::default(),
             loading: Loading::default(),
+            relaying: Relaying::default(),
         }
     }
 
@@ -207,6 +211,7 @@ impl Peers {
         self.snapshots.validate()?;
         self.differences.validate()?;
         self.lost_writes.validate()?;
+        self.relaying.validate(self.link_states.own().relays())?;
         self.floods.validate()
     }
 

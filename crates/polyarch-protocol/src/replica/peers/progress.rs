@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::{Linker, Peers};
+use crate::cluster::bases::Bases;
 use crate::cluster::packed_progress::PackedProgress;
 use crate::cluster::progress::{MemberProgress, ProgressUpdate};
 use crate::replica::Now;
@@ -21,7 +22,7 @@ const FULLY_LINKED_INTERVALS: u64 = 12;
 pub(super) struct Lag {
     /// The greatest seq that was known when the lag was recorded.
     seq: u64,
-    since_ms: u64,
+    pub(super) since_ms: u64,
 }
 
 /// The entries that a node with many links forwards together, once in each progress interval.
@@ -39,6 +40,13 @@ impl Peers {
             known.join(&heartbeat.applied);
         }
         known
+    }
+
+    /// Adds what members report that are reachable only through a member that does not relay.
+    pub(in crate::replica) fn add_unrelayed(&self, known: &mut AppliedSet, bases: &Bases) {
+        for applied in self.link_plan.unrelayed().filter_map(|server_id| self.progress.of(server_id, bases)) {
+            known.join(&applied);
+        }
     }
 
     /// Since when write sets of an origin have been known to be missing here.

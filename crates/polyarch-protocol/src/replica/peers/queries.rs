@@ -52,6 +52,7 @@ impl<'a> Queries<'a> {
         let present = self.catalog.members().filter(|member| member.status != MemberStatus::Removed);
         let mut others = present.map(|member| member.server_id).filter(|id| *id != me).peekable();
         others.peek().is_none()
+            || self.state.link_plan.unrelayed().next().is_some()
             || others.any(|id| self.state.distances.hops(me, id).is_none() && !self.state.cut.contains(&id))
     }
 }

@@ -17,6 +17,7 @@ use super::{Comparer, Feeder, Gossiper, Linker, Outbox};
 use crate::api::event::Event;
 use crate::api::{Refusal, Response};
 use crate::cluster::catalog::{Member, MemberStatus};
+use crate::cluster::link_state::LinkState;
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Output, Replica, RequestTag};
@@ -128,12 +129,44 @@ impl<S: Storage> Replica<S> {
         let can_store = !self.has_failed() && has_space_or_tries;
         self.with_feeder(|feeder| feeder.fetch_when_unfed(can_store, now));
         self.with_linker(|linker| linker.tick(now));
+        let fault = self.relay_fault(now);
+        self.review_relaying(fault, now);
         let is_removed = self.own_record_is(MemberStatus::Removed);
         self.membership.expire(&self.catalog, self.frontier.heads.applied(), is_removed, now);
         self.with_linker(|linker| linker.flood_progress(now));
         if self.peers.has_many_links() {
             self.plan_links(now);
         }
+    }
+
+    /// What keeps this member from passing on the write sets of others.
+    fn relay_fault(&mut self, now: Now) -> Option<&'static str> {
+        let is_catching_up = self.is_loading() || self.peers.snapshots.is_expected();
+        let is_late = self.peers.relaying.note_catch_up(is_catching_up, now.mono_ms);
+        if self.is_full() {
+            Some("its disk is full")
+        } else if self.peers.quarantine.origins().next().is_some() {
+            Some("a feed is quarantined")
+        } else {
+            is_late.then_some("it is catching up")
+        }
+    }
+
+    pub(in crate::replica) fn review_relaying(&mut self, fault: Option<&'static str>, now: Now) {
+        if !seeded_bug("sick-member-relays") {
+            self.with_linker(|linker| linker.review_relaying(fault, now));
+        }
+    }
+
+    /// This member's link state. While the driver is blocked, it sends [`LinkState::without_relaying`] in the replica's
+    /// name, and then passes [`Input::Blocked`](crate::Input::Blocked).
+    pub fn link_state(&self) -> &LinkState {
+        self.peers.link_states.own()
+    }
+
+    /// The reachable servers whose write sets can arrive here. No seed needs to be dialled for them.
+    pub fn relayed_servers(&self) -> BTreeSet<u32> {
+        &self.reachable_servers() - &self.peers.link_plan.unrelayed().collect()
     }
 
     /// The work after each input.

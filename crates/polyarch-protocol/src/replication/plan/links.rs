@@ -13,6 +13,9 @@
 //!   and no two nodes each drop the link that the other relies on. Until then, `link_hold_ms` and dialling cover the
 //!   difference.
 //!
+//! A member that does not relay keeps its links, but the others also plan as if it were dead. It can thus return to
+//! its place without a gap.
+//!
 //! The end with the smaller server id drops a link. One end is enough, and if the ends disagree (they may briefly know
 //! different topologies) the link has a chance to stay. The other end does not undo the drop. It dials only planned
 //! neighbours, whose links are kept, and unreachable members, whose link is kept if it is the only path.
@@ -89,6 +92,11 @@ impl LinkPlan {
         self.pause_ms = pause_ms;
     }
 
+    /// The members that are reachable only through members that do not relay.
+    pub(crate) fn unrelayed(&self) -> impl Iterator<Item = u32> {
+        self.view.iter().flat_map(|view| view.unrelayed.iter().copied())
+    }
+
     /// Updates the plan and returns the actions.
     pub fn update(&mut self, input: &LinkPlanInput<'_>, timings: &LinkTimings) -> LinkActions {
         let view = match self.view.take() {
@@ -97,7 +105,7 @@ impl LinkPlan {
         };
         let waited_ms = |since_ms: u64| input.now_ms.saturating_sub(since_ms);
         let own = input.states.own();
-        if own.linked.is_empty() {
+        if own.peers().is_empty() {
             self.resumed_ms = 0;
         } else if self.pause_ms > 0 && self.unseen_ms.keys().any(|id| !view.unseen.contains(id)) {
             self.resumed_ms = input.now_ms.saturating_add(self.pause_ms);
@@ -136,8 +144,11 @@ struct View {
     /// This node's planned neighbours, among the live members and among all members. If one of the latter returns, it
     /// belongs next to this node.
     neighbours: BTreeSet<u32>,
-    /// The unreachable members.
+    /// The unreachable members, including the `unrelayed` ones.
     unseen: BTreeSet<u32>,
+    unrelayed: BTreeSet<u32>,
+    /// The reachable members that do not relay.
+    bypassed: BTreeSet<u32>,
     /// The unreachable members that are not neighbours, in dial order.
     lost: Vec<u32>,
     /// The members whose link this node may drop.
@@ -152,14 +163,38 @@ impl View {
         let mut live = topology::component(me, &up);
         // A joining node is linked before its record arrives, and is not part of the plan yet.
         live.retain(|id| *id == me || members.contains(id));
-        let planned = topology.edges(&live);
-        let all = members.iter().copied().chain([me]).collect();
-        let neighbours = planned.iter().chain(&topology.edges(&all)).filter_map(|edge| edge.other(me)).collect();
-        let unseen: BTreeSet<u32> = members.difference(&live).copied().collect();
+        let mut planned = topology.edges(&live);
+        let all: BTreeSet<u32> = members.iter().copied().chain([me]).collect();
+        let mut wanted = &planned | &topology.edges(&all);
+        let bypassed = &input.states.not_relaying() & &live;
+        let mut unrelayed = BTreeSet::new();
+        if !bypassed.is_empty() {
+            let sound =
+                up.iter().copied().filter(|edge| !edge.ends().iter().any(|end| bypassed.contains(end))).collect();
+            let relayed = &topology::component(me, &sound) & &live;
+            let bypass = topology.edges(&relayed);
+            planned.extend(kept(&sound, &bypass));
+            wanted.extend(bypass.into_iter().chain(topology.edges(&(&all - &bypassed))));
+            if !bypassed.contains(&me) {
+                unrelayed = &(&live - &relayed) - &bypassed;
+            }
+        }
+        let neighbours = wanted.iter().filter_map(|edge| edge.other(me)).collect();
+        let unseen = &(&members - &live) | &unrelayed;
         let mut lost = topology.preference(me, &members);
         lost.retain(|id| unseen.contains(id) && !BTreeSet::contains(&neighbours, id));
         let unneeded = unneeded(input, &kept(&up, &planned));
-        Self { changes: input.states.changes(), members, topology, neighbours, unseen, lost, unneeded }
+        Self {
+            changes: input.states.changes(),
+            members,
+            topology,
+            neighbours,
+            unseen,
+            unrelayed,
+            bypassed,
+            lost,
+            unneeded,
+        }
     }
 
     fn has_majority(&self) -> bool {
@@ -169,7 +204,9 @@ impl View {
     /// The unreachable hubs of a star. Only the hubs look for each other once one of them is reachable.
     fn hubs_to_find(&self, me: u32) -> Vec<u32> {
         let Topology::Star { hubs } = &self.topology else { return Vec::new() };
-        let has_hub = hubs.iter().any(|hub| self.members.contains(hub) && !self.unseen.contains(hub));
+        let has_hub = hubs
+            .iter()
+            .any(|hub| self.members.contains(hub) && !self.unseen.contains(hub) && !self.bypassed.contains(hub));
         let is_sought = |hub: &u32| self.unseen.contains(hub) && (!has_hub || hubs.contains(&me));
         hubs.iter().copied().filter(is_sought).take(STEADY_DIALS_MAX).collect()
     }

@@ -9,11 +9,12 @@ use crate::terminal::counted;
 
 /// The lag from which a summary reports a feed as a problem, as the alert rules do.
 pub(super) const LAG_MS_MAX: u64 = 30_000;
+const INTERRUPTED: &str = "not receiving";
 
 /// The lines about members and feeds.
 pub(super) fn replication_lines(status: &StatusView, is_summary: bool) -> Vec<String> {
     let member_row = |peer: &PeerView| format!("member {}", described(peer));
-    let feed_row = |feed: &FeedView| format!("feed   {}", described_feed(feed));
+    let feed_row = |feed: &FeedView| format!("feed   {}", described_feed(feed, status));
     if !is_summary {
         return status.peers.iter().map(member_row).chain(status.feeds.iter().map(feed_row)).collect();
     }
@@ -25,6 +26,7 @@ pub(super) fn replication_lines(status: &StatusView, is_summary: bool) -> Vec<St
     for feed in &status.feeds {
         let (severity, state) = match (feed.behind, feed.from) {
             _ if feed.paused => (Severity::Problem, "QUARANTINED"),
+            (0, _) if is_interrupted(feed, status) => (Severity::Notice, INTERRUPTED),
             (0, _) => (Severity::Normal, "up to date"),
             (_, None) => (Severity::Problem, "behind, no source"),
             _ if feed.behind_ms > LAG_MS_MAX => (Severity::Problem, "BEHIND for more than 30 s"),
@@ -58,13 +60,20 @@ pub(super) fn applied_text(applied: &[Dot]) -> String {
     format!("{} (--json lists them)", servers.iter().map(of).collect::<Vec<_>>().join(", "))
 }
 
-fn described_feed(feed: &FeedView) -> String {
+/// Whether the feed's member may be accepting writes that cannot arrive here.
+fn is_interrupted(feed: &FeedView, status: &StatusView) -> bool {
+    let writer = status.peers.iter().find(|peer| peer.server_id == feed.origin.server_id);
+    writer.is_some_and(|writer| writer.status.takes_writes() && (!writer.reachable || feed.from.is_none()))
+}
+
+fn described_feed(feed: &FeedView, status: &StatusView) -> String {
     let from = match (feed.paused, feed.from) {
         (true, _) => "QUARANTINED".to_owned(),
         (false, Some(from)) => format!("from {from}"),
         (false, None) => "no source".to_owned(),
     };
     let lag = match feed.behind {
+        0 if is_interrupted(feed, status) => INTERRUPTED.to_owned(),
         0 => "up to date".to_owned(),
         behind => format!("{} behind for {:.1} s", counted(behind, "write set"), feed.behind_ms as f64 / 1_000.0),
     };
