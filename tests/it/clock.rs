@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use crate::support::clock::Clock;
 use crate::support::{Cluster, eventually};
-use polyarch_client::{Error, KeyspaceKind};
-use polyarch_protocol::client::Refusal;
+use polyarch_client::KeyspaceKind;
 
 /// How long nodes may take to detect that a clock is wrong, or correct again.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
@@ -17,46 +16,61 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 const AHEAD_S: i64 = 7_200;
 /// Less than an hour, but enough skew to raise an alarm.
 const SKEWED_S: i64 = 300;
-/// The tolerated error of a measured clock offset on a loaded machine.
-const MEASURED_WITHIN_MS: u64 = 10_000;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test]
 #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-async fn a_node_whose_clock_is_ahead_rejects_writes_until_it_is_corrected() {
+fn a_linked_node_whose_clock_jumps_writes_with_the_time_of_the_others() {
     let (mut cluster, clock) = with_a_clock_at_the_last_of(3);
-    let [other, client] = [1, 3].map(|server_id| cluster.client_of(server_id));
-    client.create_keyspace("k", KeyspaceKind::Lww).await.expect("its clock is right");
-    cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
-
-    clock.set_ahead(AHEAD_S);
-    let refused = || cluster.status(3).filter(|status| !status["writes_refused"].is_null());
-    let status = eventually("node 3 to notice its clock", NOTICED_WITHIN, refused);
-    let told = client.put("k", "key", "3").await.expect_err("it takes no writes");
-    let Error::Refused(refusal @ Refusal::ClockAhead { ahead_ms, of }) = &told else { panic!("{told}") };
-    assert!(ahead_ms.abs_diff(AHEAD_S as u64 * 1_000) < MEASURED_WITHIN_MS, "{refusal}");
-    assert_eq!((of.as_slice(), status["writes_refused"].as_str().is_some()), ([1, 2].as_slice(), true));
-    // That node rejects administrative writes too. The other nodes continue.
-    let by_operator = cluster.polyarch(["topology", "set", "ring", "--node", &cluster.address(3)]);
-    by_operator.exits(3).says("so the node rejects writes. Correct its clock");
-    other.put("k", "key", "1").await.expect("node 1 takes writes");
-    cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
-    let read = client.get("k", "key").await.expect("it is read").expect("it was fed");
-    assert_eq!(read.siblings()[0].value, "1");
-    for (server_id, words) in [(1, "the clock of member 3 is off by "), (3, "s ahead of a majority (members 1, 2)")] {
-        eventually(&format!("the alarm at node {server_id}"), NOTICED_WITHIN, || {
-            let alarms = cluster.polyarch(["events", "--alarms", "--node", &cluster.address(server_id)]).ok().text();
-            alarms.contains(words).then_some(())
+    cluster.at(3, "keyspace create k --kind lww").ok();
+    cluster.at(3, "put k session open --ttl 1h").ok();
+    for (seconds, alarm) in [(AHEAD_S, "clock-ahead"), (-1_800, "clock-behind")] {
+        clock.set_ahead(seconds);
+        eventually(alarm, NOTICED_WITHIN, || cluster.has_alarm(3, alarm).then_some(()));
+        eventually("the session", NOTICED_WITHIN, || (cluster.at(3, "get k session").code == Some(0)).then_some(()));
+        cluster.at(3, &format!("put k {alarm} sold --ttl 10m")).ok();
+        eventually("the lifetime at node 1", NOTICED_WITHIN, || {
+            let read = Some(cluster.at(1, &format!("ttl k {alarm} --json"))).filter(|read| read.code == Some(0))?;
+            (500_000..610_000).contains(&read.json()["ttl_ms"].as_u64()?).then_some(())
         });
+        clock.set_ahead(0);
+        eventually("the alarm to end", NOTICED_WITHIN, || (!cluster.has_alarm(3, alarm)).then_some(()));
     }
-
-    clock.set_ahead(0);
-    eventually("node 3 to take writes again", NOTICED_WITHIN, || {
-        cluster.status(3).filter(|status| status["writes_refused"].is_null())
-    });
-    client.put("k", "key", "3").await.expect("its clock is right");
     cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
-    let read = other.get("k", "key").await.expect("it is read").expect("it was fed");
-    assert_eq!(read.siblings()[0].value, "3", "it wrote after what it saw");
+    cluster.stop();
+    cluster.verify_equal_histories();
+}
+
+#[test]
+#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
+fn one_command_ends_the_timestamps_of_a_clock_that_was_a_year_ahead() {
+    let mut cluster = Cluster::start_holding(&["eu", "eu"], "");
+    cluster.create_placement("eu", &[1, 2]);
+    cluster.at(2, "keyspace create k --kind lww").ok();
+    let clock = Clock::of(&mut cluster, 2, &std::env::var("POLYARCH_FAKETIME").unwrap());
+    let restart = |cluster: &mut Cluster, seconds| {
+        cluster.node(2).stop();
+        clock.set_ahead(seconds);
+        cluster.node(2).serve();
+        cluster.wait_until_linked(NOTICED_WITHIN);
+        cluster.wait_until_equal_in("eu", &[1, 2]);
+    };
+    restart(&mut cluster, 365 * 86_400);
+    cluster.at(2, "put k price ahead").ok();
+    cluster.at(2, "put k price ahead --placement eu").ok();
+    restart(&mut cluster, 0);
+    assert!(cluster.at(2, "alarms").exits(1).text().contains("polyarch node reset-timestamps"));
+    assert_eq!(cluster.at(1, "log find --key price --until now --json").ok().json_lines().len(), 1);
+
+    cluster.at(1, "node reset-timestamps 2").ok().says("follow its clock again");
+    restart(&mut cluster, 0);
+    assert!(!cluster.has_alarm(2, "own-stamps-ahead"));
+    cluster.at(1, "node reset-timestamps 2 --placement eu").ok().says("nothing was changed");
+    cluster.cut(1, 2);
+    cluster.at(2, "put k price earlier").ok();
+    cluster.at(1, "put k price later").ok();
+    cluster.mend(1, 2);
+    cluster.wait_until_equal(&[1, 2], NOTICED_WITHIN);
+    assert_eq!(cluster.at(2, "get k price").ok().text(), "later");
     cluster.stop();
     cluster.verify_equal_histories();
 }

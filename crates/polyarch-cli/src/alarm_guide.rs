@@ -115,13 +115,22 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "clock-ahead",
-        meaning: "The node's clock is more than an hour ahead of the clocks of a majority of the members. The node \
-            rejects writes.",
-        risk: "Reads at this node miss keys that have not expired at the other nodes.",
-        action: "Correct the node's clock and check its time synchronization. The node accepts writes again within \
-            seconds.",
-        notes: "Only direct peers are compared, so this is not detected in a cluster of two, in a ring of more than \
-            three, or on a spoke of a star.",
+        meaning: "The node's clock is more than an hour ahead of the clocks of a majority of the members. The \
+            node uses their time for timestamps and deadlines, and rejects certified writes.",
+        risk: "If the node restarts while it is cut off, it uses its own clock again.",
+        action: "Correct the node's clock and check its time synchronization.",
+        notes: "Only direct peers are compared, so a cluster of two, a ring of more than three and a spoke of a \
+            star report `clock-offset` instead.",
+    },
+    AlarmGuide {
+        name: "clock-behind",
+        meaning: "The node's clock is more than 5 s behind its own last write. With a link, the node uses \
+            another member's time. Otherwise it extends its new deadlines when the clock is set forward.",
+        risk: "Until the node has the time, older keys do not expire there, and its writes lose against \
+            concurrent ones. No node deletes expired keys meanwhile.",
+        action: "Set the node's clock, and check its battery. If the clock is correct, it was ahead earlier: \
+            follow `polyarch alarms --explain own-stamps-ahead`.",
+        notes: "See [A site's bad day](../operations/bad-days.md#a-clock-is-behind).",
     },
     AlarmGuide {
         name: "clock-offset",
@@ -357,13 +366,12 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "own-stamps-ahead",
-        meaning: "The node's timestamps are more than an hour ahead of its clock. Either it accepted writes while \
-            the clock was ahead, or the clock is now behind. The timestamps continue from there until the clock \
-            catches up.",
-        risk: "Until then, the node's writes win concurrent writes to lww keys. Keys still expire by the wall clock.",
-        action: "Check that the node's clock is now correct. Nothing else is needed, and the alarm ends when the clock \
-            reaches the timestamps.",
-        notes: "",
+        meaning: "The node's timestamps are more than a second ahead of its clock. Either it accepted writes \
+            while the clock was ahead, or the clock is now behind.",
+        risk: "The node's writes win against later concurrent writes to lww keys. The conflicts are recorded.",
+        action: "Correct the node's clock. If the alarm stays, run `polyarch node reset-timestamps SERVER_ID`.",
+        notes: "The alarm also ends when the clock reaches the timestamps. See [A site's bad \
+            day](../operations/bad-days.md#a-clock-was-ahead).",
     },
     AlarmGuide {
         name: "own-writes-lost",

@@ -28,7 +28,7 @@ pub(crate) struct Period {
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<u64>,
     /// Up to this time
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_end)]
     until: Option<u64>,
 }
 
@@ -40,9 +40,14 @@ impl Period {
             Some(until) if until < since => {
                 Err(Failure::usage(format_args!("--since {} is after --until {}", moment(since), moment(until))))
             }
-            until => Ok((since, until)),
+            until => Ok((since, until.filter(|until| *until != u64::MAX))),
         }
     }
+}
+
+/// `now` is no limit, because every entry precedes it, also one to which a wrong clock gave a later time.
+fn parse_end(text: &str) -> Result<u64, String> {
+    if text.trim().eq_ignore_ascii_case("now") { Ok(u64::MAX) } else { parse_time(text) }
 }
 
 /// Parses a time or an age into Unix milliseconds. If a time has no zone and this machine is not on UTC, a note shows

@@ -29,7 +29,7 @@ pub struct Frontier {
     pub hlc: Hlc,
     /// The newest applied epoch of each server.
     pub(crate) epochs: BTreeMap<u32, Origin>,
-    /// The greatest applied HLC timestamp of each server.
+    /// The greatest applied HLC timestamp of each server, since its last reset.
     pub(crate) stamps: BTreeMap<u32, Hlc>,
 }
 
@@ -189,7 +189,7 @@ impl Frontier {
         self.heads.extend(write_set.dot, bytes);
         self.hlc = self.hlc.max(write_set.hlc);
         let stamp = self.stamps.entry(write_set.dot.origin.server_id).or_default();
-        *stamp = (*stamp).max(write_set.hlc);
+        *stamp = if write_set.resets_timestamps() { write_set.hlc } else { write_set.hlc.max(*stamp) };
         if let Dependencies::Whole { .. } = write_set.dependencies {
             self.epochs.insert(write_set.dot.origin.server_id, write_set.dot.origin);
         }

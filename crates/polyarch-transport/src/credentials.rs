@@ -635,6 +635,22 @@ mod tests {
     }
 
     #[test]
+    fn files_of_another_time_load_for_a_node_with_data_but_trust_nobody() {
+        let year = Duration::from_hours(365 * 24);
+        let now = SystemTime::now();
+        for (now, cause) in [(now - 20 * year, PeerRefusal::Expired), (now + year, PeerRefusal::NotYetValid)] {
+            let directory = tempfile::tempdir().unwrap();
+            let options = CertificateOptions { now, ..Default::default() };
+            let ca = certs::create_ca(directory.path(), &"c".parse().unwrap(), &options).unwrap().certificate;
+            let files = certs::issue(directory.path(), &"polyarch://c/node/1".parse().unwrap(), &options).unwrap();
+            let load = |ca: &Path| Credentials::load_ignoring_dates(ca, &files.certificate, &files.key);
+            assert_eq!(load(&ca).unwrap().distrust(), Some(cause));
+            let (_directory, foreign) = authority("c");
+            assert!(load(&foreign).is_err());
+        }
+    }
+
+    #[test]
     fn a_reload_does_not_install_a_revoked_key() {
         let (directory, authority) = authority("c");
         let CertificateFiles { certificate, key } = issue(&directory, "polyarch://c/node/1");

@@ -2,6 +2,7 @@
 
 use polyarch_crdt::Origin;
 use polyarch_model::Topology;
+use polyarch_model::admin::Command;
 use polyarch_model::catalog::MemberChange;
 use polyarch_model::client::{Request, Response, Written};
 
@@ -12,6 +13,15 @@ use crate::error::Error;
 
 /// # Operations: members and links
 impl Client {
+    /// Makes the timestamps of the connected node start again from its clock, which ends the alarm `own-stamps-ahead`.
+    /// Correct the clock first. Nothing is written if they are not ahead. Needs the `admin` role.
+    ///
+    /// # Errors
+    /// As for [`Client::put`]. Without `force`, every member must be reachable.
+    pub async fn reset_timestamps(&self, force: bool) -> Result<Written, Error> {
+        self.administer(Command::ResetTimestamps { force }, written).await
+    }
+
     /// Sets the replication topology of the cluster. Each member applies it when it receives the change.
     ///
     /// # Errors

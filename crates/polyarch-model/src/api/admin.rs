@@ -238,6 +238,11 @@ pub enum Command {
         /// False ends the block.
         is_blocked: bool,
     },
+    /// Makes the node's timestamps start again from its clock, if they are ahead of it.
+    ResetTimestamps {
+        /// Whether to do so although a member is unreachable.
+        force: bool,
+    },
 }
 
 impl Command {

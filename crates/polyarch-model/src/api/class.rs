@@ -149,6 +149,7 @@ impl RequestClass {
             | Command::CreateRequiring { .. }
             | Command::AddIndex { .. }
             | Command::RemoveIndex { .. } => class(4, Execution::Direct).write(),
+            Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
             Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
             Command::FinishUpgrade
             | Command::Confirm { .. }

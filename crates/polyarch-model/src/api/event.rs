@@ -245,8 +245,8 @@ pub enum Event {
         /// Its clock minus this node's clock, in milliseconds.
         offset_ms: i64,
     },
-    /// Alarm: this node's wall clock is far ahead of the clocks of a majority of the members. The node rejects writes
-    /// while the alarm is active.
+    /// Alarm: this node's wall clock is far ahead of the clocks of a majority of the members. The node uses their time,
+    /// and rejects certified writes.
     ClockAhead {
         /// The minimum offset, in milliseconds.
         ahead_ms: u64,
@@ -255,8 +255,7 @@ pub enum Event {
     },
     /// This node's wall clock is no longer far ahead.
     ClockRight,
-    /// Alarm: an earlier process of this server wrote HLC timestamps far in the future. This process does too, because
-    /// a server's timestamps only increase.
+    /// Alarm: this server's HLC timestamps are ahead of its clock. They only increase, until an operator resets them.
     OwnStampsAhead {
         /// The greatest such timestamp.
         hlc: Hlc,
@@ -279,6 +278,20 @@ pub enum Event {
     },
     /// This node has its place in the topology again.
     RelayResumed,
+    /// Alarm: this node's wall clock is far behind its own last timestamp.
+    ClockBehind {
+        /// How far, in milliseconds.
+        behind_ms: u64,
+        /// Whether another member has confirmed that, so that the node uses the member's time.
+        is_certain: bool,
+    },
+    /// A suspect clock was set forward, and so were the deadlines that it had set.
+    DeadlinesExtended {
+        /// The number of keys.
+        keys: u64,
+        /// How far, in milliseconds.
+        step_ms: u64,
+    },
     /// An operator resumed quarantined feeds.
     FeedsRetried {
         /// The origins of the feeds.
@@ -643,6 +656,8 @@ impl Event {
             Self::AddressMissing { .. } => "address-missing",
             Self::RelayPaused { .. } => "relay-paused",
             Self::RelayResumed => "relay-resumed",
+            Self::ClockBehind { .. } => "clock-behind",
+            Self::DeadlinesExtended { .. } => "deadlines-extended",
             Self::FeedsRetried { .. } => "feeds-retried",
             Self::OwnWritesLost { .. } => "own-writes-lost",
             Self::OwnWritesRegained { .. } => "own-writes-regained",
@@ -721,6 +736,7 @@ impl Event {
                 | Self::StateConverted
                 | Self::FeedsRetried { .. }
                 | Self::ClockRight
+                | Self::DeadlinesExtended { .. }
                 | Self::RelayResumed
                 | Self::RelayPaused { .. }
                 | Self::KeyRevoked { .. }

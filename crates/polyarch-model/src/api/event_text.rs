@@ -314,20 +314,20 @@ impl fmt::Display for Event {
             Self::ClockAhead { ahead_ms, of } => {
                 write!(
                     f,
-                    "this node's clock is {} s ahead of a majority ({}); the node rejects writes until its clock \
-                     is corrected",
+                    "this node's clock is {} s ahead of a majority ({}); the node uses their time, and rejects \
+                     certified writes until its clock is corrected",
                     ahead_ms / 1_000,
                     listed(of)
                 )
             }
             Self::ClockRight => {
-                write!(f, "this node's clock is no longer ahead of a majority; the node accepts writes again")
+                write!(f, "this node's clock is no longer ahead of a majority")
             }
             Self::OwnStampsAhead { hlc, ahead_ms } => {
                 write!(
                     f,
-                    "this server issued timestamps up to {hlc}, {} s ahead of its clock, and continues from there \
-                     until the clock catches up; its clock may have been wrong",
+                    "this server issued timestamps up to {hlc}, {} s ahead of its clock, so its writes win against \
+                     later ones; once the clock is correct, run `polyarch node reset-timestamps SERVER_ID`",
                     ahead_ms / 1_000
                 )
             }
@@ -342,6 +342,23 @@ impl fmt::Display for Event {
             ),
             Self::RelayPaused { reason } => write!(f, "other members replicate around this node, because {reason}"),
             Self::RelayResumed => write!(f, "this node relays the writes of other members again"),
+            Self::ClockBehind { behind_ms, is_certain: true } => write!(
+                f,
+                "this node's clock is {} s behind, so the node uses the time of another member; set the clock",
+                behind_ms / 1_000
+            ),
+            Self::ClockBehind { behind_ms, .. } => write!(
+                f,
+                "this node's clock is {} s behind its own last write, so it is wrong now or was wrong then; \
+                 check the clock",
+                behind_ms / 1_000
+            ),
+            Self::DeadlinesExtended { keys, step_ms } => write!(
+                f,
+                "the time has moved forward by {} s, and so have the deadlines of {}",
+                step_ms / 1_000,
+                plural(*keys, "key")
+            ),
             Self::FeedsRetried { origins } => {
                 let origins: Vec<String> = origins.iter().map(Origin::to_string).collect();
                 write!(f, "an operator resumed quarantined feeds: {}", origins.join(", "))

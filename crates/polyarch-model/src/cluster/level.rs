@@ -149,6 +149,8 @@ pub enum Feature {
     Types,
     /// Blocked holders of JWTs, which an older member would accept.
     Blocks,
+    /// Timestamps of a server that start again, after which an older member would misapply Redis deadlines.
+    ClockReset,
 }
 
 impl Feature {
@@ -208,6 +210,7 @@ impl Feature {
             Self::Blocks => (Level::V7, "blocking a login"),
             Self::Types => (Level::V7, "the type of a path"),
             Self::SavedReads => (Level::V7, "the identity of a read"),
+            Self::ClockReset => (Level::V8, "resetting timestamps"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

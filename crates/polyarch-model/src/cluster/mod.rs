@@ -4,6 +4,7 @@ pub mod account;
 pub mod bases;
 pub mod catalog;
 pub mod certification;
+pub mod clocks;
 pub mod directory;
 pub mod level;
 pub mod ownership;

@@ -140,6 +140,12 @@ pub enum WriteSetError {
 }
 
 impl WriteSet {
+    /// Whether the timestamps of its server start again from this write set's.
+    #[doc(hidden)]
+    pub fn resets_timestamps(&self) -> bool {
+        matches!(&self.changes[..], [only] if only.keyspace == KeyspaceId::SYSTEM && only.key.starts_with(b"clock-reset/"))
+    }
+
     /// The bytes that are sent and stored.
     pub fn encode(&self) -> Bytes {
         let values = self.changes.iter().map(|change| change.key.len() + change.effect.value().map_or(0, Bytes::len));

@@ -232,9 +232,19 @@ impl Frontier {
             }
         }
         let mut stamps = self.stamps.clone();
+        let ahead = |one: &ChainHeads, of: &ChainHeads| -> Vec<u32> {
+            one.applied().since(of.applied()).iter().map(|dot| dot.origin.server_id).collect()
+        };
+        let ahead_here = ahead(&self.heads, &other.heads);
+        let ahead_there = ahead(&other.heads, &self.heads);
         for (server_id, theirs) in &other.stamps {
-            let ours = stamps.entry(*server_id).or_default();
-            *ours = (*ours).max(*theirs);
+            let ours = stamps.entry(*server_id).or_insert(*theirs);
+            // After a reset of timestamps, the longer history has the smaller one.
+            match (ahead_here.contains(server_id), ahead_there.contains(server_id)) {
+                (true, false) => {}
+                (false, true) => *ours = *theirs,
+                _ => *ours = (*ours).max(*theirs),
+            }
         }
         Ok(Self { heads: heads.into(), digest, hlc: self.hlc.max(other.hlc), epochs, stamps })
     }

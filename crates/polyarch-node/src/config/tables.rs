@@ -176,10 +176,11 @@ pub struct GossipConfig {
     /// How long the nearest peer must keep up before a feed returns to it. Raise it if links flap. Default 3,000.
     pub feed_return_ms: u64,
     /// The offset between two members' wall clocks that raises `clock-offset`. Voters whose clocks are within it agree
-    /// on the time: see `docs/redis/certified.md#deadlines`. Default 500.
+    /// on the time: see `docs/redis/certified.md#deadlines`. A timestamp that is more than twice as far ahead does not
+    /// advance this node's timestamps. Default 500.
     pub clock_offset_max_ms: u64,
-    /// A write with an HLC timestamp further ahead is applied and raises `stamp-ahead`, but does not advance this
-    /// node's clock. Default 3,600,000.
+    /// A write with an HLC timestamp further ahead is applied and raises `stamp-ahead`. A clock that is this far
+    /// ahead of a majority raises `clock-ahead`. Default 3,600,000.
     pub hlc_ahead_max_ms: u64,
     /// The initial backoff after a failed dial. It grows exponentially. Default 100.
     pub dial_backoff_ms_min: u64,

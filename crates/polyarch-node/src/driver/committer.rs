@@ -50,7 +50,7 @@ impl Committer {
         markers: Markers,
     ) -> Self {
         let (synced, started) = (Instant::now(), Instant::now());
-        Self {
+        let committer = Self {
             published_end: replica.storage().staged_end(),
             replica,
             view,
@@ -63,7 +63,9 @@ impl Committer {
             failed: false,
             started,
             postponed_ms: 0,
-        }
+        };
+        committer.publish_time();
+        committer
     }
 
     pub(super) fn handle(&mut self, input: Input) {
@@ -79,6 +81,11 @@ impl Committer {
         }
         inputs.into_iter().for_each(|input| self.replica.handle(input, now));
         self.failed |= self.replica.has_failed();
+    }
+
+    /// Call it when readers see all writes, so that no key expires for them before the extension of its deadline.
+    pub(super) fn publish_time(&self) {
+        self.view.set_corrected_time(self.replica.corrected_time_ms(self.now()));
     }
 
     pub(super) fn now(&self) -> Now {

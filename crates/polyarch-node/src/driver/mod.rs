@@ -243,7 +243,7 @@ impl Driver {
     }
 
     fn retention_time_ms(&mut self) -> u64 {
-        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
+        let is_ahead = self.committer.replica.is_clock_ahead();
         self.retention_clock.read(self.committer.now(), is_ahead)
     }
 
@@ -397,6 +397,7 @@ impl Driver {
             }
         }
         self.committer.update_markers();
+        self.committer.publish_time();
         self.publish_availability();
         self.perform();
         self.voter.publish(&self.committer);

@@ -58,6 +58,7 @@ impl Data {
             was_confirmed: markers.confirmed().is_some(),
             confirmed_tenures: markers.confirmed().unwrap_or_default().to_vec(),
             confirms_early: true,
+            corrects_time: true,
             expiry_grace_ms: u64::from(settings.cluster.expiry_grace_hours) * 3_600_000,
             ..CoordinationConfig::default()
         };

@@ -8,7 +8,7 @@ pub(crate) mod listeners;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -81,6 +81,8 @@ pub(crate) struct View {
     pub(crate) scans: Arc<Semaphore>,
     /// The last result of [`View::expiry_clock`].
     expiry_clock_ms: AtomicU64,
+    /// A recent reading of the replica's time, while that distrusts the wall clock.
+    corrected_time: RwLock<Option<(u64, Instant)>>,
     /// A copy from the published catalog, which each write reads.
     routes_writes: AtomicBool,
 }
@@ -123,6 +125,7 @@ impl View {
             advanced: watch::Sender::new(0),
             scans,
             expiry_clock_ms: AtomicU64::new(0),
+            corrected_time: RwLock::new(None),
         }
     }
 
@@ -137,9 +140,18 @@ impl View {
 
     /// The time by which values are hidden as expired, in Unix milliseconds.
     pub(crate) fn expiry_clock(&self) -> u64 {
-        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let wall_ms = match *self.corrected_time.read() {
+            Some((time_ms, read_at)) => time_ms + read_at.elapsed().as_millis() as u64,
+            None => SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64,
+        };
         let advance = |last_ms| expiry::clock(last_ms, wall_ms);
         advance(self.expiry_clock_ms.update(Ordering::Relaxed, Ordering::Relaxed, advance))
+    }
+
+    pub(crate) fn set_corrected_time(&self, time_ms: Option<u64>) {
+        if time_ms.is_some() || self.corrected_time.read().is_some() {
+            *self.corrected_time.write() = time_ms.map(|time_ms| (time_ms, Instant::now()));
+        }
     }
 
     /// A record without its expired values.

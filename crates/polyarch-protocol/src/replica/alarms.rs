@@ -18,12 +18,11 @@ impl<S: Storage> Replica<S> {
             self.faults.alarm(),
             self.twin_alarm(),
             self.removal_alarm(),
-            self.writes.clock_alarm(),
-            super::write::clock::stamps_alarm(&self.frontier, &self.config, now),
             self.losses_alarm(),
             self.peers.snapshot_alarm(),
         ];
         let several = [
+            self.writes.clock_alarms(&self.config, now),
             self.peers.pause_alarms(),
             self.peers.differences.alarms(&self.catalog),
             self.member_alarms(now),

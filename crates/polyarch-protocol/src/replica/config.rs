@@ -56,6 +56,9 @@ pub struct CoordinationConfig {
     /// Whether the process confirms itself as soon as enough members are reachable, instead of when a request needs it. A
     /// node that is cut off later can then continue. Default false.
     pub confirms_early: bool,
+    /// Whether the replica compensates for a wall clock that is evidently wrong. Default false, with which deadlines and
+    /// timestamps follow [`Now::wall_ms`](crate::Now::wall_ms) alone.
+    pub corrects_time: bool,
     /// How long an expired value is kept while a member does not respond. Default 24 hours.
     pub expiry_grace_ms: u64,
     /// The pause between two scans for expired values. Default 10,000.
@@ -70,6 +73,7 @@ impl Default for CoordinationConfig {
             was_confirmed: false,
             confirmed_tenures: Vec::new(),
             confirms_early: false,
+            corrects_time: false,
             expiry_grace_ms: 24 * 3_600_000,
             sweep_interval_ms: 10_000,
         }
@@ -92,7 +96,7 @@ pub struct Timings {
     pub links: LinkTimings,
     /// A greater offset between two wall clocks raises an alarm. Default 500.
     pub clock_offset_max_ms: u64,
-    /// An HLC timestamp further ahead than this is not merged into this node's clock. Default 3,600,000.
+    /// An HLC timestamp further ahead than this raises an alarm. Default 3,600,000.
     pub hlc_ahead_max_ms: u64,
 }
 

@@ -99,7 +99,6 @@ impl<S: Storage> Replica<S> {
     /// If the system keyspace cannot be read.
     pub fn open(mut config: ReplicaConfig, mut storage: S, frontier: Frontier, now: Now) -> Result<Self, StorageError> {
         config.limits = config.limits.within_wire();
-        let writes = WritePath::new(&frontier, &config, now);
         let durable = Durable {
             position: storage.staged_end(),
             applied: frontier.heads.applied().clone(),
@@ -107,6 +106,7 @@ impl<S: Storage> Replica<S> {
             staged: VecDeque::new(),
         };
         let catalog = Arc::new(Catalog::load(&storage.keyspace_records(KeyspaceId::SYSTEM)?));
+        let writes = WritePath::new(&frontier, &catalog, &config, now);
         let peers = Peers::new(&config, &catalog.present(), &durable.applied);
         let mut replica = Self {
             coordination: Coordination::new(&config, &catalog),
@@ -135,9 +135,7 @@ impl<S: Storage> Replica<S> {
         replica.note_drain();
         replica.follow_bases();
         replica.storage.share_bases(replica.catalog.bases());
-        if let Some(alarm) = write::clock::stamps_alarm(&replica.frontier, &replica.config, now) {
-            replica.event(alarm);
-        }
+        replica.report_time(now);
         Ok(replica)
     }
 
@@ -155,6 +153,7 @@ impl<S: Storage> Replica<S> {
             self.ticks.note_activity();
         }
         let is_sync = matches!(input, Input::Durable(_));
+        let is_stop = matches!(input, Input::Stop);
         match input {
             Input::LinkUp { link, .. } if self.has_failed() => self.close_after_failure(link),
             Input::Found(key) => self.found(key, now),
@@ -249,6 +248,7 @@ impl<S: Storage> Replica<S> {
                 self.indexes.tick();
                 self.check_disk_space();
                 self.compare_clocks();
+                self.tick_time(now);
                 self.tick_peers(now);
                 self.publish_base_when_due(now);
                 self.announce_rules(now);
@@ -260,6 +260,9 @@ impl<S: Storage> Replica<S> {
             self.advance_after_sync(now);
         } else {
             self.advance_coordination(now);
+        }
+        if !is_sync && !is_stop {
+            self.record_suspicion(now);
         }
         self.follow_catalog();
         self.advance_peers(now);

@@ -1,7 +1,6 @@
-//! Wrong wall clocks: which nodes reject writes, and that no HLC timestamp is issued twice.
+//! Wrong wall clocks: which nodes raise alarms, and that no HLC timestamp is issued twice.
 
 use polyarch_crdt::{Dot, Hlc, Origin};
-use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::{ClockReply, PeerMessage, PeerVersion};
 use polyarch_protocol::{Event, Input, LinkId};
 use proptest::prelude::*;
@@ -96,22 +95,20 @@ fn a_probe_is_answered_with_its_number_and_the_wall_clock() {
 }
 
 #[test]
-fn a_node_whose_clock_is_far_ahead_of_a_majority_rejects_writes_until_it_is_corrected() {
+fn a_node_whose_clock_is_far_ahead_of_a_majority_raises_an_alarm_until_it_is_corrected() {
     let mut node = among(5);
     for server_id in [2, 3] {
         receive_clock(&mut node, server_id, 2 * HOUR_MS);
     }
     receive_clock(&mut node, 4, HOUR_MS);
-    node.put("k", "1").expect("two of five are no majority, and an hour is not beyond an hour");
+    assert!(!node.replica.is_clock_ahead(), "two of five are no majority, and an hour is not beyond an hour");
     receive_clock(&mut node, 4, HOUR_MS + 1);
     receive_clock(&mut node, 2, 2 * HOUR_MS);
-    let refusal = Refusal::ClockAhead { ahead_ms: HOUR_MS + 1, of: vec![2, 3, 4] };
-    assert_eq!(node.put("k", "2"), Err(refusal.clone()));
-    assert_eq!(node.set_topology("ring"), Err(refusal.clone()), "settings are stamped too");
-    assert_eq!(node.status().writes_refused, Some(refusal.to_string()));
+    assert!(node.events.contains(&Event::ClockAhead { ahead_ms: HOUR_MS + 1, of: vec![2, 3, 4] }));
+    node.put("k", "2").expect("a site keeps writing");
     assert_eq!(node.count(|e| matches!(e, Event::ClockAhead { .. })), 1);
     receive_clock(&mut node, 3, 0);
-    node.put("k", "3").expect("the clock was set right");
+    assert!(!node.replica.is_clock_ahead(), "the clock was set right");
     assert_eq!(node.count(|e| matches!(e, Event::ClockRight)), 1);
 }
 
@@ -119,12 +116,12 @@ fn a_node_whose_clock_is_far_ahead_of_a_majority_rejects_writes_until_it_is_corr
 fn unlinked_members_count_as_correct_and_removed_members_do_not_count() {
     let mut node = among(3);
     receive_clock(&mut node, 2, 2 * HOUR_MS);
-    node.put("k", "1").expect("nothing is known of 3");
+    assert!(!node.replica.is_clock_ahead(), "nothing is known of 3");
     receive_clock(&mut node, 3, 2 * HOUR_MS);
-    assert!(matches!(node.put("k", "2"), Err(Refusal::ClockAhead { .. })));
+    assert!(node.replica.is_clock_ahead());
     node.handle(Input::LinkDown(LinkId(903)));
     node.run_ms(100);
-    node.put("k", "3").expect("nothing is known of 3 any more");
+    assert!(!node.replica.is_clock_ahead(), "nothing is known of 3 any more");
 }
 
 #[test]

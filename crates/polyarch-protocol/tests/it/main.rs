@@ -52,3 +52,4 @@ mod twins;
 mod users;
 mod watch;
 mod wired;
+mod wrong_clocks;

@@ -47,6 +47,8 @@ pub struct Transaction {
     timestamp: Option<Hlc>,
     /// See [`Transaction::at_level_5`].
     is_level_5: bool,
+    /// See [`Transaction::after_reset`].
+    is_after_reset: bool,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// The size of `drafts` and `modified`.
@@ -84,6 +86,7 @@ impl Transaction {
             now_ms,
             timestamp: None,
             is_level_5: false,
+            is_after_reset: false,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
             held_bytes: 0,
@@ -115,8 +118,19 @@ impl Transaction {
         Self { is_level_5: true, ..self }
     }
 
+    /// For a server that has reset its timestamps, and has not reached the earlier ones again.
+    #[must_use]
+    pub fn after_reset(self) -> Self {
+        Self { is_after_reset: true, ..self }
+    }
+
     fn clock(&self) -> Clock {
-        Clock { now_ms: self.now_ms, timestamp: self.timestamp, is_level_5: self.is_level_5 }
+        Clock {
+            now_ms: self.now_ms,
+            timestamp: self.timestamp,
+            is_level_5: self.is_level_5,
+            is_after_reset: self.is_after_reset,
+        }
     }
 
     /// A transaction that will not be committed.

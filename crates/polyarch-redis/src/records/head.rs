@@ -19,6 +19,7 @@ use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 use crate::records::draft::Draft;
 use crate::records::horizon::{Horizon, hides};
 use crate::records::hyperloglog::HyperLogLog;
+use crate::records::kept::marks_reset;
 use crate::records::part::{Part, Parts};
 use crate::records::timeline::{Details, Subject, Timeline, Ttl, Writers};
 use crate::{CollectionType, KeyType};
@@ -31,15 +32,26 @@ pub(crate) struct Clock {
     pub(crate) timestamp: Option<Hlc>,
     /// Whether no member runs 0.4.
     pub(crate) is_level_5: bool,
+    /// Whether earlier writes of this server can have later timestamps.
+    pub(crate) is_after_reset: bool,
 }
 
 impl Clock {
     /// The time of a transaction that writes no histories.
     pub(crate) fn at(now_ms: u64) -> Self {
-        Self { now_ms, timestamp: None, is_level_5: false }
+        Self { now_ms, timestamp: None, is_level_5: false, is_after_reset: false }
     }
 
     /// Whether the timestamp of the commit is unfit to stand for its time.
+    fn is_timestamp_unfit(self) -> bool {
+        self.is_after_reset || self.is_timestamp_ahead()
+    }
+
+    /// Whether the commit's timestamp must not be compared with the server's greater ones.
+    fn marks_reset(self) -> bool {
+        self.is_after_reset && !self.is_timestamp_ahead()
+    }
+
     fn is_timestamp_ahead(self) -> bool {
         self.timestamp.is_some_and(|timestamp| timestamp.millis() > self.now_ms.saturating_add(CLOCK_OFFSET_MS_MAX))
     }
@@ -108,7 +120,7 @@ impl Head {
     /// Removes the values and the lifetime. The caller has deleted the elements. Without a timestamp, no deadline stays.
     pub(crate) fn clear(&mut self) {
         self.clear_values();
-        let Clock { now_ms, timestamp, is_level_5 } = self.clock;
+        let Clock { now_ms, timestamp, is_level_5, .. } = self.clock;
         self.timeline.end(&mut self.draft, now_ms, timestamp.unwrap_or_default(), is_level_5);
         self.timeline = Timeline::of(&self.draft, now_ms);
     }
@@ -138,8 +150,8 @@ impl Head {
     pub(crate) fn set_string(&mut self, value: Bytes) {
         self.draft.set_value(value);
         self.of = Some(KeyType::String);
-        if self.clock.is_timestamp_ahead() {
-            self.draft.put_kept(NEVER, Some(self.clock.now_ms));
+        if self.clock.is_timestamp_unfit() {
+            self.draft.put_kept(NEVER, Some(self.clock.now_ms), self.clock.marks_reset());
         }
     }
 
@@ -191,16 +203,21 @@ impl Head {
         let is_covered = |ended: &&Horizon| timestamp.is_some_and(|at| ended.covers_write(own.origin.server_id, at));
         self.timeline.remove_within(&mut self.draft, self.timeline.ended().filter(is_covered));
         let others: Vec<Dot> = self.draft.written().map(|one| one.dot).filter(|dot| *dot != own).collect();
-        // The time of a replaced marker still matters to its server's elements if their timestamps are ahead.
+        // The time of a replaced marker still matters to its server's elements if their timestamps are or were ahead.
         let is_needed = |one: &Sibling| {
-            let is_ahead = one.dot.origin.server_id != own.origin.server_id && one.hlc.millis() > now_ms;
-            others.contains(&one.dot) || is_ahead || hides(self.timeline.horizon(), one)
+            let is_unfit = one.hlc.millis() > now_ms || marks_reset(one);
+            let is_foreign = one.dot.origin.server_id != own.origin.server_id;
+            others.contains(&one.dot) || (is_foreign && is_unfit) || hides(self.timeline.horizon(), one)
         };
         self.draft.remove_if(Part::Kept, |one| !is_needed(one));
         if (self.deadline_ms != NEVER || self.records_time()) && !seeded_bug("deadline-not-kept") {
             // A marker stands for older elements too, so it is no earlier than they are, however slow this clock is.
             let at_ms = now_ms.max(self.inherited.written_ms).min(self.deadline_ms.saturating_sub(1));
-            self.draft.put_kept(self.deadline_ms.max(self.inherited.deadline_ms), timestamp.map(|_| at_ms));
+            self.draft.put_kept(
+                self.deadline_ms.max(self.inherited.deadline_ms),
+                timestamp.map(|_| at_ms),
+                self.clock.marks_reset(),
+            );
         }
     }
 
@@ -226,7 +243,7 @@ impl Head {
     }
 
     fn records_time(&self) -> bool {
-        self.clock.timestamp.is_some() && (self.deadline_ms != NEVER || self.clock.is_timestamp_ahead())
+        self.clock.timestamp.is_some() && (self.deadline_ms != NEVER || self.clock.is_timestamp_unfit())
     }
 
     fn inherit(&self) -> Inherited {

@@ -14,6 +14,8 @@ pub(crate) struct Bound {
     pub(crate) server_id: Option<u32>,
     /// The latest timestamp of the values.
     pub(crate) last: Hlc,
+    /// Timestamps up to this one may be of later values, because the writer has reset its timestamps.
+    pub(crate) after: Option<Hlc>,
 }
 
 /// The values that precede one deadline.
@@ -25,7 +27,9 @@ pub(crate) struct Horizon {
 
 impl Bound {
     pub(crate) fn includes(&self, server_id: u32, timestamp: Hlc) -> bool {
-        timestamp <= self.last && self.server_id.is_none_or(|writer| writer == server_id)
+        timestamp <= self.last
+            && Some(timestamp) > self.after
+            && self.server_id.is_none_or(|writer| writer == server_id)
     }
 }
 

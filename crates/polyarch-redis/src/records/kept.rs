@@ -39,12 +39,25 @@ impl Draft {
         self.get(Part::Kept).iter().filter_map(|stored| {
             let Kept { deadline_ms, at_ms } = Kept::read(stored)?;
             let before_ms = at_ms.map_or(deadline_ms, |at_ms| at_ms.saturating_add(1));
-            Some(Bound { before_ms, server_id: at_ms.map(|_| stored.dot.origin.server_id), last: stored.hlc })
+            Some(Bound {
+                before_ms,
+                after: None,
+                server_id: at_ms.map(|_| stored.dot.origin.server_id),
+                last: stored.hlc,
+            })
         })
     }
 
-    pub(crate) fn put_kept(&mut self, deadline_ms: u64, at_ms: Option<u64>) {
+    /// Excludes from a bound the values that its server has written since it reset its timestamps.
+    pub(crate) fn without_resets(&self, bound: Bound) -> Bound {
+        let of_server = self.get(Part::Kept).iter().filter(|one| Some(one.dot.origin.server_id) == bound.server_id);
+        let after = of_server.filter(|one| one.hlc < bound.last && marks_reset(one)).map(|one| one.hlc).max();
+        Bound { after, ..bound }
+    }
+
+    pub(crate) fn put_kept(&mut self, deadline_ms: u64, at_ms: Option<u64>, marks_reset: bool) {
         match at_ms {
+            Some(at_ms) if marks_reset => self.put_encoded(Part::Kept, &(deadline_ms, at_ms, true)),
             Some(at_ms) => self.put_encoded(Part::Kept, &(deadline_ms, at_ms)),
             None => self.put_encoded(Part::Kept, &deadline_ms),
         }
@@ -53,4 +66,9 @@ impl Draft {
     fn kept(&self, dot: Dot) -> Option<Kept> {
         self.get(Part::Kept).iter().find(|stored| stored.dot == dot).and_then(Kept::read)
     }
+}
+
+/// Whether a value of [`Part::Kept`] was written after writes of its server that have later timestamps.
+pub(crate) fn marks_reset(stored: &Sibling) -> bool {
+    decode::<(u64, u64, bool)>(stored).is_some_and(|(.., is_marked)| is_marked)
 }

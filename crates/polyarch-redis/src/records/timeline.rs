@@ -112,7 +112,12 @@ impl Timeline {
         }
         for (stored, all) in draft.decoded::<Vec<Passed>>(Part::Passed) {
             for Passed { lifetime, cutoff } in all {
-                timeline.stated.push(Bound { before_ms: lifetime.deadline_ms, server_id: None, last: cutoff });
+                timeline.stated.push(Bound {
+                    before_ms: lifetime.deadline_ms,
+                    server_id: None,
+                    last: cutoff,
+                    after: None,
+                });
                 timeline.add(lifetime, Some((Part::Passed, stored.dot)), Some(cutoff));
             }
         }
@@ -129,7 +134,7 @@ impl Timeline {
     /// Returns the other strings that the statement names.
     fn add_statement(&mut self, stored: &Sibling, deadline_ms: u64) -> Vec<Dot> {
         let source = Some((Part::Ttl, stored.dot));
-        let bound = |server_id, last| Bound { before_ms: deadline_ms, server_id, last };
+        let bound = |server_id, last| Bound { before_ms: deadline_ms, server_id, last, after: None };
         let current = decode::<(Ttl, Details, Writers)>(stored).map(|(_, details, writers)| (details, Some(writers)));
         let Some((details, writers)) = current.or_else(|| Some((decode::<(Ttl, Details)>(stored)?.1, None))) else {
             self.stated.push(bound(None, stored.hlc));
@@ -152,7 +157,8 @@ impl Timeline {
     }
 
     fn classify(&mut self, draft: &Draft, now_ms: u64) {
-        let bounds: Vec<Bound> = draft.kept_bounds().chain(self.stated.iter().copied()).collect();
+        let bounds = draft.kept_bounds().chain(self.stated.iter().copied());
+        let bounds: Vec<Bound> = bounds.map(|bound| draft.without_resets(bound)).collect();
         let is_empty = draft.written().next().is_none();
         let latest_ms = draft.committed_writes().filter(|_| seeded_bug("timestamp-passes-deadline")).map(Hlc::millis);
         let now_ms = latest_ms.fold(now_ms, u64::max);

@@ -22,6 +22,8 @@ fn play(mut sites: [Site; 2], script: &str) -> [Site; 2] {
                 let other = sites[1 - at].clone();
                 sites[at].pull(&other, now_ms);
             }
+            "ahead" => sites[at].advance_timestamps(now_ms + DAY_MS),
+            "reset" => sites[at].reset_timestamps(),
             "sweep" => sites[at].sweep(now_ms, now_ms),
             _ => _ = sites[at].run(now_ms, commands.split(" + ").map(command).collect()),
         }
@@ -55,6 +57,15 @@ fn a_deadline_removes_what_was_written_before_it_and_nothing_later() {
     check("A 0 SET 5; B 0 pull; B 1 INCRBY 1; B 2 PEXPIRE 10; A 20 INCRBY 2", "=2");
     check("A 0 INCRBY 5; B 0 pull; B 1 PEXPIRE 10; A 20 INCRBY 2", "=7");
     check("A 0 HSET n 5; B 0 pull; B 1 PEXPIRE 10; A 20 HINCRBY n 2", "n=2");
+}
+
+#[test]
+fn a_deadline_keeps_the_later_writes_of_a_site_that_has_reset_its_timestamps() {
+    let unseen = "A 0 ahead; A 0 SADD old; B 0 pull; A 1 reset; B 1 PEXPIRE 10";
+    check(&format!("{unseen}; A 5 SADD early; A 20 SADD new"), "new=");
+    check(&format!("{unseen}; A 20 SADD new; B 30 pull; B 40 SADD more"), "more= new=");
+    check(&format!("{unseen}; A 5 SADD early"), "");
+    check("A 0 ahead; A 0 SADD old + PEXPIRE 10; A 1 reset; A 20 SADD new", "new=");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use polyarch_redis::{
 
 /// The key of all commands.
 pub(crate) const KEY: &[u8] = b"k";
-/// Timestamps that are further ahead do not advance a clock, as in a node.
+/// Timestamps that are further ahead do not advance a clock, as in a node of 0.7.
 const AHEAD_MS_MAX: u64 = 3_600_000;
 
 #[derive(Debug, Clone)]
@@ -32,6 +32,7 @@ pub(crate) struct Site {
     pub(crate) applied: AppliedSet,
     pub(crate) log: Vec<WriteSet>,
     clock: HlcClock,
+    has_reset: bool,
     pub(crate) indexes: Indexes,
     /// The number of records that commands have read.
     pub(crate) reads: usize,
@@ -53,6 +54,11 @@ impl Site {
     /// Continues after the timestamp of a clock that showed `wall_ms`.
     pub(crate) fn advance_timestamps(&mut self, wall_ms: u64) {
         self.clock.tick(wall_ms);
+    }
+
+    pub(crate) fn reset_timestamps(&mut self) {
+        self.clock = HlcClock::default();
+        self.has_reset = true;
     }
 
     pub(crate) fn next_dot(&self) -> Dot {
@@ -82,6 +88,7 @@ impl Site {
         if self.is_released {
             return transaction;
         }
+        let transaction = if self.has_reset { transaction.after_reset() } else { transaction };
         transaction.with_histories(self.clock.clone().tick(now_ms)).at_level_5()
     }
 

@@ -47,6 +47,7 @@ impl Scenario {
                 was_confirmed: false,
                 confirmed_tenures: Vec::new(),
                 confirms_early: false,
+                corrects_time: false,
                 expiry_grace_ms: rng.weighted(&[(2_000, 1), (24 * 3_600_000, 3)]),
                 sweep_interval_ms: rng.weighted(&[(200, 2), (1_500, 1)]),
             },

@@ -11,6 +11,7 @@ use polyarch_client::{
 };
 use tokio::time::sleep;
 
+use super::timestamps::ResetTimestamps;
 use crate::advice::placement_option;
 use crate::commands::serve::Initialize;
 use crate::connection::{Connection, ConnectionArguments};
@@ -100,6 +101,7 @@ Example:
         #[command(flatten)]
         member: Which,
     },
+    ResetTimestamps(ResetTimestamps),
 }
 
 #[derive(Debug, Args)]
@@ -121,6 +123,7 @@ impl NodeCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
             Self::List { summary, json } => list(connection, summary, json),
+            Self::ResetTimestamps(reset) => reset.run(connection),
             Self::Join(found) => found.join(),
             Self::Drain { member, no_wait } => member.change(connection, MemberChange::Drain, !no_wait),
             Self::Remove { member, force } => member.change(connection, MemberChange::Remove { force }, false),

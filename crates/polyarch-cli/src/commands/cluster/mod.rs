@@ -13,5 +13,6 @@ pub(crate) mod placement;
 pub(crate) mod quarantine;
 pub(crate) mod quiesce;
 pub(crate) mod status;
+mod timestamps;
 pub(crate) mod topology;
 pub(crate) mod upgrade;

@@ -190,8 +190,8 @@ pub enum Refusal {
     NotPaused(Origin),
     /// The node's wall clock is too far ahead to issue timestamps.
     #[error(
-        "this node's clock is {} s ahead of a majority ({}), so the node rejects writes. Correct its clock, or use \
-         another node",
+        "this node's clock is {} s ahead of a majority ({}), so the node rejects certified writes. Correct its \
+         clock, or use another node",
         ahead_ms / 1_000,
         listed(of)
     )]

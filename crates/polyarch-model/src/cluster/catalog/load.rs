@@ -156,6 +156,12 @@ impl Catalog {
                     let losers = losers.map(|sibling| sibling.dot).collect();
                     catalog.stored_rules.insert(name, StoredRule { version: winner.dot, definition, losers });
                 }
+                Ok(SystemRecord::SuspectClock(suspect)) if let Some(id) = named_by(key, "clock-suspect/") => {
+                    catalog.clocks.suspect.insert(id, suspect);
+                }
+                Ok(SystemRecord::ClockReset(greatest)) if let Some(id) = named_by(key, "clock-reset/") => {
+                    catalog.clocks.resets.insert(id, greatest);
+                }
                 Ok(SystemRecord::Restore) if key.key() == RESTORE_KEY => {
                     siblings.iter().for_each(|sibling| catalog.restores.add(sibling.dot));
                 }

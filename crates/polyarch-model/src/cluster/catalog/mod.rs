@@ -19,6 +19,7 @@ use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 
 use crate::cluster::bases::Bases;
 use crate::cluster::certification::Certification;
+use crate::cluster::clocks::Clocks;
 use crate::cluster::directory::Directory;
 use crate::cluster::level::Feature;
 use crate::cluster::ownership::Ownership;
@@ -65,6 +66,7 @@ pub struct Catalog {
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
     stored_rules: BTreeMap<String, StoredRule>,
     restores: RestoreMarks,
+    clocks: Clocks,
     /// The keys of records that a newer version wrote and this one cannot read, or that are stored under the wrong key.
     unreadable: Vec<Bytes>,
 }
@@ -93,6 +95,11 @@ impl Catalog {
     /// The feature level, dropped and expiring keyspaces, and quiesces.
     pub fn schema(&self) -> &Schema {
         &self.schema
+    }
+
+    /// The records about wrong clocks.
+    pub fn clocks(&self) -> &Clocks {
+        &self.clocks
     }
 
     /// The marks of the latest restores.

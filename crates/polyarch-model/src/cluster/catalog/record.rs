@@ -1,11 +1,12 @@
 //! The values of the system keyspace, and their keys.
 
 use bytes::Bytes;
-use polyarch_crdt::{ClusterKey, Dot, Origin};
+use polyarch_crdt::{ClusterKey, Dot, Hlc, Origin};
 use serde::{Deserialize, Serialize};
 
 use super::{FieldRules, KeyspaceDefinition, Member, MemberRules, MemberStatus, RuleDefinition};
 use crate::cluster::certification::Leader;
+use crate::cluster::clocks::SuspectClock;
 use crate::cluster::level::Level;
 use crate::cluster::ownership::Boundary;
 use crate::cluster::revocation::Revocation;
@@ -79,6 +80,10 @@ pub enum SystemRecord {
     Required(#[serde(deserialize_with = "codec::changes")] Vec<String>),
     /// The paths of an index of a document keyspace.
     Index(#[serde(deserialize_with = "codec::changes")] Vec<String>),
+    /// The clock of the server in the record's key may be behind. Older releases ignore it, so it needs no level.
+    SuspectClock(SuspectClock),
+    /// The server in the record's key has reset its timestamps, of which this was the greatest.
+    ClockReset(Hlc),
 }
 
 /// A published base, as the difference from its parent.

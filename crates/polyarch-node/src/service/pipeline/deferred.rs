@@ -253,6 +253,7 @@ impl<T: Transport> Pipeline<T> {
             | Command::SetPolicy { .. }
             | Command::Pin { .. }
             | Command::SkipIds { .. }
+            | Command::ResetTimestamps { .. }
             | Command::CreateCertified { .. }
             | Command::SetVoters { .. }
             | Command::Revoke(_)

@@ -91,6 +91,7 @@ impl<S: Storage> Replica<S> {
                 self.change_catalog(now, |editor| editor.set_policy(&keyspace, policy)).map(Some)
             }
             Command::Pin { keyspace, to } => self.change_catalog(now, |editor| editor.pin(&keyspace, to)).map(Some),
+            Command::ResetTimestamps { force } => self.reset_timestamps(force, now).map(Some),
             Command::SkipIds { keyspace, count } => self.skip_ids(&keyspace, count, now).map(Some),
             Command::SetSizeLimit { keyspace, bytes } => {
                 self.change_catalog(now, |editor| editor.set_size_limit(&keyspace, bytes)).map(Some)

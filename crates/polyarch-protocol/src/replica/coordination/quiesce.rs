@@ -66,7 +66,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn follow_quiesces(&mut self, before: &Catalog, after: &Catalog) {
-        let now_ms = self.writes.wall_ms();
+        let now_ms = self.writes.latest_ms();
         let only_in = |one: &Catalog, other: &Catalog| -> Vec<(Option<String>, u64)> {
             let quiesces = one.schema().quiesces().iter();
             let only =
@@ -87,6 +87,6 @@ impl<S: Storage> Replica<S> {
             QuiesceView::new(*gtid, held.keyspace.map(|id| self.catalog.name_of(id)), held.until_ms)
         };
         let exists = |held: &Quiesce| held.keyspace.is_none_or(|id| self.catalog.kind(id).is_some());
-        quiesces.filter(|(_, held)| held.until_ms > self.writes.wall_ms() && exists(held)).map(view).collect()
+        quiesces.filter(|(_, held)| held.until_ms > self.writes.latest_ms() && exists(held)).map(view).collect()
     }
 }

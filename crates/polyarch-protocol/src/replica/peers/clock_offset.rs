@@ -62,6 +62,12 @@ impl ClockOffset {
         self.estimate.map(|estimate| 0.clamp(estimate.min_ms, estimate.max_ms))
     }
 
+    /// [`Self::proven_ms`], if all of its measurement was made since this monotonic time.
+    pub(in crate::replica) fn proven_since(&self, mono_ms: u64) -> Option<i64> {
+        let Estimate { min_ms, max_ms, made_ms, .. } = self.estimate?;
+        self.proven_ms().filter(|_| made_ms.saturating_sub(max_ms.abs_diff(min_ms)) >= mono_ms)
+    }
+
     /// The best estimate, if the offset is certain to exceed the limit.
     pub(in crate::replica) fn beyond(&self, offset_ms_max: u64) -> Option<i64> {
         self.likely_ms().filter(|_| self.proven_ms().is_some_and(|proven| proven.unsigned_abs() > offset_ms_max))

@@ -114,6 +114,16 @@ impl<S: Storage> Replica<S> {
         }
     }
 
+    /// The deadline of a key, unless it is absent.
+    pub(in crate::replica) fn redis_deadline(
+        &mut self,
+        keyspace: KeyspaceId,
+        key: &[u8],
+    ) -> Result<Option<u64>, Refusal> {
+        let mut transaction = self.redis_transaction(Some(keyspace), 0);
+        transaction.with(self.records_of(keyspace, &mut Usage::default()), |database| database.deadline(key))
+    }
+
     fn summary(&mut self, keyspace: KeyspaceId, key: &Bytes) -> Result<Summary, Refusal> {
         let mut transaction = self.redis_transaction(Some(keyspace), 0);
         transaction.with(self.records_of(keyspace, &mut Usage::default()), |database| database.summary(key))

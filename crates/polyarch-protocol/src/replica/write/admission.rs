@@ -61,7 +61,8 @@ impl Admission<'_> {
 
     /// Like `check_change` for a certified keyspace, whose write sets arrive from the voter.
     pub(in crate::replica) fn check_certified_change(&self, only_deletes: bool) -> Result<(), Refusal> {
-        self.check_change(only_deletes && !self.standing.is_too_full_to_certify)
+        self.check_change(only_deletes && !self.standing.is_too_full_to_certify)?;
+        self.clock.refusal().map_or(Ok(()), Err)
     }
 
     /// Whether this node can lead the voters. If every disk is full, certified deletes still need a leader.
@@ -125,7 +126,7 @@ impl Admission<'_> {
         if let Some(addresses) = self.twins.filter(|_| !seeded_bug("twins-take-writes")) {
             return Some(Refusal::Twin { addresses: addresses.to_vec() });
         }
-        self.catalog.cluster_keys().sealing().is_none().then_some(Refusal::NotJoined).or_else(|| self.clock.refusal())
+        self.catalog.cluster_keys().sealing().is_none().then_some(Refusal::NotJoined)
     }
 }
 

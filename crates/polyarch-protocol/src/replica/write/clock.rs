@@ -1,16 +1,18 @@
 //! The hybrid logical clock, and the check that this node's wall clock is fit to timestamp writes.
 //!
-//! A timestamp decides only between concurrent writes, in `lww` keyspaces and for settings. A clock that is hours ahead
-//! would win all of those for hours, so a node whose clock is that far ahead of a majority of the members rejects
-//! writes. (Rejected: quarantining the feeds of a server whose timestamps are ahead. All dependent write sets would
-//! stall too, and soon the cluster would.)
+//! A timestamp decides only between concurrent writes, in `lww` keyspaces and for settings. Causality needs no clock,
+//! so a node follows the timestamps of others only as far as correct clocks can differ. Otherwise one fast clock would
+//! freeze all timestamps at its value. (Rejected: quarantining the feeds of a server whose timestamps are ahead. All
+//! dependent write sets would stall too, and soon the cluster would.)
 
 use std::collections::BTreeSet;
 
 use polyarch_crdt::{Hlc, HlcClock, Observed, Origin, expiry, seeded_bug};
 
+use super::time::Time;
 use crate::api::Refusal;
 use crate::api::event::Event;
+use crate::cluster::catalog::Catalog;
 use crate::frontier::Frontier;
 use crate::model::write_set::WriteSet;
 use crate::replica::{Now, ReplicaConfig};
@@ -19,15 +21,18 @@ use crate::replica::{Now, ReplicaConfig};
 #[derive(Debug)]
 pub(super) struct Clock {
     hlc: HlcClock,
-    /// The wall clock as [`expiry::clock`] follows it.
+    pub(super) time: Time,
+    /// The time as [`expiry::clock`] follows it.
     wall_ms: u64,
-    /// The wall clock of the last input.
-    system_ms: u64,
+    /// The time of the last input.
+    exact_ms: u64,
     /// The monotonic clock of the last input.
     mono_ms: u64,
     ahead: Option<ClockAhead>,
     /// Origins for which a timestamp far in the future was reported.
     reported_ahead: BTreeSet<Origin>,
+    /// The names of the active alarms that were logged.
+    logged: Vec<&'static str>,
 }
 
 /// This node's clock is far ahead of a majority.
@@ -40,29 +45,44 @@ struct ClockAhead {
 }
 
 impl Clock {
-    pub(super) fn new(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Self {
-        Self {
-            hlc: recovered_clock(frontier, Hlc::default(), config, now),
+    pub(super) fn new(frontier: &Frontier, catalog: &Catalog, config: &ReplicaConfig, now: Now) -> Self {
+        let suspect = catalog.clocks().suspect.get(&config.server_id).copied();
+        let mut clock = Self {
+            hlc: recovered_clock(frontier, Hlc::default(), config, now.wall_ms),
+            time: Time::new(config.coordination.corrects_time, suspect, now),
             wall_ms: now.wall_ms,
-            system_ms: now.wall_ms,
+            exact_ms: now.wall_ms,
             mono_ms: now.mono_ms,
             ahead: None,
             reported_ahead: BTreeSet::new(),
-        }
+            logged: Vec::new(),
+        };
+        clock.note_time(now);
+        clock
+    }
+
+    /// The greatest timestamp that was issued or merged.
+    pub(super) fn last(&self) -> Hlc {
+        self.hlc.last()
+    }
+
+    pub(super) fn restart_after(&mut self, last: Hlc) {
+        self.hlc = HlcClock::starting_after(last);
     }
 
     pub(super) fn next_timestamp(&mut self, now: Now) -> Hlc {
-        self.hlc.tick(now.wall_ms)
+        self.hlc.tick(self.time.at(now))
     }
 
     pub(super) fn next_timestamp_min(&self) -> Hlc {
-        self.hlc.clone().tick(self.system_ms)
+        self.hlc.clone().tick(self.exact_ms)
     }
 
     pub(super) fn note_time(&mut self, now: Now) {
-        self.system_ms = now.wall_ms;
+        self.time.follow(now, self.hlc.last());
+        self.exact_ms = self.time.at(now);
         self.mono_ms = now.mono_ms;
-        self.wall_ms = expiry::clock(self.wall_ms, now.wall_ms);
+        self.wall_ms = expiry::clock(self.wall_ms, self.exact_ms);
     }
 
     pub(super) fn wall_ms(&self) -> u64 {
@@ -77,31 +97,55 @@ impl Clock {
     /// that is too far ahead.
     pub(super) fn observe(&mut self, write_set: &WriteSet, config: &ReplicaConfig, now: Now) -> Option<Event> {
         let timestamp = if seeded_bug("hlc-not-merged") { Hlc::default() } else { write_set.hlc };
-        let event = match self.hlc.observe(timestamp, now.wall_ms, config.timings.hlc_ahead_max_ms) {
-            Observed::TooFarAhead { ahead_ms } if self.reported_ahead.insert(write_set.dot.origin) => {
+        let event = match self.hlc.observe(timestamp, self.time.at(now), lead_ms_max(config)) {
+            Observed::TooFarAhead { ahead_ms }
+                if ahead_ms > config.timings.hlc_ahead_max_ms && self.reported_ahead.insert(write_set.dot.origin) =>
+            {
                 Some(Event::StampAhead { dot: write_set.dot, hlc: write_set.hlc, ahead_ms })
             }
             Observed::Merged | Observed::TooFarAhead { .. } => None,
         };
         if write_set.dot.origin.server_id == config.server_id {
-            // A server's timestamps only increase, across all its processes.
+            // A server's timestamps only increase, across all its processes, until an operator resets them.
             self.hlc.rise_above(write_set.hlc);
+            if write_set.resets_timestamps() {
+                self.restart_after(write_set.hlc);
+            }
         }
         event
     }
 
     /// Advances the clock to the frontier of an installed snapshot.
     pub(super) fn recover(&mut self, frontier: &Frontier, config: &ReplicaConfig, now: Now) {
-        self.hlc = recovered_clock(frontier, self.hlc.last(), config, now);
+        self.hlc = recovered_clock(frontier, self.hlc.last(), config, self.time.at(now));
+    }
+
+    pub(super) fn alarms(&self, config: &ReplicaConfig, now: Now) -> Vec<Event> {
+        [self.alarm(), self.time.alarm(now), self.stamps_alarm(config, now)].into_iter().flatten().collect()
+    }
+
+    /// The alarms that have begun since the last call, except the one that [`Self::compare`] returns.
+    pub(super) fn new_alarms(&mut self, config: &ReplicaConfig, now: Now) -> Vec<Event> {
+        let mut active: Vec<Event> = self.time.alarm(now).into_iter().chain(self.stamps_alarm(config, now)).collect();
+        let logged = std::mem::replace(&mut self.logged, active.iter().map(Event::name).collect());
+        active.retain(|alarm| !logged.contains(&alarm.name()));
+        active
+    }
+
+    /// The alarm for timestamps that other nodes do not follow, so that this node wins against later writes.
+    pub(super) fn stamps_alarm(&self, config: &ReplicaConfig, now: Now) -> Option<Event> {
+        let hlc = self.hlc.last();
+        let ahead_ms = hlc.millis().saturating_sub(self.time.at(now));
+        (ahead_ms > lead_ms_max(config)).then_some(Event::OwnStampsAhead { hlc, ahead_ms })
     }
 
     /// The alarm for a clock that is far ahead.
-    pub(super) fn alarm(&self) -> Option<Event> {
+    fn alarm(&self) -> Option<Event> {
         let ClockAhead { ahead_ms, of } = self.ahead.clone()?;
         Some(Event::ClockAhead { ahead_ms, of })
     }
 
-    /// The error for writes while this node's clock is far ahead.
+    /// The error for certified writes while this node's clock is far ahead.
     pub(super) fn refusal(&self) -> Option<Refusal> {
         let ClockAhead { ahead_ms, of } = self.ahead.clone()?;
         Some(Refusal::ClockAhead { ahead_ms, of })
@@ -143,21 +187,19 @@ impl Clock {
         if self.ahead.as_ref().is_some_and(|ahead| ahead.of.is_empty() || ahead.ahead_ms == 0) {
             return Err("writes are rejected for a clock that is ahead of no member");
         }
-        Ok(())
+        self.time.validate()
     }
 }
 
-/// The alarm for a clock that was ahead earlier, so that this server must continue from timestamps in the future.
-pub(in crate::replica) fn stamps_alarm(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Option<Event> {
-    let hlc = frontier.greatest_stamp(config.server_id);
-    let ahead_ms = hlc.millis().saturating_sub(now.wall_ms);
-    (ahead_ms > config.timings.hlc_ahead_max_ms).then_some(Event::OwnStampsAhead { hlc, ahead_ms })
+/// How far a timestamp may be ahead of the time, and still advance this node's timestamps.
+fn lead_ms_max(config: &ReplicaConfig) -> u64 {
+    config.timings.hlc_ahead_max_ms.min(2 * config.timings.clock_offset_max_ms)
 }
 
 /// The clock after a recovery or a snapshot merge, which is also after `last`. It continues after the greatest
 /// timestamp of its own server, however far ahead, so that no timestamp is issued twice. The timestamps of other
 /// servers are merged as if they arrived now.
-fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now: Now) -> HlcClock {
+fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now_ms: u64) -> HlcClock {
     let mut clock = if seeded_bug("own-stamps-forgotten") {
         HlcClock::starting_after(last)
     } else {
@@ -165,7 +207,7 @@ fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now: 
     };
     for timestamp in frontier.stamps().chain([frontier.hlc]) {
         // A timestamp that is too far ahead was reported when it arrived.
-        let _ = clock.observe(timestamp, now.wall_ms, config.timings.hlc_ahead_max_ms);
+        let _ = clock.observe(timestamp, now_ms, lead_ms_max(config));
     }
     clock
 }
@@ -180,9 +222,9 @@ mod tests {
     const DAY_MS: u64 = 86_400_000;
 
     #[test]
-    fn writes_are_rejected_while_a_majority_of_the_members_is_far_behind() {
+    fn certified_writes_are_rejected_while_a_majority_of_the_members_is_far_behind() {
         let node = Node::new(&[]);
-        let mut clock = Clock::new(&node.frontier, &node.config, NOW);
+        let mut clock = Clock::new(&node.frontier, &node.catalog, &node.config, NOW);
         let compare = |clock: &mut Clock, behind: &[u32]| {
             let offsets_ms = behind.iter().map(|server_id| (*server_id, -i64::try_from(DAY_MS).unwrap()));
             clock.compare(node.catalog.present(), offsets_ms, &node.config)
@@ -199,7 +241,7 @@ mod tests {
     #[test]
     fn a_timestamp_far_ahead_is_reported_once_and_not_followed() {
         let node = Node::new(&[]);
-        let mut clock = Clock::new(&node.frontier, &node.config, NOW);
+        let mut clock = Clock::new(&node.frontier, &node.catalog, &node.config, NOW);
         let hlc = Hlc::new(NOW.wall_ms + DAY_MS, 0);
         let dependencies = Dependencies::Changed(Default::default());
         let write_set = WriteSet { dot: dot(2), hlc, dependencies, changes: Vec::new() };
@@ -212,9 +254,9 @@ mod tests {
     fn a_restart_with_an_earlier_clock_continues_after_the_own_timestamps() {
         let node = Node::new(&[]);
         let earlier = Now { wall_ms: NOW.wall_ms - DAY_MS, mono_ms: 0 };
-        let mut clock = Clock::new(&node.frontier, &node.config, earlier);
+        let mut clock = Clock::new(&node.frontier, &node.catalog, &node.config, earlier);
         assert!(clock.next_timestamp(earlier) > node.frontier.greatest_stamp(1));
-        assert!(stamps_alarm(&node.frontier, &node.config, earlier).is_some());
-        assert_eq!(stamps_alarm(&node.frontier, &node.config, NOW), None);
+        assert!(clock.stamps_alarm(&node.config, earlier).is_some());
+        assert_eq!(clock.stamps_alarm(&node.config, NOW), None);
     }
 }

@@ -138,8 +138,9 @@ impl<S: Storage> IdIssuer<'_, S> {
         let block = self.view.state.id_blocks.reserved.get(&keyspace).copied().filter(|block| block.end >= mark);
         let mut first = block.map_or(if seeded_bug("id-mark-ignored") { 0 } else { mark }, |block| block.next);
         let (ids, block_end): (Option<Vec<u64>>, u64) = if request.is_snowflake {
-            first = first.max(snowflake_index(now.wall_ms));
-            let ahead = snowflake_index(now.wall_ms.saturating_add(SNOWFLAKE_BLOCK_MS));
+            let now_ms = self.view.state.time().at(now);
+            first = first.max(snowflake_index(now_ms));
+            let ahead = snowflake_index(now_ms.saturating_add(SNOWFLAKE_BLOCK_MS));
             let ids = (0..count).map(|offset| snowflake_id(server_id, first.checked_add(offset)?));
             (ids.collect(), ahead.max(first.saturating_add(BLOCK_IDS_MAX)))
         } else {

@@ -11,11 +11,11 @@
 //! | [`catalog::CatalogEditor`] | the changes of an administrator's command |
 //! | [`epoch::Sequencer`] | the GTID and the dependencies of a write set |
 //!
-//! Only [`steps`] has the whole replica, and carries the decisions out.
+//! Only [`steps`] and the steps of [`time`] have the whole replica, and carry the decisions out.
 
 mod admission;
 pub(super) mod catalog;
-pub(super) mod clock;
+mod clock;
 pub(super) mod edits;
 mod epoch;
 #[cfg(test)]
@@ -26,11 +26,13 @@ pub(super) mod saved_reads;
 pub(super) mod sizes;
 mod staged;
 mod steps;
+mod time;
 pub(super) mod view;
 
 use polyarch_crdt::{Dot, Hlc, Origin};
 
 use crate::api::event::Event;
+use crate::cluster::catalog::Catalog;
 use crate::frontier::Frontier;
 use crate::model::write_set::WriteSet;
 use crate::replica::{Now, ReplicaConfig};
@@ -47,8 +49,12 @@ pub(super) struct WritePath {
 }
 
 impl WritePath {
-    pub(super) fn new(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Self {
-        Self { clock: Clock::new(frontier, config, now), epochs: Epochs::default(), id_blocks: Blocks::default() }
+    pub(super) fn new(frontier: &Frontier, catalog: &Catalog, config: &ReplicaConfig, now: Now) -> Self {
+        Self {
+            clock: Clock::new(frontier, catalog, config, now),
+            epochs: Epochs::default(),
+            id_blocks: Blocks::default(),
+        }
     }
 
     /// Abandons the reserved ids of this process, which may have been issued before it was reverted.
@@ -69,7 +75,16 @@ impl WritePath {
         self.clock.note_time(now);
     }
 
-    /// The time by which values expire and quiesces end.
+    pub(super) fn time(&self) -> &time::Time {
+        &self.clock.time
+    }
+
+    /// The time by which quiesces end. A clock that has fallen back must not revive an old one.
+    pub(super) fn latest_ms(&self) -> u64 {
+        self.wall_ms().max(self.time().presumed_ms(self.mono_ms()).unwrap_or(0))
+    }
+
+    /// The time by which values expire.
     pub(super) fn wall_ms(&self) -> u64 {
         self.clock.wall_ms()
     }
@@ -88,8 +103,8 @@ impl WritePath {
         self.clock.recover(frontier, config, now);
     }
 
-    pub(super) fn clock_alarm(&self) -> Option<Event> {
-        self.clock.alarm()
+    pub(super) fn clock_alarms(&self, config: &ReplicaConfig, now: Now) -> Vec<Event> {
+        self.clock.alarms(config, now)
     }
 
     /// The origin of this process's open epoch, if there is one.

@@ -68,7 +68,7 @@ impl Receipt {
                 return Err(Refusal::AlreadySaved);
             }
             changes.push(record(saved_reads::key_by_id(read), value.clone()));
-            changes.push(record(saved_reads::key_by_time(read, view.state.wall_ms()), Bytes::new()));
+            changes.push(record(saved_reads::key_by_time(read, view.state.latest_ms()), Bytes::new()));
         }
         changes.extend(self.key.map(|key| record(key, value)));
         check_wire_count(changes)?;
@@ -143,7 +143,12 @@ impl<S: Storage> Receipts<'_, S> {
     /// Rejects a key whose receipts may have been swept, or would stay too long.
     fn check_receipt_time(&mut self, key: u128, is_retry: bool, now: Now) -> Result<(), Refusal> {
         let floor_ms = self.floor_ms()?;
-        let is_ahead = key_ms(key) > now.wall_ms.saturating_add(RECEIPT_MS);
+        let time = self.view.state.time();
+        // The client may share this node's wrong clock. No earlier attempt of such a key can have been swept.
+        if time.distrusts_clock() && !is_retry && key_ms(key).abs_diff(now.wall_ms) <= RECEIPT_MS {
+            return Ok(());
+        }
+        let is_ahead = !time.is_suspect() && key_ms(key) > time.at(now).saturating_add(RECEIPT_MS);
         let is_too_old = key_ms(key) <= floor_ms
             && (is_ahead || !self.is_valid_below_floor(key, floor_ms, now))
             && !seeded_bug("receipt-floor-ignored");

@@ -257,6 +257,11 @@ impl<S: Storage> Replica<S> {
         if !action.directives().any(|directive| directive == Directive::Convert { is_forced: false }) {
             return Ok(());
         }
+        self.check_all_reachable()
+    }
+
+    /// Checks that every member that accepts writes is reachable.
+    pub(super) fn check_all_reachable(&self) -> Result<(), Refusal> {
         let own = self.config.server_id;
         let writing =
             self.catalog.members().filter(|member| member.status.takes_writes()).map(|member| member.server_id);

@@ -114,3 +114,13 @@ fn the_overview_of_a_large_star_names_only_the_spoke_that_is_cut_off() {
     statuses[6].applied.push(Dot::new(Origin::new(7, 1), 1));
     assert!(verdict(&statuses, &[], &[]).ends_with("not converged yet; 1-6, 8-256 are equal"));
 }
+
+#[test]
+fn a_feed_that_cannot_receive_its_member_s_writes_is_not_up_to_date() {
+    let mut hub = star(1);
+    hub.peers[0].reachable = false;
+    hub.feeds[1].from = None;
+    let lines = replication_lines(&hub, false);
+    assert!(lines[255..257].iter().all(|line| line.ends_with("not receiving")), "{lines:?}");
+    assert!(lines[257].ends_with("up to date"));
+}

@@ -416,7 +416,14 @@ impl Sweeper<'_> {
             if is_complete { self.wall_ms + HORIZON_MS + HORIZON_PER_BARRIER_MS * duration_ms } else { u64::MAX };
         let alone_ms = self.state.unlinked_ms.map_or(0, |(since_ms, last_ms)| last_ms - since_ms);
         let is_trusted = reports.len() > 1 || alone_ms >= grace_ms;
-        let expired_by_ms = if is_trusted { clock_ms.saturating_sub(grace_ms) } else { 0 };
+        let mut expired_by_ms = if is_trusted { clock_ms.saturating_sub(grace_ms) } else { 0 };
+        // A member with a suspect clock will extend its deadlines, however long ago they seem to have passed.
+        for (server_id, suspect) in &self.catalog.clocks().suspect {
+            let is_awaited = self.catalog.member(*server_id).is_some_and(|member| !member.status.has_left());
+            if is_awaited && !reports.iter().any(|report| report.server_id == *server_id) {
+                expired_by_ms = expired_by_ms.min(suspect.clock_ms);
+            }
+        }
         self.state.horizon = Some(Horizon { clock_ms, expired_by_ms, until_ms, is_complete });
         if let Some(job) = &mut self.state.job {
             job.wait = None;

@@ -81,7 +81,7 @@ impl<S: Storage> Replica<S> {
         }
         let mut keys = changed_keys(&write_set.changes);
         for ((keyspace, key), changed) in &mut keys {
-            changed.before = self.key_state(*keyspace, key, now.wall_ms);
+            changed.before = self.key_state(*keyspace, key, self.writes.time().at(now));
         }
         Some(keys)
     }
@@ -92,7 +92,7 @@ impl<S: Storage> Replica<S> {
         let mut transitions = BTreeMap::new();
         for (place, mut changed) in keys {
             let Some(database) = self.database_of(place.0) else { continue };
-            changed.after = self.key_state(place.0, &place.1, now.wall_ms);
+            changed.after = self.key_state(place.0, &place.1, self.writes.time().at(now));
             // A timestamp can be far ahead of its writer's clock.
             let written_ms = write_set.hlc.millis().min(self.database_time_ms(place.0, now));
             let times = Times { announced_ms: self.announced_time_ms(place.0, now), written_ms };
@@ -121,7 +121,9 @@ impl<S: Storage> Replica<S> {
     }
 
     fn database_time_ms(&self, keyspace: KeyspaceId, now: Now) -> u64 {
-        self.voters_time_ms(now).filter(|_| self.catalog.certification().certifies(keyspace)).unwrap_or(now.wall_ms)
+        self.voters_time_ms(now)
+            .filter(|_| self.catalog.certification().certifies(keyspace))
+            .unwrap_or(self.writes.time().at(now))
     }
 
     /// A head that cannot be read counts as absent, because a notification must not fail a write.
