@@ -39,6 +39,7 @@ pub mod salvage_is_applied;
 pub mod session_never_goes_back;
 pub mod snapshots_are_needed;
 pub mod snapshots_can_be_joined;
+pub mod sound_sites_keep_working;
 pub mod stamps_follow_causality;
 pub mod supersedes_what_was_shown;
 pub mod traffic_is_proportional;

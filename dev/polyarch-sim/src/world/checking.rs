@@ -32,7 +32,8 @@ impl World {
             ends,
             sessions: self.sessions_awaiting(),
             destroyed: self.destroyed(),
-            clocks_agree: !self.clocks_were_far_off,
+            clocks_agree: !self.clocks_were_far_off
+                && self.scenario.clock_offset_ms + self.scenario.clock_step_ms <= super::faults::CLOCK_OFF_MAX_MS,
         })
     }
 

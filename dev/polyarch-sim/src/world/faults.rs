@@ -11,8 +11,8 @@ use crate::scenario::LogRemoval;
 /// Faults stop at this multiple of the scenario's number, so that the clients can finish.
 const FAULTS_MAX_FACTOR: usize = 8;
 
-/// The clock offset beyond which a timestamp may not follow one from another node. It is half of what nodes accept.
-const CLOCK_OFF_MAX_MS: u64 = 1_800_000;
+/// The clock offset beyond which a timestamp may not follow one from another node. It is half of what nodes follow.
+pub(super) const CLOCK_OFF_MAX_MS: u64 = 500;
 
 /// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +77,8 @@ pub(super) struct Armed {
     pub(super) disk_was_full: bool,
     /// The disk is full, and the process has not run out of space yet.
     pub(super) fills: bool,
+    /// While syncs do not return, for how many milliseconds one has not.
+    pub(super) hangs_ms: Option<u64>,
     /// A disk failure was injected during the current process.
     pub(super) disk_fails: bool,
     /// The state store rolled back and has had no checkpoint since.
@@ -429,6 +431,7 @@ impl World {
                 self.lasts(Lasting::ClockStrobe(at));
             }
             _ => {
+                self.clocks_were_far_off = true;
                 clock.frozen_ms = Some(clock.read(now_us));
                 self.lasts(Lasting::ClockFreeze(at));
             }

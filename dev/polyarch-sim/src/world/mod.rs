@@ -3,6 +3,7 @@
 //! Events happen in the order of their times, and simultaneous events in the order in which they were scheduled.
 //! Everything else is generated from the seed, so the seed determines the run.
 
+mod bad_days;
 mod bottleneck;
 mod checking;
 mod clients;
@@ -81,6 +82,8 @@ const CONVERGENCE_BOUND_MS: u64 = 30_000;
 const CONVERGENCE_BY_SNAPSHOTS_BOUND_MS: u64 = 60_000;
 /// The virtual time after which a run counts as endless.
 const RUN_MAX_US: u64 = 900_000_000;
+/// The longest time until a sound member relays again.
+const PROBATION_MAX_US: u64 = 80_000_000;
 /// How long all nodes must stay equal and linked as planned to count as converged.
 const REST_US: u64 = 1_000_000;
 
@@ -245,6 +248,9 @@ pub struct World {
     meter: Option<Meter>,
     /// Only in the run of a [`Star`](crate::star::Star).
     hubs: Option<star::Hubs>,
+    has_bad_days: bool,
+    /// Whether a member has ever asked the others to replicate around it.
+    has_bypassed: bool,
     report: Report,
     requests_made: u64,
     document_reads: documents::Reads,
@@ -440,6 +446,8 @@ impl World {
             operators: Operators::default(),
             meter: None,
             hubs: None,
+            has_bad_days: false,
+            has_bypassed: false,
             requests_made: 0,
             document_reads: documents::Reads::default(),
             fetches_made: 0,
@@ -678,7 +686,9 @@ impl World {
             self.phase = Phase::Done;
             return Ok(());
         }
-        if self.now_us < until_us {
+        // A member that could not relay gets its place back later, but that must not delay the data.
+        let probation_us = if are_equal && self.has_bypassed { PROBATION_MAX_US } else { 0 };
+        if self.now_us < until_us + probation_us {
             self.phase = Phase::Liveness { until_us, rest_since_us };
             return Ok(());
         }

@@ -133,6 +133,9 @@ impl World {
             coordination: match (&self.scenario.coordination, &self.scenario.ownership) {
                 (Some(settings), _) => settings.config.clone(),
                 (_, Some(settings)) => self.with_confirmation(at, &settings.config),
+                _ if self.has_bad_days => {
+                    CoordinationConfig { confirms_early: true, corrects_time: true, ..Default::default() }
+                }
                 _ if self.hubs.is_some() => CoordinationConfig { confirms_early: true, ..Default::default() },
                 _ if let Some(config) = &self.scenario.rules => config.clone(),
                 _ => self.scenario.redis.as_ref().map(|settings| settings.config.clone()).unwrap_or_default(),
@@ -232,7 +235,7 @@ impl World {
     }
 
     pub(super) fn sync_done(&mut self, at: usize, boot: u64) -> Checked {
-        if let Some(left_us) = self.pause_left(at) {
+        if let Some(left_us) = self.pause_left(at).or_else(|| self.hang(at)) {
             self.after(left_us, Event::Synced { at, boot });
             return Ok(());
         }
@@ -462,8 +465,11 @@ impl World {
         }
         let applied =
             history.order().iter().filter(|other| other.dot != written.dot).map(|other| (other.dot, other.hlc));
-        let ahead_max_ms = Timings::default().hlc_ahead_max_ms;
-        let merged_max_ms = node.clock.least_ms.saturating_add(ahead_max_ms);
+        let ahead_max_ms = 2 * Timings::default().clock_offset_max_ms;
+        // Such a node can have the time of another.
+        let sources = if self.has_bad_days { &self.nodes[..] } else { std::slice::from_ref(node) };
+        let least_ms = sources.iter().map(|node| node.clock.least_ms).min().unwrap_or(0);
+        let merged_max_ms = least_ms.saturating_add(ahead_max_ms);
         stamps_follow_causality::check(written.dot, written.hlc, applied, merged_max_ms)
     }
 
@@ -616,6 +622,7 @@ impl World {
                     polyarch_protocol::Event::DiskFull { .. } if std::mem::take(&mut self.armed[at].fills) => {
                         self.count_fault(Fault::DiskFull);
                     }
+                    polyarch_protocol::Event::RelayPaused { .. } => self.has_bypassed = true,
                     polyarch_protocol::Event::StorageFailed { reason } => {
                         self.unless_history_only(full_disk_is_survived::check(
                             server_id,
@@ -649,6 +656,7 @@ impl World {
     fn clocks_may_seem_off(&self) -> bool {
         let faults = [Fault::ClockAhead, Fault::ClockBack, Fault::ClockStrobe, Fault::ClockFreeze];
         2 * self.scenario.clock_offset_ms + self.scenario.clock_step_ms > Timings::default().clock_offset_max_ms
+            || self.has_bad_days
             || faults.iter().any(|fault| self.report.faults.contains_key(fault))
             || self.scenario.versions.iter().any(|version| *version < PeerVersion::V3)
             || self.report.outcomes.contains_key(&Outcome::MemberUpgraded)

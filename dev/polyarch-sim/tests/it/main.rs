@@ -1,5 +1,6 @@
 //! Short, seeded runs of each simulator family, and tests of the simulator itself.
 
+mod bad_days;
 mod certified;
 mod commands;
 mod coordination;
