@@ -9,6 +9,7 @@ mod backup;
 mod backup_chains;
 mod backup_mistakes;
 mod backup_stream;
+mod bad_days;
 mod certified;
 mod cli;
 mod client_api;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::UdpSocket;
+use std::time::Duration;
 
 use polyarch::node::StartError;
 use polyarch::{Client, Filter, KeyspaceKind, Node, Profile};
@@ -88,6 +89,27 @@ async fn nodes_join_later_and_find_each_other_after_a_port_is_taken() {
     assert_eq!(visit(&Client::connect(Profile::load(one.join("client.toml")).unwrap()).unwrap()).await, 4);
     let error = first.client().status_of(&second.address().into()).await.unwrap_err();
     assert!(error.to_string().contains("reaches no other node"), "{error}");
+}
+
+#[tokio::test]
+async fn a_laptop_can_cancel_a_join_and_works_away_from_its_network_right_after_the_next() {
+    let directory = tempdir().unwrap();
+    let [one, two] = ["one", "two"].map(|name| directory.path().join(name));
+    let office = Node::open(&one).await.unwrap();
+    let invitation = office.invite(2).unwrap();
+    office.stop().await;
+    let cancelled = tokio::time::timeout(Duration::from_millis(300), Node::join(&two, &invitation)).await;
+    assert!(cancelled.is_err());
+    let office = Node::open(&one).await.unwrap();
+    Node::join(&two, &office.invite(2).unwrap()).await.unwrap().stop().await;
+    office.stop().await;
+
+    // No host has this address, which is reserved for documentation.
+    let away = Node::builder().listen("198.51.100.77:7401".parse().unwrap());
+    assert_fails(away.clone().open(directory.path().join("new")).await, "198.51.100.77");
+    let laptop = away.open(&two).await.unwrap();
+    assert_eq!(visit(&laptop.client()).await, 1);
+    assert!(format!("{:?}", laptop.client().alarms().await.unwrap()).contains("address-missing"));
 }
 
 #[tokio::test]

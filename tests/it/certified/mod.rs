@@ -9,6 +9,6 @@ mod replication;
 mod restarts;
 mod restores;
 mod schema;
-mod slow_disk;
+pub(crate) mod slow_disk;
 mod transactions;
 mod voters;

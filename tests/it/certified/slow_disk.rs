@@ -8,10 +8,10 @@ use crate::ownership::load::Load;
 use crate::support::{eventually, programs};
 
 /// Delays each sync of a process, until it is dropped.
-struct SlowDisk(Child);
+pub(crate) struct SlowDisk(Child);
 
 impl SlowDisk {
-    fn of(pid: u32, delay_ms: u32) -> Self {
+    pub(crate) fn of(pid: u32, delay_ms: u32) -> Self {
         let mut strace = Command::new("strace");
         strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
         strace.args(["-e", &format!("inject=fsync,fdatasync:delay_exit={}", delay_ms * 1_000), "-p", &pid.to_string()]);

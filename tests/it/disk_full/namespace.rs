@@ -33,6 +33,11 @@ pub(crate) fn run_isolated_with(test: &str, environments: &[&[(&str, &str)]], bo
     });
 }
 
+/// Like `run_isolated`, in a network of its own that has only a loopback device. It needs root.
+pub(crate) fn run_in_own_network(test: &str, body: impl FnOnce()) {
+    if std::env::var_os(INSIDE).is_some() { body() } else { run_again(test, &["--net"], &[]) }
+}
+
 fn run_again(test: &str, way: &[&str], environment: &[(&str, &str)]) {
     let executable = std::env::current_exe().expect("a process knows its program");
     let mut again = Command::new("unshare");

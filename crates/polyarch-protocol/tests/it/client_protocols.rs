@@ -414,6 +414,20 @@ fn totals_and_indexes_since_client_protocol_4() {
 }
 
 #[test]
+fn only_client_protocol_6_carries_the_permission_for_random_ids() {
+    let request = |allows_random| {
+        let mut ids = polyarch_protocol::ranges::IdRequest::new("k".into(), 1);
+        ids.allows_random = allows_random;
+        numbered(Request::NextIds(Box::new(ids)).into())
+    };
+    for version in 2..=6 {
+        let frame = ClientCodec::new(version).encode(&request(true));
+        assert_eq!(node(version).decode(&frame).unwrap(), request(version == 6));
+    }
+    assert!(ClientCodec::new(6).encode(&request(true)).ends_with(b"\x15\x01k\0\x01\0\0"));
+}
+
+#[test]
 fn requests_since_client_protocol_3() {
     let requests = exchanges().into_iter().filter(|(name, ..)| *name != "no-size-limit");
     let samples: Vec<_> = requests.map(|(name, request, _)| (name, numbered(request))).collect();

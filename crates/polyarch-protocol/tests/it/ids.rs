@@ -151,3 +151,30 @@ fn a_skip_raises_the_mark_of_every_member() {
     cluster.command(0, Command::SkipIds { keyspace: "l".into(), count: 10 }).expect("there are more");
     assert_eq!([0, 1].map(|at| draw(&mut cluster, at, "l", 1)), [Ok(vec![161]), Ok(vec![162])]);
 }
+
+#[test]
+fn an_insert_gets_unique_ids_after_restarts_in_a_cut_and_small_ones_after_it() {
+    let for_insert = |cluster: &mut Cluster| {
+        let mut request = IdRequest::new("l".into(), 2);
+        request.allows_random = true;
+        request.timeout_ms = TIMEOUT_MS;
+        let request = cluster.nodes[2].submit(Work::Ids(request).into());
+        ids_in(cluster.response(2, request).unwrap())
+    };
+    let mut cluster = Cluster::upgraded(3);
+    assert_eq!(for_insert(&mut cluster), [3, 19]);
+    cluster.isolate(&[2]);
+    let image = cluster.nodes[2].applied();
+    let mut ids = BTreeSet::new();
+    for _ in 0..3 {
+        cluster.nodes[2].now.wall_ms = 0;
+        cluster.crash(2);
+        ids.extend([for_insert(&mut cluster), for_insert(&mut cluster)].concat());
+        assert_eq!(cluster.nodes[2].applied(), image, "each process starts from the same disk and clock");
+    }
+    assert!(ids.len() == 12 && ids.iter().all(|id| (1 << 62..1 << 63).contains(id)), "{ids:?}");
+    assert!(!cluster.nodes[2].alarms().contains(&"unconfirmed"));
+    assert!(matches!(draw(&mut cluster, 2, "l", 1), Err(Refusal::Unconfirmed { .. })));
+    cluster.heal();
+    assert_eq!(for_insert(&mut cluster), [1_600_003, 1_600_019]);
+}
