@@ -34,6 +34,7 @@ struct Shared {
     placement: Option<PlacementName>,
     /// Whether the watchdog closed it.
     has_timed_out: AtomicBool,
+    is_silent: AtomicBool,
     /// A lower bound on its idle timeout, in milliseconds.
     idle_timeout_ms_min: AtomicU64,
     _permit: ConnectionPermit,
@@ -65,6 +66,7 @@ impl Connection {
                 version,
                 placement,
                 has_timed_out,
+                is_silent: AtomicBool::new(false),
                 idle_timeout_ms_min,
                 _permit: permit,
             }),
@@ -185,6 +187,16 @@ impl Connection {
 
     pub(crate) fn idle_timeout_min(&self) -> Duration {
         Duration::from_millis(self.shared.idle_timeout_ms_min.load(Ordering::Relaxed))
+    }
+
+    /// Whether nothing has been received for so long that only a doubled or [raised](Self::extend_idle_timeout) timeout
+    /// keeps the connection open. It can still recover.
+    pub fn is_silent(&self) -> bool {
+        self.shared.is_silent.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_silent(&self, is_silent: bool) {
+        self.shared.is_silent.store(is_silent, Ordering::Relaxed);
     }
 
     /// The current estimate of the round-trip time, queueing included.

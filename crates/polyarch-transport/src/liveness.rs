@@ -3,7 +3,8 @@
 //! QUIC's idle timeout is fixed in the handshake, before anything is known about the path. It is therefore set to an
 //! upper bound, and a watchdog closes the connection earlier: after the configured timeout on a LAN, and after a
 //! multiple of the round-trip time on a longer path. Outside a LAN the timeout also doubles for each connection to the
-//! same peer that timed out recently.
+//! same peer that timed out recently, so that a long transfer survives recurring outages. A connection that is open only
+//! because of this doubling is reported as silent, so that its user can look for another path meanwhile.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -72,6 +73,7 @@ pub(crate) async fn watch(connection: WeakConnection, peer: Identity, configured
             flaps.record(&peer, recent.saturating_add(1), Instant::now());
             return connection.time_out();
         }
+        connection.set_silent(silent >= timeout(configured, stats.path.rtt, stats.path.min_rtt, 0));
     }
 }
 

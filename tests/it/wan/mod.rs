@@ -2,6 +2,7 @@
 
 mod certified;
 mod coordination;
+mod flapping;
 mod idle;
 mod interruptions;
 pub(crate) mod links;

@@ -88,6 +88,12 @@ impl LinkTable {
         self.with(link, |handle| replica.set_round_trip(link, handle.connection.round_trip().as_millis() as u64));
     }
 
+    pub(super) fn note_silence(&self, replica: &mut Replica<DiskStore>) {
+        for (link, handle) in &self.handles {
+            replica.set_silent(*link, handle.connection.is_silent());
+        }
+    }
+
     pub(super) fn signal_routes(&self, replica: &Replica<DiskStore>) {
         self.broker.follow_routes(replica);
         self.router.follow_routes(replica);

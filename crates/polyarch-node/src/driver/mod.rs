@@ -213,6 +213,7 @@ impl Driver {
 
     fn tick(&mut self) {
         self.links.note_round_trips(&mut self.committer.replica);
+        self.links.note_silence(&mut self.committer.replica);
         self.committer.replica.allow_snapshots_when_full(self.checkpoints.allows_snapshot_when_full());
         let began = self.committer.started.elapsed();
         let log_end = self.committer.replica.storage().staged_end();

@@ -37,8 +37,8 @@ pub struct LinkState {
     /// proves nothing. A terminated process may have left several entries, each newer than the last, in parts of the
     /// cluster that become reachable one after the other.
     pub outdates: Option<u128>,
-    /// The members to which it has an established link, sorted and without duplicates. A server that does not relay
-    /// also lists 0, which is no member. Releases before 0.8 forward that mark, and otherwise ignore it.
+    /// The members to which it has an established link that is not silent, sorted and without duplicates. A server that
+    /// does not relay also lists 0, which is no member. Releases before 0.8 forward that mark, and otherwise ignore it.
     pub linked: Vec<u32>,
 }
 

@@ -4,7 +4,7 @@ use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::peer::{PeerMessage, Refuse, RefuseReason};
 use polyarch_protocol::{Input, LinkId};
 
-use crate::support::{Node, foreign};
+use crate::support::{Cluster, Node, foreign};
 
 const STALL_MS: u64 = 1_000;
 const TWO: Origin = Origin::new(2, 9);
@@ -48,6 +48,27 @@ fn a_group_that_arrives_slowly_is_not_requested_again() {
     }
     assert_eq!(node.applied().seq(TWO), 2);
     assert_eq!((node.subscribes_sent(2), node.subscribes_sent(3)), (1, 0));
+}
+
+#[test]
+fn a_silent_link_is_bypassed_but_stays_open() {
+    for deaf in [0, 1] {
+        let mut cluster = Cluster::of(3);
+        let spokes = [cluster.link(0, 1), cluster.link(0, 2)];
+        cluster.nodes[0].set_topology("star:1").expect("it serves all");
+        cluster.run_ms(2_000);
+
+        cluster.nodes[deaf].replica.set_silent(spokes[0], true);
+        cluster.live_ms(1_000);
+        let with_detour = cluster.linked();
+        assert_eq!(with_detour.len(), 3);
+        cluster.live_ms(10_000);
+        assert_eq!(cluster.linked(), with_detour);
+
+        cluster.nodes[deaf].replica.set_silent(spokes[0], false);
+        cluster.live_ms(5_000);
+        assert_eq!(cluster.linked(), spokes);
+    }
 }
 
 #[test]

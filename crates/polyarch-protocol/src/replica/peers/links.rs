@@ -27,6 +27,13 @@ impl Peers {
         std::mem::take(&mut self.links_due)
     }
 
+    pub(super) fn set_silent(&mut self, link: LinkId, is_silent: bool) {
+        if let Some(session) = self.sessions.get_mut(&link) {
+            self.silence_changed |= session.is_silent != is_silent;
+            session.is_silent = is_silent;
+        }
+    }
+
     /// Computes the distances again if link states have changed. Returns whether they have.
     pub(super) fn update_distances(&mut self) -> bool {
         let is_outdated = self.distances_of != self.link_states.changes();
@@ -39,9 +46,10 @@ impl Peers {
 }
 
 impl Linker<'_> {
-    /// Handles a change of the set of sessions.
+    /// Handles a change of the set of sessions, or of their silence.
     pub(super) fn linked_changed(&mut self) {
-        let linked: BTreeSet<u32> = self.state.established().map(|(_, session)| session.server_id).collect();
+        let heard = self.state.established().filter(|(_, session)| !session.is_silent);
+        let linked: BTreeSet<u32> = heard.map(|(_, session)| session.server_id).collect();
         if let Some(own) = self.state.link_states.set_own(&linked) {
             self.flood_link_states(vec![own], None);
         }
@@ -149,6 +157,9 @@ impl Linker<'_> {
 
     /// The link work of each tick.
     pub(super) fn tick(&mut self, now: Now) {
+        if std::mem::take(&mut self.state.silence_changed) {
+            self.linked_changed();
+        }
         self.tick_floods();
         if std::mem::take(&mut self.state.own_outdated) {
             self.flood_link_states(vec![self.state.link_states.own().clone()], None);

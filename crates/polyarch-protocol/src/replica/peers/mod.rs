@@ -71,6 +71,8 @@ pub(super) struct Peers {
     /// For each origin, a seq that this node is missing, and since when that is known.
     lags: BTreeMap<Origin, Lag>,
     link_states: LinkStates,
+    /// Whether a link has fallen silent, or has recovered, since the last tick.
+    silence_changed: bool,
     floods: Floods,
     /// See [`Replica::size_factor`](crate::Replica::size_factor).
     size_factor: u64,
@@ -165,6 +167,7 @@ impl Peers {
             origin_starts: OriginStarts::default(),
             lags: BTreeMap::new(),
             link_states,
+            silence_changed: false,
             floods: Floods::default(),
             size_factor: size_factor(members),
             link_plan: LinkPlan::default(),

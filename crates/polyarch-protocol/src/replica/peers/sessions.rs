@@ -50,6 +50,8 @@ pub(in crate::replica) struct PeerSession {
     /// The write sets of the peer's removal that the peer knows, and after which it was readmitted.
     pub(in crate::replica) outlived: AppliedSet,
     pub(super) pace: Pace,
+    /// Whether the transport has stopped hearing the peer. This node's link state then omits the link.
+    pub(super) is_silent: bool,
     /// The origins that this peer refused to feed, each with the position of the refused subscription.
     pub(super) refused: BTreeMap<Origin, Refused>,
     pub(super) waiting: CausalBuffer,
@@ -90,6 +92,7 @@ impl PeerSession {
             is_extensible: false,
             outlived: AppliedSet::new(),
             pace: Pace::default(),
+            is_silent: false,
             refused: BTreeMap::new(),
             waiting: CausalBuffer::default(),
             serving: BTreeSet::new(),

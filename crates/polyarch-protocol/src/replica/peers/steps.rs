@@ -483,6 +483,12 @@ impl<S: Storage> Replica<S> {
         self.peers.set_round_trip(link, round_trip_ms);
     }
 
+    /// Records whether the transport has stopped hearing the peer of a link that is still open. From the next tick, a
+    /// silent link is left out of the link graph, so that other links are dialled. Its session and transfers remain.
+    pub fn set_silent(&mut self, link: LinkId, is_silent: bool) {
+        self.peers.set_silent(link, is_silent);
+    }
+
     /// The multiple by which a cluster of this size slows its dials and floods: 1 for up to eight members.
     pub fn size_factor(&self) -> u64 {
         self.peers.size_factor

@@ -183,7 +183,14 @@ impl View {
         let unseen = &(&members - &live) | &unrelayed;
         let mut lost = topology.preference(me, &members);
         lost.retain(|id| unseen.contains(id) && !BTreeSet::contains(&neighbours, id));
-        let unneeded = unneeded(input, &kept(&up, &planned));
+        let mut needed = kept(&up, &planned);
+        // A link that its other end does not list may be dead in that direction, so the detour around it stays too.
+        let is_mutual = |edge: &Edge| edge.other(me).is_none_or(|peer| input.states.lists(peer, me));
+        if !up.iter().all(is_mutual) {
+            let mutual: BTreeSet<Edge> = up.iter().copied().filter(is_mutual).collect();
+            needed.extend(kept(&mutual, &planned));
+        }
+        let unneeded = unneeded(input, &needed);
         Self {
             changes: input.states.changes(),
             members,
@@ -395,6 +402,18 @@ mod tests {
         node.see(&[(1, 2), (3, 4), (4, 5), (6, 1), (3, 6), (4, 6), (3, 5)]);
         assert_eq!(node.at(0), (vec![2], vec![]));
         assert_eq!(node.at(3_000), (vec![2], vec![5]), "3-6 comes first and stays");
+    }
+
+    #[test]
+    fn a_detour_is_kept_while_the_hub_does_not_hear_this_node() {
+        let mut node = Node::in_a("star:1");
+        node.see(&[(1, 2), (1, 4), (1, 5), (1, 6), (3, 4)]);
+        let _ = node.states.set_own(&[1, 4].into());
+        node.at(0);
+        assert_eq!(node.at(9_000).1, NOBODY);
+        node.see(&[(1, 2), (1, 3), (1, 4), (1, 5), (1, 6), (3, 4)]);
+        node.at(10_000);
+        assert_eq!(node.at(13_000).1, [4]);
     }
 
     #[test]
