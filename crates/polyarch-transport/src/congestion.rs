@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quinn::congestion::{ControllerFactory, CubicConfig};
 
+use crate::probing::ProbingFactory;
 use crate::window_cap::CappedBbrFactory;
 
 /// The algorithm that limits what an endpoint sends. The two ends of a connection may use different ones.
@@ -19,9 +20,10 @@ pub enum CongestionControl {
 
 impl CongestionControl {
     pub(crate) fn factory(self) -> Arc<dyn ControllerFactory + Send + Sync> {
-        match self {
+        let inner: Arc<dyn ControllerFactory + Send + Sync> = match self {
             Self::Bbr => Arc::new(CappedBbrFactory),
             Self::Cubic => Arc::new(CubicConfig::default()),
-        }
+        };
+        Arc::new(ProbingFactory(inner))
     }
 }

@@ -47,6 +47,7 @@ mod identity;
 mod liveness;
 mod pem;
 mod placement;
+mod probing;
 mod reloadable;
 mod reset_key;
 mod revocation;
