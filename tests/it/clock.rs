@@ -59,7 +59,7 @@ fn one_command_ends_the_timestamps_of_a_clock_that_was_a_year_ahead() {
     cluster.at(2, "put k price ahead --placement eu").ok();
     restart(&mut cluster, 0);
     assert!(cluster.at(2, "alarms").exits(1).text().contains("polyarch node reset-timestamps"));
-    assert_eq!(cluster.at(1, "log find --key price --until now --json").ok().json_lines().len(), 1);
+    assert_eq!(cluster.at(1, "log find k price --until now --json").ok().json_lines().len(), 1);
 
     cluster.at(1, "node reset-timestamps 2").ok().says("follow its clock again");
     restart(&mut cluster, 0);

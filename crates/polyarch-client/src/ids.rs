@@ -106,9 +106,16 @@ impl Client {
         Ok(self.next_ids(keyspace, scheme, 1).await?[0])
     }
 
-    /// Puts a value under a new id, and returns the id.
+    /// Returns one new id for use as a key. A node that has restarted while it is cut off returns a random number of 19
+    /// digits instead of an error.
     ///
-    /// A node that has restarted while it is cut off uses random numbers of 19 digits instead of its sequence.
+    /// # Errors
+    /// As for [`Client::next_ids`].
+    pub async fn next_key(&self, keyspace: &str, scheme: IdScheme) -> Result<Id, Error> {
+        Ok(self.ids(keyspace, scheme, 1, true).await?[0])
+    }
+
+    /// Puts a value under a [new key](Client::next_key), and returns its id.
     ///
     /// # Errors
     /// [`Refusal::Changed`] if a sequence id is the key of a record that was written in another way:
@@ -121,7 +128,7 @@ impl Client {
     ) -> Result<(Id, Written), Error> {
         // In one session the record depends on the reservation, so every member that has the record has both.
         let session = self.in_session();
-        let id = Self { concern: None, ..session.clone() }.ids(keyspace, scheme, 1, true).await?[0];
+        let id = Self { concern: None, ..session.clone() }.next_key(keyspace, scheme).await?;
         let key = id.to_string();
         if scheme == IdScheme::Sequence
             && let Some(record) = session.get(keyspace, &key).await?

@@ -81,6 +81,9 @@ pub struct ClientCodec {
 }
 
 impl ClientCodec {
+    /// The codec for a node of this release.
+    pub const NEWEST: Self = Self { version: u8::MAX };
+
     /// The codec for a connection of this version.
     pub fn new(version: u8) -> Self {
         Self { version }

@@ -153,7 +153,7 @@ impl LocalConnection {
     #[doc(hidden)]
     pub async fn call_v3_after(&self, request: RequestV3, token: Bytes, wait: Duration) -> Result<ResponseV3, Refusal> {
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        let frame = ClientCodec::new(3).encode(&ClientRequest { id: 0, wait_ms, token: Some(token), request });
+        let frame = ClientCodec::NEWEST.encode(&ClientRequest { id: 0, wait_ms, token: Some(token), request });
         let (caller, response) = oneshot::channel();
         // If the node has stopped, the dropped sender reports that.
         let _ = self.requests.send((self.admit(&frame).await, caller)).await;
@@ -232,6 +232,8 @@ impl LocalConnection {
             Request::Commands(commands) if let (None, Some(bytes)) = (&request.token, admissible_bytes(&commands)) => {
                 edge::incoming_commands(commands, self.client.reserve(bytes).await)
             }
+            // The frozen encoding omits one of its options.
+            Request::NextIds(_) => self.admit(&ClientCodec::NEWEST.encode(&request.map(RequestV3::Frozen))).await,
             _ => self.admit(&request.encode()).await,
         };
         self.enqueue(received).await

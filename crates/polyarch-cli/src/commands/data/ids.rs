@@ -185,7 +185,7 @@ impl Insert {
             let value = value_for(&session, &self.keyspace, value).await?;
             // Not `Client::insert`, so that an error can name the key. The write's concern covers the id's reservation.
             let issuer = session.with_write_concern(WriteConcern::Members(1));
-            let key = issuer.next_id(&self.keyspace, self.scheme.into()).await?.to_string();
+            let key = issuer.next_key(&self.keyspace, self.scheme.into()).await?.to_string();
             if matches!(self.scheme, Scheme::Sequence) && session.get(&self.keyspace, &key).await?.is_some() {
                 let hint = format!("`polyarch id skip {} N` skips ids that existing records use", self.keyspace);
                 return Err(
