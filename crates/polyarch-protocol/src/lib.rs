@@ -37,8 +37,8 @@ pub use polyarch_model::{
     response_size, rules, schema, sequence, sets_prefix, split_element, storage, survey, users, voter,
 };
 pub use replica::{
-    BLOCKED_MS, CoordinationConfig, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS,
-    Replica, ReplicaConfig, RequestTag, Timings, context_scope, size_limit_of,
+    BLOCKED_MS, CoordinationConfig, CorrectedTime, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output,
+    REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings, context_scope, size_limit_of,
 };
 pub use replication::LinkId;
 pub use replication::call;

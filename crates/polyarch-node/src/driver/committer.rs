@@ -85,7 +85,7 @@ impl Committer {
 
     /// Call it when readers see all writes, so that no key expires for them before the extension of its deadline.
     pub(super) fn publish_time(&self) {
-        self.view.set_corrected_time(self.replica.corrected_time_ms(self.now()));
+        self.view.set_corrected_time(self.replica.corrected_time(self.now()));
     }
 
     pub(super) fn now(&self) -> Now {

@@ -13,6 +13,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use polyarch_crdt::{AppliedSet, Dot, Record, SessionToken, expiry};
+use polyarch_protocol::CorrectedTime;
 use polyarch_protocol::LogPosition;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::disk::ShortHistory;
@@ -82,7 +83,7 @@ pub(crate) struct View {
     /// The last result of [`View::expiry_clock`].
     expiry_clock_ms: AtomicU64,
     /// A recent reading of the replica's time, while that distrusts the wall clock.
-    corrected_time: RwLock<Option<(u64, Instant)>>,
+    corrected_time: RwLock<Option<(CorrectedTime, Instant)>>,
     /// A copy from the published catalog, which each write reads.
     routes_writes: AtomicBool,
 }
@@ -140,17 +141,21 @@ impl View {
 
     /// The time by which values are hidden as expired, in Unix milliseconds.
     pub(crate) fn expiry_clock(&self) -> u64 {
-        let wall_ms = match *self.corrected_time.read() {
-            Some((time_ms, read_at)) => time_ms + read_at.elapsed().as_millis() as u64,
+        let wall_ms = match self.corrected_time() {
+            Some(time) => time.now_ms,
             None => SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64,
         };
         let advance = |last_ms| expiry::clock(last_ms, wall_ms);
         advance(self.expiry_clock_ms.update(Ordering::Relaxed, Ordering::Relaxed, advance))
     }
 
-    pub(crate) fn set_corrected_time(&self, time_ms: Option<u64>) {
-        if time_ms.is_some() || self.corrected_time.read().is_some() {
-            *self.corrected_time.write() = time_ms.map(|time_ms| (time_ms, Instant::now()));
+    pub(crate) fn corrected_time(&self) -> Option<CorrectedTime> {
+        self.corrected_time.read().map(|(time, read_at)| time.after(read_at.elapsed().as_millis() as u64))
+    }
+
+    pub(crate) fn set_corrected_time(&self, time: Option<CorrectedTime>) {
+        if time.is_some() || self.corrected_time.read().is_some() {
+            *self.corrected_time.write() = time.map(|time| (time, Instant::now()));
         }
     }
 

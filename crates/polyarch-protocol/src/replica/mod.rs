@@ -60,6 +60,7 @@ use ticks::Ticks;
 use write::WritePath;
 use write::catalog::ranges::ranges_view;
 pub use write::catalog::size_limit::size_limit_of;
+pub use write::time::CorrectedTime;
 pub use write::view::context_scope;
 
 /// One node's state machine over its storage.

@@ -6,17 +6,13 @@ use polyarch_protocol::users::Account;
 use polyarch_transport::PlacementName;
 use serde_json::Value;
 
-use super::JwtError;
 use super::claims::elements;
+use super::{JwtError, TokenClock};
 use crate::config::claim_template::{ClaimTemplate, GrantTemplate};
 use crate::config::jwt::Templates;
 
 /// The start of the name of each JWT's holder. No user or certificate can have a colon in its name.
 pub const JWT_NAME_PREFIX: &str = "jwt:";
-/// How far the issuer's clock may be ahead. An expiry has no leeway, because a client can get a new token.
-const NOT_BEFORE_LEEWAY_MS: u64 = 60_000;
-/// The year 5138. A later expiry is a time in milliseconds.
-const EXPIRY_SECONDS_MAX: f64 = 1e11;
 /// A member accepts a forwarded write only if the name of its client has at most 255 bytes.
 const VALUE_BYTES_MAX: usize = 250;
 
@@ -32,8 +28,8 @@ pub(crate) struct Bearer {
 }
 
 impl Bearer {
-    pub(super) fn of(claims: &Value, templates: &Templates, now_ms: u64) -> Result<Self, JwtError> {
-        let expires_ms = check_times(claims, now_ms)?;
+    pub(super) fn of(claims: &Value, templates: &Templates, clock: TokenClock) -> Result<Self, JwtError> {
+        let expires_ms = clock.check(claims)?;
         let subject = text_of(&claims["sub"], &[]).map_err(|problem| unusable(format!("`sub` {problem}")))?;
         let placement = placement_of(claims, templates)?;
         // With only its own template's separators, team `a.old` of `{team}/` would reach `{team}.old/` of team `a`.
@@ -53,24 +49,6 @@ impl Bearer {
             ignored: expansion.ignored,
         })
     }
-}
-
-/// Returns the expiry, in Unix milliseconds. `iat` is ignored, because it only fails where clocks differ.
-fn check_times(claims: &Value, now_ms: u64) -> Result<u64, JwtError> {
-    let in_ms = |seconds: f64| (seconds * 1e3) as u64;
-    let expiry = claims["exp"].as_f64().filter(|seconds| *seconds < EXPIRY_SECONDS_MAX);
-    let expires_ms = expiry.map(in_ms).ok_or(JwtError::MissingExpiry)?;
-    if expires_ms <= now_ms {
-        return Err(JwtError::Expired { seconds: (now_ms - expires_ms) / 1_000 });
-    }
-    let not_before_ms = match &claims["nbf"] {
-        Value::Null => 0,
-        time => time.as_f64().map(in_ms).ok_or_else(|| unusable("`nbf` is not a number".to_owned()))?,
-    };
-    if not_before_ms > now_ms + NOT_BEFORE_LEEWAY_MS {
-        return Err(JwtError::NotYetValid { seconds: (not_before_ms - now_ms) / 1_000 });
-    }
-    Ok(expires_ms)
 }
 
 fn placement_of(claims: &Value, templates: &Templates) -> Result<Option<PlacementName>, JwtError> {

@@ -3,6 +3,7 @@
 mod backend;
 mod bearer;
 mod claims;
+mod clock;
 mod error;
 mod keys;
 #[cfg(test)]
@@ -24,7 +25,6 @@ use serde_json::Value;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::config::derived::now;
 use crate::config::gateway::GatewayConfig;
 use crate::config::jwt::{JwtConfig, Templates};
 use crate::error::StartError;
@@ -32,6 +32,7 @@ use crate::security::certificates::Certificates;
 pub(crate) use bearer::Bearer;
 pub use bearer::JWT_NAME_PREFIX;
 use claims::{check_audience, check_purpose, check_required};
+pub(crate) use clock::TokenClock;
 pub use error::JwtError;
 use keys::{Key, KeyFile};
 
@@ -81,7 +82,7 @@ impl Verifier {
         Ok(Self { config, templates, file, keys: ArcSwap::from_pointee(keys) })
     }
 
-    pub(crate) fn verify(&self, token: &[u8]) -> Result<Bearer, JwtError> {
+    pub(crate) fn verify(&self, token: &[u8], clock: TokenClock) -> Result<Bearer, JwtError> {
         let set = self.keys.load();
         let hash = blake3::hash(token);
         let is_verified = set.verified.lock().contains(&hash);
@@ -92,7 +93,7 @@ impl Verifier {
             set.remember(hash);
             claims
         };
-        Bearer::of(&claims, &self.templates, now().wall_ms)
+        Bearer::of(&claims, &self.templates, clock)
     }
 
     /// Checks the signature, the issuer, the audience, the purpose and the required claims, and returns the claims.

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::Verifier;
+use super::{TokenClock, Verifier};
 use crate::config::jwt::JwtConfig;
 
 const SECRET: &str = "a secret of at least thirty-two bytes";
@@ -24,7 +24,7 @@ fn verdict_with_header(settings: &str, header: &Value, claims: &Value) -> String
     std::fs::write(file.path(), SECRET).unwrap();
     let verifier = Verifier::new(JwtConfig { secret: Some(file.path().to_owned()), ..config(settings) }).unwrap();
     let token = sign(header, claims);
-    let verify = || match verifier.verify(token.as_bytes()) {
+    let verify = || match verifier.verify(token.as_bytes(), TokenClock::wall()) {
         Ok(bearer) => {
             let prefixes: Vec<&[u8]> = bearer.account.grants.iter().map(|grant| &grant.prefix[..]).collect();
             String::from_utf8(prefixes.join(&b' ')).unwrap()

@@ -7,7 +7,7 @@ use super::Connector;
 use crate::config::gateway::Gateway;
 use crate::host::memory::host_bytes;
 use crate::security::audit::{Category, Source};
-use crate::security::jwt::JwtError;
+use crate::security::jwt::{JwtError, TokenClock};
 use crate::service::access::passwords::AuthError;
 use crate::service::access::principal::{Credential, Principal};
 
@@ -21,7 +21,8 @@ impl Connector {
     pub fn log_in_with_jwt(&self, token: &[u8], from: IpAddr) -> Result<Principal, AuthError> {
         let source = Source::remote(Some(Gateway::Http.as_str()), from);
         let verifier = self.shared.jwt.as_ref().ok_or(JwtError::Disabled);
-        let verified = verifier.and_then(|verifier| verifier.verify(token));
+        let clock = self.scope.service.upgrade().map_or_else(TokenClock::wall, |service| TokenClock::of(&service.view));
+        let verified = verifier.and_then(|verifier| verifier.verify(token, clock));
         let bearer = verified.inspect_err(|error| self.record_rejected_jwt(error, source)).map_err(AuthError::Jwt)?;
         if self.scope.root_catalog.borrow().schema().blocked().contains(&bearer.name) {
             return Err(AuthError::Blocked);

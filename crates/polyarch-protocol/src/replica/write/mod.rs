@@ -26,7 +26,7 @@ pub(super) mod saved_reads;
 pub(super) mod sizes;
 mod staged;
 mod steps;
-mod time;
+pub(super) mod time;
 pub(super) mod view;
 
 use polyarch_crdt::{Dot, Hlc, Origin};

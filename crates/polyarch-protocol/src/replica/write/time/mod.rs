@@ -53,6 +53,24 @@ pub(in crate::replica) struct PeerClock {
     stamp: Hlc,
 }
 
+/// The time of a node that distrusts its wall clock, in Unix milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CorrectedTime {
+    /// The time of deadlines.
+    pub now_ms: u64,
+    /// While the clock is suspect: the least present time, if it is really behind.
+    pub presumed_ms: Option<u64>,
+}
+
+impl CorrectedTime {
+    /// The same times, that much later.
+    #[must_use]
+    pub fn after(self, elapsed_ms: u64) -> Self {
+        Self { now_ms: self.now_ms + elapsed_ms, presumed_ms: self.presumed_ms.map(|time_ms| time_ms + elapsed_ms) }
+    }
+}
+
 impl Time {
     /// `stored` is the suspicion that an earlier process has left.
     pub(super) fn new(is_correcting: bool, stored: Option<SuspectClock>, now: Now) -> Self {

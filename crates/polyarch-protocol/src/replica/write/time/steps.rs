@@ -5,7 +5,7 @@ use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{Hlc, Record, Sibling};
 use polyarch_redis::{Part, Place};
 
-use super::PeerClock;
+use super::{CorrectedTime, PeerClock};
 use crate::api::commit::{Commit, KeyExpiry};
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
@@ -33,9 +33,10 @@ struct Extension {
 
 impl<S: Storage> Replica<S> {
     /// The time by which readers must hide expired values, unless that is the wall clock.
-    pub fn corrected_time_ms(&self, now: Now) -> Option<u64> {
+    pub fn corrected_time(&self, now: Now) -> Option<CorrectedTime> {
         let time = self.writes.time();
-        time.distrusts_clock().then(|| time.at(now))
+        time.distrusts_clock()
+            .then(|| CorrectedTime { now_ms: time.at(now), presumed_ms: time.presumed_ms(now.mono_ms) })
     }
 
     /// Whether the wall clock is far ahead of the clocks of a majority.
