@@ -71,6 +71,33 @@ fn lifetimes_survive_a_night_without_power_and_any_correction() {
 }
 
 #[test]
+fn lifetimes_survive_a_clock_that_continued_from_its_shutdown_but_not_a_sleep() {
+    for way in ["set", "link first", "sleep"] {
+        let mut cluster = chain();
+        sell(&mut cluster, "l/yesterday", 11 * HOUR_MS);
+        cluster.isolate(&[SHOP]);
+        cluster.crash(SHOP);
+        for node in &mut cluster.nodes[..SHOP] {
+            node.now.wall_ms += 10 * HOUR_MS;
+            node.replica.note_sleep(10 * HOUR_MS);
+        }
+        sell(&mut cluster, "l/cart", HOUR_MS);
+        if way == "link first" {
+            cluster.heal();
+        }
+        cluster.live_ms(70_000);
+        correct(&mut cluster);
+        if way == "sleep" {
+            cluster.nodes[SHOP].replica.note_sleep(10 * HOUR_MS);
+        }
+        cluster.heal();
+        cluster.live_ms(12_000);
+        let left = ["l/cart", "l/yesterday"].map(|key| minutes_left(&mut cluster, key));
+        assert_eq!(left, [Some(59).filter(|_| way != "sleep"), Some(59)], "{way}");
+    }
+}
+
+#[test]
 fn no_sweeper_deletes_a_write_whose_extension_is_cut_off() {
     let mut cluster = chain();
     cluster.nodes[SHOP].now.wall_ms -= 26 * YEAR_MS;

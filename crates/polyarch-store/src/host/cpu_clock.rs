@@ -23,15 +23,8 @@ impl CpuClock {
     }
 
     /// The CPU time that the thread has used; zero once it has ended.
-    #[expect(unsafe_code, reason = "the standard library has no CPU clocks")]
     pub fn used(self) -> Duration {
-        // SAFETY: all zeros is a valid `timespec`. The call only writes it, and leaves it as it is for an invalid id.
-        let time = unsafe {
-            let mut time: libc::timespec = std::mem::zeroed();
-            libc::clock_gettime(self.0, &raw mut time);
-            time
-        };
-        Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
+        super::clocks::read(self.0)
     }
 }
 

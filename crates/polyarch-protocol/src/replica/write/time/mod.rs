@@ -4,6 +4,9 @@
 //! linked member settles that. Without one, the node keeps using the suspect clock, so lifetimes work at its site. When
 //! the clock is set forward, the node first [extends](steps) the deadlines of that period by the step.
 //!
+//! Many machines without a battery continue from the time of their shutdown, which no timestamp contradicts. A clock that
+//! no member has confirmed therefore also counts as suspect in hindsight, once it is set far forward.
+//!
 //! Rejected: continuing from the last timestamp. The node does not know how long it was off, so short lifetimes would
 //! end with the correction. And if that timestamp was the wrong one, all keys with deadlines would disappear.
 
@@ -21,6 +24,8 @@ use crate::replica::Now;
 const STEP_MS_MIN: u64 = 2_000;
 /// A clock may be this far behind a timestamp or another clock.
 const TOLERANCE_MS: u64 = 5_000;
+/// A smaller step of an unconfirmed clock corrects its drift, and is not worth a write to each key.
+const HINDSIGHT_MS_MIN: i64 = 60_000;
 
 /// The source of a node's time. A *setting* is the time of a clock minus the monotonic time.
 #[derive(Debug)]
@@ -29,6 +34,10 @@ pub(in crate::replica) struct Time {
     wall_setting: i64,
     /// When the wall clock was last set, in [`Now::mono_ms`].
     stepped_ms: u64,
+    /// The last timestamp before that, or before this process.
+    stepped_after: Option<Hlc>,
+    /// Whether there are other members, which could confirm the clock.
+    has_members: bool,
     /// What to add to the wall clock, according to other members. It holds until that clock is set.
     correction_ms: Option<i64>,
     suspicion: Option<Suspicion>,
@@ -83,6 +92,8 @@ impl Time {
             is_correcting,
             wall_setting: setting(now.wall_ms, now),
             stepped_ms: now.mono_ms,
+            stepped_after: None,
+            has_members: false,
             correction_ms: None,
             suspicion: stored.filter(|_| is_correcting).map(resumed),
         }
@@ -113,12 +124,25 @@ impl Time {
             return;
         }
         let before = std::mem::replace(&mut self.wall_setting, setting(now.wall_ms, now));
+        let since = *self.stepped_after.get_or_insert(last);
         if before.abs_diff(self.wall_setting) >= STEP_MS_MIN {
+            let is_unconfirmed = self.has_members && self.correction_ms.is_none();
+            if is_unconfirmed && self.wall_setting.saturating_sub(before) >= HINDSIGHT_MS_MIN {
+                self.suspicion.get_or_insert(Suspicion { since, began_ms: self.stepped_ms, setting: before });
+            }
+            self.stepped_after = Some(last);
             self.stepped_ms = now.mono_ms;
             self.correction_ms = None;
         }
         if self.pending_step_ms(now).is_none() {
             self.adopt(now, last);
+        }
+    }
+
+    fn note_sleep(&mut self, slept_ms: i64) {
+        self.wall_setting += slept_ms;
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.setting += slept_ms;
         }
     }
 
@@ -138,6 +162,7 @@ impl Time {
     /// Takes the clocks of the linked members, among `members` in all. It uses their time if this node's clock is
     /// suspect, or more than `ahead_ms_max` ahead of a majority.
     fn compare(&mut self, peers: &[PeerClock], members: usize, ahead_ms_max: u64, now: Now) {
+        self.has_members = members > 1;
         let is_plausible =
             |peer: &&PeerClock| !is_behind(now.wall_ms.saturating_add_signed(peer.offset_ms), peer.stamp);
         let mut offsets_ms: Vec<i64> = peers.iter().filter(is_plausible).map(|peer| peer.offset_ms).collect();

@@ -44,6 +44,11 @@ impl<S: Storage> Replica<S> {
         self.writes.clock.refusal().is_some()
     }
 
+    /// Records that the machine was suspended, which has advanced the wall clock and not the monotonic one.
+    pub fn note_sleep(&mut self, slept_ms: u64) {
+        self.writes.clock.time.note_sleep(slept_ms.cast_signed());
+    }
+
     /// The work of each tick.
     pub(in crate::replica) fn tick_time(&mut self, now: Now) {
         if self.writes.time().is_correcting {
