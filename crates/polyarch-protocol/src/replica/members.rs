@@ -161,7 +161,8 @@ impl<S: Storage> Replica<S> {
         if self.admission().check_administrable().is_err() {
             return;
         }
-        let is_handed_over = self.is_handed_over();
+        let owes_extension = self.catalog.clocks().suspect.contains_key(&self.config.server_id);
+        let is_handed_over = self.is_handed_over() && !owes_extension;
         let is_introduced = self.own_record_is(MemberStatus::Joining) && self.is_introduced();
         let held = self.catalog.member(self.config.server_id);
         let status = match held.map(|member| member.status) {

@@ -3,6 +3,7 @@
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_protocol::Event;
 use polyarch_protocol::admin::Command;
+use polyarch_protocol::catalog::{MemberChange, MemberStatus};
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::commit::Idempotency;
 
@@ -98,6 +99,45 @@ fn lifetimes_survive_a_clock_that_continued_from_its_shutdown_but_not_a_sleep() 
 }
 
 #[test]
+fn lifetimes_survive_a_clock_that_passes_the_last_write_and_is_set_in_two_steps() {
+    let mut cluster = chain();
+    cluster.isolate(&[SHOP]);
+    cluster.nodes[SHOP].now.wall_ms -= 3 * MINUTE_MS;
+    sell(&mut cluster, "l/cart", HOUR_MS);
+    cluster.live_ms(3 * MINUTE_MS + 10_000);
+    for _ in 0..2 {
+        cluster.nodes[SHOP].now.wall_ms += 90_000;
+        cluster.live_ms(1_000);
+    }
+    cluster.heal();
+    assert_eq!(minutes_left(&mut cluster, "l/cart"), Some(57));
+}
+
+#[test]
+fn lifetimes_survive_the_time_of_a_majority_that_was_behind() {
+    let mut cluster = chain();
+    cluster.live_ms(5_000);
+    cluster.nodes[SHOP].now.wall_ms += 48 * HOUR_MS;
+    cluster.live_ms(9_000);
+    sell(&mut cluster, "l/cart", HOUR_MS);
+    cluster.nodes[..SHOP].iter_mut().for_each(|node| node.now.wall_ms += 48 * HOUR_MS);
+    cluster.live_ms(30_000);
+    assert_eq!(minutes_left(&mut cluster, "l/cart"), Some(60));
+}
+
+#[test]
+fn a_member_extends_its_deadlines_before_its_drain_ends() {
+    let mut cluster = chain();
+    cluster.isolate(&[SHOP]);
+    cluster.nodes[SHOP].now.wall_ms -= YEAR_MS;
+    sell(&mut cluster, "l/cart", HOUR_MS);
+    cluster.nodes[0].change_member(3, MemberChange::Drain).unwrap();
+    cluster.heal();
+    cluster.live_ms(20_000);
+    assert_eq!((minutes_left(&mut cluster, "l/cart"), cluster.nodes[0].sees(3)), (Some(60), MemberStatus::Down));
+}
+
+#[test]
 fn no_sweeper_deletes_a_write_whose_extension_is_cut_off() {
     let mut cluster = chain();
     cluster.nodes[SHOP].now.wall_ms -= 26 * YEAR_MS;
@@ -130,9 +170,9 @@ fn a_linked_node_writes_with_the_time_of_the_others() {
 #[test]
 fn a_clock_in_1970_revives_no_quiesce_and_rejects_no_first_attempt() {
     let mut cluster = chain();
+    cluster.live_ms(9_000);
     cluster.command(0, Command::Quiesce { keyspace: None, for_ms: 1_000 }).unwrap();
     cluster.live_ms(2_000);
-    cluster.nodes[SHOP].put("l/closed", "yes").unwrap();
     cluster.isolate(&[SHOP]);
     cluster.nodes[SHOP].now.wall_ms = 0;
     cluster.crash(SHOP);

@@ -24,7 +24,7 @@ pub(crate) struct ResetTimestamps {
     /// The member's server id
     #[arg(value_name = "SERVER_ID", value_parser = clap::value_parser!(u32).range(1..))]
     server_id: u32,
-    /// Continue although another member is unreachable; its writes can then lose against earlier ones
+    /// Continue although another member is unreachable, or none has confirmed the clock
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -27,6 +27,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn quiesce(&mut self, keyspace: Option<&str>, for_ms: u64, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Quiesce)?;
         self.admission().check_administrable()?;
+        self.writes.time().check_not_suspect("see `polyarch alarms --explain clock-behind`")?;
         let keyspace = keyspace.map(|name| self.write_view().keyspace_id(name)).transpose()?;
         let mut changes = self.quiesce_deletes(|_, _| false)?;
         if self.catalog.schema().quiesces().len() - changes.len() >= QUIESCES_MAX {
@@ -66,7 +67,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn follow_quiesces(&mut self, before: &Catalog, after: &Catalog) {
-        let now_ms = self.writes.latest_ms();
+        let now_ms = self.writes.quiesce_ms();
         let only_in = |one: &Catalog, other: &Catalog| -> Vec<(Option<String>, u64)> {
             let quiesces = one.schema().quiesces().iter();
             let only =
@@ -87,6 +88,6 @@ impl<S: Storage> Replica<S> {
             QuiesceView::new(*gtid, held.keyspace.map(|id| self.catalog.name_of(id)), held.until_ms)
         };
         let exists = |held: &Quiesce| held.keyspace.is_none_or(|id| self.catalog.kind(id).is_some());
-        quiesces.filter(|(_, held)| held.until_ms > self.writes.latest_ms() && exists(held)).map(view).collect()
+        quiesces.filter(|(_, held)| held.until_ms > self.writes.quiesce_ms() && exists(held)).map(view).collect()
     }
 }

@@ -124,7 +124,7 @@ impl<S: Storage> Replica<S> {
     fn report(&mut self, caller: Caller, keyspace: Option<KeyspaceId>, digest: u128, now: Now) {
         let server_id = self.config.server_id;
         let applied = self.frontier.heads.applied().beyond_base();
-        let is_quiesced = self.catalog.schema().quiesced_until(keyspace, self.writes.latest_ms()).is_some();
+        let is_quiesced = self.catalog.schema().quiesced_until(keyspace, self.writes.quiesce_ms()).is_some();
         // The sweeper must wait for the extension of a suspect clock's deadlines.
         let time = self.writes.time();
         let clock_ms = if time.is_suspect() { time.at(now) } else { now.wall_ms };

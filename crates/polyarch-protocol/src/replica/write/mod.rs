@@ -79,7 +79,13 @@ impl WritePath {
         &self.clock.time
     }
 
-    /// The time by which quiesces end. A clock that has fallen back must not revive an old one.
+    /// The time by which quiesces end. A clock that has lost its time must not revive an old one.
+    pub(super) fn quiesce_ms(&self) -> u64 {
+        let latest_ms = self.latest_ms();
+        if latest_ms - self.wall_ms() > time::LOST_MS_MIN { u64::MAX } else { latest_ms }
+    }
+
+    /// The least present time, also if a suspect clock is behind.
     pub(super) fn latest_ms(&self) -> u64 {
         self.wall_ms().max(self.time().presumed_ms(self.mono_ms()).unwrap_or(0))
     }

@@ -86,7 +86,7 @@ impl<'a> WriteView<'a> {
         if schema.quiesces().is_empty() || seeded_bug("quiesced-takes-writes") {
             return Ok(());
         }
-        let now_ms = self.state.latest_ms();
+        let now_ms = self.state.quiesce_ms();
         schema.quiesced_until(Some(keyspace), now_ms).map_or(Ok(()), |until_ms| {
             Err(Refusal::Quiesced { keyspace: self.catalog.name_of(keyspace), remaining_ms: until_ms - now_ms })
         })

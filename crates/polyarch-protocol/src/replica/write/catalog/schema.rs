@@ -213,7 +213,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
                 Ok(Decision::Nothing)
             }
             (KeyspaceKind::Lww, KeyspaceKind::Mv) | (KeyspaceKind::Mv, KeyspaceKind::Lww) => {
-                match self.view.catalog.schema().quiesced_until(Some(id), self.view.state.latest_ms()) {
+                match self.view.catalog.schema().quiesced_until(Some(id), self.view.state.quiesce_ms()) {
                     Some(_) => self.redefine(id, move |_| KeyspaceDefinition { kind, ..definition }),
                     None => Err(Refusal::NotQuiesced { keyspace }),
                 }

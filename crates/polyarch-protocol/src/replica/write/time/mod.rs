@@ -16,6 +16,7 @@ mod tests;
 
 use polyarch_crdt::Hlc;
 
+use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::cluster::clocks::SuspectClock;
 use crate::replica::Now;
@@ -26,6 +27,8 @@ const STEP_MS_MIN: u64 = 2_000;
 const TOLERANCE_MS: u64 = 5_000;
 /// A smaller step of an unconfirmed clock corrects its drift, and is not worth a write to each key.
 const HINDSIGHT_MS_MIN: i64 = 60_000;
+/// A clock that is further behind has lost its time.
+pub(super) const LOST_MS_MIN: u64 = 3_600_000;
 
 /// The source of a node's time. A *setting* is the time of a clock minus the monotonic time.
 #[derive(Debug)]
@@ -34,10 +37,12 @@ pub(in crate::replica) struct Time {
     wall_setting: i64,
     /// When the wall clock was last set, in [`Now::mono_ms`].
     stepped_ms: u64,
-    /// The last timestamp before that, or before this process.
+    /// The last timestamp before that, before this process, or before the current correction.
     stepped_after: Option<Hlc>,
     /// Whether there are other members, which could confirm the clock.
     has_members: bool,
+    /// Whether the clock has been suspect in this process. Passing the last timestamp does not make it correct.
+    was_suspect: bool,
     /// What to add to the wall clock, according to other members. It holds until that clock is set.
     correction_ms: Option<i64>,
     suspicion: Option<Suspicion>,
@@ -94,6 +99,7 @@ impl Time {
             stepped_ms: now.mono_ms,
             stepped_after: None,
             has_members: false,
+            was_suspect: false,
             correction_ms: None,
             suspicion: stored.filter(|_| is_correcting).map(resumed),
         }
@@ -113,6 +119,13 @@ impl Time {
         self.suspicion.is_some()
     }
 
+    pub(in crate::replica) fn check_not_suspect(&self, advice: &str) -> Result<(), Refusal> {
+        if self.is_suspect() {
+            return Err(Refusal::Malformed(format!("the node's clock is behind its own last write; {advice}")));
+        }
+        Ok(())
+    }
+
     /// The least present time if a suspect clock is really behind.
     pub(super) fn presumed_ms(&self, mono_ms: u64) -> Option<u64> {
         self.suspicion.map(|held| held.since.millis() + mono_ms.saturating_sub(held.began_ms))
@@ -126,8 +139,9 @@ impl Time {
         let before = std::mem::replace(&mut self.wall_setting, setting(now.wall_ms, now));
         let since = *self.stepped_after.get_or_insert(last);
         if before.abs_diff(self.wall_setting) >= STEP_MS_MIN {
-            let is_unconfirmed = self.has_members && self.correction_ms.is_none();
-            if is_unconfirmed && self.wall_setting.saturating_sub(before) >= HINDSIGHT_MS_MIN {
+            let step_ms = self.wall_setting.saturating_sub(before);
+            let was_behind = (self.was_suspect && step_ms > 0) || (self.has_members && step_ms >= HINDSIGHT_MS_MIN);
+            if was_behind && self.correction_ms.is_none() {
                 self.suspicion.get_or_insert(Suspicion { since, began_ms: self.stepped_ms, setting: before });
             }
             self.stepped_after = Some(last);
@@ -149,6 +163,7 @@ impl Time {
     /// Continues with the corrected clock. The deadlines of a pending step must be extended first.
     fn adopt(&mut self, now: Now, last: Hlc) {
         let is_suspect = self.correction_ms.is_none() && is_behind(now.wall_ms, last);
+        self.was_suspect |= is_suspect;
         let new = Suspicion { since: last, began_ms: now.mono_ms, setting: self.wall_setting };
         self.suspicion = is_suspect.then(|| Suspicion { setting: new.setting, ..self.suspicion.unwrap_or(new) });
     }
@@ -169,11 +184,11 @@ impl Time {
         offsets_ms.sort_unstable();
         let agrees = |offset_ms: i64| offset_ms.unsigned_abs() <= TOLERANCE_MS;
         let of_majority = offsets_ms.get(members / 2).filter(|offset_ms| **offset_ms < -ahead_ms_max.cast_signed());
-        let may_be_behind = self.is_suspect() || self.correction_ms > Some(0);
+        let is_majority = offsets_ms.len() > members / 2;
         let wanted_ms = match (of_majority, offsets_ms.first()) {
             (Some(offset_ms), _) => *offset_ms,
             _ if offsets_ms.iter().copied().any(agrees) => 0,
-            (None, Some(slowest_ms)) if may_be_behind => 0.max(*slowest_ms),
+            (None, Some(slowest_ms)) if self.may_be_behind_by(*slowest_ms, is_majority, now) => 0.max(*slowest_ms),
             // The member whose time this node uses was wrong too, and has been corrected.
             (None, None) if self.is_borrowed() && peers.iter().any(|peer| agrees(peer.offset_ms)) => {
                 self.correction_ms = None;
@@ -182,7 +197,26 @@ impl Time {
             _ => return,
         };
         if self.correction_ms.is_none_or(|held_ms| held_ms.abs_diff(wanted_ms) >= STEP_MS_MIN) {
+            let since = self.stepped_after.take();
+            // The members whose time this node used were behind.
+            let held_ms = self.correction_ms.filter(|held_ms| *held_ms != 0 && *held_ms < wanted_ms);
+            if let Some((held_ms, since)) = held_ms.zip(since) {
+                let setting = self.wall_setting + held_ms;
+                self.suspicion.get_or_insert(Suspicion { since, began_ms: now.mono_ms, setting });
+            }
             self.correction_ms = Some(wanted_ms);
+        }
+    }
+
+    /// Whether to believe members whose clocks are this far ahead. A minority must be nearer to the last timestamp than
+    /// the suspect clock is, because it can be wrong itself.
+    fn may_be_behind_by(&self, offset_ms: i64, is_majority: bool, now: Now) -> bool {
+        match (self.correction_ms, self.presumed_ms(now.mono_ms)) {
+            (Some(held_ms), _) if held_ms > 0 => is_majority || offset_ms <= held_ms,
+            (_, Some(presumed_ms)) => {
+                is_majority || offset_ms / 2 <= presumed_ms.saturating_sub(now.wall_ms).cast_signed()
+            }
+            _ => false,
         }
     }
 

@@ -22,6 +22,8 @@ use crate::storage::Storage;
 const RECORD_INTERVAL_MS: u64 = 60_000;
 /// A deadline that is further from a suspect clock, and beyond the last timestamp, is a date from a correct clock.
 const LIFETIME_MS_MAX: u64 = 20 * 365 * 86_400_000;
+/// The longest new lifetime of a key that was written after its true deadline.
+const RENEWAL_MS_MAX: u64 = 86_400_000;
 
 /// The deadlines to extend.
 #[derive(Clone, Copy)]
@@ -85,6 +87,7 @@ impl<S: Storage> Replica<S> {
             let Ok(keys) = self.extend_deadlines(Extension { since: suspicion.since, step_ms }, now) else { return };
             if keys > 0 {
                 self.event(Event::DeadlinesExtended { keys, step_ms });
+                self.note_drain();
             }
         }
         let last = self.writes.clock.last();
@@ -96,7 +99,7 @@ impl<S: Storage> Replica<S> {
         let mut keyspaces = self.catalog.schema().expiring().clone();
         keyspaces.retain(|id| self.catalog.kind(*id).is_some() && !self.catalog.certification().certifies(*id));
         for keyspace in &keyspaces {
-            self.admission().check_writable()?;
+            self.admission().check_extension()?;
             self.write_view().check_not_quiesced(*keyspace)?;
         }
         keyspaces.into_iter().map(|keyspace| self.extend_keyspace(keyspace, extension, now)).sum()
@@ -107,13 +110,15 @@ impl<S: Storage> Replica<S> {
         let mut after = None;
         let mut keys = 0;
         loop {
-            let page = self.storage.page(keyspace, &prefix, after.as_deref(), ScanBudget::PAGE);
-            let page = page.map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+            // Another attempt would extend the earlier keys again. The storage has reported the damage.
+            let Ok(page) = self.storage.page(keyspace, &prefix, after.as_deref(), ScanBudget::PAGE) else {
+                return Ok(keys);
+            };
             for (key, record) in &page.records {
                 match self.extend_key(key, record, extension, now) {
                     Ok(is_extended) => keys += u64::from(is_extended),
                     // One key must not hold back the time of the node.
-                    Err(_) => self.admission().check_writable()?,
+                    Err(_) => self.admission().check_extension()?,
                 }
             }
             after = page.records.last().map(|(key, _)| key.key_bytes());
@@ -132,19 +137,30 @@ impl<S: Storage> Replica<S> {
     ) -> Result<bool, Refusal> {
         let keyspace = key.keyspace();
         let field = if keyspace.is_redis() { Part::Ttl.path() } else { expiry::FIELD };
-        let is_suspect = |one: &Sibling| one.dot.origin.server_id == self.config.server_id && one.hlc > extension.since;
-        if !record.siblings(&field.into()).iter().any(is_suspect) {
+        let own = self.config.server_id;
+        let is_suspect = |one: &Sibling| one.dot.origin.server_id == own && one.hlc > extension.since;
+        let stated = record.siblings(&field.into());
+        if stated.is_empty() || !record.fields().iter().any(|field| field.siblings().iter().any(is_suspect)) {
             return Ok(false);
         }
         let key = Bytes::copy_from_slice(&key.logical_key());
         let now_ms = self.writes.wall_ms();
         let deadline_ms =
             if keyspace.is_redis() { self.redis_deadline(keyspace, &key)? } else { expiry::deadline(record, now_ms) };
-        let is_date = |deadline_ms: u64| deadline_ms > extension.since.millis().max(now_ms + LIFETIME_MS_MAX);
+        let is_inherited = !stated.iter().any(is_suspect);
+        let is_date =
+            |deadline_ms: u64| is_inherited || deadline_ms > extension.since.millis().max(now_ms + LIFETIME_MS_MAX);
         let ttl_ms = match deadline_ms {
             // A key has one new deadline, which must not shorten the life of any value.
             Some(NEVER) if !keyspace.is_redis() && !is_date(expiry::next_deadline(record, now_ms)) => None,
             Some(deadline_ms) if !is_date(deadline_ms) => Some(deadline_ms - now_ms + extension.step_ms),
+            // Only the wrong clock has shown this key, and a write that has inherited its deadline would expire with it.
+            Some(deadline_ms)
+                if deadline_ms <= now_ms + extension.step_ms && (is_inherited || !keyspace.is_redis()) =>
+            {
+                let stated_ms = stated.iter().filter(|one| !is_suspect(one)).map(|one| one.hlc.millis()).max();
+                Some(extension.step_ms + deadline_ms.saturating_sub(stated_ms.unwrap_or(0)).min(RENEWAL_MS_MAX))
+            }
             _ => return Ok(false),
         };
         let mut commit = Commit::default();
@@ -159,7 +175,7 @@ impl<S: Storage> Replica<S> {
         let is_current = stored.zip(wanted).map_or(stored == wanted, |(stored, wanted)| {
             stored.since == wanted.since && stored.clock_ms.abs_diff(wanted.clock_ms) < RECORD_INTERVAL_MS
         });
-        if is_current || self.admission().check_writable().is_err() {
+        if is_current || self.admission().check_extension().is_err() {
             return;
         }
         let key = suspect_key(self.config.server_id);
@@ -188,6 +204,7 @@ impl<S: Storage> Replica<S> {
         }
         if !is_forced {
             self.check_all_reachable()?;
+            self.writes.time().check_not_suspect("set the clock, or pass --force if it is correct")?;
         }
         let own = self.config.server_id;
         let last = self.writes.clock.last();

@@ -24,6 +24,7 @@ fn error_among(own: i64, peers: &[i64], members: usize) -> i64 {
 fn one_member_corrects_a_suspect_clock_and_only_a_majority_a_fast_one() {
     assert_eq!(error_among(-9, &[0], 7), 0);
     assert_eq!(error_among(-9, &[365, -9, 0], 7), 0);
+    assert_eq!(error_among(-9, &[365], 2), -9);
     assert_eq!(error_among(365, &[0, 0], 3), 0);
     assert_eq!(error_among(365, &[0, 0], 4), 365);
 }
