@@ -256,9 +256,11 @@ impl Request {
         let command = match (command, rng.below(4)) {
             (Command::Quiesce { keyspace, .. }, _) => Command::Barrier { keyspace: keyspace.clone() },
             (Command::Barrier { .. }, 0 | 1) if is_quiesced => command.clone(),
-            (Command::Barrier { keyspace: Some(keyspace) }, 2) if is_quiesced => {
-                let kind = rng.weighted(&[(KeyspaceKind::Lww, 1), (KeyspaceKind::Mv, 1)]);
-                Command::Alter { keyspace: keyspace.clone(), kind, is_dry_run: false }
+            (Command::Barrier { keyspace: Some(keyspace) }, _) if is_quiesced => {
+                Command::Alter { keyspace: keyspace.clone(), kind: KeyspaceKind::Lww, is_dry_run: false }
+            }
+            (Command::Alter { keyspace, kind: KeyspaceKind::Lww, .. }, 0..3) => {
+                Command::Alter { keyspace: keyspace.clone(), kind: KeyspaceKind::Mv, is_dry_run: false }
             }
             (Command::Barrier { .. }, _) if is_quiesced => Command::Release(Release::All),
             _ => return None,
