@@ -55,7 +55,7 @@ package_npm() {
     local name=polyarch-server-$os-$cpu
     install -D "$binary" "$work/$name/polyarch"
     jq --arg name $name --arg os $os --arg cpu $cpu '
-        del(.main, .bin, .optionalDependencies) + {$name, os: [$os], cpu: [$cpu]}
+        del(.main, .bin, .optionalDependencies) + {$name, os: [$os], cpu: [$cpu], preferUnplugged: true}
         | if $os == "linux" then .libc = ["glibc"] else . end' <<< "$manifest" > "$work/$name/package.json"
     pack "$work/$name"
     manifest=$(jq --arg name $name '.optionalDependencies[$name] = .version' <<< "$manifest")

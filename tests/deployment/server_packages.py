@@ -118,6 +118,12 @@ class NpmPackages(unittest.TestCase):
         check_launcher("node_modules/.bin/polyarch")
         check_dev("node_modules/.bin/polyarch", is_ctrl_c=False)
 
+    def test_the_command_also_runs_in_node_as_under_yarn(self) -> None:
+        launcher = ["node", "node_modules/.bin/polyarch"]
+        run(*launcher, "--no-such-option", status=2)
+        check_dev(*launcher, is_ctrl_c=True)
+        check_dev(*launcher, is_ctrl_c=False)
+
     def test_ctrl_c_stops_a_cluster_of_npx(self) -> None:
         check_dev("npx", "--offline", "polyarch", is_ctrl_c=True)
 
