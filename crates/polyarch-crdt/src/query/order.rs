@@ -57,7 +57,7 @@ pub fn order_key(value: &Value) -> Vec<u8> {
 }
 
 /// The key of a value at a path with a type. A value that does not fit has its [`order_key`].
-pub(super) fn typed_key(declared: Option<ValueType>, value: &Value) -> Vec<u8> {
+pub(crate) fn typed_key(declared: Option<ValueType>, value: &Value) -> Vec<u8> {
     let string = |text: String| text_key(kind::STRING, text.as_bytes());
     let key = match declared {
         Some(ValueType::Number | ValueType::Integer) => sums::amount_of(value).as_ref().map(decimal_key),
@@ -75,20 +75,43 @@ pub fn string_of_key(key: &[u8]) -> Option<String> {
     String::from_utf8(text.iter().map(|byte| byte.wrapping_sub(1)).collect()).ok()
 }
 
-/// A text without case and accents. The marks of scripts in which they are letters, such as Devanagari, remain.
+/// A text without case and accents. A mark that makes another letter or sign remains, as in `й` and `≠`.
 pub(super) fn folded(text: &str) -> String {
     if text.is_ascii() {
         return text.to_ascii_lowercase();
     }
-    // Unicode does not decompose these.
-    let plain = |letter| match letter {
-        'ø' => 'o',
-        'ł' => 'l',
-        'đ' => 'd',
-        'ı' => 'i',
-        other => other,
-    };
-    text.nfkd().default_case_fold().nfkd().filter(|c| !('\u{300}'..='\u{36f}').contains(c)).map(plain).nfc().collect()
+    let mut plain = String::with_capacity(text.len());
+    let mut base = ' ';
+    for letter in text.nfkd().default_case_fold().nfkd() {
+        if ('\u{300}'..='\u{36f}').contains(&letter) {
+            plain.extend((!is_accent(letter, base)).then_some(letter));
+            continue;
+        }
+        base = letter;
+        // Unicode does not decompose these.
+        match letter {
+            'æ' => plain.push_str("ae"),
+            'œ' => plain.push_str("oe"),
+            'þ' => plain.push_str("th"),
+            'ø' => plain.push('o'),
+            'ł' => plain.push('l'),
+            'đ' | 'ð' => plain.push('d'),
+            'ħ' => plain.push('h'),
+            'ŧ' => plain.push('t'),
+            'ı' => plain.push('i'),
+            other => plain.push(other),
+        }
+    }
+    plain.nfc().collect()
+}
+
+/// Whether writers omit a mark: any on a Latin or Greek letter, and in Cyrillic the stress and the dots of `ё`.
+fn is_accent(mark: char, base: char) -> bool {
+    match (base, mark) {
+        (..='\u{3ff}', _) => base.is_alphabetic(),
+        (_, '\u{300}' | '\u{301}') => "аеиоуыэюяіє".contains(base),
+        _ => (base, mark) == ('е', '\u{308}'),
+    }
 }
 
 /// The sign, the magnitude and the digits. Those of a negative number are complemented.
@@ -214,6 +237,26 @@ mod tests {
     fn the_spelling_of_numbers_is_irrelevant() {
         for (one, other) in [("20", "20.0"), ("0", "-0.0"), ("1e19", "10000000000000000000"), ("[2.0]", "[2]")] {
             assert_eq!(key(one), key(other), "{one}");
+        }
+    }
+
+    #[test]
+    fn text_joins_the_spellings_of_a_word_and_keeps_other_letters_apart() {
+        for (one, other) in [
+            ("Œuvre", "oeuvre"),
+            ("Ærø", "aero"),
+            ("ǽ", "ae"),
+            ("Þórður", "thordur"),
+            ("Việt", "viet"),
+            ("Ёлка", "елка"),
+            ("за\u{301}мок", "замок"),
+            ("МОИ\u{306}", "мой"),
+        ] {
+            assert_eq!(folded(one), folded(other));
+        }
+        for (one, other) in [("мой", "мои"), ("ї", "і"), ("ў", "у"), ("ѓ", "г"), ("≠", "="), ("∉", "∈"), ("≮", "<")]
+        {
+            assert!(!folded(one).contains(&folded(other)), "{one}");
         }
     }
 }
