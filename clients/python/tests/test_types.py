@@ -73,7 +73,8 @@ def test_the_answers_for_an_imported_file_equal_those_of_sqlite(dev, admin, name
             dev.run("index", "add", name, path)
         assert 100 * handle.sum({"amount": at_least(10), "zip": "01067"}, "amount") == cents
         assert [key for key, _ in handle.find(sort="amount", reverse=True, limit=10)] == top
-        assert [key for key, _ in handle.find({"paid": at_least(MARCH) & less_than("2026-03-02")}, sort="paid")] == day
+        for paid in [at_least(MARCH) & less_than("2026-03-02[UTC]"), "2026-03-01[UTC]"]:
+            assert [key for key, _ in handle.find({"paid": paid}, sort="paid")] == day
 
 
 @pytest.mark.parametrize("indexes", [[], ["/price", "/tags", "/meta.device", "/stage"]])

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_crdt::document::ValueType;
-use polyarch_crdt::query::{ABSENT, DocumentSource, QueryPath, Test, kind, string_of_key};
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::query::{ABSENT, Evaluation, QueryPath, Test, is_period, kind, string_of_key};
 use polyarch_model::query::{QueryWarning, WarningCause};
-use serde_json::Value;
+
+/// A longer key is not taken for a number or a time.
+const EXAMINED_BYTES_MAX: usize = 128;
 
 /// What a query does with the values at a path.
 #[derive(Clone, Copy)]
@@ -20,6 +22,8 @@ pub(crate) enum Usage<'a> {
 #[derive(Default)]
 pub(crate) struct Warnings {
     paths: Vec<Observed>,
+    /// The place of each path among them.
+    places: BTreeMap<String, usize>,
 }
 
 struct Observed {
@@ -36,11 +40,7 @@ impl Warnings {
         if matches!(usage, Usage::Test(test) if test.is_about_presence()) {
             return;
         }
-        let at = self.paths.iter().position(|one| one.path.as_str() == path.as_str()).unwrap_or_else(|| {
-            self.paths.push(Observed { path: path.clone(), absent: 0, is_present: false, causes: BTreeMap::new() });
-            self.paths.len() - 1
-        });
-        let observed = &mut self.paths[at];
+        let observed = self.of_path(path);
         if key == ABSENT {
             observed.absent +=
                 u64::from(!matches!(usage, Usage::Test(test) if test.holds(ABSENT) && !test.is_about_all()));
@@ -52,11 +52,25 @@ impl Warnings {
         }
     }
 
+    /// Records a cause that no order key shows.
+    pub(crate) fn add(&mut self, path: &QueryPath, cause: WarningCause) {
+        *self.of_path(path).causes.entry(cause).or_default() += 1;
+    }
+
+    fn of_path(&mut self, path: &QueryPath) -> &mut Observed {
+        let at = self.places.get(path.as_str()).copied().unwrap_or(self.paths.len());
+        if at == self.paths.len() {
+            self.places.insert(path.as_str().to_owned(), at);
+            self.paths.push(Observed { path: path.clone(), absent: 0, is_present: false, causes: BTreeMap::new() });
+        }
+        &mut self.paths[at]
+    }
+
     /// Records which of the selected fields a result has.
-    pub(crate) fn observe_selected(&mut self, fields: &[QueryPath], document: DocumentSource<'_>) {
+    pub(crate) fn observe_selected(&mut self, fields: &[QueryPath], document: &Evaluation<'_>) {
         for path in fields {
-            if !self.paths.iter().any(|one| one.is_present && one.path.as_str() == path.as_str()) {
-                let key = if document.values(path).is_empty() { ABSENT } else { &[kind::NULL] };
+            if !self.of_path(path).is_present {
+                let key = if document.has(path) { &[kind::NULL] } else { ABSENT };
                 self.observe(path, Usage::Group, key);
             }
         }
@@ -69,7 +83,7 @@ impl Warnings {
 
     /// Records that a document outside the result has a path.
     pub(crate) fn confirm(&mut self, path: &QueryPath) {
-        self.paths.iter_mut().filter(|one| one.path == *path).for_each(|one| one.is_present = true);
+        self.of_path(path).is_present = true;
     }
 
     pub(crate) fn into_list(self) -> Vec<QueryWarning> {
@@ -113,25 +127,18 @@ fn cause(path: &QueryPath, usage: Usage<'_>, key: &[u8]) -> Option<WarningCause>
 /// Why the text of a string does not have the order of what it stands for.
 fn string_cause(usage: Usage<'_>, key: &[u8], wants_number: bool) -> Option<WarningCause> {
     // A key has each byte of its string plus 1.
-    if !matches!(key.get(1)?.wrapping_sub(1), b'0'..=b'9' | b'-' | b'P') {
+    if key.len() > EXAMINED_BYTES_MAX || !matches!(key.get(1)?.wrapping_sub(1), b'0'..=b'9' | b'-' | b'P') {
         return None;
     }
     let text = string_of_key(key)?;
-    let (is_ordered, operands) = match usage {
-        Usage::Test(test) => (test.is_range(), test.bounds()),
-        _ => (true, Vec::new()),
-    };
-    if ValueType::Number.fits(&Value::from(&*text)) {
+    let is_ordered = !matches!(usage, Usage::Test(test) if !test.is_range());
+    if Decimal::is_valid(text.trim().as_bytes()) {
         // Leading zeros give codes their order.
         let is_code = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]);
         let is_computed = wants_number && !matches!(usage, Usage::Sort);
         return (is_computed || (is_ordered && !is_code)).then_some(WarningCause::NumberAsString);
     }
-    let is_time = |text: &str| text.contains(':') && ValueType::Time.fits(&text.into());
-    let has_offset = |text: &str| !text.ends_with('Z') && is_time(text);
-    if has_offset(&text)
-        || (operands.into_iter().filter_map(string_of_key).any(|one| has_offset(&one)) && is_time(&text))
-    {
+    if is_misread_time(usage, &text) {
         return Some(WarningCause::TimeAsString);
     }
     let is_unit = |c: char| "YMWDHS".contains(c);
@@ -142,4 +149,36 @@ fn string_cause(usage: Usage<'_>, key: &[u8], wants_number: bool) -> Option<Warn
             && rest.chars().all(|c| c.is_ascii_digit() || matches!(c, '.' | 'T') || is_unit(c))
     });
     (is_duration && is_ordered).then_some(WarningCause::DurationAsString)
+}
+
+/// Whether a text is a time that a query may compare otherwise than its instant.
+fn is_misread_time(usage: Usage<'_>, text: &str) -> bool {
+    let Some(own) = spelling(text) else { return false };
+    let Usage::Test(test) = usage else { return own.has_offset };
+    let misleads = |bound: &[u8]| {
+        let Some(operand) = string_of_key(bound) else { return false };
+        // `<` and `>=` need only the start of a period. The bound of `<=` and `>` is the successor of a key.
+        let needs_end = !matches!(test, Test::Within(_)) || (test.is_range() && bound.ends_with(&[1]));
+        spelling(&operand).map_or_else(|| needs_end && is_period(&operand), |other| other != own)
+    };
+    own.has_offset || test.bounds().into_iter().filter(|bound| bound.len() <= EXAMINED_BYTES_MAX).any(misleads)
+}
+
+#[derive(PartialEq)]
+struct Spelling {
+    /// The byte between the date and the time of day.
+    separator: u8,
+    /// Whether it has an offset, or `Z` in a form that order keys keep as it is.
+    has_offset: bool,
+}
+
+/// `None` unless a text begins with a date and a time of day.
+fn spelling(text: &str) -> Option<Spelling> {
+    let [_, _, _, _, b'-', _, _, b'-', _, _, separator @ (b'T' | b't' | b' '), _, _, b':', ref rest @ ..] =
+        *text.as_bytes()
+    else {
+        return None;
+    };
+    let is_zone = |byte: &u8| matches!(byte, b'+' | b'-') || (separator != b'T' && matches!(byte, b'Z' | b'z'));
+    Some(Spelling { separator, has_offset: rest.iter().any(is_zone) })
 }

@@ -5,7 +5,8 @@ use std::ops::Range;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::order::{ABSENT, PRESENT, folded, kind, string_of_key, successor, text_key};
+use super::order::{ABSENT, PRESENT, folded, kind, successor, text_key};
+use super::period::{Interval, Periods};
 use super::{Condition, Operator, QueryPath};
 use crate::decimal::Decimal;
 use crate::document::{self, ValueType};
@@ -29,13 +30,20 @@ pub enum Test {
     Mistyped(ValueType),
     /// Any key but these, which are sorted and distinct.
     NoneOf(Vec<Vec<u8>>),
-    /// A string that contains this text, and whether both are without case and accents.
-    Contains(String, bool),
+    /// A string that contains these bytes, and whether they are those of a key without case and accents.
+    Contains(Vec<u8>, bool),
+    /// A time in some periods, or outside them.
+    During(Periods),
 }
 
 impl Test {
     /// `declared` is the type as which the condition's value is read.
     pub(super) fn of(condition: &Condition, path: &QueryPath, declared: Option<ValueType>) -> Result<Self, String> {
+        if declared == Some(ValueType::Time)
+            && let Some(periods) = periods_of(condition, path)?
+        {
+            return Ok(Self::During(periods));
+        }
         let text = match (condition.operator, &condition.value) {
             (Operator::Exists, None) => return Ok(Self::Within(vec![PRESENT[0]]..vec![PRESENT[1]])),
             (Operator::Absent, None) => return Ok(Self::OneOf(vec![ABSENT.to_vec()])),
@@ -49,7 +57,10 @@ impl Test {
             (Operator::OneOf, Some(text)) => return keys_of(text, path, declared).map(Self::OneOf),
             (Operator::NoneOf, Some(text)) => return keys_of(text, path, declared).map(Self::NoneOf),
             (Operator::Contains, Some(text)) => {
-                return Ok(Self::Contains(part_of_string(text, declared)?, declared == Some(ValueType::Text)));
+                let is_folded = declared == Some(ValueType::Text);
+                let part = part_of_string(text, declared)?.into_bytes();
+                let part = if is_folded { text_key(kind::STRING, &part)[1..=part.len()].to_vec() } else { part };
+                return Ok(Self::Contains(part, is_folded));
             }
             (Operator::StartsWith, Some(text)) => return Ok(Self::of_prefix(part_of_string(text, declared)?, path)),
             (_, Some(text)) => text,
@@ -86,6 +97,7 @@ impl Test {
             Self::Within(range) => (range.start.as_slice()..range.end.as_slice()).contains(&key),
             Self::Other(other) => key != other && key != ABSENT,
             Self::NoneOf(keys) => keys.binary_search_by(|one| one.as_slice().cmp(key)).is_err(),
+            Self::During(periods) => periods.decide(key) == Some(true),
             Self::Spelled(_) | Self::Mistyped(_) | Self::Contains(..) => false,
         }
     }
@@ -93,7 +105,8 @@ impl Test {
     /// The result for the values with this key, if all of them have the same.
     pub fn decide(&self, key: &[u8]) -> Option<bool> {
         match self {
-            Self::Contains(part, true) => Some(string_of_key(key).is_some_and(|text| text.contains(part))),
+            Self::Contains(part, true) => Some(matches!(key, [kind::STRING, text @ .., _] if contains(text, part))),
+            Self::During(periods) => periods.decide(key),
             Self::Spelled(_) | Self::Mistyped(_) | Self::Contains(..) if key != ABSENT => None,
             _ => Some(self.holds(key)),
         }
@@ -101,14 +114,15 @@ impl Test {
 
     /// Whether it must hold for all values under a `*`, instead of one.
     pub fn is_about_all(&self) -> bool {
-        matches!(self, Self::NoneOf(_))
+        matches!(self, Self::NoneOf(_) | Self::During(Periods { operator: Operator::NoneOf, .. }))
     }
 
     pub(super) fn holds_for(&self, value: &Value, key: &[u8]) -> bool {
         match self {
             Self::Spelled(prefix) => value.as_str().is_some_and(|text| text.starts_with(prefix)),
             Self::Mistyped(expected) => !expected.fits(value),
-            Self::Contains(part, false) => value.as_str().is_some_and(|text| text.contains(part)),
+            Self::Contains(part, false) => value.as_str().is_some_and(|text| contains(text.as_bytes(), part)),
+            Self::During(periods) => periods.holds_for(value, key),
             _ => self.decide(key) == Some(true),
         }
     }
@@ -118,7 +132,7 @@ impl Test {
         match self {
             Self::OneOf(keys) | Self::NoneOf(keys) => keys.last().is_none_or(|last| last[0] <= kind::NULL),
             Self::Within(Range { start: key, .. }) | Self::Other(key) => key[0] <= kind::NULL,
-            Self::Spelled(_) | Self::Contains(..) => false,
+            Self::Spelled(_) | Self::Contains(..) | Self::During(_) => false,
             Self::Mistyped(_) => true,
         }
     }
@@ -128,7 +142,7 @@ impl Test {
         match self {
             Self::OneOf(keys) | Self::NoneOf(keys) => keys.binary_search_by_key(&wanted, |key| key[0]).is_ok(),
             Self::Within(Range { start: key, .. }) | Self::Other(key) => key[0] == wanted,
-            Self::Spelled(_) | Self::Contains(..) => wanted == kind::STRING,
+            Self::Spelled(_) | Self::Contains(..) | Self::During(_) => wanted == kind::STRING,
             Self::Mistyped(_) => true,
         }
     }
@@ -146,7 +160,7 @@ impl Test {
             }
             Self::Within(range) => vec![&range.start, &range.end],
             Self::Other(key) => vec![key],
-            Self::Spelled(_) | Self::Contains(..) | Self::Mistyped(_) => Vec::new(),
+            Self::Spelled(_) | Self::Contains(..) | Self::During(_) | Self::Mistyped(_) => Vec::new(),
         }
     }
 }
@@ -169,11 +183,48 @@ fn operand(text: &[u8], declared: Option<ValueType>) -> Result<Value, String> {
     Err(format!("the path has the type {declared}, so its value must be {}", declared.description()))
 }
 
-fn keys_of(text: &[u8], path: &QueryPath, declared: Option<ValueType>) -> Result<Vec<Vec<u8>>, String> {
+fn contains(text: &[u8], part: &[u8]) -> bool {
+    // The search would first read all of a long part.
+    part.len() <= text.len() && memchr::memmem::find(text, part).is_some()
+}
+
+/// `None` if no value of a condition on a time is a period.
+fn periods_of(condition: &Condition, path: &QueryPath) -> Result<Option<Periods>, String> {
+    let operator = condition.operator;
+    let texts = match (operator, condition.value.as_deref()) {
+        (Operator::Contains | Operator::Exists | Operator::Absent | Operator::Mistyped, _) | (_, None) => {
+            return Ok(None);
+        }
+        (Operator::OneOf | Operator::NoneOf, Some(text)) => {
+            listed(text)?.into_iter().map(|one| one.get().as_bytes()).collect()
+        }
+        (_, Some(text)) => vec![text],
+    };
+    let mut intervals = Vec::new();
+    let mut others = Vec::new();
+    for text in texts {
+        match Interval::of_period(operator, text)? {
+            Some(interval) => intervals.push(interval),
+            None => others.push(text),
+        }
+    }
+    if intervals.is_empty() {
+        return Ok(None);
+    }
+    for text in others {
+        intervals.push(Interval::of_key(&path.key(&operand(text, Some(ValueType::Time))?)));
+    }
+    Ok(Some(Periods { operator, intervals }))
+}
+
+fn listed(text: &[u8]) -> Result<Vec<&RawValue>, String> {
     let values = serde_json::from_slice::<Vec<&RawValue>>(text).ok().filter(|values| values.len() <= VALUES_MAX);
-    let values = values.ok_or_else(|| format!("its value must be an array of at most {VALUES_MAX} values"))?;
+    values.ok_or_else(|| format!("its value must be an array of at most {VALUES_MAX} values"))
+}
+
+fn keys_of(text: &[u8], path: &QueryPath, declared: Option<ValueType>) -> Result<Vec<Vec<u8>>, String> {
     let key_of = |text: &RawValue| Ok(path.key(&operand(text.get().as_bytes(), declared)?));
-    let mut keys = values.into_iter().map(key_of).collect::<Result<Vec<_>, String>>()?;
+    let mut keys = listed(text)?.into_iter().map(key_of).collect::<Result<Vec<_>, String>>()?;
     keys.sort_unstable();
     keys.dedup();
     Ok(keys)

@@ -6,7 +6,8 @@ use super::order::ABSENT;
 use super::parser::{
     ASSUMED_MAX, CONDITIONS_MAX, DEFAULTS_BYTES_MAX, DEPTH_MAX, ELEMENT_DEFAULT_BYTES_MAX, NESTED_MAX, VALUES_BYTES_MAX,
 };
-use super::{Condition, Document, DocumentSource, Parser, QueryPath, Test};
+use super::steps::BYTES_PER_STEP;
+use super::{Condition, Document, DocumentSource, Evaluation, Parser, QueryPath, Test};
 use crate::document::{Declarations, printable};
 
 /// Why a query or an index is invalid.
@@ -39,6 +40,9 @@ pub enum QueryError {
          {ELEMENT_DEFAULT_BYTES_MAX} bytes, and those above it {ASSUMED_MAX} values"
     )]
     DefaultsTooLarge,
+    /// A condition names a time zone, and its path has no type.
+    #[error("the condition on `{}` names a time zone, so its path needs the type time; run `polyarch keyspace type`", printable(.0))]
+    UntypedZone(String),
 }
 
 /// Checked conditions, all of which must hold.
@@ -51,8 +55,8 @@ pub struct Filter {
     pub(super) elements: Vec<(QueryPath, Filter)>,
 }
 
-/// Receives each comparison, with the key of the document's value.
-type Observer<'a> = dyn FnMut(&QueryPath, &Test, &[u8]) + 'a;
+/// Receives each comparison, with the document's value and its key.
+type Observer<'a> = dyn FnMut(&QueryPath, &Test, Option<&Value>, &[u8]) + 'a;
 
 impl Filter {
     /// # Errors
@@ -76,25 +80,42 @@ impl Filter {
         *self == Self::default()
     }
 
-    /// Whether a document exists, and all conditions hold for it.
+    /// Whether any condition, also in a group, has a path for which `holds`.
+    pub fn has_test(&self, holds: &dyn Fn(&QueryPath, &Test) -> bool) -> bool {
+        let mut groups = self.choices.iter().flatten().chain(self.elements.iter().map(|(_, inner)| inner));
+        self.tests.iter().any(|(path, test)| holds(path, test)) || groups.any(|group| group.has_test(holds))
+    }
+
+    /// Whether a document exists, and all conditions hold for it. The work has no limit.
     pub fn matches(&self, document: Document<'_>) -> bool {
-        self.matches_observed(DocumentSource::Decoded(document), &mut |_, _, _| {})
+        self.matches_observed(&Evaluation::new(DocumentSource::Decoded(document), usize::MAX), &mut |_, _, _, _| {})
     }
 
-    /// Like [`Filter::matches`]. `observe` receives each comparison, with the key of the document's value.
-    pub fn matches_observed(&self, document: DocumentSource<'_>, observe: &mut Observer<'_>) -> bool {
-        document.exists() && self.holds(&|path| document.values(path), observe)
+    /// Like [`Filter::matches`], within the steps of an evaluation. `observe` receives each comparison.
+    pub fn matches_observed(&self, document: &Evaluation<'_>, observe: &mut Observer<'_>) -> bool {
+        document.exists() && self.holds(document, None, observe)
     }
 
-    fn holds(&self, values_at: &dyn Fn(&QueryPath) -> Vec<Value>, observe: &mut Observer<'_>) -> bool {
-        self.tests.iter().all(|(path, test)| passes(path, test, &values_at(path), observe))
-            && self.choices.iter().all(|choice| choice.iter().any(|one| one.holds(values_at, observe)))
+    fn holds(
+        &self,
+        document: &Evaluation<'_>,
+        element: Option<(&QueryPath, &Value)>,
+        observe: &mut Observer<'_>,
+    ) -> bool {
+        document.steps().take(1)
+            && self.tests.iter().all(|(path, test)| passes(path, test, document, element, observe))
+            && self.choices.iter().all(|choice| choice.iter().any(|one| one.holds(document, element, observe)))
             && self.elements.iter().all(|(above, inner)| {
-                let elements = values_at(above);
-                if elements.is_empty() {
-                    inner.tests.iter().for_each(|(path, test)| observe(path, test, ABSENT));
+                let mut is_absent = true;
+                let is_found = document.any(above, element, &mut |value| {
+                    is_absent = false;
+                    inner.holds(document, Some((above, value)), observe)
+                });
+                for (path, test) in inner.tests.iter().take_while(|_| is_absent) {
+                    document.steps().take(1 + path.as_str().len() / BYTES_PER_STEP);
+                    observe(path, test, None, ABSENT);
                 }
-                elements.iter().any(|element| inner.holds(&|path| path.values_within(above, element), observe))
+                is_found
             })
     }
 
@@ -134,7 +155,7 @@ impl Filter {
             }
             let stored = path.without_defaults();
             let mut options = vec![Self::of_test(&stored, test.clone())];
-            let holds_by_default = path.assumed().iter().any(|value| test.holds_for(value, &path.key(value)));
+            let holds_by_default = path.may_assume(|value| test.holds_for(value, &path.key(value)));
             if test.holds(ABSENT) {
                 is_exact &= stored == *path;
             } else if holds_by_default {
@@ -153,7 +174,7 @@ impl Filter {
             }
             implied.add_choice(options);
         }
-        let of_stored = self.elements.iter().filter(|(above, _)| above.assumed().is_empty());
+        let of_stored = self.elements.iter().filter(|(above, _)| !above.may_assume(|_| true));
         of_stored.for_each(|(_, inner)| _ = inner.imply(implied, true));
         is_exact
     }
@@ -190,17 +211,29 @@ fn joined_equalities(options: &[Filter]) -> Option<(QueryPath, Test)> {
     Some((path.clone(), Test::OneOf(all)))
 }
 
-fn passes(path: &QueryPath, test: &Test, values: &[Value], observe: &mut Observer<'_>) -> bool {
-    if values.is_empty() {
-        observe(path, test, ABSENT);
+fn passes(
+    path: &QueryPath,
+    test: &Test,
+    document: &Evaluation<'_>,
+    element: Option<(&QueryPath, &Value)>,
+    observe: &mut Observer<'_>,
+) -> bool {
+    // One value with this result decides.
+    let decisive = !test.is_about_all();
+    let mut is_absent = true;
+    let is_decided = document.any_keyed(path, element, &mut |value, key| {
+        is_absent = false;
+        if let Test::During(periods) = test {
+            document.steps().take(periods.steps());
+        }
+        observe(path, test, Some(value), key);
+        test.holds_for(value, key) == decisive
+    });
+    if is_absent {
+        observe(path, test, None, ABSENT);
         return test.holds(ABSENT);
     }
-    let holds = |value| {
-        let key = path.key(value);
-        observe(path, test, &key);
-        test.holds_for(value, &key)
-    };
-    if test.is_about_all() { values.iter().all(holds) } else { values.iter().any(holds) }
+    is_decided == decisive
 }
 
 impl Document<'_> {

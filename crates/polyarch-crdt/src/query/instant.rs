@@ -3,7 +3,9 @@
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcOffset};
 
-const DATE_BYTES: usize = "2026-03-01".len();
+pub(super) const DATE_BYTES: usize = "2026-03-01".len();
+/// The length of the order key of a time.
+pub(super) const KEY_BYTES: usize = "2026-03-01T00:00:00.000000000Z".len() + 2;
 
 /// Reads RFC 3339, or a date as midnight in UTC. The result is in UTC, in a year of four digits.
 pub(crate) fn parse(text: &str) -> Option<OffsetDateTime> {
@@ -23,7 +25,16 @@ pub(super) fn may_be_utc(text: &str) -> bool {
 
 /// The time in UTC, with nine decimal places.
 pub(super) fn fixed_width(text: &str) -> Option<String> {
-    let time = parse(text)?;
+    parse(text).map(printed)
+}
+
+/// The date and time that a text has before its offset, in the same spelling.
+pub(super) fn local(text: &str) -> Option<String> {
+    OffsetDateTime::parse(text, &Rfc3339).ok().map(printed)
+}
+
+/// A time in that spelling, without regard to its offset.
+pub(super) fn printed(time: OffsetDateTime) -> String {
     let (hour, minute, second, nanos) = time.to_hms_nano();
-    Some(format!("{}T{hour:02}:{minute:02}:{second:02}.{nanos:09}Z", time.date()))
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{nanos:09}Z", time.date())
 }

@@ -2,17 +2,24 @@
 
 mod comparison;
 mod condition;
+mod evaluation;
 mod filter;
 pub(crate) mod instant;
 mod order;
 mod parser;
 mod path;
+mod period;
 mod source;
+mod steps;
 
 pub use comparison::Test;
 pub use condition::{Condition, Operator};
+pub use evaluation::Evaluation;
 pub use filter::{Filter, QueryError};
+pub(crate) use order::typed_key;
 pub use order::{ABSENT, key_len, kind, order_key, string_of_key, successor};
 pub use parser::{CONDITIONS_MAX, Parser};
 pub use path::{Document, QueryPath};
+pub use period::{Periods, is_period};
 pub use source::DocumentSource;
+pub use steps::{STEPS_MAX, Steps};

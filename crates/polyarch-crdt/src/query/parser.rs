@@ -1,10 +1,12 @@
 //! From the conditions of a request to a filter.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::condition::Nested;
-use super::{Condition, Filter, Operator, QueryError, QueryPath, Test};
+use super::{Condition, Filter, Operator, QueryError, QueryPath, Test, period};
 use crate::document::{self, Declarations};
 
 /// The most conditions of a query.
@@ -14,7 +16,7 @@ pub(super) const VALUES_BYTES_MAX: usize = 1 << 20;
 /// The most conditions inside others, and the most defaults.
 pub(super) const NESTED_MAX: usize = 256;
 pub(super) const DEPTH_MAX: usize = 4;
-/// Each examined document can need a copy of a default, and each element a copy of one below `*`.
+/// Each examined document can need the order key of a default, and each element that of one below `*`.
 pub(super) const DEFAULTS_BYTES_MAX: usize = 64 << 10;
 pub(super) const ELEMENT_DEFAULT_BYTES_MAX: usize = 256;
 /// Defaults inside defaults multiply their values.
@@ -24,7 +26,7 @@ pub(super) const ASSUMED_MAX: usize = 1_000;
 #[derive(Debug)]
 pub struct Parser<'a> {
     declarations: &'a Declarations,
-    defaults: Vec<(QueryPath, Value)>,
+    defaults: Vec<(QueryPath, Arc<Value>)>,
     nested: usize,
 }
 
@@ -43,7 +45,7 @@ impl<'a> Parser<'a> {
             if is_long || bytes > DEFAULTS_BYTES_MAX || defaults.len() > NESTED_MAX {
                 return Err(QueryError::DefaultsTooLarge);
             }
-            parser.defaults.push((parsed, document::parse(text).map_err(|error| invalid(path, &error))?));
+            parser.defaults.push((parsed, document::parse(text).map_err(|error| invalid(path, &error))?.into()));
         }
         Ok(parser)
     }
@@ -90,6 +92,9 @@ impl<'a> Parser<'a> {
                 let elements = if condition.path.ends_with("/*") { path } else { self.path(&format!("{text}/*"))? };
                 let inner = self.group(group, elements.as_str(), depth + 1)?;
                 filter.elements.push((elements, inner));
+            }
+            _ if path.value_type().is_none() && period::names_zone(condition) => {
+                return Err(QueryError::UntypedZone(text.clone()));
             }
             _ => {
                 let test = Test::of(condition, &path, self.declarations.types.at(text))

@@ -1,14 +1,21 @@
 //! The values at a path of a document, without assembling the rest of it.
 
+use std::sync::Arc;
+
 use serde_json::Value;
 
 use super::order::{kind, number_of_key, string_of_key, typed_key};
-use super::{QueryError, instant};
+use super::steps::{self, BYTES_PER_STEP};
+use super::{DocumentSource, QueryError, Steps, instant};
 use crate::document::{self, DOCUMENT_DEPTH_MAX, Declarations, FIELD_BYTES_MAX, InPlace, ValueType, unescaped};
 use crate::{Field, FieldPath, Record, Sibling};
 
 /// Any element or member.
 const ANY: &str = "*";
+/// The total length of the stems below a top-level member. Each repeats the earlier ones.
+const STEMS_BYTES_MAX: usize = 1 << 10;
+/// The steps in which a plan examines the defaults of one condition.
+const ASSUMED_STEPS_MAX: usize = 4_096;
 
 /// A stored document as reads see it.
 #[derive(Clone, Copy)]
@@ -24,11 +31,11 @@ pub struct Document<'a> {
 pub struct QueryPath {
     text: String,
     names: Vec<String>,
-    /// The document and each member on the way to the first `*`.
+    /// The document and the members on the way to the first `*`.
     stems: Vec<Stem>,
     value_type: Option<ValueType>,
     /// The values that stand for missing members, by the index of their names.
-    defaults: Vec<(usize, Value)>,
+    defaults: Vec<(usize, Arc<Value>)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,8 +61,13 @@ impl QueryPath {
         let stem = |path: &str| Stem { path: path.into(), below: format!("{path}/"), elements: format!("{path}/~[") };
         let mut stems = vec![stem("")];
         let mut len = 0;
+        let mut total = 0;
         for part in parts().take_while(|part| *part != ANY) {
             len += 1 + part.len();
+            total += len;
+            if stems.len() > 1 && total > STEMS_BYTES_MAX {
+                break;
+            }
             stems.push(stem(&text[..len]));
         }
         Ok(Self {
@@ -67,6 +79,11 @@ impl QueryPath {
         })
     }
 
+    /// The path of the document itself.
+    pub(super) fn root() -> Self {
+        Self::parse("").expect("the empty pointer is valid")
+    }
+
     /// The path with the type that a keyspace declares for it.
     #[must_use]
     pub fn typed(self, declarations: &Declarations) -> Self {
@@ -74,7 +91,7 @@ impl QueryPath {
     }
 
     /// Takes the defaults of this path and of those above it.
-    pub(super) fn with_defaults(mut self, all: &[(Self, Value)]) -> Self {
+    pub(super) fn with_defaults(mut self, all: &[(Self, Arc<Value>)]) -> Self {
         for (path, value) in all {
             if path.names.last().is_some_and(|last| last != ANY) && self.names.starts_with(&path.names) {
                 self.defaults.push((path.names.len() - 1, value.clone()));
@@ -89,12 +106,14 @@ impl QueryPath {
         Self { defaults: Vec::new(), ..self.clone() }
     }
 
-    /// The values that its defaults can add to the stored ones.
-    pub fn assumed(&self) -> Vec<Value> {
-        self.defaults.iter().flat_map(|(at, value)| self.descend(at + 1, vec![value.clone()])).collect()
+    /// Whether its defaults may add a value for which `holds`. Large defaults are not examined completely.
+    pub(super) fn may_assume(&self, holds: impl Fn(&Value) -> bool) -> bool {
+        let budget = Steps::up_to(ASSUMED_STEPS_MAX);
+        let mut is_found = |value: &Value| !budget.take(steps::of_key(self.value_type, value)) || holds(value);
+        self.defaults.iter().any(|(at, value)| self.descend(at + 1, value, &budget, &mut is_found))
     }
 
-    /// A bound for the number of those values that does not build them.
+    /// A bound for the number of the values that its defaults add.
     pub(super) fn assumed_len_max(&self) -> usize {
         fn leaves(value: &Value) -> usize {
             match value {
@@ -133,7 +152,9 @@ impl QueryPath {
         match self.value_type {
             None => true,
             Some(ValueType::Number | ValueType::Integer) => key[0] == kind::NUMBER,
-            Some(ValueType::Time) => string_of_key(key).is_some_and(|text| instant::may_be_utc(&text)),
+            Some(ValueType::Time) => {
+                key.len() == instant::KEY_BYTES && string_of_key(key).is_some_and(|text| instant::may_be_utc(&text))
+            }
             Some(ValueType::Text | ValueType::String) => key[0] == kind::STRING,
             Some(ValueType::Boolean) => key[0] == kind::BOOLEAN,
         }
@@ -146,11 +167,23 @@ impl QueryPath {
 
     /// Whether it has a `*`, so that a document can have several values at it.
     pub fn has_wildcard(&self) -> bool {
-        self.stems.len() <= self.names.len()
+        self.names.iter().any(|name| name == ANY)
     }
 
-    /// The values that a read of the document has at this path.
+    /// The path up to its last `*`, if it has one.
+    pub fn elements(&self) -> Option<&str> {
+        let last = self.names.iter().rposition(|name| name == ANY)?;
+        Some(self.text.match_indices('/').nth(last + 1).map_or(&self.text, |(end, _)| &self.text[..end]))
+    }
+
+    /// The values that a read of the document has at this path. It copies them without a limit, so a request uses an
+    /// [`Evaluation`](super::Evaluation) instead.
     pub fn values(&self, document: Document<'_>) -> Vec<Value> {
+        DocumentSource::Decoded(document).values(self)
+    }
+
+    /// The depth and the value of a stem that contains all its stored values.
+    pub(super) fn stem_value(&self, document: Document<'_>) -> (usize, Option<Value>) {
         let Document { kept, merge } = document;
         let is_live = |fields: &[Field]| fields.iter().any(|field| !field.siblings().is_empty());
         // Above this, the document has only objects that are stored by their members.
@@ -167,21 +200,21 @@ impl QueryPath {
                 shown.and_then(|mut shown| shown.value.pointer_mut(stem.path.as_str()).map(Value::take))
             }
         };
-        self.values_from(depth, value)
+        (depth, value)
     }
 
-    /// Like [`QueryPath::values`], if the path meets at most one stored value.
-    pub(super) fn values_of_leaf(&self, document: &InPlace<'_>) -> Option<Vec<Value>> {
+    /// Like [`QueryPath::stem_value`], if the path meets at most one stored value.
+    pub(super) fn stem_value_of_leaf(&self, document: &InPlace<'_>) -> Option<(usize, Option<Value>)> {
         if document.has_totals_within(self.first_member()) {
             return None;
         }
         let last = self.last_stem();
         for (depth, stem) in self.stems[..=last].iter().enumerate().skip(1) {
             let mut fields = document.record.fields_within(stem.path.as_str());
-            let Some(first) = fields.next() else { return Some(self.values_from(last, None)) };
+            let Some(first) = fields.next() else { return Some((last, None)) };
             if first.path.len() == stem.path.as_str().len() {
                 let text = first.value.filter(|_| fields.next().is_none())?;
-                return Some(self.values_from(depth, Some(document::read(text))));
+                return Some((depth, Some(document::read(text))));
             }
             if document.record.fields_from(&stem.elements).next().is_some() {
                 return None;
@@ -200,39 +233,37 @@ impl QueryPath {
         self.defaults.iter().map(|(at, _)| *at.max(&1)).fold(self.stems.len() - 1, usize::min)
     }
 
-    /// The values, given that of one stem.
-    fn values_from(&self, depth: usize, value: Option<Value>) -> Vec<Value> {
-        let value = value.or_else(|| self.default_at(0).filter(|_| depth == 1).cloned());
-        self.descend(depth, value.into_iter().collect())
+    /// Visits the values below one at a depth, until `is_found` or the steps run out.
+    pub(super) fn any_from(
+        &self,
+        depth: usize,
+        value: Option<&Value>,
+        steps: &Steps,
+        is_found: &mut dyn FnMut(&Value) -> bool,
+    ) -> bool {
+        let value = value.or_else(|| self.default_at(0).filter(|_| depth == 1));
+        value.is_some_and(|value| self.descend(depth, value, steps, is_found))
     }
 
-    /// The values inside one of the values of a path with which this one begins.
-    pub(super) fn values_within(&self, above: &Self, value: &Value) -> Vec<Value> {
-        self.descend(above.names.len(), vec![value.clone()])
-    }
-
-    fn descend(&self, depth: usize, mut values: Vec<Value>) -> Vec<Value> {
-        for (at, name) in self.names.iter().enumerate().skip(depth) {
-            values = values.into_iter().flat_map(|value| members(value, name, self.default_at(at))).collect();
+    fn descend(&self, depth: usize, value: &Value, steps: &Steps, is_found: &mut dyn FnMut(&Value) -> bool) -> bool {
+        let name = self.names.get(depth);
+        if !steps.take(1 + (name.map_or(0, String::len) + self.defaults.len()) / BYTES_PER_STEP) {
+            return true;
         }
-        values
+        let Some(name) = name else { return is_found(value) };
+        let below = |member: &Value| self.descend(depth + 1, member, steps, is_found);
+        match value {
+            Value::Array(items) if name == ANY => items.iter().any(below),
+            Value::Object(members) if name == ANY => members.values().any(below),
+            Value::Array(items) if name == "0" || !name.starts_with(['0', '+']) => {
+                name.parse().ok().and_then(|index: usize| items.get(index)).is_some_and(below)
+            }
+            Value::Object(members) => members.get(name).or_else(|| self.default_at(depth)).is_some_and(below),
+            _ => false,
+        }
     }
 
     fn default_at(&self, wanted: usize) -> Option<&Value> {
-        self.defaults.iter().find(|(at, _)| *at == wanted).map(|(_, value)| value)
-    }
-}
-
-/// The members or elements that a name selects.
-fn members(value: Value, name: &str, default: Option<&Value>) -> Vec<Value> {
-    match value {
-        Value::Array(items) if name == ANY => items,
-        Value::Object(members) if name == ANY => members.into_values().collect(),
-        Value::Array(items) => {
-            let index = name.parse().ok().filter(|index: &usize| index.to_string() == name);
-            index.and_then(|index| items.into_iter().nth(index)).into_iter().collect()
-        }
-        Value::Object(mut members) => members.remove(name).or_else(|| default.cloned()).into_iter().collect(),
-        _ => Vec::new(),
+        self.defaults.iter().find(|(at, _)| *at == wanted).map(|(_, value)| &**value)
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Document, QueryPath};
+use super::{Document, QueryPath, Steps};
 use crate::document::{InPlace, Required};
 use crate::{FieldPath, Sibling};
 
@@ -27,11 +27,22 @@ impl DocumentSource<'_> {
 
     /// As [`QueryPath::values`].
     pub fn values(self, path: &QueryPath) -> Vec<Value> {
+        let (depth, value) = self.stem_value(path);
+        let mut values = Vec::new();
+        path.any_from(depth, value.as_ref(), &Steps::up_to(usize::MAX), &mut |value| {
+            values.push(value.clone());
+            false
+        });
+        values
+    }
+
+    /// As [`QueryPath::stem_value`].
+    pub(super) fn stem_value(self, path: &QueryPath) -> (usize, Option<Value>) {
         match self {
-            Self::Decoded(document) => path.values(document),
-            Self::InPlace(stored, merge) => path.values_of_leaf(stored).unwrap_or_else(|| {
+            Self::Decoded(document) => path.stem_value(document),
+            Self::InPlace(stored, merge) => path.stem_value_of_leaf(stored).unwrap_or_else(|| {
                 let member = stored.decode_member(path.first_member());
-                path.values(Document { kept: &Required::NONE.split(&member).kept, merge })
+                path.stem_value(Document { kept: &Required::NONE.split(&member).kept, merge })
             }),
         }
     }

@@ -1,6 +1,7 @@
 //! The two ends of a client's stream, in the version of the client protocol that its connection has negotiated.
 
 use crate::api::adapter::KnownErrors;
+use crate::api::query::WarningCause;
 use crate::api::v3::{self, RequestV3, ResponseV3};
 use crate::api::{ClientRequest, ClientResponse, Refusal, Request, Response};
 use crate::codec::CodecError;
@@ -46,8 +47,8 @@ impl NodeCodec {
             Ok(ResponseV3::Remnants(record, conflicts, _)) if self.version == V3 => {
                 return v3::encode_response(response.id, ResponseV3::Documents(record, vec![conflicts]));
             }
-            Ok(ResponseV3::Query(mut page)) if (V3..5).contains(&self.version) => {
-                page.warnings.clear();
+            Ok(ResponseV3::Query(mut page)) if (V3..6).contains(&self.version) => {
+                page.warnings.retain(|warning| self.version == 5 && warning.cause <= WarningCause::Mistyped);
                 return v3::encode_response(response.id, ResponseV3::Query(page));
             }
             Ok(result) if self.version >= V3 => return v3::encode_response(response.id, result),

@@ -109,7 +109,8 @@ impl Query {
     }
 }
 
-/// What a query adds up in addition to the count of its documents. At most one of the paths has a `*`.
+/// What a query adds up in addition to the count of its documents. If both paths have a `*`, the sum must be inside the
+/// elements of the groups, and each element adds to its own group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Totals {

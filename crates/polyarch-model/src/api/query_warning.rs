@@ -38,6 +38,10 @@ pub enum WarningCause {
     NestedOperand,
     /// The values do not fit their declared type.
     Mistyped,
+    /// A period without a zone was read in UTC, and the stored offsets would give another result.
+    TimeZone,
+    /// A sum includes all elements of an array, although a condition is about some of them.
+    AllElements,
 }
 
 impl WarningCause {
@@ -52,6 +56,8 @@ impl WarningCause {
             Self::OtherType => "other-type",
             Self::NestedOperand => "nested-operand",
             Self::Mistyped => "mistyped",
+            Self::TimeZone => "time-zone",
+            Self::AllElements => "all-elements",
         }
     }
 }
@@ -77,7 +83,7 @@ impl QueryWarning {
                 declare("number")
             ),
             WarningCause::TimeAsString => {
-                format!("{values} had a time that was compared as text, without its offset; run {}", declare("time"))
+                format!("{values} had a time that was compared as text, not as an instant; run {}", declare("time"))
             }
             WarningCause::DurationAsString => {
                 format!("{values} had a duration that was compared as text; store seconds")
@@ -90,6 +96,14 @@ impl QueryWarning {
             WarningCause::NestedOperand => format!(
                 "{values} had a single value, and the condition has an array or an object; use an operator, and pass \
                  alternatives one by one"
+            ),
+            WarningCause::TimeZone => format!(
+                "{values} had an offset that gives another result than UTC, in which the condition was read; name the \
+                 zone, as in `2026-03-31[Europe/Paris]` or `2026-03-31[UTC]`"
+            ),
+            WarningCause::AllElements => format!(
+                "the sum of `{path}` includes all elements of each matching document, also those that do not meet the \
+                 conditions; group it by the member of the elements that the condition tests"
             ),
             WarningCause::Mistyped => format!(
                 "{values} did not fit the declared type; `polyarch find{}` lists the documents",

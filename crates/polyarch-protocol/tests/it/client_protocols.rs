@@ -12,7 +12,9 @@ use polyarch_protocol::client::{
 };
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::{AuditedCommit, Commit};
-use polyarch_protocol::query::{Condition, GroupTotal, IndexReport, IndexState, IndexView, Operator, Query, QueryPage};
+use polyarch_protocol::query::{
+    Condition, GroupTotal, IndexReport, IndexState, IndexView, Operator, Query, QueryPage, QueryWarning, WarningCause,
+};
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial};
 use polyarch_protocol::survey::{Survey, SurveySubject};
@@ -379,6 +381,20 @@ fn options_of_queries_and_views_since_client_protocol_5() {
         assert!(frame.ends_with(body), "{frame:02x?}");
         assert_eq!(node(5).decode(&frame), Ok(sample));
     }
+}
+
+#[test]
+fn a_client_gets_only_the_warnings_that_its_protocol_has() {
+    let response = |len: usize| {
+        let causes = [WarningCause::Mistyped, WarningCause::TimeZone, WarningCause::AllElements];
+        let mut page = QueryPage::default();
+        page.warnings = causes[..len].iter().map(|cause| QueryWarning::new("/a", *cause, 1)).collect();
+        ClientResponse { id: 1, result: Ok(ResponseV3::Query(page.into())) }
+    };
+    for (version, len) in [(4, 0), (5, 1), (6, 3)] {
+        assert_eq!(ClientCodec::new(version).decode(&node(version).encode(response(3))), Ok(response(len)));
+    }
+    assert!(node(6).encode(response(3)).ends_with(b"\x02/a\x08\x01\x02/a\x09\x01"));
 }
 
 #[test]

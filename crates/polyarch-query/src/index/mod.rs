@@ -7,11 +7,12 @@ use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
+use std::sync::atomic::{self, AtomicBool};
 
 use inline_array::InlineArray;
 use parking_lot::RwLock;
 use polyarch_crdt::document::Declarations;
-use polyarch_crdt::query::{ABSENT, DocumentSource, QueryPath, key_len};
+use polyarch_crdt::query::{ABSENT, Evaluation, QueryPath, key_len};
 
 /// The part of a value's order key that an index keeps. Values that share it are ordered by reading their documents.
 pub(crate) const STEM_BYTES_MAX: usize = 255;
@@ -44,13 +45,14 @@ pub(crate) fn first_column(columns: &[u8]) -> &[u8] {
 pub struct Index {
     pub(crate) paths: Vec<QueryPath>,
     pub(crate) entries: RwLock<Entries>,
+    has_overflowed: AtomicBool,
 }
 
 impl Index {
     /// An empty index, whose order follows the declared types.
     pub fn new(paths: Vec<QueryPath>, declarations: &Declarations) -> Self {
         let paths = paths.into_iter().map(|path| path.typed(declarations)).collect();
-        Self { paths, entries: RwLock::default() }
+        Self { paths, entries: RwLock::default(), has_overflowed: AtomicBool::new(false) }
     }
 
     /// The number of its entries, and their memory in bytes.
@@ -59,22 +61,38 @@ impl Index {
         (entries.by_value.len(), entries.bytes)
     }
 
-    /// Adds the concatenated columns of each entry that a document has.
-    pub(crate) fn add_rows(&self, document: DocumentSource<'_>, all: &mut BTreeSet<Vec<u8>>) {
-        if !document.exists() {
-            return;
-        }
-        let mut rows = vec![Vec::new()];
-        for path in &self.paths {
-            let keys: Vec<Vec<u8>> = document.values(path).iter().map(|value| path.key(value)).collect();
-            match &keys[..] {
-                [] => rows.iter_mut().for_each(|row| row.extend_from_slice(ABSENT)),
-                [only] => rows.iter_mut().for_each(|row| row.extend_from_slice(&column(only))),
-                // Only one path has several values, so there is one row so far.
-                keys => rows = keys.iter().map(|key| [&rows[0], &*column(key)].concat()).collect(),
+    /// Whether the entries of one document did not fit in memory. No further query may use the index.
+    pub fn has_overflowed(&self) -> bool {
+        self.has_overflowed.load(atomic::Ordering::Relaxed)
+    }
+
+    /// Visits the concatenated columns of each entry that a document has, until `is_enough`.
+    fn visit_rows(&self, document: &Evaluation<'_>, mut is_enough: impl FnMut(Vec<u8>) -> bool) {
+        let columns = |paths: &[QueryPath]| {
+            let mut row = Vec::new();
+            for path in paths {
+                let is_present = document.any_keyed(path, None, &mut |_, key| {
+                    row.extend_from_slice(&column(key));
+                    true
+                });
+                if !is_present {
+                    row.extend_from_slice(ABSENT);
+                }
             }
+            row
+        };
+        // Only one path can have several values.
+        let place = self.paths.iter().position(QueryPath::has_wildcard).unwrap_or(0);
+        let before = columns(&self.paths[..place]);
+        let after = columns(&self.paths[place + 1..]);
+        let mut is_absent = true;
+        document.any_keyed(&self.paths[place], None, &mut |_, key| {
+            is_absent = false;
+            is_enough([&before, &*column(key), &after].concat())
+        });
+        if is_absent {
+            is_enough([&before, ABSENT, &after].concat());
         }
-        all.extend(rows);
     }
 }
 

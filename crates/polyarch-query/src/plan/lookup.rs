@@ -201,6 +201,7 @@ fn equal_keys<'a>(tests: &'a Tests, path: &'a QueryPath) -> Option<&'a Vec<Vec<u
 fn column_range(tests: &Tests, path: &QueryPath) -> Option<Range<Vec<u8>>> {
     let ranges = tests_of(tests, path).filter_map(|test| match test {
         Test::Within(range) => Some(range.clone()),
+        Test::During(periods) => periods.candidates(),
         Test::OneOf(keys) => Some(keys.first()?.clone()..successor(keys.last()?)),
         _ => None,
     });

@@ -28,6 +28,8 @@ const COUNTS_MAX: usize = 512;
 const WIDE_LOOKUPS_MAX: usize = 8;
 /// An index of the sort is narrowed to the keys of another access if it has this many times their entries.
 const NARROWING_FACTOR: usize = 8;
+/// A document with more entries in one index is read instead, which has a limit of steps.
+const DECIDING_ENTRIES_MAX: usize = 128;
 
 /// Each matching document has an entry in one of these.
 type Access = Vec<Lookup>;
@@ -125,7 +127,10 @@ impl Plan {
             // One such result decides. Of a document with deadlines, the entries only show that no value passes.
             let decisive = !test.is_about_all() || any.expires();
             let mut result = Some(!decisive);
-            for column in locked[index].of_key(key).map(|entry| entry.column(place)) {
+            for (at, column) in locked[index].of_key(key).map(|entry| entry.column(place)).enumerate() {
+                if at == DECIDING_ENTRIES_MAX {
+                    return None;
+                }
                 if column != ABSENT {
                     warnings.observe(path, Usage::Test(test), stem(column));
                 }
@@ -253,7 +258,7 @@ impl Planner<'_> {
             return None;
         }
         let mut entries = Entries::default();
-        for key in few.into_iter().map(Entry::key) {
+        for key in few.into_iter().map(Entry::key).collect::<BTreeSet<_>>() {
             self.entries[sorted[0].index].of_key(key).for_each(|entry| entries.insert(entry.clone()));
         }
         Some(entries)

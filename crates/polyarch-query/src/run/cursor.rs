@@ -24,7 +24,7 @@ const SKIPPING: u8 = 3;
 const RELEASED_WINDOW_BYTES_MAX: usize = 63;
 /// The size of the positions that a ranking keeps. With long values, a page gets shorter.
 const RANKED_BYTES_MAX: usize = 256 << 10;
-const GROUPS_MAX: usize = 10_000;
+pub(super) const GROUPS_MAX: usize = 10_000;
 /// The size of the values of all groups.
 const GROUPS_BYTES_MAX: usize = 512 << 10;
 /// More than any cursor has: a few values of the largest size, or all groups with the longest sums.

@@ -1,15 +1,15 @@
 //! The selected fields of a document.
 
 use polyarch_crdt::document;
-use polyarch_crdt::query::QueryPath;
+use polyarch_crdt::query::{QueryPath, Steps};
 use polyarch_model::client::RecordRead;
 use serde_json::{Map, Value};
 
 /// Removes all other fields, and their open conflicts.
-pub(crate) fn select(read: &mut RecordRead, fields: &[QueryPath]) {
+pub(crate) fn select(read: &mut RecordRead, fields: &[QueryPath], steps: &Steps) {
     let names: Vec<&[String]> = fields.iter().map(QueryPath::names).collect();
     for shown in &mut read.view.siblings {
-        let value = selected(document::read(&shown.value), &names);
+        let value = selected(document::read(&shown.value), &names, steps);
         shown.value = document::text(&value.unwrap_or_else(|| Map::new().into()));
     }
     if let Some(conflicts) = &mut read.conflicts {
@@ -22,10 +22,13 @@ fn overlaps(field: &str, stored: &str) -> bool {
 }
 
 /// The values at some paths, inside the objects and arrays on the way to them.
-fn selected(value: Value, paths: &[&[String]]) -> Option<Value> {
+fn selected(value: Value, paths: &[&[String]], steps: &Steps) -> Option<Value> {
     let member = |name: &str, member: Value| {
+        if !steps.take(2 + paths.len() / 2) {
+            return None;
+        }
         let through = paths.iter().filter(|names| names[0] == name || names[0] == "*");
-        selected(member, &through.map(|names| &names[1..]).collect::<Vec<_>>())
+        selected(member, &through.map(|names| &names[1..]).collect::<Vec<_>>(), steps)
     };
     match value {
         _ if paths.is_empty() => None,
@@ -55,7 +58,7 @@ mod tests {
         let value = json!({"a": {"x": 1, "y": 2}, "items": [{"n": 1, "m": 2}, {"m": 3}], "tags": [7, 8, 9], "b": 1});
         let fields = ["/a/x", "/items/*/n", "/tags/1", "/b/x", "/none"].map(|path| QueryPath::parse(path).unwrap());
         let expected = json!({"a": {"x": 1}, "items": [{"n": 1}, {}], "tags": [null, 8]});
-        assert_eq!(selected(value, &fields.each_ref().map(QueryPath::names)), Some(expected));
+        assert_eq!(selected(value, &fields.each_ref().map(QueryPath::names), &Steps::up_to(100)), Some(expected));
         assert!(overlaps("/items/0", "/items/~[id]1/n") && !overlaps("/a/x", "/a/y"));
     }
 }

@@ -6,15 +6,12 @@
 mod candidates;
 pub(crate) mod cursor;
 mod fields;
+mod totals;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::document;
-use polyarch_crdt::document::sums;
-use polyarch_crdt::query::{ABSENT, DocumentSource, QueryPath, kind};
-use polyarch_crdt::totals::Amount as _;
+use polyarch_crdt::query::{ABSENT, Evaluation, QueryPath, STEPS_MAX, Steps};
 use polyarch_model::RecordKey;
 use polyarch_model::client::Refusal;
 use polyarch_model::query::{Query, QueryFault, QueryPage, index_command};
@@ -22,9 +19,8 @@ use polyarch_model::response_size::{
     PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, bytes_of_document, check_fits, too_long,
 };
 use polyarch_model::stored::StoredRecord;
-use serde_json::Value;
 
-use crate::documents::Documents;
+use crate::documents::{Documents, check_steps};
 use crate::index::Index;
 use crate::plan::Plan;
 use crate::plan::lookup::ideal_index;
@@ -33,12 +29,13 @@ use crate::run::candidates::Candidates;
 use crate::run::cursor::{Cursor, Position, Ranking};
 use crate::selection::Selection;
 use crate::source::Source;
-use crate::warnings::{Usage, Warnings};
+use crate::warnings::Warnings;
 
 /// The most results of a sort without an index. Each page of those reads all candidates.
 const RANKED_MAX: u32 = 10_000;
 /// The documents that are read before a path is reported as missing.
 const SAMPLED_MAX: usize = 64;
+const SAMPLED_STEPS_MAX: usize = STEPS_MAX / 16;
 
 /// One request of a query: [`Run::plan`], then [`Run::advance`] as long as there is time, and then [`Run::into_page`].
 pub struct Run {
@@ -152,19 +149,22 @@ impl Run {
     pub fn sample_paths(&mut self, source: &dyn Source) -> Result<(), Refusal> {
         let documents = Documents::of(source);
         let mut candidates = Candidates::new(None, None, false, 1);
+        let steps = Steps::up_to(SAMPLED_STEPS_MAX);
         for _ in 0..SAMPLED_MAX {
             let missing = self.warnings.missing_paths();
-            if missing.is_empty() {
+            if missing.is_empty() || steps.is_exceeded() {
                 break;
             }
             let Some((key, Some(mut record))) = candidates.next(source, &self.selection, None)? else {
                 break;
             };
-            documents.inspect_stored(&key, &mut record, self.now_ms, |document| {
-                let found =
-                    missing.iter().filter(|path| self.query.after.is_some() || !document.values(path).is_empty());
+            let sampled = documents.inspect_stored(&key, &mut record, self.now_ms, |document| {
+                let found = missing.iter().filter(|path| self.query.after.is_some() || document.has(path));
                 found.for_each(|path| self.warnings.confirm(path));
-            })?;
+                steps.take(document.steps().taken());
+            });
+            // A document outside the result does not fail the query by its size.
+            sampled.or_else(|error| if steps.is_exceeded() { Ok(()) } else { Err(error) })?;
         }
         Ok(())
     }
@@ -307,7 +307,7 @@ impl Run {
         }
         let documents = Documents::of(source);
         let is_counted = documents.inspect_stored(&position.key, &mut record, self.now_ms, |document| {
-            count(&self.selection, document, &mut self.cursor, &mut self.warnings)
+            totals::count(&self.selection, document, &mut self.cursor.groups, &mut self.warnings)
         });
         self.matches += u64::from(is_counted??);
         self.cursor.after = Some(position);
@@ -391,7 +391,7 @@ impl Run {
         let Selection { filter, order, fields, .. } = &self.selection;
         // The rendering shows whether a document exists.
         let is_listing = filter.is_empty() && order.is_by_key() && self.cursor.skip == 0 && self.positions.is_none();
-        let inspect = |document: DocumentSource<'_>| {
+        let inspect = |document: &Evaluation<'_>| {
             // A ranking has observed its documents.
             let warnings = if self.cursor.ranking.is_some() { &mut Warnings::default() } else { &mut self.warnings };
             let is_result =
@@ -439,7 +439,9 @@ impl Run {
             source.render(key, &visible, has_context.then(|| record.expiry_dots()).as_deref())
         };
         if !fields.is_empty() {
-            fields::select(&mut read, fields);
+            let steps = Steps::up_to(STEPS_MAX);
+            fields::select(&mut read, fields, &steps);
+            check_steps(key, &steps)?;
         }
         if !read.view.siblings.is_empty() {
             self.page_bytes +=
@@ -449,33 +451,4 @@ impl Run {
         }
         Ok(Flow::Continue)
     }
-}
-
-/// Adds a document to its groups, and returns whether it matches.
-fn count(
-    selection: &Selection,
-    document: DocumentSource<'_>,
-    cursor: &mut Cursor,
-    warnings: &mut Warnings,
-) -> Result<bool, Refusal> {
-    if !selection.matches(document, warnings) {
-        return Ok(false);
-    }
-    let mut keyed = |path: Option<&QueryPath>, usage| {
-        let Some(path) = path else { return Vec::new() };
-        let keyed: Vec<_> = document.values(path).into_iter().map(|value| (path.key(&value), value)).collect();
-        let keys = keyed.iter().map(|(key, _)| &key[..]).chain(keyed.is_empty().then_some(ABSENT));
-        keys.for_each(|key| warnings.observe(path, usage, key));
-        keyed
-    };
-    let numbers = keyed(selection.sum.as_ref(), Usage::Sum).into_iter().filter(|(key, _)| key[0] == kind::NUMBER);
-    let sum = numbers.filter_map(|(_, value)| sums::amount_of(&value)).reduce(|sum, next| sum.plus(&next));
-    let groups: BTreeMap<Vec<u8>, Value> = keyed(selection.by.as_ref(), Usage::Group).into_iter().collect();
-    if groups.is_empty() {
-        cursor.groups.add(ABSENT.to_vec(), || None::<Bytes>, sum.as_ref())?;
-    }
-    for (key, value) in groups {
-        cursor.groups.add(key, || Some(document::text(&document::normalized(value))), sum.as_ref())?;
-    }
-    Ok(true)
 }

@@ -6,11 +6,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::query::{ABSENT, DocumentSource, Filter, Parser, QueryPath, successor};
+use polyarch_crdt::document::is_within;
+use polyarch_crdt::query::{ABSENT, Evaluation, Filter, Parser, QueryPath, Test, successor};
 use polyarch_model::KeyspaceId;
 use polyarch_model::catalog::Catalog;
 use polyarch_model::client::Refusal;
-use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX};
+use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX, WarningCause};
 
 use crate::run::cursor::{Cursor, invalid_cursor};
 use crate::selection::order::Order;
@@ -28,6 +29,10 @@ pub struct Selection {
     pub(crate) fields: Vec<QueryPath>,
     pub(crate) sum: Option<QueryPath>,
     pub(crate) by: Option<QueryPath>,
+    /// The elements in which both of those are, so that each element adds to its own group.
+    pub(crate) grouped_elements: Option<QueryPath>,
+    /// Whether a condition is about elements that the sum does not keep apart.
+    pub(crate) sums_tested_elements: bool,
 }
 
 /// The keys that a query names and its client may read.
@@ -83,14 +88,31 @@ impl Selection {
         let path = |text: Option<&String>| text.map(|text| parser.path(text)).transpose();
         let sum = path(query.totals.as_ref().and_then(|totals| totals.sum.as_ref()))?;
         let by = path(query.totals.as_ref().and_then(|totals| totals.by.as_ref()))?;
-        let has_wildcard = |path: &Option<QueryPath>| path.as_ref().is_some_and(QueryPath::has_wildcard);
-        let fault = if has_wildcard(&sum) && has_wildcard(&by) {
-            "the paths of a sum and of its groups cannot both have `*`, because each group would get the whole sum"
+        let [summed, grouped] = [&sum, &by].map(|path| path.as_ref().and_then(QueryPath::elements));
+        let grouped_elements = summed.and(grouped).map(|text| parser.path(text)).transpose()?;
+        let sums_tested_elements = filter.has_test(&|path, _| {
+            let shares_elements =
+                summed.zip(path.elements()).is_some_and(|(one, other)| is_within(one, other) || is_within(other, one));
+            shares_elements && by.as_ref().is_none_or(|by| by.as_str() != path.as_str())
+        });
+        let fault = if summed.zip(grouped).is_some_and(|(summed, grouped)| !is_within(summed, grouped)) {
+            "the paths of a sum and of its groups cannot both have `*`, unless the sum is inside the elements of the groups"
         } else if query.totals.is_some() && (query.sort.is_some() || query.is_reverse || query.options.skip > 0) {
             "totals cannot be sorted or skipped; they are in the order of their groups"
         } else {
             let range = KeyRange { prefixes, start: query.start.clone(), end: query.end.clone() };
-            return Ok(Self { catalog, keyspace, range, filter, order, fields, sum, by });
+            return Ok(Self {
+                catalog,
+                keyspace,
+                range,
+                filter,
+                order,
+                fields,
+                sum,
+                by,
+                grouped_elements,
+                sums_tested_elements,
+            });
         };
         Err(QueryFault::Invalid.because(fault))
     }
@@ -105,24 +127,39 @@ impl Selection {
         self.order.is_reverse
     }
 
-    pub(crate) fn matches(&self, document: DocumentSource<'_>, warnings: &mut Warnings) -> bool {
-        self.filter.matches_observed(document, &mut |path, test, key| warnings.observe(path, Usage::Test(test), key))
+    pub(crate) fn matches(&self, document: &Evaluation<'_>, warnings: &mut Warnings) -> bool {
+        self.filter.matches_observed(document, &mut |path, test, value, key| {
+            warnings.observe(path, Usage::Test(test), key);
+            if let (Test::During(periods), Some(value)) = (test, value)
+                && periods.depends_on_zone(value, key)
+            {
+                warnings.add(path, WarningCause::TimeZone);
+            }
+        })
     }
 
     /// The value by which a matching document is ordered. It is empty without a sort.
-    pub fn sort_value(&self, document: DocumentSource<'_>) -> Option<Vec<u8>> {
+    pub fn sort_value(&self, document: &Evaluation<'_>) -> Option<Vec<u8>> {
         self.sort_value_observed(document, &mut Warnings::default())
     }
 
-    pub(crate) fn sort_value_observed(&self, document: DocumentSource<'_>, warnings: &mut Warnings) -> Option<Vec<u8>> {
+    pub(crate) fn sort_value_observed(&self, document: &Evaluation<'_>, warnings: &mut Warnings) -> Option<Vec<u8>> {
         if !self.matches(document, warnings) {
             return None;
         }
         let mut value = Vec::new();
         for (place, path) in self.order.paths.iter().enumerate() {
-            let key = document.values(path).first().map_or_else(|| ABSENT.to_vec(), |value| path.key(value));
-            warnings.observe(path, Usage::Sort, &key);
-            value.extend(self.order.directed(place, &key));
+            let mut append = |key: &[u8]| {
+                warnings.observe(path, Usage::Sort, key);
+                // Rankings and cursors copy the value several times.
+                if document.steps().take(2 * key.len()) {
+                    value.extend(self.order.directed(place, key));
+                }
+                true
+            };
+            if !document.any_keyed(path, None, &mut |_, key| append(key)) {
+                append(ABSENT);
+            }
         }
         Some(value)
     }
@@ -132,7 +169,10 @@ impl Selection {
         let tested = self.filter.tests().iter().map(|(path, _)| path);
         let declared = self.sum.iter().chain(tested).filter(|path| self.is_declared(path));
         let paths = self.order.paths.iter().chain(&self.by).chain(declared);
-        paths.filter_map(|path| Some(format!("{}={}", path.as_str(), path.value_type()?))).collect()
+        let types: String =
+            paths.filter_map(|path| Some(format!("{}={}", path.as_str(), path.value_type()?))).collect();
+        // Release 0.7 reads a date as an instant, so it must not continue such totals.
+        if self.filter.has_test(&|_, test| matches!(test, Test::During(_))) { types + "\0" } else { types }
     }
 
     fn is_declared(&self, path: &QueryPath) -> bool {

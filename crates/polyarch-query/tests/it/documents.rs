@@ -9,9 +9,10 @@ use polyarch_crdt::document;
 use polyarch_model::ScanBudget;
 use polyarch_model::admin::Command;
 use polyarch_model::catalog::{FieldRule, KeyspaceKind};
+use polyarch_model::client::Refusal;
 use polyarch_model::commit::Commit;
 use polyarch_model::edit::Action;
-use polyarch_model::query::index_paths;
+use polyarch_model::query::{QueryPage, index_paths};
 use polyarch_query::{Index, Indexer, Run, Scans, Selection, Source};
 use serde_json::Value;
 
@@ -68,7 +69,7 @@ impl Documents {
         let source = source(&node);
         let index = Arc::new(Index::new(index_paths(&paths).unwrap(), source.declarations()));
         let all = source.scan(b"", Bound::Unbounded, ScanBudget::UNLIMITED).unwrap();
-        Indexer::new(&source, std::slice::from_ref(&index)).add(&all.records, &|| false).unwrap();
+        Indexer::new(&source, std::slice::from_ref(&index), usize::MAX).add(&all.records, &|| false).unwrap();
         self.indexes.borrow_mut().insert(paths, index);
     }
 
@@ -92,23 +93,30 @@ impl Documents {
 
     /// One page of `find` or `totals`. The engine pauses after every step.
     pub(super) fn page(&self, route: &str, body: &Value) -> Value {
+        json::page(&self.try_page(route, body).unwrap_or_else(|error| panic!("{body}: {error}")))
+    }
+
+    pub(super) fn with_source<T>(&self, read: impl FnOnce(&Memory<'_>) -> T) -> T {
+        read(&source(&self.node.borrow()))
+    }
+
+    pub(super) fn try_page(&self, route: &str, body: &Value) -> Result<QueryPage, Refusal> {
         let node = self.node.borrow();
         let source = source(&node);
         let query = json::query(route, body);
         let selection = Selection::new(source.catalog.clone(), source.keyspace, &query, vec![query.prefix.clone()]);
-        let mut run = selection
-            .and_then(|selection| Run::new(selection, query))
-            .unwrap_or_else(|error| panic!("{body}: {error}"));
+        let mut run = Run::new(selection?, query)?;
         if run.may_use_indexes() {
             run.plan(self.indexes());
         }
         for steps in 1.. {
-            let is_complete = run.advance(&source, node.now.wall_ms, &|| true).unwrap();
+            let is_complete = run.advance(&source, node.now.wall_ms, &|| true)?;
             if is_complete || (steps >= self.steps_max.get() && run.has_begun()) {
                 break;
             }
         }
-        json::page(&run.into_page(&Scans::default()))
+        run.sample_paths(&source)?;
+        Ok(run.into_page(&Scans::default()))
     }
 
     /// All pages of a query.
@@ -124,7 +132,7 @@ impl Documents {
 
     fn write(&self, key: &str, commit: Commit) {
         self.node.borrow_mut().commit(commit).unwrap();
-        Indexer::new(&source(&self.node.borrow()), &self.indexes()).update(key.as_bytes()).unwrap();
+        Indexer::new(&source(&self.node.borrow()), &self.indexes(), usize::MAX).update(key.as_bytes()).unwrap();
     }
 
     fn indexes(&self) -> Vec<Arc<Index>> {

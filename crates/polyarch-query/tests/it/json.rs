@@ -44,6 +44,7 @@ pub(super) fn page(page: &QueryPage) -> Value {
         "next": page.next.as_ref().map(|cursor| cursor.iter().copied().map(char::from).collect::<String>()),
         "index": page.index,
         "examined": page.examined,
+        "warnings": page.warnings.iter().map(|warning| warning.cause.code()).collect::<Value>(),
     })
 }
 

@@ -3,6 +3,8 @@
 #[path = "../../../polyarch-protocol/tests/support/mod.rs"]
 mod support;
 
+mod allocator;
+mod bounds;
 mod documents;
 mod generator;
 mod json;
@@ -12,3 +14,4 @@ mod plans;
 mod properties;
 mod results;
 mod source;
+mod times;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::documents::Documents;
 
 /// Runs `check` without indexes, and then with each index alone.
-fn with_each_index(documents: &Documents, indexes: &[&[&str]], check: impl Fn()) {
+pub(super) fn with_each_index(documents: &Documents, indexes: &[&[&str]], check: impl Fn()) {
     check();
     for index in indexes {
         documents.add_index(index);
@@ -56,4 +56,25 @@ fn ties_and_long_values_keep_their_order_across_pages_in_both_directions() {
             }
         }
     });
+}
+
+#[test]
+fn a_sum_warns_of_elements_that_its_condition_excludes_and_groups_keep_them_apart() {
+    let documents = Documents::new();
+    documents.fill_from(&json!({
+        "1": {"items": [{"sku": "tea", "qty": 1}, {"sku": "jam", "qty": 10}]},
+        "2": {"items": [{"sku": "tea", "qty": 2}, {"sku": "tea", "qty": 4}, {"qty": 100}]},
+    }));
+    let element = json!({"path": "/items", "op": "element", "value": [{"path": "/sku", "value": "tea"}]});
+    for tea in [json!({"path": "/items/*/sku", "value": "tea"}), element] {
+        let page =
+            |by: Option<&str>| documents.page("totals", &json!({"where": [tea], "sum": "/items/*/qty", "by": by}));
+        assert_eq!(page(None)["warnings"], json!(["all-elements"]));
+        let grouped = page(Some("/items/*/sku"));
+        let totals = json!([
+            {"count": 1, "sum": 100.0}, {"group": "jam", "count": 1, "sum": 10.0}, {"group": "tea", "count": 2, "sum": 7.0},
+        ]);
+        assert_eq!((&grouped["totals"], &grouped["warnings"]), (&totals, &json!([])));
+    }
+    assert_eq!(documents.page("totals", &json!({"sum": "/items/*/qty"}))["warnings"], json!([]));
 }

@@ -65,8 +65,11 @@ impl Condition {
             if operator == Operator::Mistyped { Operator::Exists } else { operator },
             json.clone().map(Into::into),
         );
-        query::Filter::new(&[checked]).map_err(|error| error.to_string())?;
-        Ok(Self { path, operator, spelling, json })
+        match query::Filter::new(&[checked]) {
+            // Only a node knows the type.
+            Ok(_) | Err(query::QueryError::UntypedZone(_)) => Ok(Self { path, operator, spelling, json }),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     /// The condition with strings instead of the values that were read as other JSON, if it has such values.

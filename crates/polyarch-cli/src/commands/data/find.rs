@@ -28,6 +28,8 @@ All conditions must hold. Quote those with <, >, !, * or a space, which a shell 
   '/note exists'            also if it is null
   '/note absent'
   '/total mistyped'         its value does not fit the type of `polyarch keyspace type`
+With the type time, a month or a date is that period, in UTC unless it names a zone:
+  '/paid=2026-03[Europe/Paris]'
 The argument `or` divides alternatives, and parentheses group conditions:
   /stage=new '(' /owner=ada or /author=ada ')'
   '/items has' '(' /sku=tea '/qty>1' ')'    both hold for one element

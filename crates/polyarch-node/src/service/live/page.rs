@@ -47,10 +47,11 @@ impl Draft {
         self.bytes = 0;
     }
 
-    /// Moves keys to the page, and returns whether it is complete. It stops early if merge rules are slow.
+    /// Moves keys to the page, and returns whether it is complete. It stops early if merge rules or conditions are slow.
     pub(super) fn render(&mut self, reader: &KeyReader<'_>, sent: &mut SentKeys, now_ms: u64) -> Result<bool, Refusal> {
         let rules = RuleBudget::start();
         while !rules.is_spent()
+            && !reader.steps.is_exceeded()
             && let Some((key, (fetched, cause))) = self.keys.pop_first()
         {
             let read = reader.render(&key, fetched, cause, now_ms)?;

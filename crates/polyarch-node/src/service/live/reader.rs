@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_crdt::query::{Evaluation, STEPS_MAX, Steps};
 use polyarch_crdt::{Record, expiry};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{RecordRead, RecordView, Refusal};
@@ -43,11 +44,17 @@ impl Fetched {
 
 /// Reads the keys of a selection.
 pub(super) struct KeyReader<'a> {
+    /// Those of all documents. Beyond their limit, the rest of a page waits for the next scan permit.
+    pub(super) steps: Steps,
     pub(super) service: &'a Service,
     pub(super) selection: &'a Selection,
 }
 
-impl KeyReader<'_> {
+impl<'a> KeyReader<'a> {
+    pub(super) fn new(service: &'a Service, selection: &'a Selection) -> Self {
+        Self { steps: Steps::up_to(STEPS_MAX / 2), service, selection }
+    }
+
     /// The next keys that have records and may match at any time, and whether more may follow.
     pub(super) fn keys(&self, prefix: &Bytes, after: Option<&[u8]>) -> Result<(Vec<Bytes>, bool), Refusal> {
         if self.selection.is_one_key {
@@ -87,7 +94,8 @@ impl KeyReader<'_> {
             let deadline_ms = expiry::next_deadline(&record, now_ms);
             // Other documents must not fill the page. A merge rule can be slow, so one that needs it is tested later.
             let has_siblings = || record.fields().iter().any(|field| field.siblings().len() > 1);
-            if self.selection.filter().is_some() && !has_siblings() && !self.matches(&record.visible(now_ms)) {
+            let is_tested = self.selection.filter().is_some() && !self.steps.is_exceeded() && !has_siblings();
+            if is_tested && !self.matches(key, &record.visible(now_ms))? {
                 return Ok((Fetched::Stored(Arc::default()), deadline_ms));
             }
             return Ok((Fetched::Stored(record), deadline_ms));
@@ -109,7 +117,7 @@ impl KeyReader<'_> {
         };
         let found = &self.selection.found;
         let visible = record.visible(now_ms);
-        if !self.matches(&visible) {
+        if !self.matches(key, &visible)? {
             return Ok(RecordRead::document(RecordView::default(), Vec::new()));
         }
         let record_key = RecordKey::new(found.keyspace, key);
@@ -126,17 +134,28 @@ impl KeyReader<'_> {
         Ok(self.service.view.listeners.render(&record_key, rendering, len, render))
     }
 
-    fn matches(&self, visible: &Record) -> bool {
-        self.selection.filter().is_none_or(|filter| {
-            Documents::of(&self.source())
-                .inspect(visible, |document| filter.matches_observed(document, &mut |_, _, _| {}))
-        })
+    fn matches(&self, key: &[u8], visible: &Record) -> Result<bool, Refusal> {
+        let Some(filter) = self.selection.filter() else { return Ok(true) };
+        self.inspect(key, visible, |document| filter.matches_observed(document, &mut |_, _, _, _| {}))
     }
 
     /// The sort value of a document at `now_ms`, if it matches.
-    pub(super) fn sort_value(&self, record: &Record, now_ms: u64) -> Option<Vec<u8>> {
-        let checked = self.selection.checked.as_ref()?;
-        Documents::of(&self.source()).inspect(&record.visible(now_ms), |document| checked.sort_value(document))
+    pub(super) fn sort_value(&self, key: &[u8], record: &Record, now_ms: u64) -> Result<Option<Vec<u8>>, Refusal> {
+        let Some(checked) = &self.selection.checked else { return Ok(None) };
+        self.inspect(key, &record.visible(now_ms), |document| checked.sort_value(document))
+    }
+
+    fn inspect<T>(
+        &self,
+        key: &[u8],
+        visible: &Record,
+        inspect: impl FnOnce(&Evaluation<'_>) -> T,
+    ) -> Result<T, Refusal> {
+        Documents::of(&self.source()).inspect(key, visible, |document| {
+            let result = inspect(document);
+            self.steps.take(document.steps().taken());
+            result
+        })
     }
 
     fn source(&self) -> KeyspaceSource<'_> {

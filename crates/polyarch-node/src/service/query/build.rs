@@ -34,6 +34,7 @@ pub(super) enum Progress {
 pub(super) struct Build<'a> {
     pub(super) source: &'a dyn Source,
     pub(super) indexes: Vec<Arc<Index>>,
+    pub(super) free_bytes: usize,
 }
 
 impl Build<'_> {
@@ -42,7 +43,8 @@ impl Build<'_> {
         // A small keyspace is finished in its first slice.
         let threads = if after.is_none() { 1 } else { CORES.min(1 + THREADS_PER_INDEX * self.indexes.len()) };
         let read = Mutex::new(Progress::Partial(after));
-        let work = || self.build_pages(&read, &slice.on_this_thread());
+        let indexer = Indexer::new(self.source, &self.indexes, self.free_bytes);
+        let work = || self.build_pages(&indexer, &read, &slice.on_this_thread());
         let indexed = thread::scope(|scope| {
             let spawn = |_| thread::Builder::new().name("index-build".to_owned()).spawn_scoped(scope, work).ok();
             let others: Vec<_> = (1..threads).filter_map(spawn).collect();
@@ -55,15 +57,15 @@ impl Build<'_> {
         Ok(indexed.min(read.into_inner()))
     }
 
-    /// Returns how much of its own pages the thread has indexed. Slow merge rules end a page early.
-    fn build_pages(&self, read: &Mutex<Progress>, slice: &Slice) -> Result<Progress, Refusal> {
+    /// Returns how much of its own pages the thread has indexed. Slow merge rules and full memory end a page early.
+    fn build_pages(&self, indexer: &Indexer<'_>, read: &Mutex<Progress>, slice: &Slice) -> Result<Progress, Refusal> {
         loop {
             let records = self.next_page(&mut read.lock())?;
-            let added = Indexer::new(self.source, &self.indexes).add(&records, &|| slice.rules.is_spent())?;
+            let added = indexer.add(&records, &|| slice.rules.is_spent())?;
             if added < records.len() {
                 return Ok(Progress::Partial(Some(records[added - 1].0.key_bytes())));
             }
-            if records.is_empty() || slice.is_over() {
+            if records.is_empty() || slice.is_over() || indexer.is_full() {
                 return Ok(Progress::Complete);
             }
         }

@@ -39,6 +39,10 @@ impl IndexMemory {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { bytes_max, used_bytes: AtomicUsize::new(0) }
     }
+
+    fn free_bytes(&self) -> usize {
+        self.bytes_max.saturating_sub(self.used_bytes.load(Ordering::Relaxed))
+    }
 }
 
 /// The indexes of the root or of one placement.
@@ -101,6 +105,10 @@ impl Slot {
             Self::Ready(_) => IndexState::Ready,
             Self::Dropped => IndexState::Dropped,
         }
+    }
+
+    fn has_overflowed(&self) -> bool {
+        self.index().is_some_and(|index| index.has_overflowed())
     }
 
     /// The entries and the bytes.
@@ -319,14 +327,21 @@ impl KeyspaceIndexes {
     fn update(&mut self, service: &Service, target: u64, slice: &Slice) -> Result<(), Refusal> {
         let source = &KeyspaceSource { service, found: &self.found };
         let indexes: Vec<_> = self.slots.values().filter_map(Slot::index).cloned().collect();
+        let indexer = Indexer::new(source, &indexes, self.memory.free_bytes());
+        let before = self.updates;
         while self.updates < target
             && let Some(key) = service.view.index_backlog.pop(self.found.keyspace)
         {
             self.updates += 1;
-            Indexer::new(source, &indexes).update(key.key())?;
-            if slice.is_over() {
+            indexer.update(key.key())?;
+            if slice.is_over() || indexer.is_full() {
                 break;
             }
+        }
+        // A dropped index must be freed by `discard`, and not under the lock.
+        drop(indexes);
+        if self.updates > before {
+            self.fit_memory(service);
         }
         Ok(())
     }
@@ -338,7 +353,8 @@ impl KeyspaceIndexes {
             let is_next = |slot: &Slot| position(slot).as_ref() == Some(&start);
             let indexes = self.slots.values().filter(|slot| is_next(slot)).filter_map(Slot::index).cloned().collect();
             let source = &KeyspaceSource { service, found: &self.found };
-            let progress = Build { source, indexes }.advance(start.clone(), slice)?;
+            let progress =
+                Build { source, indexes, free_bytes: self.memory.free_bytes() }.advance(start.clone(), slice)?;
             for slot in self.slots.values_mut().filter(|slot| is_next(slot)) {
                 let index = slot.index().expect("it is being built").clone();
                 *slot = match &progress {
@@ -346,6 +362,7 @@ impl KeyspaceIndexes {
                     Progress::Partial(after) => Slot::Building(index, after.clone()),
                 };
             }
+            self.fit_memory(service);
             if slice.is_over() {
                 break;
             }
@@ -366,7 +383,8 @@ impl KeyspaceIndexes {
         }
     }
 
-    /// Drops indexes while their growth exceeds the limit: those that are being built first, and then the largest.
+    /// Drops the indexes that have overflowed, and others while their growth exceeds the limit: those that are being built
+    /// first, and then the largest.
     fn fit_memory(&mut self, service: &Service) {
         let mut has_grown = false;
         loop {
@@ -379,12 +397,18 @@ impl KeyspaceIndexes {
             let is_retried = |paths, slot: &Slot| self.retried.contains(paths) && slot.size().1 > 0;
             let has_retry = self.slots.iter().any(|(paths, slot)| is_retried(paths, slot));
             let spare_bytes = if has_retry { self.memory.bytes_max / 10 } else { 0 };
-            if !has_grown || used_bytes + spare_bytes <= self.memory.bytes_max {
+            let fits = !has_grown || used_bytes + spare_bytes <= self.memory.bytes_max;
+            if fits && !self.slots.values().any(Slot::has_overflowed) {
                 return;
             }
-            let held = self.slots.iter_mut().filter(|(_, slot)| slot.size().1 > 0);
+            let held = self.slots.iter_mut().filter(|(_, slot)| slot.size().1 > 0 || slot.has_overflowed());
             let Some((paths, slot)) = held.max_by_key(|(paths, slot)| {
-                (self.retried.contains(*paths), matches!(slot, Slot::Building(..)), slot.size().1)
+                (
+                    slot.has_overflowed(),
+                    self.retried.contains(*paths),
+                    matches!(slot, Slot::Building(..)),
+                    slot.size().1,
+                )
             }) else {
                 return;
             };

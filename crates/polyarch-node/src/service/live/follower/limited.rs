@@ -79,10 +79,11 @@ impl Follower {
         let mut outdated = keys.iter().filter(|key| view.copy.get(*key) != Some(&true));
         let mut has_moved = false;
         while !draft.is_full()
+            && !reader.steps.is_exceeded()
             && let Some(key) = outdated.next()
         {
             let record = reader.record(key)?;
-            let value = reader.sort_value(&record, self.clock_ms);
+            let value = reader.sort_value(key, &record, self.clock_ms)?;
             if value.as_ref() != view.leaders.value(key) {
                 has_moved = true;
                 departed.extend(value.is_none().then(|| key.clone()));
@@ -126,7 +127,7 @@ impl Follower {
             } else if let Some((key, _)) = self.changed.pop() {
                 let record = reader.record(&key)?;
                 self.schedule.set(&key, expiry::next_deadline(&record, self.clock_ms));
-                view.leaders.place(&key, reader.sort_value(&record, self.clock_ms))?;
+                view.leaders.place(&key, reader.sort_value(&key, &record, self.clock_ms)?)?;
                 view.copy.entry(key).and_modify(|is_current| *is_current = false);
             } else if view.leaders.missing() > 0 {
                 view.refill = Some(view.start_refill(reader.selection)?);

@@ -206,7 +206,7 @@ impl Follower {
     /// [`Refusal::WatchGap`] if the log is missing a write set, or the differences of a complete copy do not fit in a
     /// page. The follower is then unusable.
     pub(super) fn next_page(&mut self, service: &Service, selection: &Selection) -> Result<StatePage, Refusal> {
-        let reader = KeyReader { service, selection };
+        let reader = KeyReader::new(service, selection);
         let mut draft = match self.draft.take() {
             Some(draft) => draft,
             None => self.draft_page(&reader)?,
