@@ -8,6 +8,7 @@ pub(crate) mod order;
 mod pattern;
 mod prefer;
 mod rules;
+mod typed;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,6 +20,7 @@ pub use pattern::{PathPattern, PatternError};
 pub use prefer::PREFER_PREFIX;
 use prefer::PreferredServers;
 pub use rules::RULES;
+pub use typed::merge_by_type;
 
 use crate::document::{is_same_value, value_of};
 use crate::{Dot, FieldPath, Hlc, Sibling};

@@ -64,7 +64,7 @@ fn length(value: &Value) -> usize {
 }
 
 /// A value that is not a list counts as a list of one.
-fn union(candidates: &[Candidate]) -> Value {
+pub(super) fn union(candidates: &[Candidate]) -> Value {
     let elements = candidates.iter().flat_map(|candidate| match &candidate.value {
         Value::Array(elements) => elements.as_slice(),
         other => std::slice::from_ref(other),

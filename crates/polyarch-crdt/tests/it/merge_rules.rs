@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, Merged, RULES, RegisterError, law};
+use polyarch_crdt::document::{Declarations, ValueType};
+use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, Merged, RULES, RegisterError, law, merge_by_type};
 use polyarch_crdt::{FieldPath, Hlc, Sibling};
 use serde_json::{Value, json};
 
@@ -128,4 +129,18 @@ fn a_rule_has_a_name_of_its_own() {
 
 fn sibling(value: &Value, at: u32) -> Sibling {
     Sibling { dot: dot(at, 1), hlc: Hlc::new(u64::from(at), 0), value: Bytes::from(value.to_string()) }
+}
+
+#[test]
+fn typed_rules_are_lawful_and_a_union_has_the_order_of_its_elements() {
+    let mut declarations = Declarations::NONE;
+    declarations.types =
+        ["/bid", "/bids/*"].into_iter().map(|path| (path.parse().unwrap(), ValueType::Number)).collect();
+    let samples = [json!("120.00"), json!(120), json!("99.50"), json!(null)];
+    for name in ["max", "min"] {
+        let rule = |path: &str, all: &[Candidate]| merge_by_type(name, &declarations, path, all)?.ok();
+        assert_eq!(law::check(&rule, "/bid", &samples), Ok(()));
+    }
+    let lists = law::candidates(&[json!(["120.00", "99.50"]), json!([120, "9"])]);
+    assert_eq!(merge_by_type("union", &declarations, "/bids", &lists), Some(Ok(json!(["9", "99.50", 120]))));
 }

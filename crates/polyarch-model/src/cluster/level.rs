@@ -151,6 +151,10 @@ pub enum Feature {
     Blocks,
     /// Timestamps of a server that start again, after which an older member would misapply Redis deadlines.
     ClockReset,
+    /// The rules `max`, `min` and `union` by the type of their field. An older member would return another value.
+    TypedRules,
+    /// Imports of values that contradict a declaration. An older member would forward them for any role.
+    RestoredValues,
 }
 
 impl Feature {
@@ -211,6 +215,8 @@ impl Feature {
             Self::Types => (Level::V7, "the type of a path"),
             Self::SavedReads => (Level::V7, "the identity of a read"),
             Self::ClockReset => (Level::V8, "resetting timestamps"),
+            Self::TypedRules => (Level::V8, "merging by the type of a field"),
+            Self::RestoredValues => (Level::V8, "importing a value that does not fit its declaration"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

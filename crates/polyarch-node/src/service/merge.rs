@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use polyarch_crdt::document::contenders;
 use polyarch_crdt::merge::law::{self, Counterexample};
 use polyarch_crdt::merge::{
-    Candidate, FieldMerge, MergeRules, Merged, PREFER_PREFIX, candidates, is_built_in, is_field_result,
+    Candidate, FieldMerge, MergeRules, Merged, PREFER_PREFIX, candidates, is_built_in, is_field_result, merge_by_type,
 };
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 use polyarch_protocol::catalog::Catalog;
@@ -92,7 +92,7 @@ impl Merging {
         };
         let types = &catalog.declarations(keyspace).types;
         let fits = |candidate: &Candidate| types.check(path.as_str(), &candidate.value).is_ok();
-        match self.apply(catalog, &rule.rule, path, candidates(siblings)) {
+        match self.apply(catalog, keyspace, &rule.rule, path, candidates(siblings)) {
             Ok(Some(value))
                 if let Some(missing) = catalog.declarations(keyspace).required.missing(path.as_str(), &value) =>
             {
@@ -115,10 +115,22 @@ impl Merging {
         }
     }
 
-    fn apply(&self, catalog: &Catalog, name: &str, path: &FieldPath, candidates: Vec<Candidate>) -> Applied {
+    fn apply(
+        &self,
+        catalog: &Catalog,
+        keyspace: KeyspaceId,
+        name: &str,
+        path: &FieldPath,
+        candidates: Vec<Candidate>,
+    ) -> Applied {
         if let Some(stored) = catalog.stored_rule(name) {
             let result = self.lua.run(&stored.definition.source, path.as_str(), &candidates, accounting(catalog));
             return result.map_err(|failure| self.report(name, Some(stored.version), failure.reason));
+        }
+        if catalog.schema().supports(Feature::TypedRules)
+            && let Some(result) = merge_by_type(name, catalog.declarations(keyspace), path.as_str(), &candidates)
+        {
+            return result.map(Some);
         }
         let rule = self.rule(catalog, name)?;
         if is_built_in(name) {
