@@ -54,6 +54,11 @@ impl Decimal {
         text.parse().ok().and_then(Number::from_i128).or_else(nearest).expect("a decimal is finite")
     }
 
+    /// Whether a JSON number has exactly this value.
+    pub fn fits_json(&self) -> bool {
+        Self::of_json(&self.to_json()) == *self
+    }
+
     /// The number, if it is kept without decimal places and fits. Most are, and need no conversion through text.
     fn small_integer(&self) -> Option<i64> {
         let (digits, 0) = self.0.as_bigint_and_scale() else { return None };
@@ -65,7 +70,7 @@ impl Decimal {
     }
 
     /// The digits with their sign and without trailing zeros, and how many of them follow the decimal point.
-    pub(crate) fn digits(&self) -> (String, i64) {
+    pub fn digits(&self) -> (String, i64) {
         let (digits, places) = self.0.normalized().into_bigint_and_exponent();
         (digits.to_string(), places)
     }

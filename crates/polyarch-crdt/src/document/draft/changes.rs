@@ -42,7 +42,7 @@ impl Comparison<'_> {
     pub(super) fn add(&mut self, path: &str, new: &Value) -> Result<bool, DocumentError> {
         let Some(number) = sums::amount_of(new) else { return Ok(false) };
         let Some(before) = self.start_sum(path) else { return Ok(false) };
-        if Decimal::of_json(&number.to_json()) != number {
+        if !number.fits_json() {
             let cause = "its new value has more digits than a JSON number; round it to 15 digits";
             return Err(DocumentError::NotASum { path: path.to_owned(), cause });
         }

@@ -145,6 +145,8 @@ impl Draft<'_> {
             "it is inside a whole object"
         } else if self.comparison(&mut Edits::default()).start_sum(number).is_none() {
             "its value is not a number"
+        } else if self.kept().siblings(&number.into()).iter().any(|base| is_long_decimal(&base.value)) {
+            "its value has more digits than a JSON number; round it to 15 digits"
         } else if self.replaced_values(number).any(|value| !self.is_array(value)) {
             "it is inside a value that is not an object"
         } else if let Some(Value::Number(amount)) = text.map(|text| parse(text)).transpose()? {
@@ -338,6 +340,11 @@ impl Edits {
             }
         }
     }
+}
+
+/// Whether a stored value is a decimal string that a changed sum would return rounded.
+fn is_long_decimal(stored: &[u8]) -> bool {
+    stored.starts_with(b"\"") && sums::amount_of(&read(stored)).is_some_and(|number| !number.fits_json())
 }
 
 /// The elements and anchors that a path names or is inside.

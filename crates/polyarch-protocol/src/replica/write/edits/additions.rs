@@ -12,8 +12,9 @@ use serde_json::Value;
 use crate::api::Supersede;
 use crate::api::edit::{Action, Edit};
 
-/// The decimal places in which a stored result must be exact. Later ones can be the noise of a program's floats.
+/// A number with more decimal places and more digits than these can have the noise of a program's floats.
 const PLACES_EXACT: i64 = 6;
+const DIGITS_EXACT: usize = 13;
 
 pub(super) fn is_addition(field: &FieldEdit) -> bool {
     sums::number_of_totals(&field.path).is_some()
@@ -50,28 +51,45 @@ fn only_adds(edit: &Edit) -> bool {
 pub(super) fn computed(fields: &[FieldEdit], kept: &Record) -> Result<Vec<FieldEdit>, DocumentError> {
     let stored =
         document::show(kept, |_, siblings| document::latest(siblings)).map_or(Value::Null, |shown| shown.value);
-    let mut results: BTreeMap<&str, Decimal> = BTreeMap::new();
+    let mut results: BTreeMap<&str, Value> = BTreeMap::new();
     for field in fields {
         let Some(path) = sums::number_of_totals(&field.path) else { continue };
         let fault = |cause| DocumentError::NotASum { path: path.to_owned(), cause };
         let amount = field.put.as_ref().map(|text| document::parse(text)).transpose()?.filter(Value::is_number);
         let amount = amount.as_ref().and_then(sums::amount_of).ok_or_else(|| fault("the amount is not a number"))?;
-        let before = results.remove(path).map_or_else(|| number_at(&stored, path, fields), Ok).map_err(fault)?;
-        let after = before.plus(&amount);
-        if Decimal::of_json(&after.to_json()).rounded(PLACES_EXACT) != after.clone().rounded(PLACES_EXACT) {
-            return Err(fault("the result has more digits than a JSON number"));
-        }
-        results.insert(path, after);
+        let before = results.remove(path).map_or_else(|| value_at(&stored, path, fields), Ok).map_err(fault)?;
+        results.insert(path, added(&before, &amount).map_err(fault)?);
     }
-    let put = |(path, sum): (&str, Decimal)| FieldEdit {
-        path: path.into(),
-        put: Some(document::text(&sum.to_json().into())),
-    };
+    let put = |(path, sum): (&str, Value)| FieldEdit { path: path.into(), put: Some(document::text(&sum)) };
     Ok(fields.iter().filter(|field| !is_addition(field)).cloned().chain(results.into_iter().map(put)).collect())
 }
 
-/// The number to which an addition applies, or the reason why there is none.
-fn number_at(stored: &Value, path: &str, fields: &[FieldEdit]) -> Result<Decimal, &'static str> {
+/// The result of an addition. A decimal string stays one if a number could lose digits, now or in a later addition.
+fn added(value: &Value, amount: &Decimal) -> Result<Value, &'static str> {
+    let before = sums::amount_of(value).ok_or("its value is not a number")?;
+    let after = before.plus(amount);
+    if value.is_string() && (!after.fits_json() || after.digits().1 > PLACES_EXACT) {
+        let text = Some(after.to_string()).filter(|text| Decimal::is_valid(text.as_bytes()));
+        return text.map(Value::from).ok_or("the result is too large");
+    }
+    let nearest = after.to_json();
+    let loses_only_noise = || {
+        (is_noisy(&before) || is_noisy(amount))
+            && Decimal::of_json(&nearest).rounded(PLACES_EXACT) == after.clone().rounded(PLACES_EXACT)
+    };
+    if after.fits_json() || loses_only_noise() {
+        return Ok(nearest.into());
+    }
+    Err("the result has more digits than a JSON number; store the value as a decimal string")
+}
+
+fn is_noisy(number: &Decimal) -> bool {
+    let (digits, places) = number.digits();
+    places > PLACES_EXACT && digits.trim_start_matches('-').len() > DIGITS_EXACT
+}
+
+/// The value to which an addition applies, or the reason why there is none.
+fn value_at(stored: &Value, path: &str, fields: &[FieldEdit]) -> Result<Value, &'static str> {
     let is_object = |outer: &str| member_at(stored, outer).is_none_or(|value| value.is_object() || value.is_null());
     if !FieldPath::from(path).ancestors().all(is_object) {
         return Err("it is inside a value that is not an object; edit the document instead");
@@ -80,12 +98,37 @@ fn number_at(stored: &Value, path: &str, fields: &[FieldEdit]) -> Result<Decimal
         return Err("the same write also replaces it");
     }
     let default = |directive| match directive {
-        Directive::Default { path: own, text } if own == path => sums::amount_of(&document::read(text)),
+        Directive::Default { path: own, text } if own == path => {
+            Some(document::read(text)).filter(|value| sums::amount_of(value).is_some())
+        }
         _ => None,
     };
     match member_at(stored, path) {
-        None => Ok(fields.iter().filter_map(Directive::of).find_map(default).unwrap_or_default()),
-        Some(Value::Null) => Ok(Decimal::default()),
-        Some(value) => sums::amount_of(value).ok_or("its value is not a number"),
+        None => Ok(fields.iter().filter_map(Directive::of).find_map(default).unwrap_or(0.into())),
+        Some(Value::Null) => Ok(0.into()),
+        Some(value) => Ok(value.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn additions_keep_every_digit_or_fail_and_round_only_the_noise_of_floats() {
+        for (start, amounts, expected) in [
+            (json!("20000000.123456789"), "1 -1", Some(json!("20000000.123456789"))),
+            (json!("20000000.123456789"), "-20000000 20000000", Some(json!("20000000.123456789"))),
+            (json!("18446744073709551616"), "1", Some(json!("18446744073709551617"))),
+            (json!("100.00"), "-19.99", Some(json!(80.01))),
+            (json!(0.1 + 0.2), "1000", Some(json!(1000.3))),
+            (json!(20_000_000), "0.123456789", None),
+            (json!("1e308"), "1e308", None),
+        ] {
+            let add = |value, amount: &str| added(&value, &Decimal::parse(amount.as_bytes()).unwrap());
+            assert_eq!(amounts.split(' ').try_fold(start, add).ok(), expected, "{amounts}");
+        }
     }
 }
