@@ -86,3 +86,31 @@ fn a_later_run_makes_the_steps_that_remained_and_an_undo_restores_a_value_that_d
     cluster.at(2, "find orders /items/*/qty=>5").exits(2);
     assert_eq!(cluster.at(2, "find orders /customer<>bob --count").ok().text(), "1\n");
 }
+
+#[test]
+fn a_dry_run_fails_where_the_real_run_does() {
+    let cluster = Cluster::start(1);
+    cluster.at(1, "keyspace create orders --kind doc").ok();
+    cluster.at(1, "merge add orders /tags=@set").ok();
+    cluster.at(1, r#"put orders old {"total":1}"#).ok();
+    let before = cluster.at(1, "schema export").ok().text();
+    let typed = |len| (0..len).map(|at| format!("fields.'/f{at}'.type = 'number'\n")).collect::<String>();
+    let indexes: Vec<_> = (0..33).map(|at| [format!("/f{at}")]).collect();
+    for (settings, status, cause) in [
+        ("require = ['/customer']", 6, "1 document"),
+        (&typed(2_000), 2, "line 259: 257 types"),
+        (&typed(256), 3, "the limit is 256"),
+        (&format!("indexes = {indexes:?}"), 3, "the limit is 32"),
+        ("fields.'/tags'.type = 'text'", 3, "cannot be both"),
+        ("fields.'/x' = 'number'", 2, "a table such as"),
+        ("[keyspaces.z]\nkind = 'doc'\ncertified = true", 3, "needs voters"),
+        ("[keyspaces.z]\nkind = 'doc'\nid_increment = 0", 2, "at least 1"),
+        ("[keyspaces.'z z']\nkind = 'doc'", 2, "z z"),
+    ] {
+        let text = format!("[keyspaces.orders]\nkind = 'doc'\n{settings}");
+        for command in ["schema apply - --dry-run", "schema apply -"] {
+            cluster.at_with_input(1, command, text.as_bytes()).exits(status).says(cause);
+        }
+    }
+    assert_eq!(cluster.at(1, "schema export").ok().text(), before);
+}

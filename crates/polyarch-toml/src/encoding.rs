@@ -9,8 +9,16 @@ use std::path::Path;
 /// # Errors
 /// The error of the file system, or [`io::ErrorKind::InvalidData`] if the file is too large or has another encoding.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
+    read_from(&mut File::open(path)?, bytes_max)
+}
+
+/// Like [`read`], for any input.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_from(input: &mut dyn Read, bytes_max: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    input.take(bytes_max + 1).read_to_end(&mut bytes)?;
     let text = match bytes.len() as u64 > bytes_max {
         true => Err(format!("the file is larger than the limit of {} KiB; check the path", bytes_max >> 10)),
         false => decode(&bytes),

@@ -5,5 +5,5 @@
 mod encoding;
 mod explain;
 
-pub use encoding::read;
+pub use encoding::{read, read_from};
 pub use explain::{Explanation, explain, path_problem};

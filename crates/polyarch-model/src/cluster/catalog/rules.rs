@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::SystemRecord;
 use crate::codec;
 
+/// The most assignments of a keyspace. A read may match a field against all of them.
+const FIELD_RULES_MAX: usize = 256;
 /// The assignment that removes a type. It is never stored.
 const NO_TYPE: &str = "@any";
 
@@ -45,6 +47,21 @@ impl FieldRules {
     /// The declarations among the assignments.
     pub(super) fn forms(&self) -> Vec<(PathPattern, Form)> {
         self.rules.iter().filter_map(|rule| Some((rule.pattern.parse().ok()?, rule.rule.parse().ok()?))).collect()
+    }
+
+    /// Checks the number of assignments.
+    ///
+    /// # Errors
+    /// The reason.
+    #[doc(hidden)]
+    pub fn check_len(&self) -> Result<(), String> {
+        let len = self.rules.len();
+        if len > FIELD_RULES_MAX {
+            return Err(format!(
+                "{len} types, forms and merge rules, the limit is {FIELD_RULES_MAX}; use patterns with `*`"
+            ));
+        }
+        Ok(())
     }
 
     /// Checks that an assignment of a type names values, and that no declared form contradicts it.

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use clap::Args;
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Client, Error, FieldRule, FieldRules, Refusal, RuleDefinition, RuleRef, Survey, SurveySubject};
-use polyarch_crdt::document;
+use polyarch_crdt::document::{self, Required};
+use polyarch_protocol::query::INDEXES_MAX;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -63,6 +64,7 @@ impl Schema {
         let session = client.session();
         let held = Self::of_cluster(&session, |name| self.keyspaces.contains_key(name)).await?;
         self.check(&session, &held).await?;
+        self.check_limits(&session, &held, options.prune).await?;
         let mut applying = Applying { client: &session, options, differences: 0, remaining: Vec::new() };
         for (name, rule) in self.changed_rules(&held) {
             if applying.announce("add", None, &format!("rule {name}"))? {
@@ -92,6 +94,21 @@ impl Schema {
             })
         };
         self.rules.iter().filter(move |(name, rule)| !is_held(name, rule))
+    }
+
+    /// Finds the settings that a node would reject together with those that remain, before the first change.
+    async fn check_limits(&self, client: &Client, held: &Self, prunes: bool) -> Result<(), Failure> {
+        for (name, wanted) in &self.keyspaces {
+            let refused = |cause: &str| Failure::refused(format_args!("`{name}`: {cause}; nothing was changed"));
+            let own = held.keyspaces.get(name);
+            wanted
+                .check_with(own.filter(|_| !prunes).unwrap_or(&KeyspaceSchema::new(wanted.kind)))
+                .map_err(|cause| refused(&cause))?;
+            if wanted.is_certified && own.is_none() && client.certification().await?.group.is_none() {
+                return Err(refused("a certified keyspace needs voters").hint("run `polyarch certify voters`"));
+            }
+        }
+        Ok(())
     }
 
     /// Finds what no call can change, and invalid rules, before the first change.
@@ -128,6 +145,24 @@ impl Schema {
 }
 
 impl KeyspaceSchema {
+    fn check_with(&self, kept: &Self) -> Result<(), String> {
+        let mut rules = FieldRules { rules: kept.effective_rules().cloned().collect() };
+        for new in &self.rules.rules {
+            rules.assign(&new.pattern.parse().expect("the file was checked"), new.clone());
+        }
+        rules.check_len()?;
+        for rule in &rules.rules {
+            rule.value_type().map_or(Ok(()), |declared| rules.check_type(rule, declared))?;
+        }
+        Required::parse(&Vec::from_iter(&self.required | &kept.required)).map_err(|error| error.to_string())?;
+        let indexes = self.indexes.union(&kept.indexes).count();
+        // Concurrent additions can have exceeded the limit already.
+        if indexes > INDEXES_MAX.max(kept.indexes.len()) {
+            return Err(format!("{indexes} indexes, the limit is {INDEXES_MAX}"));
+        }
+        Ok(())
+    }
+
     /// The settings that only its creation can give a keyspace.
     fn definition(&self) -> String {
         let mut text = format!("{}{}", if self.is_certified { "certified " } else { "" }, self.kind_name());
@@ -198,7 +233,7 @@ impl Applying<'_> {
         if has_documents && !wanted.is_certified {
             self.convert(name).await?;
         }
-        self.required(name, held, wanted).await?;
+        self.required(name, held, wanted, has_documents).await?;
         for paths in held.indexes.difference(&wanted.indexes) {
             if self.announce_surplus(name, &format!("index {}", paths.join(" ")))? {
                 self.client.remove_index(name, paths).await?;
@@ -266,29 +301,38 @@ impl Applying<'_> {
         Ok(())
     }
 
-    async fn required(&mut self, name: &str, held: &KeyspaceSchema, wanted: &KeyspaceSchema) -> Result<(), Failure> {
-        let mut members = held.required.clone();
+    async fn required(
+        &mut self,
+        name: &str,
+        held: &KeyspaceSchema,
+        wanted: &KeyspaceSchema,
+        has_documents: bool,
+    ) -> Result<(), Failure> {
         for member in held.required.difference(&wanted.required) {
-            if self.announce_surplus(name, &format!("required member {member}"))? {
-                members.remove(member);
-            }
+            self.announce_surplus(name, &format!("required member {member}"))?;
         }
         for member in wanted.required.difference(&held.required) {
-            if self.announce("add", Some(name), &format!("required member {member}"))? {
-                members.insert(member.clone());
-            }
+            self.announce("add", Some(name), &format!("required member {member}"))?;
         }
-        if members == held.required {
+        let members = if self.options.prune { wanted.required.clone() } else { &held.required | &wanted.required };
+        if members == held.required || (self.options.dry_run && (!has_documents || members.is_empty())) {
             return Ok(());
         }
-        match self.client.set_required(name, &Vec::from_iter(members)).await {
+        let members = Vec::from_iter(members);
+        let result = if self.options.dry_run {
+            let incomplete = survey(self.client, Survey::new(name, SurveySubject::Incomplete(members))).await?;
+            incomplete.check_unaffected().map_err(Error::Refused)
+        } else {
+            self.client.set_required(name, &members).await.map(drop)
+        };
+        match result {
             Err(Error::Refused(Refusal::DocumentsAffected { count, key })) => self.remaining.push(format!(
                 "the required members of `{name}` are unchanged, because reads would omit parts of {}, such as {}. Complete \
                  them, or run `polyarch keyspace require` with --force",
                 counted(count, "document"),
                 quoted(&key)
             )),
-            written => _ = written?,
+            result => result?,
         }
         Ok(())
     }

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use clap::ValueEnum as _;
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{FieldRule, FieldRules, RuleDefinition, Sequence, ValueType};
+use polyarch_client::{FieldRule, FieldRules, Refusal, RuleDefinition, Sequence, ValueType};
 use polyarch_crdt::document::{self, Form, Required};
 use polyarch_crdt::merge::PathPattern;
+use polyarch_protocol::catalog::is_keyspace_name;
 use polyarch_protocol::query::index_paths;
 use serde::Deserialize;
 use toml::Spanned;
@@ -32,7 +33,7 @@ struct FileTable {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table such as { kind = \"doc\" }")]
 struct KeyspaceTable {
     kind: Spanned<String>,
     #[serde(default)]
@@ -49,7 +50,7 @@ struct KeyspaceTable {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table such as { type = \"number\" }, with `type`, `merge` or `rule`")]
 struct FieldTable {
     r#type: Option<String>,
     merge: Option<String>,
@@ -101,7 +102,8 @@ struct Source<'a> {
 impl Schema {
     /// Reads and checks a file, and the rules that it names.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
-        let text = polyarch_toml::read(path, FILE_BYTES_MAX).map_err(|error| Failure::file(path, &error))?;
+        let (mut input, _) = PathOrStdio::from(path.as_os_str()).open()?;
+        let text = polyarch_toml::read_from(&mut input, FILE_BYTES_MAX).map_err(|error| Failure::file(path, &error))?;
         let source = Source { path, text };
         let file: FileTable = toml::from_str(&source.text).map_err(|error| {
             let explanation = polyarch_toml::explain(&source.text, &error);
@@ -136,7 +138,11 @@ impl Schema {
 
 impl Source<'_> {
     fn error_on(&self, line: usize, cause: impl Display) -> Failure {
-        Failure::usage(format_args!("{}, line {line}: {}", self.path.display(), printable_line(&cause.to_string())))
+        Failure::usage(format_args!(
+            "{}, line {line}: {}",
+            PathOrStdio::from(self.path.as_os_str()).name(),
+            printable_line(&cause.to_string())
+        ))
     }
 
     fn error<T>(&self, at: &Spanned<T>, cause: impl Display) -> Failure {
@@ -144,6 +150,9 @@ impl Source<'_> {
     }
 
     fn keyspace(&self, name: &Spanned<String>, table: &KeyspaceTable) -> Result<KeyspaceSchema, Failure> {
+        if !is_keyspace_name(name.get_ref()) {
+            return Err(self.error(name, Refusal::KeyspaceName(name.get_ref().clone())));
+        }
         let kind = Kind::from_str(table.kind.get_ref(), false);
         let kind = kind.map_err(|_| self.error(&table.kind, "`kind` must be lww, mv, doc, set, counter or redis"))?;
         let mut keyspace = KeyspaceSchema::new(kind);
@@ -163,6 +172,7 @@ impl Source<'_> {
         fields.sort_by_key(|(pattern, _)| pattern.span().start);
         for (pattern, field) in fields {
             field.add_to(pattern.get_ref(), &mut keyspace.rules).map_err(|error| self.error(pattern, error))?;
+            keyspace.rules.check_len().map_err(|error| self.error(pattern, error))?;
         }
         keyspace.contradiction(name.get_ref()).map_or(Ok(keyspace), |cause| Err(self.error(name, cause)))
     }
@@ -220,6 +230,8 @@ impl KeyspaceSchema {
             Some("a certified keyspace has no concurrent writes, so it cannot have `merge`, `rule` or `require`")
         } else if self.is_certified && !matches!(self.kind, Kind::Lww | Kind::Doc | Kind::Redis) {
             Some("a certified keyspace needs the kind lww, doc or redis")
+        } else if self.sequence.capacity() == 0 {
+            Some("`id_increment` must be at least 1, and at most `id_span`")
         } else if is_redis && (DatabaseId::named(name).is_none() || self.sequence != Sequence::default()) {
             Some("a keyspace of the kind redis is named redis-0 to redis-15, and has no id settings")
         } else {

@@ -33,7 +33,7 @@ Example:
     #[command(after_help = "\
 Prints each difference, and converts the documents that need it. It never removes a keyspace, a stored rule or data, and \
 can be interrupted and repeated. If stored documents or an unreachable member prevent a step, the others are made, and \
-the exit status is 6.
+the exit status is 6. A dry run has the same status, except that it tries no conversion.
 
 With --json, one line per difference: {\"change\": \"add\"|\"remove\"|\"convert\", \"keyspace\", \"setting\"}
 
@@ -41,7 +41,7 @@ Examples:
   polyarch schema apply schema.toml --dry-run
   polyarch schema apply schema.toml --prune")]
     Apply {
-        /// The schema file
+        /// The schema file, or `-` for standard input
         file: PathBuf,
         #[command(flatten)]
         options: ApplyOptions,

@@ -16,9 +16,6 @@ use crate::replica::ReplicaConfig;
 use crate::replica::write::admission::Admission;
 use crate::storage::Storage;
 
-/// The maximum number of rules in a keyspace. A read may match a field against all of them.
-const FIELD_RULES_MAX: usize = 256;
-
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn set_field_rules(&mut self, name: &str, rules: FieldRules) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
@@ -33,10 +30,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             let kind = definition.kind;
             return Err(Refusal::WrongKind { keyspace, kind, action: "a merge rule".to_owned() });
         }
-        if rules.rules.len() > FIELD_RULES_MAX {
-            let len = rules.rules.len();
-            return Err(Refusal::FieldRules(format!("{len} merge rules, the limit is {FIELD_RULES_MAX}")));
-        }
+        rules.check_len().map_err(Refusal::FieldRules)?;
         for rule in &rules.rules {
             parse_pattern(&rule.pattern)?;
             if let Some(declared) = rule.value_type() {
