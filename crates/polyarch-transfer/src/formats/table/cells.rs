@@ -40,6 +40,8 @@ pub(super) struct Column {
     marks: [bool; 2],
     /// Whether a cell's text is not its number in JSON, or may not be.
     is_localized: bool,
+    /// Whether a cell is a time or a date in another spelling than queries compare.
+    has_printed_times: bool,
 }
 
 impl Column {
@@ -54,13 +56,16 @@ impl Column {
             is_comma_separated: delimiter == b',',
             marks: [false; 2],
             is_localized: false,
+            has_printed_times: false,
         }
     }
 
     /// Gives a column without a declaration the type that all its cells have suggested.
     pub(super) fn infer(&mut self) {
         self.is_lenient &= self.declared.is_some();
-        self.declared = self.declared.or(self.suggested);
+        // Times that need no conversion stay as they are.
+        self.declared =
+            self.declared.or(self.suggested.filter(|own| *own != ValueType::Time || self.has_printed_times));
     }
 
     /// An empty cell of another type than a string is `null`.
@@ -123,6 +128,7 @@ impl Column {
     }
 
     fn observe(&mut self, text: &str, typing: &Typing) {
+        self.has_printed_times = self.has_printed_times || is_printed_time(text);
         if text.is_empty() || self.suggested == Some(ValueType::String) {
             return;
         }
@@ -139,6 +145,7 @@ impl Column {
         let own = match text {
             _ if boolean(text).is_some() => ValueType::Boolean,
             _ if !is_dotted && plain_number(text, typing.decimal_mark).is_some_and(is_quantity) => ValueType::Number,
+            _ if time(text, typing.utc_offset.as_deref()).is_some() => ValueType::Time,
             _ => ValueType::String,
         };
         self.suggested =
@@ -169,8 +176,30 @@ pub(super) fn remedy(columns: &[Column]) -> &'static str {
 
 /// The names of the columns without a type whose cells are all numbers.
 pub(super) fn numeric_names(columns: &[Column]) -> Option<String> {
-    let numeric = columns.iter().filter(|one| one.declared.is_none() && one.suggested == Some(ValueType::Number));
-    let mut names: Vec<String> = numeric.map(|one| quoted(&one.name)).take(NAMED_MAX + 1).collect();
+    names(columns, |one| one.suggested == Some(ValueType::Number))
+}
+
+/// Notes about the columns without a type that have times as databases and spreadsheets print them.
+pub(super) fn time_notes(columns: &[Column], typing: &Typing) -> impl Iterator<Item = String> {
+    let [readable, others] = [true, false].map(|is_readable| {
+        names(columns, |one| one.has_printed_times && (one.suggested == Some(ValueType::Time)) == is_readable)
+    });
+    let stay = |names| format!("the times in {names} are stored as text, which queries do not compare as times");
+    let readable = readable.map(|names| {
+        if typing.infers {
+            format!("reading {names} as times")
+        } else {
+            stay(names) + "; import the file again with --replace --infer-types"
+        }
+    });
+    let remedy =
+        "; --infer-types converts a column of times such as 2026-03-01 09:30, with their own offset or --utc-offset";
+    readable.into_iter().chain(others.map(|names| stay(names) + remedy))
+}
+
+fn names(columns: &[Column], is_named: impl Fn(&Column) -> bool) -> Option<String> {
+    let named = columns.iter().filter(|one| one.declared.is_none() && is_named(one));
+    let mut names: Vec<String> = named.map(|one| quoted(&one.name)).take(NAMED_MAX + 1).collect();
     if let Some(last) = names.get_mut(NAMED_MAX) {
         *last = "and more".to_owned();
     }
@@ -201,9 +230,27 @@ fn boolean(text: &str) -> Option<bool> {
     text.to_ascii_lowercase().parse().ok()
 }
 
-/// Databases print a space before the time of day, and PostgreSQL prints only the hours of an offset.
+/// Whether a cell is a date, with or without a time of day, in another form than RFC 3339.
+fn is_printed_time(text: &str) -> bool {
+    if !text.starts_with(|first: char| first.is_ascii_digit()) {
+        return false;
+    }
+    let (date, clock) = text.split_once([' ', 'T']).unwrap_or((text, ""));
+    let mut digits = date.split(['-', '/', '.']).map(|part| part.parse::<u16>().map_or(0, |_| part.len()));
+    let is_date = match [(); 4].map(|()| digits.next()) {
+        [Some(4), Some(1..=2), Some(1..=2), None] | [Some(1..=2), Some(1..=2), Some(4), None] => true,
+        [Some(1..=2), Some(1..=2), Some(2), None] => !clock.is_empty(),
+        _ => false,
+    };
+    is_date && (clock.is_empty() || clock.contains(':')) && (text.contains(' ') || !ValueType::Time.fits(&text.into()))
+}
+
+/// Databases print a space before the time of day, and offsets such as `+01`, ` -0400` and ` UTC`.
 fn time(text: &str, offset: Option<&str>) -> Option<Value> {
-    let text = text.replacen(' ', "T", 1);
+    let mut text = text.replacen(' ', "T", 1).replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
+    if matches!(text.as_bytes(), [.., b'+' | b'-', a, b, c, d] if [a, b, c, d].into_iter().all(u8::is_ascii_digit)) {
+        text.insert(text.len() - 2, ':');
+    }
     let ends = ["", ":00"]
         .into_iter()
         .flat_map(|seconds| [seconds.to_owned(), format!("{seconds}{}", offset.unwrap_or_default())]);
@@ -256,5 +303,26 @@ mod tests {
         assert_eq!(time("2026-03-01 09:30:00+01", None), Some("2026-03-01T09:30:00+01:00".into()));
         assert_eq!(time("2026-03-01 09:30", Some("Z")), Some("2026-03-01T09:30:00Z".into()));
         assert_eq!([time("2026-03-01 09:30:00", None), time("03/01/2026", Some("Z"))], [None, None]);
+    }
+
+    #[test]
+    fn the_times_of_databases_are_converted_and_those_of_spreadsheets_are_reported() {
+        let printed = "2025-05-13 10:00:00.000Z||2025-05-13 09:55:16 -0400|2025-05-13 10:00:00 UTC|2025-05-13";
+        let converted =
+            r#"["2025-05-13T10:00:00.000Z",null,"2025-05-13T09:55:16-04:00","2025-05-13T10:00:00Z","2025-05-13"]"#;
+        assert_eq!(inferred(b',', None, printed), converted);
+        let typing = Typing { infers: true, ..Typing::default() };
+        for (cells, notes) in [("2025-05-13 10:00|5/13/25 9:00 AM|22.02.2018", 1), ("2025-05-13|1.2.10|555-12-3456", 0)]
+        {
+            for cell in cells.split('|') {
+                let mut column = Column::new("a", false, b',', &typing);
+                assert_eq!(column.value(cell, &typing).unwrap(), cell);
+                assert_eq!(
+                    time_notes(&[column], &typing).filter(|note| note.contains("--utc-offset")).count(),
+                    notes,
+                    "{cell}"
+                );
+            }
+        }
     }
 }

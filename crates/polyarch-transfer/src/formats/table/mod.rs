@@ -13,7 +13,7 @@ use csv::ByteRecord;
 use polyarch_model::plural;
 use serde::Serializer as _;
 
-use self::cells::{Column, Typing, check_marks, numeric_names, remedy};
+use self::cells::{Column, Typing, check_marks, numeric_names, remedy, time_notes};
 use self::header::{Header, is_named, line_at, name_of};
 use self::rows::Rows;
 use super::source::{Dialect, Selection, Sink};
@@ -39,6 +39,7 @@ pub(super) fn read(
                 remedy(&types)
             ));
         }
+        time_notes(&types, typing).filter(|_| typing.declarations.is_some()).for_each(|note| sink.note(note));
         return Ok(());
     }
     // The last cell can change the type of its column, and a pipe can be read only once.
@@ -49,6 +50,7 @@ pub(super) fn read(
     if let Some(names) = numeric_names(&types) {
         sink.note(format!("reading {names} as numbers"));
     }
+    time_notes(&types, typing).for_each(|note| sink.note(note));
     types.iter_mut().for_each(Column::infer);
     copy.rewind().map_err(failed)?;
     read_rows(BufReader::new(copy), dialect, selection, typing, Some(types), sink).map(drop)
