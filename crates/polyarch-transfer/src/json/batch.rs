@@ -84,6 +84,10 @@ impl Size {
             Some(Action::Add(list) | Action::Remove(list)) => {
                 (list.len().max(1), list.iter().map(|item| item.len()).sum())
             }
+            Some(Action::SetFields(edits)) => (
+                1,
+                edits.iter().map(|edit| edit.path.as_str().len() + edit.put.as_ref().map_or(0, |put| put.len())).sum(),
+            ),
             _ => (1, 0),
         };
         let context_bytes = match &step.supersede {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use polyarch_client::{Action, Check, Dot, Hlc, SealedContext, Supersede};
+use polyarch_client::{Action, Check, Dot, FieldEdit, Hlc, SealedContext, Supersede};
+use polyarch_crdt::document::sums;
 use serde::de::{Error as _, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -133,6 +134,7 @@ pub(crate) struct BatchLine<'a> {
     elements: Option<&'a RawValue>,
     #[serde(borrow, default, deserialize_with = "even_null")]
     amount: Option<&'a RawValue>,
+    field: Option<String>,
     context: Option<String>,
     #[serde(default)]
     nothing_seen: bool,
@@ -190,7 +192,7 @@ impl BatchLine<'_> {
         let key = key_of(self.key, self.key_base64)?;
         let supersede = supersede(self.context.as_deref(), self.nothing_seen)?;
         let operand = self.patch.or(self.elements).or(self.amount).or(self.value);
-        let is_absent = operand.is_none() && self.value_base64.is_none();
+        let is_default = operand.is_none() && self.value_base64.is_none() && nulls.iter().all(Option::is_none);
         let content = |field| content_of(field, operand, self.value_base64);
         let action = match self.op {
             Operation::Put => Some(Action::Put(content("value")?.into_bytes())),
@@ -198,7 +200,14 @@ impl BatchLine<'_> {
             Operation::Patch => Some(Action::Patch(content("patch")?.into_bytes())),
             Operation::Add => Some(Action::Add(content("elements")?.into_elements()?)),
             Operation::Remove => Some(Action::Remove(content("elements")?.into_elements()?)),
-            Operation::Increment if is_absent && nulls.iter().all(Option::is_none) => Some(Action::Increment(1)),
+            Operation::Increment if let Some(field) = &self.field => {
+                if !field.starts_with('/') {
+                    return Err("`field` must be a JSON Pointer, such as /stock".to_owned());
+                }
+                let amount = if is_default { "1".into() } else { content("amount")?.into_bytes() };
+                Some(Action::SetFields(vec![FieldEdit { path: sums::totals_field(field), put: Some(amount) }]))
+            }
+            Operation::Increment if is_default => Some(Action::Increment(1)),
             Operation::Increment => {
                 let amount = content("amount")?.integer()?;
                 Some(Action::Increment(amount.try_into().map_err(|_| format!("the amount {amount} exceeds 64 bits"))?))
@@ -248,6 +257,7 @@ impl BatchLine<'_> {
         ];
         let options = [
             ("context", self.context.is_some(), matches!(self.op, Put | Delete | Patch)),
+            ("field", self.field.is_some(), self.op == Increment),
             ("nothing_seen", self.nothing_seen, self.op == Put),
             ("ttl", self.ttl.is_some(), matches!(self.op, Put | Patch | Expire)),
         ];

@@ -26,6 +26,7 @@ The input is JSON Lines or a JSON array, with one object per change:
   {\"op\": \"add\",       \"keyspace\": .., \"key\": .., \"elements\": [..]}
   {\"op\": \"remove\",    \"keyspace\": .., \"key\": .., \"elements\": [..]}
   {\"op\": \"increment\", \"keyspace\": .., \"key\": .., \"amount\": 1}
+  {\"op\": \"increment\", \"keyspace\": .., \"key\": .., \"field\": \"/stock\", \"amount\": -0.5}
   {\"op\": \"expire\",    \"keyspace\": .., \"key\": .., \"ttl\": \"30s\"}
   {\"op\": \"persist\",   \"keyspace\": .., \"key\": ..}
   {\"op\": \"check\",     \"keyspace\": .., \"key\": .., \"if_value\": ..}
