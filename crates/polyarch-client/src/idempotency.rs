@@ -2,7 +2,7 @@
 
 use polyarch_crdt::document::sums;
 use polyarch_model::client::{ClientRequest, Refusal, Request, RequestV3};
-use polyarch_model::commit::Idempotency;
+use polyarch_model::commit::{Commit, Idempotency};
 use polyarch_model::edit::{Action, Edit};
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
@@ -36,6 +36,16 @@ impl Batch {
     /// once. A batch with an increment gets a key by default. Each key costs a small record for ten minutes.
     pub fn idempotent(mut self) -> Self {
         self.options.idempotency = Some(new_key());
+        self
+    }
+
+    /// Like [`Batch::idempotent`], for exported values that need not fit their declarations. It needs the role `admin`.
+    #[doc(hidden)]
+    pub fn restoring(mut self) -> Self {
+        let new = new_key();
+        let mut key = new.key.to_be_bytes();
+        key[6..8].copy_from_slice(&Commit::IMPORT_MARK);
+        self.options.idempotency = Some(Idempotency { key: u128::from_be_bytes(key), ..new });
         self
     }
 

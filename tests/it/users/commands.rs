@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use polyarch_client::{Client, IdScheme, Profile, Refusal, StreamExt};
+use polyarch_client::{Client, Error, IdScheme, Profile, Refusal, StreamExt};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -194,4 +194,16 @@ async fn an_audited_batch_needs_an_administrator_and_is_routed_and_retried_like_
     assert_eq!(outcomes, ["forbidden", "ok", "ok"]);
     assert_eq!(entries[1]["detail"], r#""stocktake\n""#);
     assert_eq!(entries[1]["gtid"], gtid.to_string());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_writer_cannot_restore_values_that_bypass_the_types() {
+    let cluster = Cluster::start(2);
+    for line in ["keyspace create bids --kind doc", "user add shop", "user grant shop --write bids"] {
+        cluster.at(2, line).ok();
+    }
+    let writer = shop(&cluster);
+    let batch = || writer.batch().put("bids", "1", "{}");
+    batch().commit().await.unwrap();
+    assert!(matches!(batch().restoring().commit().await, Err(Error::Refused(Refusal::Forbidden { .. }))));
 }

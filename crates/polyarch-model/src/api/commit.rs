@@ -77,7 +77,17 @@ impl Commit {
     #[doc(hidden)]
     pub const UNDO_MARK: [u8; 2] = [0x8e, 0xd0];
 
-    /// Whether an undo writes it. That needs the role `admin`, and may restore values that do not fit their types.
+    /// The same bytes for `polyarch import`, where an exported value contradicts a declaration.
+    #[doc(hidden)]
+    pub const IMPORT_MARK: [u8; 2] = [0x8e, 0xd1];
+
+    /// Whether it restores values, which need not fit their declarations. That needs the role `admin`.
+    #[doc(hidden)]
+    pub fn restores(&self) -> bool {
+        self.is_undo() || self.idempotency.is_some_and(|one| one.key.to_be_bytes()[6..8] == Self::IMPORT_MARK)
+    }
+
+    /// Whether an undo writes it.
     #[doc(hidden)]
     pub fn is_undo(&self) -> bool {
         self.idempotency.is_some_and(|idempotency| idempotency.key.to_be_bytes()[6..8] == Self::UNDO_MARK)

@@ -52,7 +52,8 @@ impl Unwrapper {
         Self { typing, has_noted: false }
     }
 
-    /// Returns a note for the first wrapper that stays. Those in a record of `polyarch export`, which is not plain, are data.
+    /// Returns a note for the first wrapper or exported misfit that stays. The wrappers in a record of `polyarch export`,
+    /// which is not plain, are data.
     pub(crate) fn apply(&mut self, record: &mut InputRecord, is_plain: bool) -> Result<Option<String>, DocumentError> {
         let (Some(declarations), [only]) = (&self.typing.declarations, &mut record.values[..]) else { return Ok(None) };
         let has_wrappers = is_plain && only.value.windows(3).any(|bytes| bytes == b"{\"$");
@@ -65,7 +66,15 @@ impl Unwrapper {
             self.unwrap(declarations, "", &mut value, &mut kept);
             only.value = document::text(&value);
         }
-        declarations.types.check("", &value)?;
+        if let Err(error) = declarations.types.check("", &value) {
+            if only.gtid.is_none() {
+                return Err(error);
+            }
+            let note = || {
+                format!("key {}: {error}. The role admin imports such exported values as they are", quoted(&record.key))
+            };
+            return Ok((!std::mem::replace(&mut self.has_noted, true)).then(note));
+        }
         let Some(path) = kept.filter(|_| !std::mem::replace(&mut self.has_noted, true)) else { return Ok(None) };
         let remedy = if self.typing.infers {
             "it has no plain form"

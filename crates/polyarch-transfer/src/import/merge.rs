@@ -3,7 +3,7 @@
 //! Contexts and timestamps are ignored: every value in the cluster counts as a later write. Each write has the condition
 //! that the key is unchanged since it was read, because applications keep writing meanwhile.
 
-use polyarch_client::{Action, Edit, Error, KeyspaceKind, Record, Refusal, Supersede};
+use polyarch_client::{Action, Batch, Edit, Error, KeyspaceKind, Record, Refusal, Supersede};
 use polyarch_crdt::document::{self, Declarations, member_path};
 use serde_json::Value;
 
@@ -38,9 +38,14 @@ impl Target {
         let Some((first, siblings)) = record.values.split_first().filter(|_| !self.is_dry_run) else {
             return Ok(Outcome::Put);
         };
-        let batch = self.client.batch().put_with(&self.keyspace, &record.key, first.value.clone(), Supersede::Nothing);
-        self.with_deadline(batch, record, first).if_absent(&self.keyspace, &record.key).local().commit().await?;
-        self.put(record, siblings.iter(), Supersede::Nothing).await
+        let create = |batch: Batch| {
+            let batch = batch.put_with(&self.keyspace, &record.key, first.value.clone(), Supersede::Nothing);
+            self.with_deadline(batch, record, first).if_absent(&self.keyspace, &record.key).local()
+        };
+        match self.commit(first, create).await? {
+            Outcome::Put => self.put(record, siblings.iter(), Supersede::Nothing).await,
+            outcome => Ok(outcome),
+        }
     }
 
     async fn add_fields(&self, record: &InputRecord, current: &Record) -> Result<Outcome, Error> {
@@ -58,8 +63,11 @@ impl Target {
             // With a context, a missing sum would be added to, and the imports of two sites would count twice.
             let supersede = if self.declarations.forms.is_empty() { current.shown() } else { Supersede::Held };
             let edit = Edit { keyspace: self.keyspace.clone(), key: record.key.clone(), action, supersede };
-            let batch = self.client.batch().edit(edit).if_unchanged(&self.keyspace, &record.key, context.clone());
-            match batch.local().commit().await {
+            let add = |batch: Batch| {
+                batch.edit(edit.clone()).if_unchanged(&self.keyspace, &record.key, context.clone()).local()
+            };
+            match self.commit(&record.values[0], add).await {
+                Ok(Outcome::Misfit) => return Ok(Outcome::Misfit),
                 Err(Error::Refused(Refusal::Document(_) | Refusal::ValueTooLong { .. })) => {
                     return Ok(Outcome::Skipped);
                 }

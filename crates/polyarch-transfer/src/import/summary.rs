@@ -55,6 +55,9 @@ pub struct Summary {
     /// Documents that are missing a required member.
     #[serde(skip_serializing_if = "Cases::is_empty")]
     rejected: Cases,
+    /// Whether one of those contradicts a declaration instead.
+    #[serde(skip)]
+    has_misfits: bool,
     /// Keys whose value was overwritten. `None` with `--replace` outside a dry run, which writes without reading.
     replaced: Option<Cases>,
     /// Records whose context the node rejected.
@@ -97,7 +100,10 @@ impl Summary {
             Outcome::Unchanged => self.unchanged += records,
             Outcome::Newer => self.newer += records,
             Outcome::Skipped => self.skipped.add(records, line, key),
-            Outcome::Rejected => self.rejected.add(records, line, key),
+            Outcome::Rejected | Outcome::Misfit => {
+                self.has_misfits |= outcome == Outcome::Misfit;
+                self.rejected.add(records, line, key);
+            }
         }
     }
 
@@ -136,7 +142,9 @@ impl Summary {
                     format!("{n} skipped because the key has another value or deadline (--replace overwrites it)")
                 })
                 .filter(|_| !self.merges),
-            self.rejected.note("document", |n| format!("{n} rejected because a required member is missing")),
+            self.rejected.note("document", |n| if self.has_misfits {
+format!("{n} rejected by a declaration; restoring a value that does not fit needs the role admin and a finished upgrade")
+} else { format!("{n} rejected because a required member is missing") }),
             self.repeated.note("record", |n| format!("{n} overwritten by a later record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),
             self.expired.note("value", |n| format!("{n} omitted because the deadline has passed")),

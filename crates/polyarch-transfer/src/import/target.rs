@@ -48,6 +48,8 @@ pub(super) enum Outcome {
     Skipped,
     /// The document is missing a required member.
     Rejected,
+    /// The exported document contradicts a declaration, and the client cannot restore it.
+    Misfit,
 }
 
 impl Target {
@@ -213,11 +215,10 @@ impl Target {
         if !self.is_dry_run {
             let document = &record.values[0];
             let put = Some(document.value.clone());
-            let (keyspace, key) = (self.keyspace.clone(), record.key.clone());
             let action = Action::SetFields(vec![FieldEdit { path: FieldPath::from(""), put }]);
             let supersede = Supersede::Shown(context.clone());
-            let batch = self.client.batch().edit(Edit { keyspace, key, action, supersede });
-            self.with_deadline(batch, record, document).commit().await?;
+            let edit = Edit { keyspace: self.keyspace.clone(), key: record.key.clone(), action, supersede };
+            return self.commit(document, |batch| self.with_deadline(batch.edit(edit.clone()), record, document)).await;
         }
         Ok(Outcome::Put)
     }
@@ -233,16 +234,27 @@ impl Target {
             return Ok(Outcome::Put);
         }
         for value in values {
-            let bytes = value.value.clone();
-            if value.deadline_ms.is_some() {
-                let batch = self.client.batch().put_with(&self.keyspace, &record.key, bytes, supersede);
-                self.with_deadline(batch, record, value).commit().await?;
-            } else {
-                self.client.put_with(&self.keyspace, &record.key, bytes, supersede).await?;
+            let put =
+                |batch: Batch| batch.put_with(&self.keyspace, &record.key, value.value.clone(), supersede.clone());
+            if self.commit(value, |batch| self.with_deadline(put(batch), record, value)).await? == Outcome::Misfit {
+                return Ok(Outcome::Misfit);
             }
             supersede = Supersede::Nothing;
         }
         Ok(Outcome::Put)
+    }
+
+    /// Writes a value. An exported document can be older than a declaration, and is then restored as it was.
+    pub(super) async fn commit(&self, value: &InputValue, fill: impl Fn(Batch) -> Batch) -> Result<Outcome, Error> {
+        let has_declarations = !self.declarations.types.is_empty() || !self.declarations.forms.is_empty();
+        match fill(self.client.batch()).commit().await {
+            Err(Error::Refused(Refusal::Document(_))) if has_declarations && value.gtid.is_some() => {}
+            written => return written.map(|_| Outcome::Put),
+        }
+        match fill(self.client.batch()).restoring().commit().await {
+            Err(Error::Refused(Refusal::Forbidden { .. } | Refusal::UpgradeNotFinished { .. })) => Ok(Outcome::Misfit),
+            written => written.map(|_| Outcome::Put),
+        }
     }
 
     /// A deadline that has passed since the record was read becomes a time to live of zero.

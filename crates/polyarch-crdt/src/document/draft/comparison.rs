@@ -20,6 +20,8 @@ pub(super) struct Comparison<'a> {
     pub(super) assumed: &'a Assumed,
     /// Whether a changed sum is added to, instead of overwritten.
     pub(super) adds: bool,
+    /// As for [`Draft::restoring`](super::Draft::restoring).
+    pub(super) restores: bool,
     /// The fields that are written even if they are equal.
     pub(super) forced: Vec<&'a str>,
     /// The total length of the paths so far.
@@ -51,7 +53,12 @@ impl Comparison<'_> {
     pub(super) fn store(&mut self, path: &str, new: &Value) -> Result<(), DocumentError> {
         match new {
             Value::Number(_) | Value::String(_) if self.adds && self.add(path, new)? => {}
-            Value::Array(items) if let Some(form) = self.array_form(path) => self.store_elements(path, &form, items)?,
+            Value::Array(items)
+                if let Some(form) = self.array_form(path)
+                    && (!self.restores || has_form(path, &form, items)) =>
+            {
+                self.store_elements(path, &form, items)?;
+            }
             _ => {
                 if self.adds {
                     self.check_enclosed_sums(path, new)?;
@@ -174,6 +181,14 @@ impl Comparison<'_> {
             previous = Some(placed);
         }
     }
+}
+
+/// Whether each element of an array can have fields of its own.
+fn has_form(path: &str, form: &ArrayForm, items: &[Value]) -> bool {
+    let mut distinct = BTreeSet::new();
+    let mut is_valid =
+        |element: String| element.len() <= FIELD_BYTES_MAX && (distinct.insert(element) || *form == ArrayForm::Set);
+    items.iter().all(|item| form.id_of(item).is_some_and(|id| is_valid(form.element(path, id))))
 }
 
 /// The indexes of a longest strictly increasing subsequence of the positions that exist.

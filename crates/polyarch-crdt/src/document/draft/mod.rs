@@ -90,6 +90,7 @@ pub struct Draft<'a> {
     context: Cow<'a, CausalContext>,
     /// Whether only the leaves of the operation matter, because neither the keyspace nor the document has more.
     is_plain: bool,
+    restores: bool,
     /// The node's document, with the siblings that the context has read.
     document: OnceCell<Option<ShownDocument>>,
 }
@@ -182,7 +183,13 @@ impl<'a> Draft<'a> {
                 Cow::Owned(CausalContext::of(record).with_read(node.declarations, record, &held, shown.as_ref()))
             }
         };
-        Self { node, record, held, basis, context, is_plain, document: OnceCell::new() }
+        Self { node, record, held, basis, context, is_plain, restores: false, document: OnceCell::new() }
+    }
+
+    /// If the write `restores` values, an array that cannot have its declared form is stored as one value, as it was before.
+    #[must_use]
+    pub fn restoring(self, restores: bool) -> Self {
+        Self { restores, ..self }
     }
 
     /// Whether a put writes all its leaves and supersedes nothing, so that [`Draft::creation`] has its writes.
@@ -291,6 +298,7 @@ impl<'a> Draft<'a> {
             read: &self.context,
             assumed: Assumed::NOTHING,
             adds,
+            restores: self.restores,
             forced: Vec::new(),
             bytes: 0,
             edits,

@@ -20,7 +20,7 @@ impl Service {
         class: RequestClass,
     ) -> Result<(), Refusal> {
         if let Request::Write(Write::Batch(batch)) = request
-            && batch.commit().is_some_and(Commit::is_undo)
+            && batch.commit().is_some_and(Commit::restores)
         {
             permissions.require_role(Verb::Administer)?;
         }

@@ -150,6 +150,7 @@ impl Node {
     pub(super) fn editor(&mut self) -> Editor<'_, Memory> {
         let view = WriteView::new(&self.state, &self.config, &self.catalog, &self.frontier, &self.redis_limits);
         Editor {
+            restores: false,
             view,
             staged: Staged { storage: &mut self.storage, proposals: None },
             conflicts: &self.conflicts,

@@ -73,6 +73,7 @@ impl<S: Storage> Replica<S> {
             staged: Staged { storage: &mut self.storage, proposals: self.coordination.proposals() },
             conflicts: &self.conflicts,
             parsed: &mut self.parsed,
+            restores: false,
         }
     }
 
@@ -136,7 +137,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
-        let changes = self.changes_of(request, &[], Writer::Application)?;
+        let changes = self.changes_of(request, &[], Writer::Application, false)?;
         self.editor().check_types(&changes)?;
         self.write_unless_empty(changes, now)
     }
@@ -185,9 +186,12 @@ impl<S: Storage> Replica<S> {
             edits::contexts_to_conditions(&mut commit);
         }
         self.check_conditions(&commit.conditions)?;
-        let is_undo = commit.is_undo();
-        let mut changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer)?;
-        if !is_undo {
+        let restores = commit.restores();
+        if restores && !commit.is_undo() {
+            self.write_view().check_feature(Feature::RestoredValues)?;
+        }
+        let mut changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer, restores)?;
+        if !restores {
             self.editor().check_types(&changes)?;
         }
         let has_effect = !changes.is_empty();
@@ -223,6 +227,7 @@ impl<S: Storage> Replica<S> {
         mut request: EditRequest,
         expiries: &[KeyExpiry],
         writer: Writer,
+        restores: bool,
     ) -> Result<Vec<Change>, Refusal> {
         self.admission().check_edits(&request.edits, expiries, writer)?;
         self.write_view().check_size(&request)?;
@@ -232,7 +237,7 @@ impl<S: Storage> Replica<S> {
             self.resolve_redis_edits(&mut request.edits, expiries, writer == Writer::Reviewer, &mut changes)?;
             check_wire_count(&changes)?;
         }
-        self.editor().changes(request.edits, expiries, writer, changes)
+        Editor { restores, ..self.editor() }.changes(request.edits, expiries, writer, changes)
     }
 
     /// `reviewer`: the name in the client's certificate.
@@ -245,7 +250,8 @@ impl<S: Storage> Replica<S> {
         self.admission().check_writable()?;
         self.check_conversion(&request.action)?;
         let (review, edit) = self.editor().accept_review(reviewer, request, now)?;
-        let resolution = edit.map(|edit| self.changes_of(EditRequest { edits: vec![edit] }, &[], Writer::Reviewer));
+        let resolution =
+            edit.map(|edit| self.changes_of(EditRequest { edits: vec![edit] }, &[], Writer::Reviewer, false));
         let changes = review.changes(resolution.transpose()?, self.write_view())?;
         self.editor().check_types(&changes)?;
         self.write_unless_empty(changes, now)

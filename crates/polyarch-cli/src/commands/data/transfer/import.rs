@@ -63,7 +63,7 @@ A record is written if its key does not exist. If the key has another value, the
 unless you use --replace. This includes counters and sums: an import sets them and never adds to them. Elements are always \
 added to a set. A record from `polyarch export` has a context. Without --replace, it never replaces a value written \
 after the export. It keeps its deadline, and is omitted if the deadline has passed. A document that is missing a required member is \
-rejected and left out.
+rejected and left out. With the role admin, an exported value is restored even if it does not fit its type or form.
 
 --merge undoes a delete while applications keep writing. It adds missing keys, fields and members, and changes no \
 value. It names every key that keeps another value than the file has, and counts it as skipped and left out. If it \
@@ -80,7 +80,7 @@ With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"rep
   unchanged         the key has this value already
   newer             the key was written after the export
   skipped           the key has another value or deadline
-  rejected          the document is missing a required member; present only if there are any
+  rejected          the document contradicts a declaration; present only if there are any
   replaced          keys whose value was overwritten; with --replace, null except in a dry run
   invalid_contexts  exported elsewhere, and treated as records without a context
   repeated          overwritten by a later record of the file with the same key
@@ -141,7 +141,7 @@ pub(crate) struct Import {
     /// Read a cell that starts with a quote as quoted, even if it then spans lines that look like rows
     #[arg(long, conflicts_with = "no_quotes")]
     quotes: bool,
-    /// Store columns of numbers and booleans as such, and unwrap MongoDB's Extended JSON. Declared types always apply
+    /// Store columns of numbers, booleans and times as such, and unwrap MongoDB's Extended JSON. Declared types always apply
     #[arg(long)]
     infer_types: bool,
     /// The decimal mark in a table's numbers [default: recognized; a number such as 1,234 is an error]

@@ -79,6 +79,7 @@ impl<S: Storage> Editor<'_, S> {
             Some(excerpt) => Draft::on_excerpt(node, &record, excerpt),
             None => Draft::new(node, &record, basis),
         };
+        let draft = draft.restoring(self.restores);
         if draft.creates() && matches!(action, Action::Put(_)) {
             parsed = parsed.map(ParsedWrite::with_leaves);
             if let Some(writes) = parsed.as_mut().and_then(|put| draft.creation(put)) {

@@ -43,6 +43,8 @@ pub(super) struct Editor<'a, S> {
     pub(super) staged: Staged<'a, S>,
     pub(super) conflicts: &'a Conflicts,
     pub(super) parsed: &'a mut ParsedWrites,
+    /// As [`Commit::restores`].
+    pub(super) restores: bool,
 }
 
 impl<S: Storage> Editor<'_, S> {
