@@ -9,7 +9,7 @@ import { checkLimit, checkOptions, OPTIONS, warnOnce } from './options.js';
 import { PAGE_ITEMS_MAX, pages } from './pages.js';
 import { readLane } from './queue.js';
 import type { Request, Transport } from './transport.js';
-import type { FoundPage, QueryProgress, TotalsPage } from './wire.js';
+import type { FilterInput, FoundPage, QueryProgress, TotalsPage } from './wire.js';
 import { hasCode } from './writes.js';
 
 /** The keys among which a query searches, and its defaults. */
@@ -150,7 +150,22 @@ function selectionOf(transport: Transport, where: Where | Filter, range: KeyRang
     const { prefix, start, end } = range;
     const bounds = { ...bound('prefix', prefix), ...bound('start', start), ...bound('end', end) };
     const defaults = defaultsOf(range.defaults);
-    return { where: conditionsOf(where), ...bounds, defaults, stale: transport.options.stale };
+    return { where: ordered(conditionsOf(where)), ...bounds, defaults, stale: transport.options.stale };
+}
+
+/** A cursor belongs to the text of its conditions, which therefore must not depend on their order. */
+function ordered(conditions: FilterInput[]): FilterInput[] {
+    const orderedValue = ({ op, value }: FilterInput) => {
+        if (op === 'any') return sorted((value as FilterInput[][]).map(ordered));
+        if (op === 'element') return ordered(value as FilterInput[]);
+        return op === 'in' || op === 'nin' ? sorted(value as unknown[]) : value;
+    };
+    return sorted(conditions.map((condition) => ({ ...condition, value: orderedValue(condition) })));
+}
+
+function sorted<T>(items: T[]): T[] {
+    const texts = items.map((item) => ({ item, text: stringify(item) }));
+    return texts.sort((one, other) => (one.text < other.text ? -1 : 1)).map(({ item }) => item);
 }
 
 function bound(name: keyof KeyRange, key: Data | undefined): object {
