@@ -88,8 +88,8 @@ export class Copy<R> {
     }
 
     #store(id: string, item: ListedKey): void {
-        const { key: text, key_base64, siblings, context, conflicts } = fullForm(item);
-        this.#log.push({ key: text, key_base64, siblings, context, conflicts });
+        const { key: text, key_base64, siblings, context, conflicts, types } = fullForm(item);
+        this.#log.push({ key: text, key_base64, siblings, context, conflicts, types });
         const key = text ?? this.#binaryKeys.get(id) ?? keyOf(item);
         this.#errors.delete(key);
         if (!siblings?.length) {

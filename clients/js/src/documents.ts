@@ -13,6 +13,7 @@ import { type Hold, nameOf, Register, type ScanOptions, type WriteOptions } from
 import { type Form, JSON_HEADERS, siblingsOf } from './items.js';
 import { copyOf, isObject, type Json, type JsonInput, type JsonObject, parse, type Patch, stringify } from './json.js';
 import type { LiveQueryOptions } from './live.js';
+import { type Types, withNumbers, withSpelling } from './numbers.js';
 import { checkOptions, checkSurplus, type OptionNames, OPTIONS } from './options.js';
 import { foundPages, totals } from './queries.js';
 import type { QueryOptions, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
@@ -109,6 +110,8 @@ export class Document<T> {
      */
     readonly text: string | undefined;
     /** @internal */
+    readonly types: Types | undefined;
+    /** @internal */
     readonly isReadOnly: boolean;
     /** @internal */
     isSaved = false;
@@ -126,7 +129,9 @@ export class Document<T> {
         this.context = item.context ?? undefined;
         this.text = text;
         this.isReadOnly = isReadOnly;
-        this.value = (document === undefined && text !== undefined ? parse(text) : document) as T | undefined;
+        this.types = item.types;
+        const stored = document === undefined && text !== undefined ? parse(text) : document;
+        this.value = withNumbers(stored, item.types) as T | undefined;
         this.exists = this.value !== undefined;
         this.conflicts = conflicts ? candidatesOf(conflicts) : {};
         this.remnants = (item.remnants ?? []).map(({ path, missing, value, fields }) => {
@@ -137,12 +142,12 @@ export class Document<T> {
     /** This read and its present `value` as JSON text, for `Documents.restore`. */
     dump(): string {
         checkWritable(this);
-        const { keyspace, context, text, value, conflicts, remnants, isSaved } = this;
+        const { keyspace, context, text, types, value, conflicts, remnants, isSaved } = this;
         const key = keyText(this.key);
         const readId = this.origin.readId ?? `${this.origin.serverId ?? 0}:${uuid4().replaceAll('-', '')}`;
         // A view gives one object to all its readers, so each dump is a read of its own.
         if (!this.origin.isOfView) this.origin.readId = readId;
-        const read = { keyspace, key, context, text, value, conflicts, remnants, isSaved, readId };
+        const read = { keyspace, key, context, text, types, value, conflicts, remnants, isSaved, readId };
         return stringify({ version: DUMP_VERSION, ...read });
     }
 }
@@ -229,9 +234,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             const { ttl, resolve } = checkOptions(options, OPTIONS.edit);
             const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
             const initial = document.text ?? stringify(options.default ?? {});
-            const draft = parse(initial, true) as T;
+            const draft = withNumbers(parse(initial, true), document.types) as T;
             if (!document.exists && initial !== '{}') document.origin.default = initial;
-            checkEditedInPlace(await hold.callBack(() => change(draft)), draft, initial);
+            checkEditedInPlace(await hold.callBack(() => change(draft)), draft, initial, document.types);
             const staysAbsent = !document.exists && initial === '{}' && stringify(draft) === '{}';
             if (!staysAbsent) await this.#save(hold.write, document, draft, { ttl });
         });
@@ -270,8 +275,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     restore(dump: string): Document<T> {
         const stored = parseDump(dump);
         const item = { ...stored.key, context: stored.context, siblings: siblingsOf(stored.text), conflicts: {} };
-        const { value, conflicts, remnants = [], isSaved, readId } = stored;
-        const state = { value, conflicts, remnants, isSaved, origin: { readId } };
+        const { value, types, conflicts, remnants = [], isSaved, readId } = stored;
+        const state = { value, types, conflicts, remnants, isSaved, origin: { readId } };
         return this.own(Object.assign(new Document<T>(stored.keyspace, item), state));
     }
 
@@ -385,7 +390,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         // A second difference from the same read would add to a sum again, and omit a field that was changed back.
         if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
         const before = text === undefined ? undefined : parse(text);
-        const after = copyOf(value);
+        const after = withSpelling(copyOf(value), before, document.types);
         const fields = difference(before, after);
         checkConflicts(key, conflicts, before, after);
         // A save without changes can follow one with changes, which only a node knows.
@@ -420,7 +425,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * read. The edit is then sent with the complete object, which becomes a conflict, as any other field would.
      */
     #commit(document: Document<T>, edited: string, edit: EditInput): Promise<void> {
-        const { text } = document;
+        const { text, types } = document;
         return inOrder(this.transport, [claimOf(edit)], async (waitedMs) => {
             try {
                 // After a write without effect, no new version replaces the document in a view.
@@ -428,7 +433,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             } catch (error) {
                 if (!(error instanceof ConditionFailedError) || text === undefined) throw error;
                 const whole = await this.#wholeObjects(keyOf(edit)).catch(() => []);
-                const fields = difference(parse(text), parse(edited), whole);
+                const fields = difference(parse(text), withSpelling(parse(edited), parse(text), types), whole);
                 if (stringify(fields) === stringify(edit.fields ?? [])) throw error;
                 await commitNow(this.transport, { edits: [{ ...edit, fields }] });
             }
@@ -483,6 +488,7 @@ type Decision = { fields: FieldInput[] } | { discard: true };
 
 interface Dump extends Pick<Document<Json>, 'keyspace' | 'context' | 'text' | 'value' | 'conflicts' | 'isSaved'> {
     key: KeyText;
+    types?: Types;
     remnants?: Remnant[];
     readId?: string;
 }
@@ -513,10 +519,10 @@ export function checkConflicts(key: Data, conflicts: object, before: unknown, af
 }
 
 /** Rejects a function that leaves its draft unchanged and returns a changed copy of it, which would not be written. */
-export function checkEditedInPlace(result: unknown, draft: unknown, initial: string): void {
+export function checkEditedInPlace(result: unknown, draft: unknown, initial: string, types?: Types): void {
     if (!isObject(result) || !isObject(draft) || Object.getPrototypeOf(result) !== Object.prototype) return;
     const isCopy = Object.keys(draft).every((name) => name in result) && !Object.values(draft).includes(result);
-    if (isCopy && isEqual(draft, parse(initial)) && !isEqual(result, draft)) {
+    if (isCopy && isEqual(draft, withNumbers(parse(initial), types)) && !isEqual(result, draft)) {
         throw new TypeError('the function of `edit` returned a new document, so nothing was written; use `update`');
     }
 }

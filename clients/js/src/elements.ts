@@ -65,3 +65,13 @@ function child(value: unknown, part: string): unknown {
     const idPart = name.replaceAll('~2', ']');
     return value.find((item) => isEqual(name === '' ? item : child(item, idPart), id));
 }
+
+/** Whether the pattern of a declaration or a rule applies to a JSON Pointer. */
+export function matches(pattern: string, path: string): boolean {
+    const wanted = pattern.split('/');
+    const parts = path.split('/');
+    const isOpen = wanted.at(-1) === '**';
+    if (isOpen) wanted.pop();
+    if (isOpen ? parts.length < wanted.length : parts.length !== wanted.length) return false;
+    return wanted.every((name, index) => name === '*' || name === parts[index]);
+}

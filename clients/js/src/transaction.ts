@@ -2,6 +2,8 @@ import { type Data, toBase64 } from './bytes.js';
 import type { Document, Documents } from './documents.js';
 import type { Handle, Register } from './handle.js';
 import { fullForm, isPresent } from './items.js';
+import { copyOf, parse } from './json.js';
+import { withSpelling } from './numbers.js';
 import { checkSurplus } from './options.js';
 import type { Transport } from './transport.js';
 import type { BatchInput, ConditionInput, EditInput, ListedKey } from './wire.js';
@@ -24,7 +26,8 @@ export class Transaction {
         const edit = this.#edits.get(id);
         if (edit) {
             const siblings = edit.delete ? [] : [{ ...edit, gtid: '', hlc: '', server_id: 0 }];
-            return handle.decode({ ...handle.place(key), siblings, conflicts: {} });
+            const types = (await this.#reads.get(id))?.types;
+            return handle.decode({ ...handle.place(key), siblings, conflicts: {}, types });
         }
         const read = this.#reads.get(id) ?? handle.read(key).then(fullForm);
         this.#reads.set(id, read);
@@ -41,9 +44,9 @@ export class Transaction {
     /** Puts a document, on the condition that it is unchanged since its read. */
     save<T>(handle: Documents<T>, document: Document<T>, value = document.value): void {
         checkSurplus(arguments[3]);
-        const { key, exists, context } = handle.own(document);
+        const { key, exists, context, text, types } = handle.own(document);
         if (context) this.#require(handle, key, exists, context);
-        this.put(handle, key, value as T);
+        this.put(handle, key, (types && text ? withSpelling(copyOf(value), parse(text), types) : value) as T);
     }
 
     delete(handle: Handle<unknown>, key: Data): void {

@@ -40,6 +40,7 @@ export interface ListedKey extends KeyText {
     document?: unknown;
     context?: string | null;
     conflicts?: { [path: string]: CandidateObject[] };
+    types?: string[][];
 }
 
 export interface Record extends ListedKey {

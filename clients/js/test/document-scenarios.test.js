@@ -17,7 +17,7 @@ function change(document, { set = {}, add = {}, decimal }) {
         const names = path.split('/').slice(1);
         const last = names.pop();
         const object = names.reduce((outer, name) => outer[name], document);
-        const sum = () => Number(object[last] ?? 0) + value;
+        const sum = () => (object[last] ?? 0) + value;
         if (path in set) object[last] = value;
         else object[last] = decimal ? sum().toFixed(2) : sum();
     }
@@ -117,7 +117,7 @@ describe('documents at three sites', () => {
     it('gives each shared scenario its result', async () => {
         for await (const [{ name, result, conflicts = {} }, read] of run(shared.scenarios)) {
             const open = Object.entries(read.conflicts).map(([path, all]) => [path, all.map((one) => one.value)]);
-            assert.deepEqual([name, read.value, Object.fromEntries(open)], [name, result, conflicts]);
+            assert.deepEqual([name, JSON.parse(read.text), Object.fromEntries(open)], [name, result, conflicts]);
         }
     });
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
-import { atLeast, connect } from 'polyarch';
+import { anyOf, atLeast, connect, oneOf } from 'polyarch';
 import { Cluster, collect, DEADLINE_MS, run } from './cluster.js';
 
 const PYTHON = `
@@ -51,5 +51,38 @@ describe('types of paths', () => {
                 assert.equal(listed, order.join('\n'));
             }
         }
+    });
+
+    it('give every read numbers for decimal strings, and write only those that change', async () => {
+        const db = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
+        const tills = db.documents('doc');
+        await db.setType('doc', '/till/*', 'number');
+        await db.setType('doc', '/till/code', 'string');
+        const stored = { cash: '100', code: '007', fee: '0.50', huge: '9007199254740993', long: '20000000.123456789' };
+        await tills.put('till', { till: stored });
+        const reads = [await tills.get('till'), (await tills.getMany(['till'])).get('till')];
+        for await (const [, read] of tills.scan({ prefix: 'till', context: false })) reads.push(read);
+        for await (const [, read] of tills.find({ '/till/cash': 100 })) reads.push(read);
+        for await (const view of tills.live({ prefix: 'till' })) {
+            reads.push(view.get('till'));
+            break;
+        }
+        const numbers = { ...stored, cash: 100, fee: 0.5, huge: 9007199254740993n };
+        assert.deepEqual(reads.map((read) => read.value.till), Array(5).fill(numbers));
+
+        await assert.rejects(tills.edit('till', ({ till }) => (till.long += 5)), /more digits than a number/);
+        const form = tills.restore(reads[0].dump());
+        form.value.till.cash += form.value.till.fee;
+        await tills.save(form);
+        assert.deepEqual(JSON.parse(await cluster.cli('get', 'doc', 'till')).till, { ...stored, cash: 100.5 });
+    });
+
+    it('leave a cursor valid for the same conditions in another order', async () => {
+        const pairs = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS }).documents('doc');
+        for (const b of [1, 2]) await pairs.put(`pair/${b}`, { a: 1, b });
+        const options = { sort: 'b', limit: 1 };
+        const { next } = await pairs.findPage(anyOf({ a: 1, b: oneOf(1, 2) }, { a: 2 }), options);
+        const page = await pairs.findPage(anyOf({ a: 2 }, { b: oneOf(2, 1), a: 1 }), { ...options, after: next });
+        assert.equal(page.items[0][0], 'pair/2');
     });
 });

@@ -5,6 +5,7 @@ import type { Filter, Where } from '../conditions.js';
 import { type Candidate, checkConflicts, checkEditedInPlace, resolutions, type Resolvers } from '../documents.js';
 import { setAt } from '../elements.js';
 import { type JsonObject, parse, stringify } from '../json.js';
+import { type Types, withNumbers, withSpelling } from '../numbers.js';
 import { checkOptions, OPTIONS } from '../options.js';
 import type { Mirror, Outcome } from './mirror.js';
 import { type Draft, parsed, textOf } from './records.js';
@@ -74,16 +75,18 @@ export class LocalDocuments<T = JsonObject> {
      * the promise resolves when it is stored on the device. If another tab comes first, `change` runs again.
      */
     edit(key: string, change: (draft: T) => unknown, options: { default?: T } = {}): Promise<void> {
-        return this.#modify(key, options, (text = '{}') => {
-            const document = parse(text, true) as T;
-            checkEditedInPlace(synchronous(change(document)), document, text);
+        return this.#modify(key, options, (text = '{}', types) => {
+            const document = withNumbers(parse(text, true), types) as T;
+            checkEditedInPlace(synchronous(change(document)), document, text, types);
             return document;
         });
     }
 
     /** Like `edit`, with a function that returns the new document. */
     update(key: string, change: (current: T | undefined) => T, options: { default?: T } = {}): Promise<void> {
-        return this.#modify(key, options, (text) => synchronous(change(parsed(text) as T | undefined)));
+        return this.#modify(key, options, (text, types) => {
+            return synchronous(change(withNumbers(parsed(text), types) as T | undefined));
+        });
     }
 
     /** Deletes the document that the page shows. If another writer changes it first, the delete is held. */
@@ -106,11 +109,13 @@ export class LocalDocuments<T = JsonObject> {
         await this.#owner.close(options.erase ?? false);
     }
 
-    #modify(key: string, options: { default?: T }, change: (text: string | undefined) => T): Promise<void> {
+    #modify(key: string, options: { default?: T }, change: (text?: string, types?: Types) => T): Promise<void> {
         return this.#change(key, (draft) => {
             checkOptions(options, OPTIONS.localEdit);
             const initial = draft.value ?? textOf(options.default);
-            const value = stringify(change(initial));
+            const { types } = draft.origin;
+            let value = stringify(change(initial, types));
+            if (types) value = stringify(withSpelling(parse(value), parsed(initial), types));
             if (initial === undefined && value === '{}') return { value: undefined };
             if (draft.value === undefined) return { value, default: initial };
             checkConflicts(key, draft.conflicts, parse(draft.value), parse(value));

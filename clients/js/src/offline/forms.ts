@@ -1,6 +1,6 @@
 // The declared forms of a keyspace, and the arithmetic of sums, sets and lists.
 
-import { elementPath } from '../elements.js';
+import { elementPath, matches } from '../elements.js';
 import { isObject, parse, stringify } from '../json.js';
 
 const FORM = /^@(sum$|set$|whole$|list:)/;
@@ -116,13 +116,4 @@ function canonical(value: unknown): string {
     if (!isObject(value)) return stringify(value);
     const members = Object.entries(value).map(([name, member]) => `${stringify(name)}:${canonical(member)}`);
     return `{${members.sort().join()}}`;
-}
-
-function matches(pattern: string, path: string): boolean {
-    const wanted = pattern.split('/');
-    const parts = path.split('/');
-    const isOpen = wanted.at(-1) === '**';
-    if (isOpen) wanted.pop();
-    if (isOpen ? parts.length < wanted.length : parts.length !== wanted.length) return false;
-    return wanted.every((name, index) => name === '*' || name === parts[index]);
 }

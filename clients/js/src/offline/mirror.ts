@@ -1,6 +1,7 @@
 // One tab's image of a copy and its drafts. An edit appears here immediately, and is then stored.
 
 import { isEqual } from '../difference.js';
+import { type Types, withNumbers } from '../numbers.js';
 import { type Database, rangeOf, type Transaction } from './database.js';
 import type { LocalDocument } from './documents.js';
 import { Listeners } from './listeners.js';
@@ -29,7 +30,7 @@ export class Mirror {
     /** The documents with edits that are not stored yet, before and after those edits. */
     readonly #unsaved = new Map<string, { before: Draft; after: Draft }>();
     #edits: Edit[] = [];
-    readonly #shown = new Map<string, { text?: string; document: LocalDocument<unknown> }>();
+    readonly #shown = new Map<string, { text?: string; types?: Types; document: LocalDocument<unknown> }>();
     #list?: LocalDocument<unknown>[];
     #isListShared = false;
     #hasNews = false;
@@ -195,11 +196,13 @@ export class Mirror {
         const conflicts = (draft ?? stored?.read)?.conflicts ?? {};
         const isPending = this.#unsaved.has(key) || draft?.queued !== undefined;
         const shown = this.#shown.get(key);
-        const same = shown?.text === text ? shown?.document : undefined;
+        const types = (draft?.origin ?? stored?.read)?.types;
+        const same = shown?.text === text && isEqual(shown?.types, types) ? shown?.document : undefined;
         if (same?.isPending === isPending && isEqual(same.conflicts, conflicts)) return;
-        const document = { key, value: same?.value ?? parsed(text), exists: text !== undefined, conflicts, isPending };
+        const value = same?.value ?? withNumbers(parsed(text), types);
+        const document = { key, value, exists: text !== undefined, conflicts, isPending };
         freezeAll(document);
-        this.#shown.set(key, { text, document });
+        this.#shown.set(key, { text, types, document });
         this.#hasNews = true;
         if (!this.#list || (!document.exists && !shown?.document.exists)) return;
         if (this.#isListShared) this.#list = this.#list.slice();

@@ -2,6 +2,7 @@
 
 import { type Candidate, candidatesOf } from '../documents.js';
 import { parse, stringify } from '../json.js';
+import type { Types } from '../numbers.js';
 import { Session } from '../session.js';
 import type { ListedKey } from '../wire.js';
 
@@ -13,6 +14,7 @@ export interface Place {
 /** A document as a node has returned it. */
 export interface Read {
     text?: string;
+    types?: Types;
     context?: string;
     conflicts?: Record<string, Candidate[]>;
 }
@@ -100,8 +102,9 @@ export interface State {
     copies: Map<string, CopyState>;
 }
 
-export function readOf({ document, context, conflicts }: ListedKey): Read {
-    return { text: textOf(document), context: context ?? undefined, conflicts: conflicts && candidatesOf(conflicts) };
+export function readOf({ document, types, context, conflicts }: ListedKey): Read {
+    const text = textOf(document);
+    return { text, types, context: context ?? undefined, conflicts: conflicts && candidatesOf(conflicts) };
 }
 
 export function textOf(value: unknown): string | undefined {

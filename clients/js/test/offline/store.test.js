@@ -81,6 +81,12 @@ describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
     });
     after(() => cluster.remove());
 
+    it('adds to a number that is stored as a string', async (context) => {
+        const initial = { hours: '4', parts: [{ id: 'a', qty: '1.50' }] };
+        const { held, read } = await race(context, initial, (job) => (job.hours += 1), { title: 'Valve' });
+        assert.deepEqual([held, JSON.parse(read.text)], [[], { ...initial, hours: 5, title: 'Valve' }]);
+    });
+
     it('rejects changes of the objects that its readers share', async (context) => {
         const tab = await open(context, { steps: list('a') });
         assert.throws(() => tab.jobs.snapshot().pop(), TypeError);

@@ -93,6 +93,18 @@ impl Declarations {
         self.types.at(path).or_else(|| self.is_sum(path).then_some(ValueType::Number))
     }
 
+    /// The types that show which strings of a document are numbers, in the order of their precedence. It is empty if none
+    /// can be. `printed` is the text of a read, which is searched instead of parsed.
+    pub fn types_of_strings(&self, printed: &[u8]) -> Vec<(&str, ValueType)> {
+        let sums =
+            self.forms.iter().filter(|(_, form)| *form == Form::Sum).map(|(pattern, _)| (pattern, ValueType::Number));
+        let all = self.types.iter().chain(sums).map(|(pattern, declared)| (pattern.as_str(), declared));
+        if !all.clone().any(|(pattern, declared)| declared.is_numeric() && may_have_string(printed, pattern)) {
+            return Vec::new();
+        }
+        all.filter(|(pattern, _)| may_have_string(printed, pattern)).collect()
+    }
+
     /// Whether two values at a path are equal, apart from the spelling of numbers and the order of declared sets.
     pub fn is_same(&self, path: &str, one: &Value, other: &Value) -> bool {
         match (one, other, self.form(path)) {
@@ -168,6 +180,15 @@ impl Declarations {
     }
 }
 
+fn may_have_string(printed: &[u8], pattern: &str) -> bool {
+    let name = pattern.rsplit('/').next().unwrap_or_default().as_bytes();
+    // An element has no name in the text, and these bytes have another spelling there.
+    let is_unsearchable = name.iter().all(u8::is_ascii_digit)
+        || name.iter().any(|byte| matches!(byte, ..b' ' | b'*' | b'~' | b'"' | b'\\'));
+    is_unsearchable
+        || memchr::memmem::find_iter(printed, name).any(|at| printed[at + name.len()..].starts_with(b"\":\""))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -184,5 +205,17 @@ mod tests {
         assert!(same(json!({"items": [{"id": 1, "tags": [2, 1]}]}), json!({"items": [{"id": 1.0, "tags": [1, 2]}]})));
         assert!(!same(json!({"items": [{"id": 1}, {"id": 2}]}), json!({"items": [{"id": 2}, {"id": 1}]})));
         assert!(!same(json!({"tags": [2, 1]}), json!({"tags": [1, 2]})));
+    }
+
+    #[test]
+    fn a_read_has_types_only_if_a_number_may_be_in_a_string() {
+        let types = [("/old/n", ValueType::String), ("/*/n", ValueType::Integer), ("/at", ValueType::Time)];
+        let mut declarations = Declarations::NONE;
+        declarations.types =
+            types.into_iter().map(|(pattern, declared)| (pattern.parse().unwrap(), declared)).collect();
+        declarations.forms.push(("/stock".parse().unwrap(), Form::Sum));
+        assert_eq!(declarations.types_of_strings(br#"{"a":{"n":1},"at":"2026-03-01","stock":2}"#), []);
+        assert_eq!(declarations.types_of_strings(br#"{"a":{"n":"1"}}"#), types[..2]);
+        assert_eq!(declarations.types_of_strings(br#"{"stock":"2"}"#), [("/stock", ValueType::Number)]);
     }
 }

@@ -138,6 +138,11 @@ impl Types {
         self.0.is_empty()
     }
 
+    /// The patterns with their types, in the order of their precedence.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&PathPattern, ValueType)> + Clone {
+        self.0.iter().map(|one| (&one.pattern, one.of_values))
+    }
+
     /// The type of a path, in which `*` can stand for all elements or members.
     pub fn at(&self, path: &str) -> Option<ValueType> {
         let is_match = |one: &&Declared| one.pattern.as_str() == path || one.pattern.matches_text(path);

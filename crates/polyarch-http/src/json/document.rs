@@ -24,6 +24,11 @@ pub struct DocumentObject {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     remnants: Vec<RemnantObject>,
+    /// In the lean form, if a declared number may be stored as a string: pairs of a pattern and its type. The first
+    /// pattern that matches a string applies.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Vec<String>>, required = false)]
+    types: Vec<[String; 2]>,
 }
 
 impl From<&RecordRead> for DocumentObject {
@@ -31,7 +36,12 @@ impl From<&RecordRead> for DocumentObject {
     fn from(read: &RecordRead) -> Self {
         let Some(conflicts) = &read.conflicts else { return Self::default() };
         let document = read.view.siblings.first().map(|shown| plain(&shown.value));
-        Self { document, conflicts: Some(ConflictsObject::of(conflicts)), remnants: RemnantObject::all_of(read) }
+        Self {
+            document,
+            conflicts: Some(ConflictsObject::of(conflicts)),
+            remnants: RemnantObject::all_of(read),
+            types: Vec::new(),
+        }
     }
 }
 

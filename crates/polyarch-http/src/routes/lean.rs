@@ -43,7 +43,11 @@ impl Form {
 pub(super) struct Items {
     text: Vec<u8>,
     len: usize,
+    types_of: Option<Box<TypesOf>>,
 }
+
+/// Returns the member `types` for the text of a document.
+type TypesOf = dyn Fn(&[u8]) -> Vec<[String; 2]> + Send + Sync;
 
 /// The members that most documents do not have.
 #[derive(Serialize)]
@@ -52,6 +56,8 @@ struct Rare {
     conflicts: ConflictsObject,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     remnants: Vec<RemnantObject>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    types: Vec<[String; 2]>,
 }
 
 impl Items {
@@ -61,7 +67,12 @@ impl Items {
             let context = read.view.context.as_ref().map_or(0, |context| context.as_bytes().len());
             read.view.siblings.first().map_or(0, |shown| shown.value.len()) + context / 3 * 4 + 128
         };
-        Self { text: Vec::with_capacity(reads.map(bytes).sum()), len: 0 }
+        Self { text: Vec::with_capacity(reads.map(bytes).sum()), ..Self::default() }
+    }
+
+    /// Names the keyspace of the next documents.
+    pub(super) fn set_keyspace(&mut self, call: &Call, keyspace: &str) {
+        self.types_of = call.connector().types_of_strings(keyspace).map(|types_of| Box::new(types_of) as _);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -100,12 +111,15 @@ impl Items {
             text.push(b'"');
         }
         text.push(b'}');
-        if read.open_conflicts().is_empty() && read.remnants.is_empty() {
+        let typed = self.types_of.as_ref().zip(read.view.siblings.first());
+        let types = typed.map(|(types_of, shown)| types_of(&shown.value)).unwrap_or_default();
+        if types.is_empty() && read.open_conflicts().is_empty() && read.remnants.is_empty() {
             return Ok(());
         }
         self.extend_last(&Rare {
             conflicts: ConflictsObject::of(read.open_conflicts()),
             remnants: RemnantObject::all_of(read),
+            types,
         })
     }
 

@@ -276,6 +276,7 @@ async fn find_documents(call: Call) -> Reply {
     query.has_contexts = input.context.unwrap_or(true);
     let page = send(&call, query).await?;
     let mut items = Items::for_documents(page.documents.iter().map(|(_, read)| read));
+    items.set_keyspace(&call, &call.keyspace()?);
     for (key, read) in &page.documents {
         items.push_document(key, read, Form { is_lean: true, has_contexts: true })?;
     }

@@ -92,6 +92,7 @@ async fn push_read(
     explanation: Option<&Explanation>,
 ) -> Result<(), Problem> {
     if form.applies_to(read) {
+        items.set_keyspace(call, &place.keyspace);
         items.push_document(&place.key, read, form)?;
         let expires_ms = deadline(call, place, &read.view).await?;
         return items.extend_last(&LeanRecordEnd { expires_ms, fields: explanation.map(explained_fields) });

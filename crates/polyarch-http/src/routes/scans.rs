@@ -211,6 +211,7 @@ async fn list_keys(call: Call) -> Reply {
         records.retain(|(key, _)| listing.includes(key));
         if listing.has_values && listing.form.is_lean {
             listing.documents = Items::for_documents(records.iter().map(|(_, read)| read));
+            listing.documents.set_keyspace(&call, &request.keyspace);
         }
         records.iter().try_for_each(|(key, read)| listing.add(key, read))?;
         request.after = next.and_then(|next| listing.next_position(next, records.last().map(|(key, _)| key)));

@@ -91,6 +91,9 @@ impl StateStream {
         let id = cursor.as_ref().map(|cursor| id_line(&state_cursor_text(cursor))).unwrap_or_default();
         if !page.keys.is_empty() {
             let mut items = Items::default();
+            // The id outlasts a rename.
+            let followed = self.request.after.as_ref().map(|cursor| cursor.keyspace().to_string());
+            items.set_keyspace(call, followed.as_ref().unwrap_or(&self.request.keyspace));
             let order = page.order.as_ref().map(|keys| keys.iter().map(|key| KeyText::of(key)).collect());
             let mut rest = StateEnd { gone: Vec::new(), order, token: BASE64.encode(&page.token) };
             for (key, read) in &page.keys {

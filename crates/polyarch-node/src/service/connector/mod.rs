@@ -336,6 +336,16 @@ impl Connector {
         Some((definition.kind, id.is_redis() || catalog.schema().expiring().contains(&id)))
     }
 
+    /// A function from the text of a keyspace's document to the patterns and types that show which strings are numbers.
+    #[doc(hidden)]
+    pub fn types_of_strings(&self, keyspace: &str) -> Option<impl Fn(&[u8]) -> Vec<[String; 2]> + Send + Sync + use<>> {
+        let found = self.scope.service.upgrade()?.resolve(keyspace).ok()?;
+        Some(move |printed: &[u8]| {
+            let types = found.declarations().types_of_strings(printed).into_iter();
+            types.map(|(pattern, declared)| [pattern.to_owned(), declared.to_string()]).collect()
+        })
+    }
+
     /// Whether a put or a patch would add to a sum, so that its repetition would count twice.
     #[doc(hidden)]
     pub fn adds_to_sum(&self, edit: &polyarch_protocol::edit::Edit) -> bool {
