@@ -48,6 +48,7 @@ mod schema_file;
 mod start;
 mod storage;
 mod toml_files;
+mod types;
 mod undo;
 mod users;
 mod wan;

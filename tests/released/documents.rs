@@ -65,6 +65,24 @@ fn the_types_and_the_blocked_login_of_0_7_0_still_apply() {
 }
 
 #[test]
+fn a_rule_follows_its_type_and_an_import_restores_misfits_only_after_the_upgrade_from_0_7_0() {
+    let cluster = start(&Fixture::unpack("0.7.0", "sled"));
+    cluster.at(1, "keyspace create bids --kind doc").ok();
+    for write in [r#"1 {"bid":"120.00"}"#, r#"1 {"bid":"99.50"}"#, r#"old {"bid":""}"#] {
+        cluster.at(1, &format!("put bids {write} --nothing-seen")).ok();
+    }
+    cluster.at(1, "merge set bids /bid=@number /bid=max").ok();
+    let export = cluster.at(1, "export bids").ok().text();
+    cluster.at(1, "delete bids old").ok();
+    let import = || cluster.at_with_input(1, "import bids -", export.as_bytes());
+    import().exits(6).says("a finished upgrade");
+    assert_eq!(cluster.at(1, "get bids 1").ok().json()["bid"], "99.50");
+    cluster.at(1, "upgrade finish").ok();
+    import().ok().says("1 put");
+    assert_eq!(cluster.at(1, "get bids 1").ok().json()["bid"], "120.00");
+}
+
+#[test]
 fn the_schema_file_of_0_7_0_creates_the_schema_of_its_data_directory() {
     let text = fixture_text("0.7.0/schema.toml");
     let created = Cluster::start(1);

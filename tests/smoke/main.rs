@@ -12,3 +12,4 @@ mod operations;
 mod replication;
 mod shared;
 mod typed;
+mod types;
