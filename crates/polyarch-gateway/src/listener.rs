@@ -9,7 +9,7 @@ use polyarch_node::{Connector, Gateway, GatewayConfig};
 use polyarch_transport::CredentialsError;
 use polyarch_transport::tcp::ServerCertificate;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
@@ -21,6 +21,9 @@ const BACKLOG: u32 = 1_024;
 /// Connections over the limit that receive an error at a time. Further ones are closed without it.
 const REJECTIONS_MAX: usize = 64;
 const REJECTION_TIME_MAX: Duration = Duration::from_secs(2);
+/// How often and how long a listener at its limit waits for a connection to end. The kernel queues new ones meanwhile.
+const SLOT_ATTEMPTS: u32 = 20;
+const SLOT_WAIT: Duration = Duration::from_millis(10);
 /// How long connections may take to send their last responses when the node stops.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 /// The pause after a failure to accept, such as a lack of file descriptors.
@@ -39,6 +42,8 @@ pub struct Listener {
     connections: ConnectionCount,
     rejections: Arc<Semaphore>,
     warned_at: Option<Instant>,
+    /// Whether the last connection was rejected.
+    is_full: bool,
 }
 
 /// The reason that a gateway cannot start.
@@ -66,6 +71,7 @@ pub enum BindError {
 pub struct ConnectionCount {
     free: Arc<Semaphore>,
     max: usize,
+    shortage: Arc<Notify>,
 }
 
 /// The signal that the node has stopped.
@@ -101,7 +107,7 @@ impl Listener {
         if settings.is_exposed() && settings.anonymous_role.is_some() {
             warn!(gateway = %name, "`anonymous_role` gives access to every host that can reach {address}");
         }
-        let connections = ConnectionCount { free: Arc::new(Semaphore::new(max)), max };
+        let connections = ConnectionCount { free: Arc::new(Semaphore::new(max)), max, shortage: Arc::default() };
         let (connector, rejections) = (connector.clone(), Arc::new(Semaphore::new(rejections_max)));
         Ok(Some(Self {
             gateway,
@@ -113,6 +119,7 @@ impl Listener {
             connections,
             rejections,
             warned_at: None,
+            is_full: false,
         }))
     }
 
@@ -178,8 +185,9 @@ impl Listener {
                 continue;
             };
             let (handshake, handle, busy) = (self.handshake.clone(), handle.clone(), busy.clone());
+            let slot = self.take_slot().await;
             let stats = self.connector.stats(self.gateway);
-            if let Ok(permit) = self.connections.free.clone().try_acquire_owned() {
+            if let Some(permit) = slot {
                 stats.accepted.add(1);
                 stats.open.add(1);
                 connections.spawn(async move {
@@ -206,6 +214,25 @@ impl Listener {
         let _ = timeout(DRAIN_TIME_MAX, async { while connections.join_next().await.is_some() {} }).await;
     }
 
+    /// Connections that are about to be rejected or closed must not cost others their slot. Only the first of several
+    /// rejections waits for them.
+    async fn take_slot(&mut self) -> Option<OwnedSemaphorePermit> {
+        let ConnectionCount { free, shortage, .. } = &self.connections;
+        let mut slot = free.clone().try_acquire_owned().ok();
+        for _ in 0..SLOT_ATTEMPTS {
+            if slot.is_some() {
+                break;
+            }
+            shortage.notify_waiters();
+            if self.is_full {
+                break;
+            }
+            slot = timeout(SLOT_WAIT, free.clone().acquire_owned()).await.ok().and_then(Result::ok);
+        }
+        self.is_full = slot.is_none();
+        slot
+    }
+
     async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let Some((_, sentinel)) = &self.sentinel else { return self.socket.accept().await };
         tokio::select! {
@@ -226,6 +253,11 @@ impl ConnectionCount {
     /// The number of open connections.
     pub fn open(&self) -> usize {
         self.max - self.free.available_permits()
+    }
+
+    /// Completes when a new connection finds no free slot. Cancel safe.
+    pub async fn shortage(&self) {
+        self.shortage.notified().await;
     }
 
     /// The limit, which is below `connections_max` if file descriptors are scarce.

@@ -54,6 +54,20 @@ fn streams_have_a_share_to_which_a_closed_one_returns() {
 }
 
 #[test]
+fn the_rejected_connections_of_one_login_leave_slots_for_others() {
+    let keys = KeyFile::secret();
+    let sites = Sites::start(1, &format!("connections_max = 20\n{}", keys.settings(TEAM_GRANTS)));
+    let flood = |status| {
+        let open: Vec<_> = (0..60).map(|_| begin(&sites, "GET /v1/me", "")).collect();
+        assert_eq!(Vec::from_iter(open[10..].iter().map(|(status, _)| *status)), [status; 50]);
+        bob(&sites).get("/me").ok();
+    };
+    flood(429);
+    sites.cluster.at(1, "user block jwt:ada").ok();
+    flood(403);
+}
+
+#[test]
 fn a_write_beyond_the_share_has_no_effect_and_the_alarm_names_its_login() {
     let keys = KeyFile::secret();
     let sites = keys.start(1, &format!("{TEAM_GRANTS}\nwrite_mib_per_hour = 1"));

@@ -23,8 +23,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use polyarch_gateway::{Connection, Listener, ServerCertificate};
-use polyarch_node::Connector;
+use polyarch_gateway::{Connection, ConnectionCount, Listener, ServerCertificate};
 
 use crate::call::{Admitted, Client, Gateway};
 use crate::logins::Logins;
@@ -51,6 +50,7 @@ struct Server {
     /// Anyone may be able to get a JWT, so its holders cannot use up the memory of other users.
     jwt_bodies: Bodies,
     shares: Shares,
+    connections: ConnectionCount,
 }
 
 /// Serves the HTTP API and the console until the node stops.
@@ -75,8 +75,9 @@ fn serve_boxed(listener: Listener) -> Pin<Box<dyn Future<Output = ()> + Send + S
             allowed_origins: listener.settings().allowed_origins.clone(),
             certificate: listener.certificate(),
             bodies: Bodies::new(bodies::TOTAL_BYTES_MAX),
-            jwt_bodies: Bodies::new(Connector::jwt_body_bytes_max()),
+            jwt_bodies: Bodies::new(polyarch_node::Connector::jwt_body_bytes_max()),
             shares: Shares::new(&listener),
+            connections: listener.connections(),
         });
         listener.serve(busy_response(), move |connection| server.clone().serve_connection(connection)).await;
     })
@@ -109,7 +110,7 @@ impl Server {
                 }
             }
         }
-        stream.close().await;
+        stream.close(&self.connections).await;
     }
 
     async fn respond(self: Arc<Self>, client: Arc<Client>, request: Request<Incoming>) -> Result<Response, Infallible> {
@@ -175,7 +176,12 @@ impl Server {
         }
         let reservation = share.clone().map(|share| Arc::new(Reservation::new(share)));
         let admitted = Admitted { client, caller, reservation, body };
-        Ok(self.run_within_share(head, admitted).await.unwrap_or_else(Problem::into_response))
+        let mut response = self.run_within_share(head, admitted).await.unwrap_or_else(Problem::into_response);
+        // A blocked login has no share that would limit its idle connections.
+        if share.is_none() && response.status() == StatusCode::FORBIDDEN {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response)
     }
 
     /// Repeats a request that was interrupted for lack of memory.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use polyarch_gateway::Stream;
+use polyarch_gateway::{ConnectionCount, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Sleep, sleep, timeout};
 
@@ -28,13 +28,18 @@ impl TimedStream {
     }
 
     /// Discards input for a moment. Closing with unread input resets the connection, and the client would lose the
-    /// response that explains why its request was rejected.
-    pub(super) async fn close(mut self) {
+    /// response that explains why its request was rejected. That matters less than a slot for another client.
+    pub(super) async fn close(mut self, connections: &ConnectionCount) {
+        *self.client.seat.lock() = None;
         let linger = async {
             self.stream.shutdown().await?;
             tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await
         };
-        let _ = timeout(LINGER_MAX, linger).await;
+        tokio::select! {
+            biased;
+            _ = timeout(LINGER_MAX, linger) => {}
+            () = connections.shortage() => {}
+        }
     }
 
     /// hyper does not read during a response, but it flushes whenever its task runs.
