@@ -6,8 +6,14 @@ use std::path::Path;
 #[cfg(target_os = "macos")]
 use super::macos;
 
-/// The files of a control group that limit its memory: those of cgroup v2, and that of v1.
-const CGROUP_LIMITS: [(&str, &str); 3] = [("", "memory.max"), ("", "memory.high"), ("memory", "memory.limit_in_bytes")];
+/// The memory limits of a control group in cgroup v2 and v1: the controller, the file, and the start of the line.
+const CGROUP_LIMITS: [(&str, &str, &str); 4] = [
+    ("", "memory.max", ""),
+    ("", "memory.high", ""),
+    ("memory", "memory.limit_in_bytes", ""),
+    // Only this line shows the limit of an ancestor that is outside the container's mount.
+    ("memory", "memory.stat", "hierarchical_memory_limit "),
+];
 
 /// A measurement, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,10 +37,13 @@ impl MemoryUse {
 
     fn read(file: &impl Fn(&Path) -> Option<String>) -> Option<Self> {
         let status = file(Path::new("/proc/self/status"))?;
-        let used_bytes = field_bytes(&status, "RssAnon:")? + field_bytes(&status, "VmSwap:").unwrap_or(0);
-        let available = file(Path::new("/proc/meminfo")).and_then(|text| field_bytes(&text, "MemAvailable:"));
-        let limits = available.map(|available| used_bytes + available).into_iter().chain(cgroup_limit(file));
-        Some(Self { used_bytes, limit_bytes: limits.min()? })
+        // Sandboxes and old kernels report only the total, which includes mapped files.
+        let resident_bytes = field_bytes(&status, "RssAnon:").or_else(|| field_bytes(&status, "VmRSS:"))?;
+        let used_bytes = resident_bytes + field_bytes(&status, "VmSwap:").unwrap_or(0);
+        let machine = file(Path::new("/proc/meminfo")).unwrap_or_default();
+        let reachable = field_bytes(&machine, "MemAvailable:").map(|available| used_bytes + available);
+        let limits = reachable.or_else(|| field_bytes(&machine, "MemTotal:")).into_iter().chain(cgroup_limit(file));
+        Some(Self { used_bytes, limit_bytes: limits.min().unwrap_or(u64::MAX) })
     }
 }
 
@@ -64,11 +73,14 @@ pub(crate) fn host_bytes() -> Option<u64> {
 /// The lowest limit of the process's control group and its ancestors.
 fn cgroup_limit(file: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = file(Path::new("/proc/self/cgroup"))?;
-    let limit = |&(controller, name): &(&str, &str)| {
+    let limit = |&(controller, name, label): &(&str, &str, &str)| {
         let mut lines = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         let (_, group) = lines.find(|(controllers, _)| controllers.split(',').any(|it| it == controller))?;
         let root = Path::new("/sys/fs/cgroup").join(controller);
-        let of = |group: &Path| file(&root.join(group).join(name))?.trim().parse::<u64>().ok();
+        let of = |group: &Path| {
+            let text = file(&root.join(group).join(name))?;
+            text.lines().find_map(|line| line.strip_prefix(label))?.trim().parse::<u64>().ok()
+        };
         Path::new(group.trim_start_matches('/')).ancestors().filter_map(of).min()
     };
     CGROUP_LIMITS.iter().filter_map(limit).min()
@@ -90,7 +102,7 @@ mod tests {
             ("/proc/meminfo", "MemTotal:  999999 kB\nMemAvailable:  102400 kB\n"),
         ];
         let file = |path: &Path| {
-            let found = machine.iter().chain(files).find(|(name, _)| Path::new(name) == path);
+            let found = files.iter().chain(&machine).find(|(name, _)| Path::new(name) == path);
             found.map(|(_, text)| (*text).to_owned())
         };
         let measured = MemoryUse::read(&file).unwrap();
@@ -120,5 +132,14 @@ mod tests {
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "4194304\n"),
         ];
         assert_eq!(limit_mib(&container), 4);
+        let task = ("/sys/fs/cgroup/memory/memory.stat", "cache 0\nhierarchical_memory_limit 3145728\n");
+        assert_eq!(limit_mib(&[container[0], container[1], task]), 3);
+    }
+
+    #[test]
+    fn a_host_that_reports_only_totals_has_a_limit() {
+        let status = ("/proc/self/status", "VmRSS:\t2048 kB\n");
+        assert_eq!(limit_mib(&[status]), 102);
+        assert_eq!(limit_mib(&[status, ("/proc/meminfo", "MemTotal: 8192 kB\n")]), 8);
     }
 }
