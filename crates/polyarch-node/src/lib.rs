@@ -59,6 +59,7 @@ mod view;
 
 pub use config::bootstrap::BootstrapConfig;
 pub use config::gateway::{Gateway, GatewayConfig};
+pub use config::host::HostConfig;
 pub use config::jwt::JwtConfig;
 pub use config::placement::PlacementStorageConfig;
 pub use config::settings::{

@@ -29,6 +29,14 @@ fn assert_has(cluster: &Cluster, backend: &str, mib: u64) {
     assert_eq!(cluster.at(1, "scan k --count").ok().text().trim(), (mib * KEYS_PER_MIB).to_string());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_default_node_converts_itself_at_a_stated_limit() {
+    let cluster = node_with("[host]\nmemory_mib = 8").await;
+    fill(&cluster.client_of(1), "k", 4).await;
+    await_output(&cluster, "status", " in fjall,");
+    assert_has(&cluster, "fjall", 4);
+}
+
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_node_that_names_sled_keeps_it_and_raises_an_alarm() {

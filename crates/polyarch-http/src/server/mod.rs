@@ -75,7 +75,7 @@ fn serve_boxed(listener: Listener) -> Pin<Box<dyn Future<Output = ()> + Send + S
             allowed_origins: listener.settings().allowed_origins.clone(),
             certificate: listener.certificate(),
             bodies: Bodies::new(bodies::TOTAL_BYTES_MAX),
-            jwt_bodies: Bodies::new(polyarch_node::Connector::jwt_body_bytes_max()),
+            jwt_bodies: Bodies::new(listener.connector().jwt_body_bytes_max()),
             shares: Shares::new(&listener),
             connections: listener.connections(),
         });

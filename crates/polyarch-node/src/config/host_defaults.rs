@@ -7,7 +7,6 @@ use toml::Table;
 
 use super::settings::NodeSettings;
 use super::source::has_key;
-use crate::host::memory::{self, MemoryUse};
 
 impl NodeSettings {
     /// Changes only the settings that are not among the `given` ones.
@@ -20,7 +19,7 @@ impl NodeSettings {
             storage.state_backend = found.unwrap_or(self.bootstrap.state_backend);
         }
         self.may_leave_sled = !names_backend || storage.state_backend != StateBackend::Sled;
-        if let Some(bytes) = memory::host_bytes() {
+        if let Some(bytes) = self.host.memory_bytes() {
             self.fit_memory(given, bytes >> 20);
         }
     }
@@ -36,7 +35,7 @@ impl NodeSettings {
 
     /// Opens the store, and lets it convert itself unless the settings ask for sled.
     pub(crate) fn open_store(&self, config: &StoreConfig) -> Result<(DiskStore, Frontier, OpenReport), OpenError> {
-        match MemoryUse::measure().filter(|_| self.may_leave_sled) {
+        match self.host.measure_memory().filter(|_| self.may_leave_sled) {
             Some(memory) => DiskStore::open_within(&self.config.data_dir, config, memory.limit_bytes),
             None => DiskStore::open_directory(&self.config.data_dir, config),
         }

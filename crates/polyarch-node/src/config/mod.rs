@@ -11,6 +11,7 @@ pub(crate) mod derived;
 mod environment;
 mod error;
 pub(crate) mod gateway;
+pub(crate) mod host;
 mod host_defaults;
 pub(crate) mod jwt;
 mod keys;
@@ -107,6 +108,7 @@ const TOP_LEVEL: &[&str] = &[
     "cluster",
     "watch",
     "indexes",
+    "host",
     "redis",
     "http",
     "bootstrap",
@@ -148,6 +150,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ),
     ("watch", &["log_mib_min"]),
     ("indexes", &["memory_mib"]),
+    ("host", &["memory_mib"]),
     (
         "redis",
         &[

@@ -13,6 +13,7 @@ use toml::de::{DeTable, DeValue, Deserializer, ValueDeserializer};
 
 use crate::config::bootstrap::BootstrapConfig;
 use crate::config::gateway::{self, GatewayConfig};
+use crate::config::host::HostConfig;
 use crate::config::placeholders::ReplicaConfig;
 use crate::config::placement::PlacementStorageConfig;
 use crate::config::{ConfigError, NodeConfig};
@@ -28,6 +29,7 @@ pub(super) const OWN_TABLES: &[&str] = &[
     "cluster",
     "watch",
     "indexes",
+    "host",
     "certificates",
     "redis",
     "http",
@@ -58,6 +60,8 @@ pub struct NodeSettings {
     pub watch: WatchConfig,
     /// `[indexes]`
     pub indexes: IndexesConfig,
+    /// `[host]`
+    pub host: HostConfig,
     /// `[certificates]`
     pub certificates: CertificatesConfig,
     /// `[redis]`. `polyarch serve` runs the gateways; a [`Node`](crate::Node) alone does not.
@@ -233,6 +237,7 @@ impl NodeSettings {
         let cluster = take_table(table.get_mut(), "cluster").map_err(malformed)?;
         let watch = take_table(table.get_mut(), "watch").map_err(malformed)?;
         let indexes = take_table(table.get_mut(), "indexes").map_err(malformed)?;
+        let host = take_table(table.get_mut(), "host").map_err(malformed)?;
         let certificates = take_table(table.get_mut(), "certificates").map_err(malformed)?;
         let redis = take_table(table.get_mut(), "redis").map_err(malformed)?;
         let http = take_table(table.get_mut(), "http").map_err(malformed)?;
@@ -247,6 +252,7 @@ impl NodeSettings {
             cluster,
             watch,
             indexes,
+            host,
             certificates,
             redis,
             http,
@@ -306,6 +312,7 @@ impl From<NodeConfig> for NodeSettings {
             cluster: Default::default(),
             watch: Default::default(),
             indexes: Default::default(),
+            host: Default::default(),
             certificates: Default::default(),
             redis: Default::default(),
             http: Default::default(),

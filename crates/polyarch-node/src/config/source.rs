@@ -133,6 +133,7 @@ impl Merged<'_> {
             cluster: self.section("cluster")?,
             watch: self.section("watch")?,
             indexes: self.section("indexes")?,
+            host: self.section("host")?,
             certificates: self.section("certificates")?,
             redis: self.section("redis")?,
             http: self.section("http")?,

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use polyarch_protocol::{Event, Input};
 use polyarch_store::files::Directory;
 use polyarch_store::state::DiskState;
-use polyarch_store::{CheckpointDone, CheckpointError, DiskStore, RewriteJob};
+use polyarch_store::{CheckpointDone, CheckpointError, RewriteJob};
 use tracing::{debug, error, info, warn};
 
 use super::committer::Committer;
@@ -63,7 +63,7 @@ struct Rewrite {
 }
 
 impl Checkpoints {
-    pub(super) fn new(store: &DiskStore, may_free_log: bool) -> Self {
+    pub(super) fn new(conversion: Conversion, may_free_log: bool) -> Self {
         let now = Instant::now();
         Self {
             may_free_log,
@@ -72,7 +72,7 @@ impl Checkpoints {
             not_before: now,
             next_rewrite_review: now,
             rewrite_failure: None,
-            conversion: Conversion::new(store),
+            conversion,
             count: 0,
             state_alarm: None,
         }

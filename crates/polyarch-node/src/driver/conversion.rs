@@ -8,6 +8,7 @@ use polyarch_protocol::Event;
 use polyarch_store::{CheckpointError, DiskStore};
 
 use super::committer::Committer;
+use crate::config::host::HostConfig;
 use crate::host::memory::MemoryUse;
 
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
@@ -20,6 +21,7 @@ const STATE_BYTES_MIN: u64 = 1 << 20;
 static TURN: Mutex<Weak<()>> = Mutex::new(Weak::new());
 
 pub(super) struct Conversion {
+    host: HostConfig,
     /// Whether the state store was in sled at the last review.
     was_sled: bool,
     is_needed: bool,
@@ -35,9 +37,9 @@ struct Failure {
 }
 
 impl Conversion {
-    pub(super) fn new(store: &DiskStore) -> Self {
+    pub(super) fn new(store: &DiskStore, host: HostConfig) -> Self {
         let was_sled = store.unbounded_memory_bytes().is_some();
-        Self { was_sled, is_needed: false, next_review: Instant::now(), failure: None }
+        Self { host, was_sled, is_needed: false, next_review: Instant::now(), failure: None }
     }
 
     pub(super) fn is_needed(&self) -> bool {
@@ -70,7 +72,7 @@ impl Conversion {
         }
         let store = committer.replica.storage_mut();
         let Some(state_bytes) = store.unbounded_memory_bytes() else {
-            *self = Self::new(store);
+            *self = Self::new(store, self.host.clone());
             return committer.events.log(&Event::StateConverted);
         };
         let now = Instant::now();
@@ -81,7 +83,7 @@ impl Conversion {
         self.is_needed = false;
         if state_bytes >= STATE_BYTES_MIN
             && store.may_convert()
-            && let Some(memory) = MemoryUse::measure()
+            && let Some(memory) = self.host.measure_memory()
         {
             store.set_memory_bytes(memory.limit_bytes);
             self.is_needed = store.is_conversion_due() || adds_to_shortage(state_bytes, memory);

@@ -8,6 +8,7 @@ use polyarch_protocol::Event;
 use polyarch_store::state::StateBackend;
 
 use super::committer::Committer;
+use crate::config::host::HostConfig;
 use crate::host::memory::MemoryUse;
 
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
@@ -18,15 +19,16 @@ const CLEAR_PERCENT: u64 = 50;
 
 /// Watches the process's memory.
 pub(super) struct MemoryAlarm {
+    host: HostConfig,
     /// For a placement, the root's data directory.
-    root_dir: Option<PathBuf>,
+    pub(super) root_dir: Option<PathBuf>,
     next: Instant,
     alarm: Option<Event>,
 }
 
 impl MemoryAlarm {
-    pub(super) fn new(root_dir: Option<PathBuf>) -> Self {
-        Self { root_dir, next: Instant::now(), alarm: None }
+    pub(super) fn new(host: HostConfig) -> Self {
+        Self { host, root_dir: None, next: Instant::now(), alarm: None }
     }
 
     pub(super) fn alarm(&self) -> Option<Event> {
@@ -44,7 +46,7 @@ impl MemoryAlarm {
             return;
         }
         self.next = Instant::now() + MEASURE_EVERY;
-        let Some(MemoryUse { used_bytes, limit_bytes }) = MemoryUse::measure() else { return };
+        let Some(MemoryUse { used_bytes, limit_bytes }) = self.host.measure_memory() else { return };
         let percent = if self.alarm.is_some() { CLEAR_PERCENT } else { RAISE_PERCENT };
         let uses_sled = |dir: &PathBuf| matches!(StateBackend::of_directory(dir), Ok(Some(StateBackend::Sled)));
         let is_low = used_bytes >= limit_bytes / 100 * percent && !self.root_dir.as_ref().is_some_and(uses_sled);

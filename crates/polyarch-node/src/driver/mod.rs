@@ -134,6 +134,7 @@ impl Driver {
         // Log writes stop at the reserve. A snapshot stops at twice the reserve, which leaves disk space for the log.
         let floor_bytes = storage.disk_reserve_mib << 21;
         let age_min = Duration::from_secs(3_600 * u64::from(settings.log_hours_min));
+        let conversion = conversion::Conversion::new(committer.replica.storage(), settings.host.clone());
         let history = LogHistory::open(&settings.config.data_dir, age_min, std::time::Instant::now());
         Self {
             salvage: SalvageReplay::new(&mut committer, repairs.salvage),
@@ -143,8 +144,8 @@ impl Driver {
             keeps_ballast: !cluster_id.is_of_placement(),
             recovery: StateRecovery::new(settings, cluster_id, floor_bytes, repairs.restart, repairs.rebuilt),
             retention_clock: SteadyClock::new(committer.replica.frontier().hlc.millis()),
-            memory: MemoryAlarm::new(None),
-            checkpoints: Checkpoints::new(committer.replica.storage(), retention != Retention::All),
+            memory: MemoryAlarm::new(settings.host.clone()),
+            checkpoints: Checkpoints::new(conversion, retention != Retention::All),
             space: SpaceAlarm::default(),
             committer,
             inbox,
@@ -166,7 +167,7 @@ impl Driver {
 
     /// Leaves the memory alarm to the root while that uses sled, and so watches the whole process.
     pub(crate) fn share_memory_alarm(&mut self, root_dir: std::path::PathBuf) {
-        self.memory = MemoryAlarm::new(Some(root_dir));
+        self.memory.root_dir = Some(root_dir);
     }
 
     /// Runs until it receives [`ToDriver::Stop`] or the inbox is closed, and then syncs all staged writes.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::Connector;
 use crate::config::gateway::Gateway;
-use crate::host::memory::host_bytes;
 use crate::security::audit::{Category, Source};
 use crate::security::jwt::{JwtError, TokenClock};
 use crate::service::access::passwords::AuthError;
@@ -42,8 +41,8 @@ impl Connector {
 
     /// The memory for the request bodies of all holders of JWTs. A write takes five times its body until it is committed.
     #[doc(hidden)]
-    pub fn jwt_body_bytes_max() -> usize {
-        (host_bytes().unwrap_or(u64::MAX) / 48).clamp(24 << 20, 128 << 20) as usize
+    pub fn jwt_body_bytes_max(&self) -> usize {
+        (self.settings().host.memory_bytes().unwrap_or(u64::MAX) / 48).clamp(24 << 20, 128 << 20) as usize
     }
 
     /// An expiry is no failed login, because clients renew their tokens only after it.
