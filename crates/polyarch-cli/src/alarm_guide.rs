@@ -258,6 +258,15 @@ pub const GUIDES: &[AlarmGuide] = &[
         notes: "See [`[indexes]`](settings.md#indexes).",
     },
     AlarmGuide {
+        name: "jwt-key-unknown",
+        meaning: "The node has rejected a current JWT with the configured issuer and audience, because no key has its \
+            `kid`. The alarm ends when the node loads other keys, or ten minutes after the last such token.",
+        risk: "Availability: if the issuer has a new key, every login fails as soon as its token is renewed.",
+        action: "Download the issuer's keys to the file in `http.jwt.jwks`. If they are unchanged, the token is forged \
+            or has a removed key, and `polyarch audit` shows its sender.",
+        notes: "See [Rotate keys](../deployment/jwt.md#rotate-keys).",
+    },
+    AlarmGuide {
         name: "keys-differ",
         meaning: "Details of a digest-mismatch alarm: the keys in which two members differ.",
         risk: "The results of reads at one of the two members.",
@@ -316,7 +325,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "No acknowledged write. If memory runs out, the operating system kills the node.",
         action: "Add memory, or shrink such collections. With sled, you can stop the node and run `polyarch storage \
             convert --config FILE --to fjall`. Convert one node at a time.",
-        notes: "The available memory is the lower of the control group's limit and what the machine has left. The \
+        notes: "The available memory is the lowest of `host.memory_mib`, the control group's limit and what the machine has left. The \
             alarm ends below 50 %. See [Changing the storage \
             backend](../operations/troubleshooting.md#changing-the-storage-backend).",
     },

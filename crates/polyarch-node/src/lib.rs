@@ -92,6 +92,8 @@ pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_protocol::call::SentinelNotice;
 #[doc(hidden)]
 pub use polyarch_query::advance_forged_cursor;
+#[doc(hidden)]
+pub use security::jwt::fuzzing::{granted_prefixes, signed_jwt};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_store::{BackupChain, BackupLink, ChainError, StopPoint};
 pub use polyarch_transport::tcp::ClientCertificate;

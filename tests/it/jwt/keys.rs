@@ -35,9 +35,12 @@ fn keys_rotate_without_a_restart_and_a_removed_key_ends_its_streams() {
     let mut watch = Stream::open(&sites.guest(1).bearer(&old_token), "keyspace=doc");
     assert_eq!(watch.event().0, "ready");
     assert_eq!(verdict(&sites, &new_token), "unknown-key");
+    let has_alarm = || sites.cluster.at(1, "alarms").text().contains("jwt-key-unknown");
+    eventually("the alarm", EQUAL_MAX, || has_alarm().then_some(()));
 
     keys.write(jwks(&[old.jwk("old"), new.jwk("new")]));
     await_verdict(&sites, &new_token, "accepted");
+    eventually("the end of the alarm", EQUAL_MAX, || (!has_alarm()).then_some(()));
     sites.admin(1).put("/keyspaces/doc/keys/red%2F1", "{}").ok();
     assert_eq!(watch.event().0, "message");
 

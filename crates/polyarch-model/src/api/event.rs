@@ -594,6 +594,8 @@ pub enum Event {
         /// What it has used up.
         share: String,
     },
+    /// Alarm: the node has recently rejected a JWT that names the configured issuer, because it has no key with its id.
+    JwtKeyUnknown,
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -674,6 +676,7 @@ impl Event {
             Self::RedisLimit { .. } => "redis-limit",
             Self::PlacementClosed { .. } => "placement-closed",
             Self::LoginLimited { .. } => "login-limited",
+            Self::JwtKeyUnknown => "jwt-key-unknown",
             Self::IndexDropped { .. } => "index-dropped",
             Self::SlowScript { .. } => "slow-script",
             Self::DiskFull { .. } => "disk-full",

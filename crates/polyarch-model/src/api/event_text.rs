@@ -67,6 +67,10 @@ impl fmt::Display for Event {
                 write!(f, "the certificate of the {gateway} gateway has expired, so its clients reject it; replace it")
             }
             Self::PlacementClosed { placement, reason } => write!(f, "placement `{placement}` is closed: {reason}"),
+            Self::JwtKeyUnknown => f.write_str(
+                "logins fail, because this node has no key with the key id (`kid`) of their JWTs; if the issuer has a \
+                 new key, update the file that `http.jwt.jwks` names",
+            ),
             Self::LoginLimited { login, share } => write!(
                 f,
                 "`{}` exceeds its share of {share}, so some of its requests are rejected; see `polyarch user top`",

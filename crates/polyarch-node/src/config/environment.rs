@@ -20,6 +20,7 @@ const LISTS: &[&str] = &[
     "http.allowed_hosts",
     "http.allowed_origins",
     "http.jwt.required_claims",
+    "http.jwt.rejected_claims",
     "http.jwt.read",
     "http.jwt.write",
     "bootstrap.voters",

@@ -27,6 +27,9 @@ pub struct JwtConfig {
     /// The conditions that a token must all meet, as `CLAIM=VALUE` or `CLAIM!=VALUE`. Default: none.
     #[serde(default)]
     pub required_claims: Vec<String>,
+    /// The values that a token must not have, as `CLAIM=VALUE`. A token without the claim is accepted. Default: none.
+    #[serde(default)]
+    pub rejected_claims: Vec<String>,
     /// The file with the issuer's JSON Web Key Set. The node reads it again when it changes. Default: none; the table
     /// needs this setting or `secret`.
     pub jwks: Option<PathBuf>,
@@ -62,6 +65,7 @@ pub(crate) struct Templates {
     pub(crate) grants: Vec<GrantTemplate>,
     pub(crate) placement: Option<ClaimTemplate>,
     pub(crate) required: Vec<RequiredClaim>,
+    pub(crate) rejected: Vec<RequiredClaim>,
     pub(crate) path_claim: Option<String>,
     pub(crate) grants_max: usize,
 }
@@ -93,6 +97,7 @@ impl JwtConfig {
             grants: self.grants()?,
             placement,
             required,
+            rejected: self.rejected_claims.iter().map(|text| parse_rejected(text)).collect::<Result<_, _>>()?,
             path_claim: self.path_claim.clone(),
             grants_max: self.grants_max,
         })
@@ -131,6 +136,11 @@ fn default_write_mib_per_hour() -> u32 {
 
 fn parse_required(text: &str) -> Result<RequiredClaim, String> {
     RequiredClaim::parse(text).map_err(|problem| format!("has {text:?} in `required_claims`: {problem}"))
+}
+
+fn parse_rejected(text: &str) -> Result<RequiredClaim, String> {
+    let parsed = RequiredClaim::parse(text).ok().filter(|claim| !claim.is_negated);
+    parsed.ok_or_else(|| format!("has {text:?} in `rejected_claims`: write CLAIM=VALUE, without quotes or spaces"))
 }
 
 fn parse_placement(text: &str) -> Result<ClaimTemplate, String> {

@@ -194,6 +194,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "audience",
             "audience_claim",
             "required_claims",
+            "rejected_claims",
             "jwks",
             "secret",
             "read",

@@ -53,6 +53,7 @@ struct Health {
     config_failure: Option<String>,
     /// Why the last reload of the keys of JWTs failed.
     jwt_failure: Option<String>,
+    is_jwt_key_missing: bool,
     /// The active alarms that the event log already has.
     logged: Vec<Event>,
 }
@@ -88,6 +89,10 @@ impl Certificates {
 
     pub(crate) fn set_jwt_failure(&self, reason: Option<String>) {
         self.health.lock().jwt_failure = reason;
+    }
+
+    pub(crate) fn set_jwt_key_missing(&self, is_missing: bool) {
+        self.health.lock().is_jwt_key_missing = is_missing;
     }
 
     /// Adds a gateway's certificate to the alarms and metrics.
@@ -189,6 +194,7 @@ impl Certificates {
         let revoked = self.credentials.is_current_revoked().then_some(Event::CertificateRevoked);
         let failures = [&health.config_failure, &health.files_failure, &health.jwt_failure].into_iter().flatten();
         let failures = failures.map(|reason| Event::ReloadFailed { reason: reason.clone() });
+        let failures = failures.chain(health.is_jwt_key_missing.then_some(Event::JwtKeyUnknown));
         let gateways = self.gateway_expiries().into_iter();
         let gateways =
             gateways.filter_map(|(gateway, until)| gateway_expiry_alarm(gateway, until, health.warning_days));

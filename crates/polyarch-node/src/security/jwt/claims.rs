@@ -53,6 +53,17 @@ pub(super) fn check_required(claims: &Value, required: &RequiredClaim) -> Result
     Err(JwtError::Claims { problem: format!("`{name}` must {condition} `{value}` (`http.jwt.required_claims`)") })
 }
 
+pub(super) fn check_rejected(
+    claims: &Value,
+    RequiredClaim { name, value, .. }: &RequiredClaim,
+) -> Result<(), JwtError> {
+    if elements(claims, name).iter().filter_map(scalar_text).any(|text| text == *value) {
+        let problem = format!("`{name}` must neither be nor contain `{value}` (`http.jwt.rejected_claims`)");
+        return Err(JwtError::Claims { problem });
+    }
+    Ok(())
+}
+
 /// Values are compared as text, because some providers send `"true"` for `true`.
 fn scalar_text(value: &Value) -> Option<String> {
     match value {

@@ -5,13 +5,14 @@ mod bearer;
 mod claims;
 mod clock;
 mod error;
+pub(crate) mod fuzzing;
 mod keys;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use base64::Engine as _;
@@ -31,8 +32,8 @@ use crate::error::StartError;
 use crate::security::certificates::Certificates;
 pub(crate) use bearer::Bearer;
 pub use bearer::JWT_NAME_PREFIX;
-use claims::{check_audience, check_purpose, check_required};
 pub(crate) use clock::TokenClock;
+use claims::{check_audience, check_purpose, check_rejected, check_required};
 pub use error::JwtError;
 use keys::{Key, KeyFile};
 
@@ -40,6 +41,8 @@ use keys::{Key, KeyFile};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most tokens whose valid signature is remembered.
 const VERIFIED_MAX: usize = 16_384;
+/// How long the alarm lasts after a token with an unknown key.
+const UNKNOWN_KEY_ALARM: Duration = Duration::from_secs(600);
 
 /// Verifies the tokens of the configured issuer.
 pub(crate) struct Verifier {
@@ -55,6 +58,8 @@ struct KeySet {
     keys: Vec<Key>,
     /// The hashes of the tokens that `decode` has accepted. A stream presents its token for each event.
     verified: Mutex<HashSet<blake3::Hash>>,
+    /// When a token last named a key that the issuer may have added since this version.
+    missed_at: Mutex<Option<Instant>>,
 }
 
 /// The library's own type cannot represent the algorithm `none`.
@@ -73,11 +78,15 @@ impl Verifier {
     }
 
     fn new(config: JwtConfig) -> Result<Self, StartError> {
+        Self::with_reader(config, &KeyFile::read)
+    }
+
+    fn with_reader(config: JwtConfig, read: &dyn Fn(&KeyFile) -> Result<String, String>) -> Result<Self, StartError> {
         let invalid = |problem| StartError::Jwt { problem };
         let templates = config.templates().map_err(|problem| invalid(format!("`http.jwt` {problem}")))?;
         let file = config.jwks.clone().map(KeyFile::Jwks).or_else(|| config.secret.clone().map(KeyFile::Secret));
         let file = file.expect("valid settings name a file");
-        let keys = file.read().and_then(|text| KeySet::parse(&file, text)).map_err(invalid)?;
+        let keys = read(&file).and_then(|text| KeySet::parse(&file, text)).map_err(invalid)?;
         backend::install();
         Ok(Self { config, templates, file, keys: ArcSwap::from_pointee(keys) })
     }
@@ -89,7 +98,7 @@ impl Verifier {
         let claims = if is_verified {
             jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| JwtError::Malformed)?
         } else {
-            let claims = self.decode(token, &set.keys)?;
+            let claims = self.decode(token, &set)?;
             set.remember(hash);
             claims
         };
@@ -97,11 +106,14 @@ impl Verifier {
     }
 
     /// Checks the signature, the issuer, the audience, the purpose and the required claims, and returns the claims.
-    fn decode(&self, token: &[u8], keys: &[Key]) -> Result<Value, JwtError> {
+    fn decode(&self, token: &[u8], set: &KeySet) -> Result<Value, JwtError> {
         let header = Header::of(token).ok_or(JwtError::Malformed)?;
         let has_id = |key: &&Key| key.id.is_none() || header.kid.is_none() || key.id == header.kid;
-        let keys: Vec<&Key> = keys.iter().filter(has_id).collect();
+        let keys: Vec<&Key> = set.keys.iter().filter(has_id).collect();
         if keys.is_empty() {
+            if self.would_accept(&header, token) {
+                *set.missed_at.lock() = Some(Instant::now());
+            }
             return Err(JwtError::UnknownKey);
         }
         let accepted = || keys.iter().flat_map(|key| &key.algorithms);
@@ -127,14 +139,26 @@ impl Verifier {
         check_audience(&claims, &self.config)?;
         check_purpose(&claims, &header.typ)?;
         self.templates.required.iter().try_for_each(|required| check_required(&claims, required))?;
+        self.templates.rejected.iter().try_for_each(|rejected| check_rejected(&claims, rejected))?;
         Ok(claims)
     }
 
-    /// Reloads a changed file, until the task is aborted. `certificates` has the alarm for an invalid one.
+    /// Whether only the signature of a token is in doubt. Expired tokens and those of other services raise no alarm.
+    fn would_accept(&self, header: &Header, token: &[u8]) -> bool {
+        let Ok(claims) = jsonwebtoken::dangerous::insecure_decode_claims(token) else { return false };
+        self.accept(header, claims).is_ok_and(|claims| TokenClock::wall().check(&claims).is_ok())
+    }
+
+    fn is_key_missing(&self, now: Instant) -> bool {
+        self.keys.load().missed_at.lock().is_some_and(|at| now < at + UNKNOWN_KEY_ALARM)
+    }
+
+    /// Reloads a changed file, until the task is aborted. `certificates` has the alarms.
     pub(crate) async fn watch_file(self: Arc<Self>, certificates: Arc<Certificates>) {
         let mut previous = None;
         loop {
             sleep(CHECK_INTERVAL).await;
+            certificates.set_jwt_key_missing(self.is_key_missing(Instant::now()));
             let file = self.file.clone();
             // An error means that the runtime is shutting down.
             let Ok(text) = spawn_blocking(move || file.read()).await else { return };
@@ -159,7 +183,7 @@ impl Verifier {
 
 impl KeySet {
     fn parse(file: &KeyFile, text: String) -> Result<Self, String> {
-        Ok(Self { keys: file.parse(&text)?, text, verified: Mutex::default() })
+        Ok(Self { keys: file.parse(&text)?, text, verified: Mutex::default(), missed_at: Mutex::default() })
     }
 
     fn remember(&self, hash: blake3::Hash) {

@@ -1,11 +1,11 @@
 //! Tokens with the claims of identity providers, and the settings that the manual has for them.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::hmac;
+use std::time::Instant;
+
 use serde_json::{Value, json};
 
-use super::{TokenClock, Verifier};
+use super::fuzzing::signed_jwt;
+use super::{TokenClock, UNKNOWN_KEY_ALARM, Verifier};
 use crate::config::jwt::JwtConfig;
 
 const SECRET: &str = "a secret of at least thirty-two bytes";
@@ -39,9 +39,7 @@ fn verdict_with_header(settings: &str, header: &Value, claims: &Value) -> String
 fn sign(header: &Value, claims: &Value) -> String {
     let mut all = json!({"iss": "login", "sub": "ada", "exp": 32_503_680_000_u64});
     all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
-    let message = [header, &all].map(|part| URL_SAFE_NO_PAD.encode(serde_json::to_vec(part).unwrap())).join(".");
-    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), message.as_bytes());
-    format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
+    signed_jwt(SECRET.as_bytes(), header.to_string().as_bytes(), all.to_string().as_bytes())
 }
 
 #[test]
@@ -52,9 +50,9 @@ fn the_settings_of_each_provider_accept_its_token_and_reject_a_similar_one() {
         ("aud", json!("other"), "audience"),
     );
     let clerk = (
-        "audience_claim = 'azp'\nwrite = ['doc:{/o/id}/']",
+        "audience_claim = 'azp'\nrejected_claims = ['sts=pending']\nwrite = ['doc:{/o/id}/']",
         json!({"azp": "app", "v": 2, "fva": [7, -1], "o": {"id": "red", "rol": "admin"}}),
-        ("azp", Value::Null, "audience"),
+        ("sts", json!("pending"), "claims"),
     );
     let cognito = (
         "audience_claim = 'client_id'\nrequired_claims = ['token_use=access']\nwrite = ['doc:{cognito:groups}/']",
@@ -163,4 +161,30 @@ fn a_token_for_another_purpose_is_no_login() {
     let logout = json!({"aud": "app", "events": {"http://schemas.openid.net/event/backchannel-logout": {}}});
     assert_eq!(verdict("", &logout), "claims");
     assert_eq!(verdict("read = ['doc:{events}/']", &json!({"aud": "app", "events": ["fair"]})), "fair/");
+}
+
+#[test]
+fn a_rejected_claim_may_be_missing_or_have_another_value() {
+    let settings = "rejected_claims = ['sts=pending']\nread = ['doc:ada/']";
+    for (status, expected) in [(Value::Null, "ada/"), (json!("active"), "ada/"), (json!([{}, "pending"]), "claims")] {
+        assert_eq!(verdict(settings, &json!({"aud": "app", "sts": status})), expected, "{status}");
+    }
+    assert!(config("rejected_claims = ['sts!=active']").templates().is_err());
+}
+
+#[test]
+fn only_a_current_token_for_this_service_raises_the_alarm_of_an_unknown_key() {
+    let config = JwtConfig { secret: None, jwks: Some("unread".into()), ..config("") };
+    let keys = json!({"keys": [{"kty": "oct", "kid": "old", "k": "A".repeat(44)}]});
+    let verifier = Verifier::with_reader(config, &|_| Ok(keys.to_string())).unwrap();
+    for (claims, is_alarm) in [
+        (json!({"aud": "other"}), false),
+        (json!({"aud": "app", "iss": "other"}), false),
+        (json!({"aud": "app", "exp": 1}), false),
+        (json!({"aud": "app"}), true),
+    ] {
+        assert!(verifier.verify(sign(&json!({"alg": "HS256", "kid": "new"}), &claims).as_bytes(), TokenClock::wall()).is_err());
+        assert_eq!(verifier.is_key_missing(Instant::now()), is_alarm, "{claims}");
+    }
+    assert!(!verifier.is_key_missing(Instant::now() + UNKNOWN_KEY_ALARM));
 }
