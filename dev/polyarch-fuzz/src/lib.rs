@@ -65,6 +65,7 @@ pub const TARGETS: &[Target] = &[
     target("command_lines", targets::command_lines, 2_048, (64 << 10, 200), seeds::command_lines),
     target("resp_requests", targets::resp_requests, 2_048, (64 << 10, 400), seeds::resp_requests),
     target("lua_decoders", targets::lua_decoders, 2_048, (2 << 20, 400), seeds::lua_decoders),
+    target("jwts", targets::jwts, 2_048, (256 << 10, 400), seeds::jwts),
 ];
 
 impl Target {

@@ -181,6 +181,15 @@ pub fn query_cursors() -> Vec<Vec<u8>> {
     std::iter::successors(Some(vec![0; 16]), |cursor| polyarch_node::advance_forged_cursor(cursor)).take(4).collect()
 }
 
+/// The header and the claims of a valid JWT.
+pub fn jwts() -> Vec<Vec<u8>> {
+    let claims = serde_json::json!({
+        "iss": "login", "aud": ["app"], "sub": "ada", "exp": 3e10, "nbf": 1, "sts": "active",
+        "region": "eu", "o": {"id": 7}, "groups": ["/red", "/red/leads"], "team": "x",
+    });
+    vec![format!("{}\n{claims}", r#"{"alg":"HS256","kid":"a","typ":"JWT"}"#).into_bytes()]
+}
+
 /// Lines of `batch` and `import`.
 pub fn command_lines() -> Vec<Vec<u8>> {
     let context = "AQEAAAAAAAAAAAAAAAAAAAAAAAAAAA==";

@@ -64,6 +64,7 @@ replayed! {
     command_lines
     resp_requests
     lua_decoders
+    jwts
 }
 
 #[test]
