@@ -103,7 +103,7 @@ impl Form {
     }
 
     /// Whether the changes of one record only add to its sum.
-    fn is_increment(self, dot: Dot, changes: &[&Change]) -> bool {
+    pub(crate) fn is_increment(self, dot: Dot, changes: &[&Change]) -> bool {
         let adds = |change: &&Change| {
             let Some(total) = change.effect.value() else { return false };
             let continues = self == Self::Counter || change.supersedes.is_empty() || !is_new_total(dot, total);
@@ -213,6 +213,13 @@ impl Cell {
         let live_after = form.values(&self.live);
         let is_replaced = |path| has_concurrent_totals || wanted_after.get(path) != wanted_before.get(path);
         differing(&live_before, &wanted_before).chain(differing(&live_after, &wanted_after)).any(is_replaced)
+    }
+
+    /// A copy of the live record with these changes.
+    pub(crate) fn live_after(&self, Stamp { dot, hlc, seen }: Stamp<'_>, changes: &[&Change]) -> Record {
+        let mut record = Record::clone(&self.live);
+        changes.iter().for_each(|change| _ = record.apply(dot, hlc, &change.as_field_change(), seen));
+        record
     }
 
     pub(crate) fn apply_to_live(&mut self, Stamp { dot, hlc, seen }: Stamp<'_>, changes: &[&Change]) {

@@ -7,6 +7,7 @@ use polyarch_crdt::document::{
 };
 use polyarch_crdt::{Field, FieldPath, Record, Sibling};
 use polyarch_model::Change;
+use serde_json::Value;
 
 use crate::cell::{Cell, Form, Stamp, UNKNOWN, Wanted, differing};
 use crate::sums::reset_by;
@@ -158,7 +159,18 @@ fn restarts_wanted_sum(change: &Change, all: &[&Change], wanted: &Record) -> boo
         && all.iter().any(adds)
 }
 
-fn is_addition(change: &Change) -> bool {
+/// The document with the latest value of each conflict, or null.
+pub(crate) fn shown(record: &Record) -> Value {
+    let shown = document::show(&sums::folded(record).0, |_, siblings| document::latest(siblings));
+    shown.map_or(Value::Null, |shown| shown.value)
+}
+
+/// The path of the value that a stored field belongs to.
+pub(crate) fn value_path(field: &FieldPath) -> &str {
+    sums::number_of_field(field).or_else(|| elements::element_of_position(field)).unwrap_or(field.as_str())
+}
+
+pub(crate) fn is_addition(change: &Change) -> bool {
     sums::number_of_totals(&change.field).is_some() && change.effect.value().is_some()
 }
 
@@ -170,7 +182,7 @@ fn containers_in_arrays(path: &str) -> impl Iterator<Item = &str> {
     outer.filter(move |outer| last_part(outer).is_some()).chain(array)
 }
 
-fn list_of_position(field: &FieldPath) -> Option<&str> {
+pub(crate) fn list_of_position(field: &FieldPath) -> Option<&str> {
     Some(elements::element_of_position(field)?.rsplit_once('/')?.0)
 }
 

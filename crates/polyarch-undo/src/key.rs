@@ -5,14 +5,18 @@ use std::convert::Infallible;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use polyarch_crdt::document::Declarations;
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{Dot, FieldPath, Origin, Record, Sibling};
 use polyarch_model::{Change, Effect};
 use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Source, SourcePage, Transaction};
 
 use crate::cell::{Cell, Form, Stamp, UNKNOWN, is_deadline, is_reset_mark, is_total, totals};
+use crate::conversions::is_within_any;
 use crate::deadlines::{DeadlineHistory, ends_lifetime, has_several_deadlines};
 use crate::declared::is_partly_expired;
+use crate::doubts::Doubts;
+use crate::overwritten::Notes;
 use crate::selection::Selection;
 
 /// A native write has a time to live, so the deadline that it restores depends on its delay and on the node's clock.
@@ -37,6 +41,8 @@ pub(crate) struct Write<'a> {
     pub(crate) changes: Vec<Change>,
     /// When it was written, in Unix milliseconds.
     pub(crate) at_ms: u64,
+    /// The present ones.
+    pub(crate) declarations: &'a Declarations,
 }
 
 /// One selected key, as it is and as it would be without the selected writes.
@@ -46,6 +52,8 @@ pub struct KeyHistory {
     pub(crate) form: Form,
     /// A hash of the selected writes of the key. The undo [marks](crate::mark) its writes with it.
     pub(crate) tag: u32,
+    /// The tag that replaces it while transactions tie the key to others.
+    pub(crate) group_tag: Option<u32>,
     /// By record key. Boxed, because most keys have one cell and a node of the map has room for eleven.
     pub(crate) cells: BTreeMap<Bytes, Box<Cell>>,
     /// The deadline, if reverted writes have changed it. It can be [`NEVER`].
@@ -58,7 +66,13 @@ pub struct KeyHistory {
     pub(crate) later: Later,
     /// How many of the missing elements of a list the undo has pushed.
     pub(crate) pushed: usize,
-    pub(crate) has_own_write: bool,
+    pub(crate) first_revert: Option<Dot>,
+    /// Whether a plan has found no doubt, so that its revert may be under way.
+    pub(crate) is_planned: bool,
+    pub(crate) doubts: Doubts,
+    pub(crate) notes: Notes,
+    /// The wrong arrays and objects that a conversion has given another form.
+    pub(crate) converted: Vec<FieldPath>,
     /// Whether a selected field is only a part of a whole object that a reverted write has changed.
     pub(crate) has_unselected_members: bool,
     /// Whether the key has expired at a deadline that a reverted write has set.
@@ -71,6 +85,10 @@ pub(crate) struct Later {
     pub(crate) has_written: bool,
     /// They replaced a value that would otherwise be reverted.
     pub(crate) has_replaced: bool,
+    /// They replaced a wrong value, if only with the wanted one.
+    pub(crate) has_overwritten: bool,
+    /// They edited a value in [`KeyHistory::converted`].
+    pub(crate) has_edited_converted: bool,
     /// A writer has seen only some of the mistakes, so it may have missed a field that the live document has.
     pub(crate) has_seen_other_version: bool,
     /// They created the key while it was absent.
@@ -102,7 +120,12 @@ impl KeyHistory {
             first_mistakes: Vec::new(),
             later: Later::default(),
             pushed: 0,
-            has_own_write: false,
+            group_tag: None,
+            first_revert: None,
+            is_planned: false,
+            doubts: Doubts::default(),
+            notes: Notes::default(),
+            converted: Vec::new(),
             has_unselected_members: false,
             has_expired_early: false,
         }
@@ -299,7 +322,7 @@ impl KeyHistory {
     fn apply_reverted(&mut self, write: &Write<'_>, before: Option<u64>, selection: &Selection) {
         let form = self.form;
         let is_own = write.writer == Writer::ThisUndo;
-        self.has_own_write |= is_own;
+        self.first_revert = self.first_revert.or(is_own.then_some(write.stamp.dot));
         if !self.has_seen_mistake(write.stamp) {
             self.first_mistakes.push(write.stamp.dot);
         }
@@ -354,7 +377,16 @@ impl KeyHistory {
         if before.is_none() && self.wants_no_value() && self.elements(STREAM).next().is_none() {
             self.wanted_deadline_ms = None;
         }
-        self.apply_changes(write, is_sweep);
+        if let Some(wrong) = self.note_conversion(write) {
+            self.apply_changes(write, |change| is_within_any(change, &wrong));
+            if self.wanted_deadline_ms.is_none() {
+                return;
+            }
+        } else {
+            self.note_converted_edit(write);
+            self.note_doubts(write, before.is_none());
+            self.apply_changes(write, is_sweep);
+        }
         let after = self.deadline(write.at_ms);
         let mut written = write.changes.iter().filter(|change| !is_sweep(change));
         let sets_deadline = written.clone().any(|change| is_deadline(&change.field));
@@ -438,7 +470,11 @@ impl KeyHistory {
             && !changes.iter().any(|change| self.form.is_content(&change.field) || ends_lifetime(*stamp, change))
     }
 
-    fn has_seen_mistake(&self, stamp: Stamp<'_>) -> bool {
+    pub(crate) fn has_seen_revert(&self, stamp: Stamp<'_>) -> bool {
+        self.first_revert.is_some_and(|dot| stamp.seen.includes(dot))
+    }
+
+    pub(crate) fn has_seen_mistake(&self, stamp: Stamp<'_>) -> bool {
         self.first_mistakes.iter().any(|dot| stamp.seen.includes(*dot))
     }
 
@@ -459,18 +495,14 @@ impl KeyHistory {
     }
 
     /// Whether a change replaces a Redis key of any type, or a whole value, together with its deadline.
-    fn sets_whole_key(&self, change: &Change) -> bool {
+    pub(crate) fn sets_whole_key(&self, change: &Change) -> bool {
         let is_value = change.field.as_str() == Part::Value.path() && change.effect != Effect::Delete;
         is_value
             && (matches!(self.form, Form::Lww | Form::Mv) || self.form == Form::Redis && Place::is_head(&change.key))
     }
 
     fn apply_changes(&mut self, write: &Write<'_>, is_reverted: impl Fn(&Change) -> bool) {
-        let mut records = BTreeMap::<&Bytes, Vec<&Change>>::new();
-        for change in &write.changes {
-            records.entry(&change.key).or_default().push(change);
-        }
-        for (record_key, changes) in records {
+        for (record_key, changes) in by_record(&write.changes) {
             // An entry has the dot of its write, so one that is imported again has another value.
             let is_import = self.collection_of(record_key) == Some(STREAM) && changes[0].effect != Effect::Delete;
             let cell = self.cells.entry(record_key.clone()).or_default();
@@ -539,4 +571,12 @@ impl Source for Records<'_> {
     fn reserve(&mut self, _bytes: usize) -> Result<(), Infallible> {
         Ok(())
     }
+}
+
+pub(crate) fn by_record(changes: &[Change]) -> BTreeMap<&Bytes, Vec<&Change>> {
+    let mut records = BTreeMap::<&Bytes, Vec<&Change>>::new();
+    for change in changes {
+        records.entry(&change.key).or_default().push(change);
+    }
+    records
 }

@@ -6,6 +6,7 @@
 //!   `documents`, `sums` and `packed` have the parts that are specific to documents, and `deadlines` those of expiry.
 //! - `plan` turns the difference into edits, or finds no safe rule. `script` has those of Redis keys, and `declared`
 //!   those of documents with declarations.
+//! - `doubts`, `conversions`, `overwritten` and `transactions` find the reverts that could leave a wrong result.
 //! - `requests`, `outcomes` and `old_values` are the output. Each request has a `mark`.
 //!
 //! The caller sends the requests, passes the new write sets to [`Replay::catch_up`], and plans again, until no
@@ -18,15 +19,18 @@
 //! iteration order.
 
 mod cell;
+mod conversions;
 mod deadlines;
 mod declared;
 mod documents;
+mod doubts;
 mod history;
 mod key;
 mod keyspaces;
 mod mark;
 mod old_values;
 mod outcomes;
+mod overwritten;
 mod packed;
 mod plan;
 mod replay;
@@ -34,6 +38,7 @@ mod requests;
 mod script;
 mod selection;
 mod sums;
+mod transactions;
 
 pub use history::{History, ReplayError};
 pub use key::KeyHistory;
@@ -42,5 +47,5 @@ pub use mark::is_revert;
 pub use outcomes::{KeyOutcome, Outcomes};
 pub use plan::Unsafe;
 pub use replay::{KeyName, Replay, SurveyedWrite};
-pub use requests::{Plan, ROUNDS_MAX, Requests};
+pub use requests::{Note, Plan, ROUNDS_MAX, Requests};
 pub use selection::{SelectedField, Selection};

@@ -12,7 +12,7 @@ use polyarch_model::commit::Commit;
 use polyarch_model::{ChainHash, Change, KeyspaceId, WriteSet};
 use polyarch_redis::{Part, Place};
 
-const KEY_SUFFIX: &[u8] = b"\0polyarch-undo";
+pub(crate) const KEY_SUFFIX: &[u8] = b"\0polyarch-undo";
 
 /// What a selected write adds to the tag of a key. Nodes apply writes in different orders, so a tag is a sum.
 pub(crate) fn tag_of(dot: Dot) -> u32 {
@@ -26,6 +26,18 @@ pub(crate) fn idempotency_key(uuid: u128, tag: u32) -> u128 {
     bytes[6..8].copy_from_slice(&Commit::UNDO_MARK);
     bytes[8..12].copy_from_slice(&tag.to_be_bytes());
     u128::from_be_bytes(bytes)
+}
+
+/// The idempotency key of a [note](crate::overwritten), whose hash replaces the tag and the random bytes.
+pub(crate) fn note_key(uuid: u128, hash: u64) -> u128 {
+    idempotency_key(uuid, 0) >> 64 << 64 | u128::from(hash)
+}
+
+/// The hash, if a write set is a note.
+pub(crate) fn note_in(write_set: &WriteSet) -> Option<u64> {
+    let [receipt] = &write_set.changes[..] else { return None };
+    tag_in(receipt)?;
+    Some(u64::from_be_bytes(*receipt.key.get(8..)?.first_chunk()?))
 }
 
 /// The Redis command that marks a write of `key`.

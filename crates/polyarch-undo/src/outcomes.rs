@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::key::KeyHistory;
 use crate::plan::{self, Unsafe};
 use crate::replay::{KeyName, Replay};
-use crate::requests::Plan;
+use crate::requests::{Note, Plan};
 
 /// What an undo does with one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,9 @@ impl KeyOutcome {
             Err(cause) => Some(Self::Unresolved(cause.to_string())),
             Ok(is_partly) if key.later.has_replaced || key.deadlines.is_uncertain => Some(Self::Kept { is_partly }),
             Ok(true) if plan::is_merge(key) => Some(Self::Merged),
-            Ok(false) if !key.has_own_write && plan::has_changed_list(key) => Some(Self::Kept { is_partly: false }),
+            Ok(false) if key.first_revert.is_none() && plan::has_changed_list(key) => {
+                Some(Self::Kept { is_partly: false })
+            }
             Ok(needs_write) => needs_write.then_some(Self::Reverted),
         }
     }
@@ -73,12 +75,11 @@ impl KeyOutcome {
 impl Outcomes {
     /// The outcomes that are expected before the first write.
     pub fn planned(replay: &mut Replay, now_ms: u64) -> Self {
-        let Replay { keyspaces, keys, .. } = replay;
-        let outcome = |(name, key): (&KeyName, &mut KeyHistory)| {
-            let needs_write = plan::plan(key, &keyspaces[name.0], now_ms).map(|revert| revert.is_some());
-            Some((name.clone(), key.inspect(|key| KeyOutcome::of(key, needs_write))?))
-        };
-        Self(keys.iter_mut().filter_map(outcome).collect())
+        let mut outcomes = Self(BTreeMap::new());
+        for unit in replay.transactions.units(replay.keys.keys()) {
+            outcomes.0.extend(plan_unit(replay, &unit, now_ms).0);
+        }
+        outcomes
     }
 
     /// Records a later finding about a key. A plain revert does not replace what the user must know.
@@ -98,19 +99,65 @@ impl Outcomes {
         self.0.iter()
     }
 
-    /// What a key needs now. It also updates the outcome.
-    pub fn plan(&mut self, replay: &mut Replay, name: &KeyName, now_ms: u64) -> Option<Plan> {
-        let key = replay.keys.get_mut(name)?;
-        let planned = plan::plan(key, &replay.keyspaces[name.0], now_ms);
-        let needs_write = planned.as_ref().map(Option::is_some).map_err(|cause| *cause);
-        match KeyOutcome::of(key, needs_write) {
-            Some(KeyOutcome::Kept { is_partly: false }) if key.has_own_write => {
-                self.update(name, KeyOutcome::Kept { is_partly: true });
-            }
-            Some(outcome) => self.update(name, outcome),
-            None => {}
-        }
-        key.pack();
-        planned.ok().flatten().map(Plan)
+    /// The keys that need a write, in units. A unit is one key, or all keys that certified transactions tie together.
+    pub fn units(&self, replay: &Replay) -> Vec<Vec<KeyName>> {
+        replay.transactions.units(self.keys(KeyOutcome::has_write))
     }
+
+    /// What a unit needs now. It also updates the outcomes.
+    pub fn plan(&mut self, replay: &mut Replay, unit: &[KeyName], now_ms: u64) -> Option<Plan> {
+        let (outcomes, plan) = plan_unit(replay, unit, now_ms);
+        for (name, mut outcome) in outcomes {
+            if let KeyOutcome::Kept { is_partly } = &mut outcome {
+                *is_partly |= replay.keys[&name].first_revert.is_some();
+            }
+            self.update(&name, outcome);
+        }
+        (!plan.0.is_empty()).then_some(plan)
+    }
+
+    /// The notes to write after the reverts.
+    pub fn notes(&self, replay: &Replay) -> impl Iterator<Item = Note> {
+        let overwritten = replay.keys.iter().filter(|(name, key)| {
+            let is_unresolved = matches!(self.0.get(*name), Some(KeyOutcome::Unresolved(_)));
+            (key.later.has_replaced || key.later.has_overwritten) && !is_unresolved
+        });
+        overwritten.flat_map(|((index, _), key)| {
+            key.notes.missing.iter().map(|hash| Note::new(&replay.keyspaces[*index].name, *hash))
+        })
+    }
+}
+
+fn plan_unit(replay: &mut Replay, unit: &[KeyName], now_ms: u64) -> (BTreeMap<KeyName, KeyOutcome>, Plan) {
+    let mut outcomes = BTreeMap::new();
+    let mut reverts = Vec::new();
+    for name in unit {
+        let Some(key) = replay.keys.get_mut(name) else { continue };
+        let planned = plan::plan(key, &replay.keyspaces[name.0], &replay.selection, now_ms);
+        let needs_write = planned.as_ref().map(Option::is_some).map_err(Unsafe::clone);
+        outcomes.extend(key.inspect(|key| KeyOutcome::of(key, needs_write)).map(|outcome| (name.clone(), outcome)));
+        reverts.extend(planned.ok().flatten().map(|revert| (name.clone(), revert)));
+    }
+    if let Some(cause) = obstacle(replay, unit, &outcomes) {
+        reverts.clear();
+        outcomes.retain(|_, outcome| matches!(outcome, KeyOutcome::Unresolved(_)));
+        let reason = format!("{cause}; --split-transactions reverts each key alone");
+        for name in unit {
+            outcomes.entry(name.clone()).or_insert_with(|| KeyOutcome::Unresolved(reason.clone()));
+        }
+    }
+    (outcomes, Plan(reverts))
+}
+
+/// Why the transactions of a unit cannot be reverted completely.
+fn obstacle(replay: &Replay, unit: &[KeyName], outcomes: &BTreeMap<KeyName, KeyOutcome>) -> Option<String> {
+    if let Some(dot) = replay.transactions.group(unit.first()?)?.split {
+        return Some(format!("transaction {dot} also changed a key that is not selected"));
+    }
+    let (_, key) = unit.iter().find(|name| {
+        replay.keys[*name].later.has_overwritten
+            || matches!(outcomes.get(*name), Some(KeyOutcome::Kept { .. } | KeyOutcome::Unresolved(_)))
+    })?;
+    let key = String::from_utf8_lossy(key);
+    Some(format!("it is in a transaction whose change of `{}` cannot be reverted", key.escape_debug()))
 }

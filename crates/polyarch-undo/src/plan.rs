@@ -12,6 +12,7 @@ use crate::declared;
 use crate::key::KeyHistory;
 use crate::keyspaces::SelectedKeyspace;
 use crate::script::{self, Script};
+use crate::selection::Selection;
 
 /// The most elements in one native write.
 const ELEMENTS_MAX: usize = 500;
@@ -42,7 +43,7 @@ pub(crate) enum Revert {
 }
 
 /// Why no rule can revert a key safely.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "each message describes its variant")]
 pub enum Unsafe {
@@ -72,6 +73,18 @@ pub enum Unsafe {
     WholeObject,
     #[error("the log does not show which of its values would have expired")]
     Deadline,
+    #[error("a later write may already have corrected the mistake{0}; if none did, pass --trust-other-writes")]
+    Repaired(String),
+    #[error("it is reverted, but a concurrent write may also have corrected the mistake{0}")]
+    RepairedTwice(String),
+    #[error("a later write may have added to the wrong number{0}; to keep its result, pass --trust-other-writes")]
+    Computed(String),
+    #[error("a later write has copied the mistake{0}; to keep its result, pass --trust-other-writes")]
+    Copied(String),
+    #[error("the wrong array or object was converted, and then edited")]
+    Converted,
+    #[error("an earlier undo selected {0}, whose value would return; select that write too")]
+    Returning(Dot),
 }
 
 /// A record whose live values are not the wanted ones.
@@ -90,7 +103,28 @@ pub(crate) struct Deadlines {
 }
 
 /// `None` if the key has the wanted value.
-pub(crate) fn plan(key: &mut KeyHistory, keyspace: &SelectedKeyspace, now_ms: u64) -> Result<Option<Revert>, Unsafe> {
+pub(crate) fn plan(
+    key: &mut KeyHistory,
+    keyspace: &SelectedKeyspace,
+    selection: &Selection,
+    now_ms: u64,
+) -> Result<Option<Revert>, Unsafe> {
+    let revert = revert(key, keyspace, now_ms)?;
+    if key.later.has_edited_converted && (revert.is_some() || key.deadline(now_ms).is_some()) {
+        return Err(Unsafe::Converted);
+    }
+    if selection.trusts_other_writes {
+        return Ok(revert);
+    }
+    key.check_doubts(revert.is_some())?;
+    key.is_planned = true;
+    match key.notes.returning() {
+        Some(dot) if revert.is_some() => Err(Unsafe::Returning(dot)),
+        _ => Ok(revert),
+    }
+}
+
+fn revert(key: &mut KeyHistory, keyspace: &SelectedKeyspace, now_ms: u64) -> Result<Option<Revert>, Unsafe> {
     key.drop_expired_part(now_ms);
     if key.deadlines.has_late_renewal {
         return Err(Unsafe::Deadline);

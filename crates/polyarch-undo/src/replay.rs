@@ -12,6 +12,7 @@ use crate::history::{self, Causality, History, ReplayError};
 use crate::key::{KeyHistory, Write, Writer};
 use crate::keyspaces::{CatalogHistory, Dropped, SelectedKeyspace};
 use crate::selection::{SelectedField, Selection};
+use crate::transactions::{Transactions, is_transaction};
 use crate::{mark, plan};
 
 /// An index into [`Replay::keyspaces`], and a key.
@@ -36,6 +37,9 @@ pub struct Replay {
     generations: BTreeMap<KeyspaceId, (usize, usize)>,
     drop_dots: BTreeMap<KeyspaceId, Dot>,
     causality: Causality,
+    pub(crate) transactions: Transactions,
+    /// The [notes](crate::overwritten) of earlier undos.
+    notes: BTreeSet<u64>,
 }
 
 /// A write set of the history, and how the selection applies to it.
@@ -70,17 +74,21 @@ impl Replay {
             selection,
             keys: BTreeMap::new(),
             own: BTreeSet::new(),
+            transactions: Transactions::default(),
+            notes: BTreeSet::new(),
             planned: history.end().clone(),
             generations: BTreeMap::new(),
         };
         replay.index_generations();
         let mut find = |mut write_set, seen: &AppliedSet| {
             replay.remove_sweeps(&mut write_set, seen);
+            replay.notes.extend(mark::note_in(&write_set));
             let is_selected = replay.selection.has_write(write_set.dot, write_set.hlc);
             let has_match = is_selected && replay.begin_keys(&write_set);
             survey(&SurveyedWrite { write_set: &write_set, is_selected, has_match, kept_drops: &catalogs.drops });
         };
         history::read(history, &mut find).await?;
+        replay.tag_groups();
         history.read_backup(&mut |piece| replay.add_piece(piece)).await?;
         let is_old = |keyspace: &SelectedKeyspace| keyspace.id.is_some_and(|id| !catalogs.has_created(id));
         if !history.is_complete() && replay.keys.keys().any(|(index, _)| is_old(&replay.keyspaces[*index])) {
@@ -153,12 +161,36 @@ impl Replay {
         let names: BTreeSet<KeyName> = write_set.changes.iter().filter_map(|one| self.selected_key(one)).collect();
         let drops = write_set.changes.iter().filter_map(dropped_keyspace).any(|id| self.generations.contains_key(&id));
         let has_match = drops || !names.is_empty();
+        if !names.is_empty() && is_transaction(write_set) {
+            let is_omitted = |change: &Change| {
+                let is_data = change.keyspace.is_of_clients() && !mark::is_mark(&change.key);
+                is_data && self.locate(change.keyspace, &change.key).is_none_or(|(name, _)| !names.contains(&name))
+            };
+            let split = write_set.changes.iter().any(is_omitted).then_some(write_set.dot);
+            if names.len() > 1 || split.is_some() {
+                self.transactions.add(&names, split);
+            }
+        }
         let tag = mark::tag_of(write_set.dot);
         for name in names {
             let key = self.begin_key(name);
             key.tag = key.tag.wrapping_add(tag);
         }
         has_match
+    }
+
+    /// The revert of a group is one write set, which has one mark. A run that splits the group recognizes that too.
+    fn tag_groups(&mut self) {
+        for group in &self.transactions.groups {
+            let tags: BTreeSet<u32> = group.keys.iter().map(|name| self.keys[name].tag).collect();
+            let tag = tags.into_iter().fold(0, u32::wrapping_add);
+            for name in &group.keys {
+                self.keys.entry(name.clone()).and_modify(|key| key.group_tag = Some(tag));
+            }
+        }
+        if self.selection.splits_transactions {
+            self.transactions = Transactions::default();
+        }
     }
 
     fn selected_key(&self, change: &Change) -> Option<KeyName> {
@@ -244,12 +276,16 @@ impl Replay {
             let writer = match tag {
                 _ if is_selected => Writer::Mistake,
                 _ if is_own || tag == Some(history.tag) => Writer::ThisUndo,
+                Some(_) if tag == history.group_tag => Writer::ThisUndo,
                 Some(_) => Writer::OtherUndo,
                 None => Writer::Application,
             };
             // Timestamps stay ahead after a clock was, and must not make a key look expired.
             let at_ms = hlc.millis().min(now_ms);
-            history.apply(&Write { stamp: Stamp { dot, hlc, seen }, writer, changes, at_ms }, &self.selection);
+            let declarations = &self.keyspaces[name.0].declarations;
+            let write = Write { stamp: Stamp { dot, hlc, seen }, writer, changes, at_ms, declarations };
+            history.apply(&write, &self.selection);
+            history.track_notes(&write, &self.selection, &self.notes);
             history.pack();
         }
     }
@@ -271,7 +307,8 @@ impl Replay {
             self.unmatched_fields.retain(|field| !changes.iter().any(|change| field.matches(history.form, change)));
             let stamp = Stamp { dot: drop.dot, hlc: drop.hlc, seen: &self.planned };
             let at_ms = drop.hlc.millis().min(now_ms);
-            history.apply(&Write { stamp, writer: Writer::Mistake, changes, at_ms }, &self.selection);
+            let declarations = &self.keyspaces[*index].declarations;
+            history.apply(&Write { stamp, writer: Writer::Mistake, changes, at_ms, declarations }, &self.selection);
             history.pack();
         }
     }

@@ -1,5 +1,8 @@
-//! The requests that carry out the revert of one key.
+//! The requests that carry out the revert of one key, or of the keys of a transaction.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use polyarch_crdt::SealedContext;
 use polyarch_crdt::expiry::NEVER;
 use polyarch_model::client::Supersede;
@@ -9,29 +12,39 @@ use polyarch_redis::Invocation;
 
 use crate::cell::Form;
 use crate::key::KeyHistory;
-use crate::keyspaces::SelectedKeyspace;
 use crate::mark;
 use crate::plan::Revert;
+use crate::replay::{KeyName, Replay};
+use crate::script::Script;
 
 /// The most times that a key is planned and written.
 pub const ROUNDS_MAX: usize = 10;
 /// From this round on, a change of another field does not delay the revert of a document.
 const BUSY_ROUND: usize = 3;
 
-/// What one round changes in one key.
+/// What one round changes in one [unit](crate::Outcomes::units).
 #[non_exhaustive]
-pub struct Plan(pub(crate) Revert);
+pub struct Plan(pub(crate) Vec<(KeyName, Revert)>);
+
+/// A write without effect, which keeps a later undo from restoring an overwritten mistake.
+#[non_exhaustive]
+pub struct Note {
+    /// It needs the [`Note::idempotency_key`].
+    pub edit: Edit,
+    hash: u64,
+}
 
 /// Requests to send in order. After a failed condition, the key needs a new plan instead of the rest.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Requests {
-    /// Each needs its own [`KeyHistory::idempotency_key`].
+    /// Each has the index of its keyspace, and returns 1 if its conditions hold.
+    pub scripts: Vec<(usize, Invocation)>,
+    /// Each needs its own [`Requests::idempotency_key`].
     pub commits: Vec<Commit>,
-    /// Each returns 1 if its conditions hold.
-    pub scripts: Vec<Invocation>,
-    /// Whether the [old stream](KeyHistory::read_old) is to be imported.
-    pub imports_stream: bool,
+    /// The keys whose [old streams](KeyHistory::read_old) are to be imported.
+    pub streams: Vec<KeyName>,
+    tag: u32,
 }
 
 /// Builds the commits of one key.
@@ -43,54 +56,95 @@ struct Commits<'a> {
 }
 
 impl Plan {
-    /// The requests of a round, which counts from 0. If the keyspace [needs one](SelectedKeyspace::needs_context),
-    /// `context` is that of a read which the replay includes.
+    /// The requests of a round, which counts from 0. For each key whose keyspace
+    /// [needs one](crate::SelectedKeyspace::needs_context), `contexts` has that of a read which the replay includes.
     pub fn requests(
         self,
-        keyspace: &SelectedKeyspace,
-        key: &KeyHistory,
-        context: Option<SealedContext>,
+        replay: &Replay,
+        contexts: &BTreeMap<KeyName, SealedContext>,
         round: usize,
         now_ms: u64,
     ) -> Requests {
-        let commits = Commits { keyspace: &keyspace.name, key, round, now_ms };
+        let is_joined = self.0.len() > 1;
         let mut requests = Requests::default();
-        match (self.0, context) {
-            (Revert::Replace { .. } | Revert::Declared { .. }, None) => {}
-            (Revert::Replace { edits, deadline_ms }, Some(context)) => {
-                let read = Supersede::Shown(context.clone());
-                requests.commits = commits.layers(edits, read, &Supersede::Nothing, context, deadline_ms);
+        let mut databases = BTreeMap::<usize, (Vec<Bytes>, Script)>::new();
+        for (name, revert) in self.0 {
+            let key = &replay.keys[&name];
+            requests.tag = key.group_tag.filter(|_| is_joined).unwrap_or(key.tag);
+            match revert {
+                Revert::Stream => requests.streams.push(name),
+                Revert::Scripts(scripts) if is_joined => {
+                    let (keys, joined) = databases.entry(name.0).or_default();
+                    keys.push(name.1);
+                    scripts.into_iter().for_each(|script| joined.join(script));
+                }
+                Revert::Scripts(scripts) => {
+                    let keys = [name.1];
+                    requests
+                        .scripts
+                        .extend(scripts.into_iter().map(|one| (name.0, one.into_invocation(&keys, key.tag))));
+                }
+                native => {
+                    let commits = Commits { keyspace: &replay.keyspaces[name.0].name, key, round, now_ms };
+                    requests.commits.extend(commits.of(native, contexts.get(&name).cloned()));
+                }
             }
-            (Revert::Declared { edits, overwrites, deadline_ms }, Some(context)) => {
-                let read = Supersede::Shown(context.clone());
-                let first = if overwrites { Supersede::Held } else { read.clone() };
-                // Without the read, a further value would be missing the required members.
-                requests.commits = commits.layers(edits, first, &read, context, deadline_ms);
-            }
-            (Revert::Edit(actions), _) => {
-                requests.commits = actions.into_iter().map(|action| commits.edit(action, Supersede::Held)).collect();
-            }
-            (Revert::Reset(value), _) => {
-                let delete = commits.edit(Action::Delete, Supersede::Held);
-                requests.commits.push(commits.with_check(delete, Check::Value(value)));
-            }
-            (Revert::Scripts(scripts), _) => {
-                requests.scripts = scripts.into_iter().map(|script| script.into_invocation(key)).collect();
-            }
-            (Revert::Stream, _) => requests.imports_stream = true,
+        }
+        for (index, (keys, script)) in databases {
+            requests.scripts.push((index, script.into_invocation(&keys, requests.tag)));
+        }
+        if is_joined {
+            requests.commits =
+                requests.commits.into_iter().map(without_implied_check).reduce(joined).into_iter().collect();
         }
         requests
     }
 }
 
-impl KeyHistory {
-    /// Turns a new UUIDv7 into an idempotency key by which a later run recognizes a revert of this key.
+impl Requests {
+    /// Turns a new UUIDv7 into an idempotency key by which a later run recognizes the revert.
     pub fn idempotency_key(&self, uuid: u128) -> u128 {
         mark::idempotency_key(uuid, self.tag)
     }
 }
 
+impl Note {
+    /// Only a request with an edit gets a receipt, so a note deletes a key that does not exist.
+    pub(crate) fn new(keyspace: &str, hash: u64) -> Self {
+        let key = Bytes::from_static(mark::KEY_SUFFIX);
+        let edit = Edit { keyspace: keyspace.to_owned(), key, action: Action::Delete, supersede: Supersede::Held };
+        Self { edit, hash }
+    }
+
+    /// Turns a new UUIDv7 into the idempotency key that carries the note.
+    pub fn idempotency_key(&self, uuid: u128) -> u128 {
+        mark::note_key(uuid, self.hash)
+    }
+}
+
 impl Commits<'_> {
+    fn of(&self, revert: Revert, context: Option<SealedContext>) -> Vec<Commit> {
+        match (revert, context) {
+            (Revert::Replace { edits, deadline_ms }, Some(context)) => {
+                let read = Supersede::Shown(context.clone());
+                self.layers(edits, read, &Supersede::Nothing, context, deadline_ms)
+            }
+            (Revert::Declared { edits, overwrites, deadline_ms }, Some(context)) => {
+                let read = Supersede::Shown(context.clone());
+                let first = if overwrites { Supersede::Held } else { read.clone() };
+                // Without the read, a further value would be missing the required members.
+                self.layers(edits, first, &read, context, deadline_ms)
+            }
+            (Revert::Edit(actions), _) => {
+                actions.into_iter().map(|action| self.edit(action, Supersede::Held)).collect()
+            }
+            (Revert::Reset(value), _) => {
+                vec![self.with_check(self.edit(Action::Delete, Supersede::Held), Check::Value(value))]
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// The first edit supersedes `first`, and each further one `others`.
     fn layers(
         &self,
@@ -122,4 +176,19 @@ impl Commits<'_> {
         commit.is_local = true;
         commit
     }
+}
+
+/// The leader turns a context into a condition, and a second one would count towards the limit of a write.
+fn without_implied_check(mut commit: Commit) -> Commit {
+    if commit.edits.iter().any(|edit| matches!(edit.supersede, Supersede::Shown(_))) {
+        commit.conditions.clear();
+    }
+    commit
+}
+
+fn joined(mut all: Commit, commit: Commit) -> Commit {
+    all.edits.extend(commit.edits);
+    all.conditions.extend(commit.conditions);
+    all.expiries.extend(commit.expiries);
+    all
 }

@@ -110,11 +110,18 @@ fn finish(key: &KeyHistory, mut scripts: Vec<Script>, deadlines: Deadlines) -> V
 }
 
 impl Script {
-    pub(crate) fn into_invocation(self, key: &KeyHistory) -> Invocation {
-        let mut words = vec!["eval".into(), SOURCE.into(), "1".into(), key.key.clone()];
+    /// Adds the conditions and the writes of a script for other keys or elements.
+    pub(crate) fn join(&mut self, other: Self) {
+        self.reads.extend(other.reads);
+        self.writes.extend(other.writes);
+    }
+
+    pub(crate) fn into_invocation(self, keys: &[Bytes], tag: u32) -> Invocation {
+        let mut words = vec!["eval".into(), SOURCE.into(), keys.len().to_string().into()];
+        words.extend_from_slice(keys);
         words.extend(self.reads);
         // The writes before an error stand, so the mark is the first.
-        append(&mut words, "write", Bytes::new(), mark::command(&key.key, key.tag));
+        append(&mut words, "write", Bytes::new(), mark::command(&keys[0], tag));
         words.extend(self.writes);
         Invocation::new(words).expect("`EVAL` has a script and a key")
     }

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use polyarch_crdt::document::{elements, is_whole_object, member_path, sums};
+use polyarch_crdt::document::{is_whole_object, member_path};
 use polyarch_crdt::{Dot, FieldPath, Hlc};
 use polyarch_model::Change;
 use polyarch_redis::{HASH, Place};
 
 use crate::cell::Form;
+use crate::documents::value_path;
 
 /// The writes to revert, and the filters of their changes. An empty filter accepts all.
 #[derive(Debug, Default)]
@@ -25,6 +26,10 @@ pub struct Selection {
     pub prefix: Bytes,
     /// The fields of documents and Redis hashes.
     pub fields: Vec<SelectedField>,
+    /// Whether the user vouches that no other write has corrected the selected ones, or depends on them.
+    pub trusts_other_writes: bool,
+    /// Whether the keys of a certified transaction are reverted separately.
+    pub splits_transactions: bool,
 }
 
 /// One `--field`.
@@ -67,11 +72,7 @@ impl SelectedField {
 
     pub(crate) fn matches(&self, form: Form, change: &Change) -> bool {
         match form {
-            Form::Doc => {
-                let path =
-                    sums::number_of_field(&change.field).or_else(|| elements::element_of_position(&change.field));
-                self.covers(path.unwrap_or(change.field.as_str())) || self.splits(change)
-            }
+            Form::Doc => self.covers(value_path(&change.field)) || self.splits(change),
             Form::Redis => Place::parse(&change.key)
                 .and_then(|place| place.element)
                 .is_some_and(|(of, name)| of == HASH && self.covers(of.path_of(name).as_str())),

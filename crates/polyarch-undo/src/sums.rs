@@ -34,6 +34,10 @@ impl WantedSums {
         self.0.keys()
     }
 
+    pub(crate) fn has(&self, number: &FieldPath) -> bool {
+        self.0.contains_key(number)
+    }
+
     /// Records reverted changes, before they are applied to `live`.
     pub(crate) fn apply_reverted(&mut self, wanted: &mut Record, live: &Record, dot: Dot, changes: &[&Change]) {
         for change in changes {

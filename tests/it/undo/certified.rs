@@ -47,7 +47,7 @@ async fn each_certified_key_equals_the_oracle_or_is_listed() {
         traces.entry(key).or_default().push((is_bad, line));
     }
 
-    let finished = run(&cluster, &format!("undo {} --yes --json --old-values old", gtids(&bad)));
+    let finished = run(&cluster, &format!("undo {} --trust-other-writes --yes --json --old-values old", gtids(&bad)));
     assert!(matches!(finished.code, Some(0 | 6)), "{}", finished.stderr);
     let lines = finished.json_lines();
     assert!(lines.iter().any(|line| line["outcome"] == "reverted"), "{lines:?}");

@@ -82,6 +82,8 @@ fn sets_lists_and_whole_objects_are_reverted_or_reported() {
 
     let member = format!("{period} --field /address/city --prefix address");
     assert_eq!(undo(&cluster, &member, 6), ["unresolved shop address"]);
+    run(&cluster, &format!("undo {period} --dry-run")).exits(6).says("cannot revert `lines` and 2 more keys");
+    let period = format!("{period} --trust-other-writes");
     let listed = ["kept shop lines", "kept shop moved", "unresolved shop new", "merged shop tags"];
     assert_eq!(undo(&cluster, &period, 6), listed);
     lines.as_array_mut().unwrap().splice(1.., [json!({"id": "m", "qty": 4}), json!({"id": "later"})]);
@@ -159,4 +161,16 @@ fn a_dropped_or_truncated_keyspace_returns_with_its_declarations_and_conflicts()
         assert_eq!(state(), before, "{verb}");
         run(&cluster, &format!("undo {mistake}")).ok().says("reverted 0 keys");
     }
+}
+
+#[test]
+fn a_stock_that_was_corrected_after_the_undo_of_another_field_stays() {
+    let cluster = start_shop(1);
+    let right = json!({"name": "right", "stock": 10});
+    put(&cluster, "k", &right);
+    let mistake = put(&cluster, "k", &json!({"name": "wrong", "stock": 100}));
+    assert!(undo(&cluster, &format!("{mistake} --field name"), 0).is_empty());
+    add(&cluster, 1, "k", "-90");
+    assert!(run(&cluster, &format!("undo {mistake} --yes")).exits(6).text().contains("`/stock`, which was 10"));
+    assert_eq!(get(&cluster, "k"), right);
 }

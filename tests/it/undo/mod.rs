@@ -8,6 +8,7 @@ mod keyspaces;
 mod load;
 mod rules;
 mod story;
+mod transactions;
 
 use std::thread::sleep;
 use std::time::Duration;

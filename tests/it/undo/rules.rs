@@ -86,6 +86,8 @@ fn every_redis_type_is_reverted_once_in_both_kinds_of_database() {
         redis.run("SREM emptied b; SET later new; DEL later");
         eventually("the expiry", EQUAL_MAX, || (redis.run("EXISTS t") == "0").then_some(()));
 
+        // Pipelined commands of a certified database share a transaction.
+        let period = format!("{period} --split-transactions");
         let named = |lines: &[&str]| -> Vec<String> {
             lines.iter().map(|line| line.replace(' ', &format!(" redis-{database} "))).collect()
         };

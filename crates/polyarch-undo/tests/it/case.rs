@@ -20,6 +20,8 @@ pub(crate) struct Case {
     key: String,
     /// The selected writes.
     pub(crate) bad: Vec<Dot>,
+    /// Whether the undo trusts the other writes.
+    pub(crate) trusts: bool,
 }
 
 /// Runs a step that concerns all keys, or returns the write that it is.
@@ -29,6 +31,7 @@ pub(crate) fn begin_step<'a>(sites: &mut Sites, step: &'a str) -> Option<Write<'
         ["sync"] => sites.synchronize(),
         ["sweep"] => sites.sweep(),
         ["wait"] => sites.cluster.nodes.iter_mut().for_each(|node| node.advance(6_000)),
+        ["declare", pattern, form] => sites.declare(pattern, form),
         ["send", from, to] => sites.send(from.parse().unwrap(), to.parse().unwrap()),
         _ => {
             let (site, rest) = step.strip_prefix('@').and_then(|rest| rest.split_once(' ')).unwrap_or(("0", step));
@@ -45,9 +48,19 @@ pub(crate) fn expect(data: Data, script: &str, expected: &str) {
     assert_eq!(Case::new(data).run(script).undo(0), expected, "{script}");
 }
 
+/// Like [`expect`], for a script whose undo changes nothing unless it trusts the other writes.
+#[track_caller]
+pub(crate) fn expect_doubt(data: Data, script: &str, if_trusted: &str) {
+    let mut case = Case::new(data);
+    let before = case.run(script).read();
+    assert_eq!(case.undo(0), format!("unresolved: {before}"), "{script}");
+    case.trusts = true;
+    assert_eq!(case.undo(0), if_trusted, "{script}");
+}
+
 impl Case {
     pub(crate) fn new(data: Data) -> Self {
-        Self { sites: Sites::new(data), key: format!("{}/k", data.keyspaces()[0]), bad: Vec::new() }
+        Self { sites: Sites::new(data), key: format!("{}/k", data.keyspaces()[0]), bad: Vec::new(), trusts: false }
     }
 
     #[track_caller]
@@ -66,15 +79,20 @@ impl Case {
     pub(crate) fn undo(&mut self, site: usize) -> String {
         self.run("sync");
         let node = &mut self.sites.cluster.nodes[site];
-        let undo = Undo::run(node, &self.bad);
+        let undo = Undo::run(node, &self.bad, self.trusts);
         assert_eq!(undo.failures, []);
         assert!(
-            Undo::plan(node, &self.bad).outcome("k").is_none_or(|one| !one.has_write()),
+            Undo::plan(node, &self.bad, self.trusts).outcome("k").is_none_or(|one| !one.has_write()),
             "a repetition would write"
         );
         let outcome = undo.outcome("k").map_or("unchanged", KeyOutcome::name);
         let remark = if undo.is_uncertain("k") { ", uncertain" } else { "" };
         format!("{outcome}{remark}: {}", self.read())
+    }
+
+    /// Runs the undo at a site that is cut off, as `--force` does.
+    pub(crate) fn force_undo(&mut self, site: usize) {
+        assert_eq!(Undo::run(&mut self.sites.cluster.nodes[site], &self.bad, self.trusts).failures, []);
     }
 
     /// The value, and its rounded time to live.

@@ -11,3 +11,4 @@ mod oracle;
 mod rounds;
 mod rules;
 mod sites;
+mod stories;

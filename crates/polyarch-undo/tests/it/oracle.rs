@@ -108,9 +108,11 @@ fn run(data: Data, steps: &[Step], site: usize) -> Verdict {
     let histories = write(&mut sites, steps);
     let before: Vec<Read> = histories.keys().map(|key| sites.read(0, &format!("{keyspace}/{key}"))).collect();
     let bad: Vec<Dot> = histories.values().flatten().filter(|one| one.is_bad).map(|one| one.dot).collect();
-    let undo = Undo::run(&mut sites.cluster.nodes[site], &bad);
+    // A doubt would hide the errors of the rules, so most runs have none.
+    let trusts = site != 0;
+    let undo = Undo::run(&mut sites.cluster.nodes[site], &bad, trusts);
     sites.synchronize();
-    let repetition = Undo::plan(&sites.cluster.nodes[site], &bad);
+    let repetition = Undo::plan(&sites.cluster.nodes[site], &bad, trusts);
     let mut verdict = Verdict::default();
     for ((key, writes), before) in histories.iter().zip(before) {
         let name = key.to_string();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_protocol::client::KeyspaceView;
-use polyarch_protocol::commit::Idempotency;
+use polyarch_protocol::commit::{Commit, Idempotency};
 use polyarch_protocol::{SnapshotRecord, WriteSet};
 use polyarch_redis::{ScriptGrants, ScriptTexts, Value};
 use polyarch_undo::{History, KeyName, KeyOutcome, Outcomes, Plan, ROUNDS_MAX, Replay, ReplayError, Selection};
@@ -35,21 +35,25 @@ struct Log<'a> {
 struct NoTexts;
 
 impl Undo {
-    pub(crate) fn plan(node: &Node, gtids: &[Dot]) -> Self {
+    pub(crate) fn plan(node: &Node, gtids: &[Dot], trusts: bool) -> Self {
         let mut selection = Selection::default();
         selection.gtids.extend(gtids);
+        selection.trusts_other_writes = trusts;
         let mut log = Log { node, start: AppliedSet::new(), write_sets: node.replica.storage().write_sets() };
         let mut replay = ready(Replay::of(&mut log, selection, &mut |_| {})).unwrap();
         let outcomes = Outcomes::planned(&mut replay, node.now.wall_ms);
         Self { replay, outcomes, failures: Vec::new(), position: log.write_sets.len() }
     }
 
-    pub(crate) fn run(node: &mut Node, gtids: &[Dot]) -> Self {
-        let mut undo = Self::plan(node, gtids);
+    pub(crate) fn run(node: &mut Node, gtids: &[Dot], trusts: bool) -> Self {
+        let mut undo = Self::plan(node, gtids, trusts);
         let mut pending: Vec<KeyName> = undo.outcomes.keys(KeyOutcome::has_write).into_iter().cloned().collect();
         for round in 0..ROUNDS_MAX {
             pending.retain(|name| {
-                let Some(plan) = undo.outcomes.plan(&mut undo.replay, name, node.now.wall_ms) else { return false };
+                let Some(plan) = undo.outcomes.plan(&mut undo.replay, std::slice::from_ref(name), node.now.wall_ms)
+                else {
+                    return false;
+                };
                 let written = undo.write(node, name, plan, round);
                 written.map_err(|cause| undo.failures.push((name.1.clone(), cause))).is_ok()
             });
@@ -59,6 +63,12 @@ impl Undo {
             undo.position = log.len();
         }
         undo.failures.extend(pending.into_iter().map(|(_, key)| (key, "it does not converge".to_owned())));
+        for note in undo.outcomes.notes(&undo.replay) {
+            let key = note.idempotency_key(u128::from(node.now.wall_ms) << 80);
+            let mut commit = Commit::from(vec![note.edit]);
+            commit.idempotency = Some(Idempotency { key, home: Some(node.config.server_id), is_retry: false });
+            assert_eq!(node.commit(commit).unwrap().dot, None, "a note has no effect");
+        }
         undo
     }
 
@@ -75,17 +85,16 @@ impl Undo {
     /// No other client writes meanwhile, so every condition must hold.
     fn write(&mut self, node: &mut Node, name: &KeyName, plan: Plan, round: usize) -> Result<(), String> {
         let keyspace = &self.replay.keyspaces[name.0];
-        let key = &self.replay.keys[name];
         let place = format!("{}/{}", keyspace.name, name.1.escape_ascii());
-        let context = keyspace.needs_context().then(|| context(node, &place));
-        let requests = plan.requests(keyspace, key, context, round, node.now.wall_ms);
-        for mut commit in requests.commits {
+        let context = keyspace.needs_context().then(|| (name.clone(), context(node, &place)));
+        let mut requests = plan.requests(&self.replay, &context.into_iter().collect(), round, node.now.wall_ms);
+        for mut commit in std::mem::take(&mut requests.commits) {
             let uuid = u128::from(node.now.wall_ms) << 80 | node.answers.len() as u128;
             let home = Some(node.config.server_id);
-            commit.idempotency = Some(Idempotency { key: key.idempotency_key(uuid), home, is_retry: false });
+            commit.idempotency = Some(Idempotency { key: requests.idempotency_key(uuid), home, is_retry: false });
             self.replay.own.extend(node.commit(commit).map_err(|refusal| refusal.to_string())?.dot);
         }
-        for mut script in requests.scripts {
+        for (_, mut script) in requests.scripts {
             let all = || vec![Bytes::new()];
             script.prepare_script(&mut NoTexts, ScriptGrants::new(all(), all(), all()), &mut BTreeSet::new());
             let replies = invoke(node, &keyspace.name, script);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_crdt::document::{self, FieldEdit, sums};
+use polyarch_crdt::document::{self, Directive, FieldEdit, sums};
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{CausalContext, ContextSource, Dot, FieldPath, Record, SealedContext, lww};
 use polyarch_lua::Interpreter;
@@ -13,6 +13,7 @@ use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{FieldRule, KeyspaceKind};
 use polyarch_protocol::client::{Response, Supersede};
 use polyarch_protocol::commit::Commit;
+use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
 use polyarch_protocol::{Input, Work, WriteSet};
@@ -99,6 +100,11 @@ impl Sites {
         sites
     }
 
+    pub(crate) fn declare(&mut self, pattern: &str, form: &str) {
+        let assignment = FieldRule::new(pattern, form);
+        self.cluster.nodes[0].command(Command::AssignRule { keyspace: "data".into(), assignment }).unwrap();
+    }
+
     pub(crate) fn now_ms(&self) -> u64 {
         self.cluster.nodes[0].now.wall_ms
     }
@@ -138,6 +144,9 @@ impl Sites {
         let node = &mut self.cluster.nodes[site];
         if self.data == Data::Redis {
             return redis(node, key, operation).written.dot;
+        }
+        if operation == "convert" {
+            return convert(node, key);
         }
         let commit = native(node, key, &operation.split(' ').collect::<Vec<_>>())?;
         node.commit(commit).ok()?.dot
@@ -217,6 +226,11 @@ fn native(node: &mut Node, key: &str, words: &[&str]) -> Option<Commit> {
             commit.edits[0].supersede = Supersede::Nothing;
             return Some(commit);
         }
+        ["save", document] => {
+            let mut commit = commit_of(key, Action::Put(bytes(document)));
+            commit.edits[0].supersede = Supersede::Shown(context(node, key));
+            return Some(commit);
+        }
         [verb @ ("push" | "prepend" | "pull"), array, item] => return edit_array(node, key, verb, array, item),
         ["put", value] => Action::Put(bytes(value)),
         ["patch", patch] => Action::Patch(bytes(patch)),
@@ -245,6 +259,15 @@ fn edit_array(node: &mut Node, key: &str, verb: &str, array: &str, item: &str) -
     let mut commit = commit_of(key, Action::Put(document::text(&document)));
     commit.edits[0].supersede = Supersede::Shown(context(node, key));
     Some(commit)
+}
+
+fn convert(node: &mut Node, key: &str) -> Option<Dot> {
+    let (keyspace, key) = split(key);
+    let action = Action::SetFields(vec![Directive::Convert { is_forced: true }.into()]);
+    let action = ReviewAction::Resolve { action, supersede: Supersede::Held };
+    let review = ReviewRequest { keyspace: keyspace.to_owned(), key: key.to_owned().into(), action };
+    let request = node.submit(Work::Review(review).into());
+    node.written(request).unwrap().dot
 }
 
 fn milliseconds(ttl: &str) -> u64 {

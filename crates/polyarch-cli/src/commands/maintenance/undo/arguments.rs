@@ -37,6 +37,13 @@ pub(super) struct SelectionArguments {
     /// `/items/*/price`. Can be repeated
     #[arg(long, value_name = "FIELD")]
     field: Vec<String>,
+    /// Assume that no other write has corrected the mistake or depends on it, as if all later changes of a stock were
+    /// sales
+    #[arg(long)]
+    trust_other_writes: bool,
+    /// Revert a key of a certified transaction even if its other keys are not reverted
+    #[arg(long)]
+    split_transactions: bool,
 }
 
 impl SelectionArguments {
@@ -60,6 +67,8 @@ impl SelectionArguments {
         selection.keyspaces = self.keyspace.clone();
         selection.prefix = self.prefix.clone().unwrap_or_default().into_vec().into();
         selection.fields = fields;
+        selection.trusts_other_writes = self.trust_other_writes;
+        selection.splits_transactions = self.split_transactions;
         Ok(selection)
     }
 }

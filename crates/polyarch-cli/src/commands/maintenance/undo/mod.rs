@@ -48,13 +48,14 @@ use survey::Survey;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A value is reverted only while a selected write still determines it. Selected increments and changes of sums are subtracted, and a dropped \
-or truncated keyspace gets its data and settings back. The command prints its plan and asks. It can be interrupted and \
+or truncated keyspace gets its data and settings back. A certified transaction is reverted \
+completely or not at all. The command prints its plan and asks. It can be interrupted and \
 repeated, and needs the role admin.
 
 At the end it lists the keys that are not simply reverted:
   merged      it has the old data and later writes
   kept        a later write or delete stays
-  unresolved  no safe rule exists; the old value is written to a file, and the exit status is 6
+  unresolved  a revert could be wrong; the old value is written to a file, and the exit status is 6
 
 With --json, one line for each key, also for those that are \"reverted\":
   {\"keyspace\", \"key\", \"outcome\", \"reason\"}
@@ -112,14 +113,22 @@ impl Undo {
                 planned = self.plan(connection, selection, chain) => planned?,
                 signal = signals.next() => return Err(unchanged(signal)),
             };
+            let repetition = arguments::repetition(&planned.replay.selection);
+            let incomplete = |failure: Failure| failure.after("the undo is incomplete").and_hint(&repetition);
             if planned.has_work() && !self.dry_run {
                 tokio::select! {
                     confirmed = self.confirm() => confirmed?,
                     signal = signals.next() => return Err(unchanged(signal)),
                 }
-                let repetition = arguments::repetition(&planned.replay.selection);
-                let incomplete = |failure: Failure| failure.after("the undo is incomplete").and_hint(repetition);
                 planned.execute_until(&mut signals).await.map_err(incomplete)?;
+            }
+            if !self.dry_run {
+                let notes = planned.outcomes.notes(&planned.replay);
+                let noted = tokio::select! {
+                    noted = rounds::write_notes(&planned.history.log.client, planned.server_id, notes) => noted,
+                    signal = signals.next() => return Err(incomplete(Failure::stopped(signal, signal.name()))),
+                };
+                noted.map_err(|error| incomplete(error.into()))?;
             }
             self.conclude(planned).await
         })

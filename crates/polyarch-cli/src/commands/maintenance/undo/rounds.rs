@@ -9,16 +9,16 @@ use std::cell::Cell;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::{Client, Error, Refusal, SealedContext};
-use polyarch_undo::{KeyName, KeyOutcome, Outcomes, Plan, ROUNDS_MAX, Replay};
+use polyarch_client::{Client, Error, Refusal, SealedContext, Uuid};
+use polyarch_undo::{KeyName, KeyOutcome, Note, Outcomes, Plan, ROUNDS_MAX, Replay};
 
 use super::history::{NodeLog, decode};
 use super::now_ms;
-use super::write::{KeyWriter, Stop};
+use super::write::{Stop, UnitWriter};
 use crate::failure::Failure;
 
-/// The log is read again after this many keys.
-const CHUNK_KEYS: usize = 4_096;
+/// The log is read again after this many units.
+const CHUNK_UNITS: usize = 4_096;
 const IN_FLIGHT_MAX: usize = 128;
 
 pub(super) struct Rounds<'a> {
@@ -34,11 +34,11 @@ pub(super) struct Rounds<'a> {
 
 impl Rounds<'_> {
     pub(super) async fn run(&mut self) -> Result<(), Failure> {
-        let mut pending: Vec<KeyName> = self.outcomes.keys(KeyOutcome::has_write).into_iter().cloned().collect();
-        let progress = progress_bar(pending.len());
+        let mut pending = self.outcomes.units(self.replay);
+        let progress = progress_bar(pending.iter().flatten().count());
         for round in 0..ROUNDS_MAX {
             let mut begun = Vec::new();
-            for chunk in pending.chunks(CHUNK_KEYS) {
+            for chunk in pending.chunks(CHUNK_UNITS) {
                 if round == 0 && self.is_stopping.get() {
                     break;
                 }
@@ -49,59 +49,62 @@ impl Rounds<'_> {
                 result => result?,
             }
             self.catch_up().await?;
-            pending = begun.into_iter().filter(|name| self.plan(name).is_some()).collect();
+            pending = begun.into_iter().filter(|unit| self.plan(unit).is_some()).collect();
             if pending.is_empty() {
                 return Ok(());
             }
-            progress.inc_length(pending.len() as u64);
+            progress.inc_length(pending.iter().flatten().count() as u64);
         }
-        for name in &pending {
+        for name in pending.iter().flatten() {
             self.outcomes.update(name, KeyOutcome::Unresolved("it still differs after several attempts".to_owned()));
         }
         Ok(())
     }
 
-    /// Returns the keys that must be checked again.
+    /// Returns the units that must be checked again.
     async fn write(
         &mut self,
-        chunk: &[KeyName],
+        chunk: &[Vec<KeyName>],
         round: usize,
         progress: &ProgressBar,
-    ) -> Result<Vec<KeyName>, Failure> {
+    ) -> Result<Vec<Vec<KeyName>>, Failure> {
         let client = Client::clone(&self.log.client);
         // The reads precede the catch-up, so a context names no write that the plan does not know.
-        let reads = stream::iter(chunk).map(|name| self.read(&client, name));
+        let reads = stream::iter(chunk.iter().flatten()).map(|name| self.read(&client, name));
         let contexts: Vec<_> = reads.buffered(IN_FLIGHT_MAX).try_collect().await?;
         self.catch_up().await?;
-        let plans: Vec<_> = chunk.iter().map(|name| self.plan(name)).collect();
-        let Replay { keyspaces, keys, own, .. } = &mut *self.replay;
+        let named = chunk.iter().flatten().zip(contexts);
+        let contexts = named.filter_map(|(name, context)| Some((name.clone(), context?))).collect();
+        let plans: Vec<_> = chunk.iter().map(|unit| self.plan(unit)).collect();
+        let replay = &*self.replay;
         let server_id = self.server_id;
-        let write = async |((name, plan), context): ((&KeyName, Option<Plan>), _)| {
-            let mut writer = KeyWriter {
-                client: &client,
-                server_id,
-                keyspace: &keyspaces[name.0],
-                name: &name.1,
-                key: &keys[name],
-                written: Vec::new(),
-            };
+        let write = async |(unit, plan): (&Vec<KeyName>, Option<Plan>)| {
+            let mut writer = UnitWriter { client: &client, server_id, replay, written: Vec::new() };
             let ended = match plan {
-                Some(plan) => writer.write(plan.requests(writer.keyspace, writer.key, context, round, now_ms())).await,
+                Some(plan) => writer.write(plan.requests(replay, &contexts, round, now_ms())).await,
                 None => Ok(()),
             };
-            (name.clone(), writer.written, ended)
+            (unit.clone(), writer.written, ended)
         };
-        let mut writes = stream::iter(chunk.iter().zip(plans).zip(contexts)).map(write).buffer_unordered(IN_FLIGHT_MAX);
+        let mut writes = stream::iter(chunk.iter().zip(plans)).map(write).buffer_unordered(IN_FLIGHT_MAX);
         let mut begun = Vec::new();
-        while let Some((name, written, ended)) = writes.next().await {
-            progress.inc(1);
+        let mut own = Vec::new();
+        while let Some((unit, written, ended)) = writes.next().await {
+            progress.inc(unit.len() as u64);
             own.extend(written);
             match ended {
-                Ok(()) | Err(Stop::Changed) => begun.push(name),
-                Err(Stop::Rejected(reason)) => self.outcomes.update(&name, KeyOutcome::Unresolved(reason)),
+                Ok(()) | Err(Stop::Changed) => begun.push(unit),
+                Err(Stop::Rejected(mut reason)) => {
+                    if unit.len() > 1 {
+                        reason += "; --split-transactions reverts each key alone";
+                    }
+                    unit.iter().for_each(|name| self.outcomes.update(name, KeyOutcome::Unresolved(reason.clone())));
+                }
                 Err(Stop::Failed(failure)) => return Err(failure),
             }
         }
+        drop(writes);
+        self.replay.own.extend(own);
         Ok(begun)
     }
 
@@ -128,9 +131,22 @@ impl Rounds<'_> {
         }
     }
 
-    fn plan(&mut self, name: &KeyName) -> Option<Plan> {
-        self.outcomes.plan(self.replay, name, now_ms())
+    fn plan(&mut self, unit: &[KeyName]) -> Option<Plan> {
+        self.outcomes.plan(self.replay, unit, now_ms())
     }
+}
+
+/// Notes in the log which mistakes were overwritten. That changes no data.
+pub(super) async fn write_notes(
+    client: &Client,
+    server_id: u32,
+    notes: impl Iterator<Item = Note>,
+) -> Result<(), Error> {
+    let write = |note: Note| {
+        let key = Uuid::from_u128(note.idempotency_key(Uuid::now_v7().as_u128()));
+        client.batch().edit(note.edit).first_attempt_decided_by(key, server_id).commit()
+    };
+    stream::iter(notes).map(write).buffer_unordered(IN_FLIGHT_MAX).try_for_each(async |_| Ok(())).await
 }
 
 fn progress_bar(keys: usize) -> ProgressBar {

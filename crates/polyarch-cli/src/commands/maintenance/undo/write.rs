@@ -1,23 +1,20 @@
-//! Sends the writes that revert one key.
+//! Sends the writes that revert one unit of keys.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use polyarch_client::redis::{DatabaseId, Invocation, Value};
 use polyarch_client::{Batch, Client, Dot, Error, RefusalKind, Uuid};
 use polyarch_protocol::commit::{Commit, Condition, KeyExpiry};
 use polyarch_transfer::import::merge_stream;
-use polyarch_undo::{KeyHistory, Requests, SelectedKeyspace, Unsafe};
+use polyarch_undo::{KeyName, Replay, Requests, Unsafe};
 
 use crate::failure::Failure;
 
-pub(super) struct KeyWriter<'a> {
+pub(super) struct UnitWriter<'a> {
     pub(super) client: &'a Client,
     /// The node of the client, which decides the idempotency keys.
     pub(super) server_id: u32,
-    pub(super) keyspace: &'a SelectedKeyspace,
-    pub(super) name: &'a Bytes,
-    pub(super) key: &'a KeyHistory,
+    pub(super) replay: &'a Replay,
     /// The write sets that it has written.
     pub(super) written: Vec<Dot>,
 }
@@ -43,19 +40,19 @@ impl From<Error> for Stop {
     }
 }
 
-impl KeyWriter<'_> {
-    pub(super) async fn write(&mut self, requests: Requests) -> Result<(), Stop> {
-        for commit in requests.commits {
-            self.commit(commit).await?;
+impl UnitWriter<'_> {
+    pub(super) async fn write(&mut self, mut requests: Requests) -> Result<(), Stop> {
+        self.run(std::mem::take(&mut requests.scripts)).await?;
+        for commit in std::mem::take(&mut requests.commits) {
+            self.commit(commit, requests.idempotency_key(Uuid::now_v7().as_u128())).await?;
         }
-        self.run(requests.scripts).await?;
-        if requests.imports_stream {
-            self.import_stream().await?;
+        for name in &requests.streams {
+            self.import_stream(name).await?;
         }
         Ok(())
     }
 
-    async fn commit(&mut self, commit: Commit) -> Result<(), Stop> {
+    async fn commit(&mut self, commit: Commit, marked: u128) -> Result<(), Stop> {
         let mut batch = commit.edits.into_iter().fold(self.client.batch(), Batch::edit);
         for Condition { keyspace, key, check } in commit.conditions {
             batch = batch.check(&keyspace, key, check);
@@ -69,15 +66,14 @@ impl KeyWriter<'_> {
                 None => batch.persist(&keyspace, key),
             };
         }
-        let marked = self.key.idempotency_key(Uuid::now_v7().as_u128());
         let batch = batch.first_attempt_decided_by(Uuid::from_u128(marked), self.server_id);
         self.written.extend(batch.commit().await?.dot);
         Ok(())
     }
 
-    async fn run(&mut self, scripts: Vec<Invocation>) -> Result<(), Stop> {
-        for script in scripts {
-            let replies = self.client.redis_call(self.database()?, [script]).await?;
+    async fn run(&mut self, scripts: Vec<(usize, Invocation)>) -> Result<(), Stop> {
+        for (index, script) in scripts {
+            let replies = self.client.redis_call(self.database(index)?, [script]).await?;
             self.written.extend(replies.written.dot);
             match replies.values.first() {
                 Some(Value::Integer(1)) => {}
@@ -91,17 +87,17 @@ impl KeyWriter<'_> {
     }
 
     /// An import adds only what is missing, and only if the stream has nothing else.
-    async fn import_stream(&self) -> Result<(), Stop> {
-        let source = |commands| Ok(self.key.read_old(commands));
-        match merge_stream(&source, self.client, self.database()?, self.name.clone()).await {
+    async fn import_stream(&self, name: &KeyName) -> Result<(), Stop> {
+        let source = |commands| Ok(self.replay.keys[name].read_old(commands));
+        match merge_stream(&source, self.client, self.database(name.0)?, name.1.clone()).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(Stop::Rejected(Unsafe::Stream.to_string())),
             Err(error) => Err(Stop::Failed(error.into())),
         }
     }
 
-    fn database(&self) -> Result<DatabaseId, Stop> {
+    fn database(&self, index: usize) -> Result<DatabaseId, Stop> {
         let unreachable = || Stop::Rejected("Redis commands do not reach a keyspace with this name".to_owned());
-        DatabaseId::named(&self.keyspace.name).ok_or_else(unreachable)
+        DatabaseId::named(&self.replay.keyspaces[index].name).ok_or_else(unreachable)
     }
 }
