@@ -92,8 +92,6 @@ pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_protocol::call::SentinelNotice;
 #[doc(hidden)]
 pub use polyarch_query::advance_forged_cursor;
-#[doc(hidden)]
-pub use security::jwt::fuzzing::{granted_prefixes, signed_jwt};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_store::{BackupChain, BackupLink, ChainError, StopPoint};
 pub use polyarch_transport::tcp::ClientCertificate;
@@ -105,6 +103,8 @@ pub use security::audit::names::AUDIT_ACTIONS;
 #[doc(hidden)]
 pub use security::jwt::JWT_NAME_PREFIX;
 pub use security::jwt::JwtError;
+#[doc(hidden)]
+pub use security::jwt::fuzzing::{granted_prefixes, signed_jwt};
 pub use service::access::passwords::AuthError;
 pub use service::access::permissions::Permissions;
 pub use service::access::principal::Principal;
