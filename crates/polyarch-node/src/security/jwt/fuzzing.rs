@@ -18,7 +18,15 @@ pub fn signed_jwt(secret: &[u8], header: &[u8], claims: &[u8]) -> String {
 /// invalid.
 pub fn granted_prefixes(settings: &str, keys: &str, token: &[u8]) -> Option<Result<Vec<Bytes>, JwtError>> {
     let verifier = Verifier::with_reader(toml::from_str(settings).ok()?, &|_| Ok(keys.to_owned())).ok()?;
-    let verify = || Ok(verifier.verify(token, super::TokenClock::wall())?.account.grants.iter().map(|grant| grant.prefix.clone()).collect());
+    let verify = || {
+        Ok(verifier
+            .verify(token, super::TokenClock::wall())?
+            .account
+            .grants
+            .iter()
+            .map(|grant| grant.prefix.clone())
+            .collect())
+    };
     let first: Result<Vec<Bytes>, JwtError> = verify();
     assert_eq!(first.clone().ok(), verify().ok(), "a remembered token has the same result");
     Some(first)

@@ -32,8 +32,8 @@ use crate::error::StartError;
 use crate::security::certificates::Certificates;
 pub(crate) use bearer::Bearer;
 pub use bearer::JWT_NAME_PREFIX;
-pub(crate) use clock::TokenClock;
 use claims::{check_audience, check_purpose, check_rejected, check_required};
+pub(crate) use clock::TokenClock;
 pub use error::JwtError;
 use keys::{Key, KeyFile};
 

@@ -183,7 +183,11 @@ fn only_a_current_token_for_this_service_raises_the_alarm_of_an_unknown_key() {
         (json!({"aud": "app", "exp": 1}), false),
         (json!({"aud": "app"}), true),
     ] {
-        assert!(verifier.verify(sign(&json!({"alg": "HS256", "kid": "new"}), &claims).as_bytes(), TokenClock::wall()).is_err());
+        assert!(
+            verifier
+                .verify(sign(&json!({"alg": "HS256", "kid": "new"}), &claims).as_bytes(), TokenClock::wall())
+                .is_err()
+        );
         assert_eq!(verifier.is_key_missing(Instant::now()), is_alarm, "{claims}");
     }
     assert!(!verifier.is_key_missing(Instant::now() + UNKNOWN_KEY_ALARM));
