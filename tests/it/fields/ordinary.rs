@@ -46,6 +46,6 @@ fn the_undo_of_a_first_sale_keeps_the_default_for_the_next() {
     let sell = || shop.edit(1, "k", json!({"fields": [{"path": "/stock", "add": -1, "default": "10"}]})).ok();
     let first = sell();
     sell();
-    shop.sites.cluster.at(1, &format!("undo {} --yes", first["gtid"].as_str().unwrap())).ok();
+    shop.sites.cluster.at(1, &format!("undo {} --trust-other-writes --yes", first["gtid"].as_str().unwrap())).ok();
     assert_eq!(shop.read(1, "k")["document"]["stock"], 9);
 }
