@@ -18,6 +18,9 @@ use crate::key::{KeyHistory, Write, Writer};
 use crate::plan::Unsafe;
 use crate::transactions::is_certified;
 
+/// How many wrong elements of an array are looked for at other positions.
+const MOVED_MAX: usize = 64;
+
 /// The doubts about one key, by record key and by the path in a document.
 #[derive(Default)]
 pub(crate) struct Doubts(BTreeMap<(Bytes, FieldPath), Doubt>);
@@ -149,14 +152,13 @@ fn of_document(
     found
 }
 
-/// Whether one increment makes up for more than half of a counter's error. Other increments are trusted, because a
-/// counter has no forms: a number that a person enters overwrites it.
+/// Whether an increment reduces a counter's error. A step of 1 counts an event, unless the error is about as small.
 fn compensates(form: Form, cell: &Cell, stamp: Stamp<'_>, changes: &[&Change], is_absent: bool) -> bool {
     let number = |values: Values| first(&values).and_then(|text| str::from_utf8(text).ok()?.parse().ok());
     let before: f64 = number(form.values(&cell.live)).filter(|_| !is_absent).unwrap_or(0.0);
     let amount = number(form.values(&cell.live_after(stamp, changes))).unwrap_or(0.0) - before;
     let missing = number(cell.wanted_values(form)).unwrap_or(0.0) - before;
-    missing != 0.0 && amount / missing > 0.5
+    amount * missing > 0.0 && (amount.abs() != 1.0 || missing.abs() < 2.0)
 }
 
 /// Whether a later value equals the wrong one in any part in which that differs from the right one.
@@ -167,12 +169,19 @@ fn keeps_error(right: &Value, wrong: &Value, later: &Value) -> bool {
             let mut names = members.keys().chain(right.as_object().into_iter().flat_map(|right| right.keys()));
             names.any(|name| keeps_error(&right[name], &wrong[name], &later[name]))
         }
-        (Value::Array(items), Value::Array(_)) => {
+        (Value::Array(items), Value::Array(later_items)) => {
             let texts = |array: &Value| array.as_array().into_iter().flatten().map(document::text).collect();
             let [rights, wrongs, laters]: [BTreeSet<Bytes>; 3] = [right, wrong, later].map(texts);
+            // An element can have been moved and edited.
+            let edited = (0..items.len()).filter(|index| right[index].is_object() && right[index] != wrong[index]);
+            let is_moved = |index: usize| {
+                let mut new = later_items.iter().filter(|item| !rights.contains(&document::text(item)));
+                new.any(|item| keeps_error(&right[index], &wrong[index], item))
+            };
             wrongs.difference(&rights).any(|added| laters.contains(added))
                 || (wrongs.len() < rights.len() && rights.difference(&wrongs).any(|removed| !laters.contains(removed)))
                 || (0..items.len()).any(|index| keeps_error(&right[index], &wrong[index], &later[index]))
+                || edited.take(MOVED_MAX).any(is_moved)
         }
         _ => later == wrong,
     }

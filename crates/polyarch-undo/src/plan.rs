@@ -113,10 +113,9 @@ pub(crate) fn plan(
     if key.later.has_edited_converted && (revert.is_some() || key.deadline(now_ms).is_some()) {
         return Err(Unsafe::Converted);
     }
-    if selection.trusts_other_writes {
-        return Ok(revert);
+    if !selection.trusts_other_writes {
+        key.check_doubts(revert.is_some())?;
     }
-    key.check_doubts(revert.is_some())?;
     key.is_planned = true;
     match key.notes.returning() {
         Some(dot) if revert.is_some() => Err(Unsafe::Returning(dot)),

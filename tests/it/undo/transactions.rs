@@ -53,7 +53,7 @@ fn a_redis_transfer_is_reverted_after_an_increment_and_reported_after_an_overwri
     let cluster = start(1);
     let mut redis = cluster.redis(1);
     redis.run("SELECT 1; MSET a 100 b 100");
-    for (later, status, expected) in [("DECRBY b 5", 0, "[100 95 nil]; 0"), ("SET b 140", 6, "[50 140 50]; 1")] {
+    for (later, status, expected) in [("INCRBY b 5", 0, "[100 105 nil]; 0"), ("SET b 140", 6, "[50 140 50]; 1")] {
         let period = period_of(|| _ = redis.run("MULTI; DECRBY a 50; INCRBY b 50; SET last 50; RPUSH all 50; EXEC"));
         redis.run(later);
         for _ in 0..2 {

@@ -41,7 +41,8 @@ fn a_counter_that_was_corrected_by_hand_stays() {
     expect_doubt(Counter, "increment 10; bad delete; increment 10", "reverted: 20");
     expect_doubt(Redis, "SET 10; bad DEL; INCRBY 10", "reverted: 20");
     expect_doubt(Redis, "HSET a 10; bad HINCRBY a 5; HINCRBY a -5", "reverted: a 5");
-    expect(Counter, "increment 10; bad increment 100; increment -2", "reverted: 8");
+    expect_doubt(Counter, "increment 10; bad delete; increment 5; increment 5", "reverted: 20");
+    expect(Counter, "increment 10; bad increment 100; increment -1; increment 7", "reverted: 16");
 }
 
 #[test]
@@ -54,6 +55,8 @@ fn a_sale_does_not_hold_up_the_revert_of_another_field() {
 fn a_mistake_that_a_later_write_of_an_array_has_copied_is_reported() {
     expect_doubt(Doc, r#"put {"a":[1]}; bad set /a [2]; prepend a 3"#, r#"kept: {"a":[3,2]}"#);
     expect_doubt(Doc, r#"put {"a":[1,2]}; bad pull a 2; push a 3"#, r#"kept: {"a":[1,3]}"#);
+    let moved = r#"put {"a":[{"p":1,"q":1}]}; bad set /a [{"p":99,"q":1}]; set /a [7,{"p":99,"q":2}]"#;
+    expect_doubt(Doc, moved, r#"kept: {"a":[7,{"p":99,"q":2}]}"#);
     expect(Doc, r#"put {"a":[1]}; bad set /a [2]; push a 3; set /a [4,3]"#, r#"kept: {"a":[4,3]}"#);
 }
 
@@ -95,7 +98,10 @@ fn undoing_two_mistakes_oldest_first_does_not_restore_the_first() {
         case.undo(1);
         let before = case.read();
         case.bad = vec![both[1]];
-        assert_eq!(case.undo(2), format!("unresolved: {before}"), "{data:?} {first}");
+        for trusts in [true, false] {
+            case.trusts = trusts;
+            assert_eq!(case.undo(2), format!("unresolved: {before}"), "{data:?} {first}");
+        }
         case.bad = both;
         assert_eq!(case.undo(0).split_once(": ").unwrap().1, right, "{data:?} {first}");
     }
