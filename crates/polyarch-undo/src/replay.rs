@@ -6,7 +6,9 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Sibling};
 use polyarch_model::schema::dropped_keyspace;
 use polyarch_model::{Change, Effect, KeyspaceId, SnapshotRecord, WriteSet, client_key};
+use polyarch_redis::Place;
 
+use crate::cell::Form;
 use crate::cell::{Stamp, UNKNOWN};
 use crate::history::{self, Causality, History, ReplayError};
 use crate::key::{KeyHistory, Write, Writer};
@@ -166,8 +168,12 @@ impl Replay {
                 let is_data = change.keyspace.is_of_clients() && !mark::is_mark(&change.key);
                 is_data && self.locate(change.keyspace, &change.key).is_none_or(|(name, _)| !names.contains(&name))
             };
-            let split = write_set.changes.iter().any(is_omitted).then_some(write_set.dot);
-            if names.len() > 1 || split.is_some() {
+            let parts: Vec<&Change> = write_set.changes.iter().filter(|change| self.is_part(change)).collect();
+            let omits_part = parts.iter().any(|change| self.selected_key(change).is_none());
+            let split = (omits_part || write_set.changes.iter().any(is_omitted)).then_some(write_set.dot);
+            let has_several_parts =
+                parts.windows(2).any(|pair| !pair[0].keyspace.is_redis() || pair[0].key != pair[1].key);
+            if names.len() > 1 || has_several_parts || split.is_some() {
                 self.transactions.add(&names, split);
             }
         }
@@ -177,6 +183,16 @@ impl Replay {
             key.tag = key.tag.wrapping_add(tag);
         }
         has_match
+    }
+
+    /// Whether a change writes a field of a document or an element of a Redis collection.
+    fn is_part(&self, change: &Change) -> bool {
+        let Some(((index, key), _)) = self.locate(change.keyspace, &change.key) else { return false };
+        match self.keyspaces[index].form {
+            Form::Doc => Form::Doc.is_content(&change.field),
+            Form::Redis => change.key != Place::head(&key),
+            _ => false,
+        }
     }
 
     /// The revert of a group is one write set, which has one mark. A run that splits the group recognizes that too.

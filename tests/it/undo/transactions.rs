@@ -77,3 +77,20 @@ fn an_overwritten_mistake_does_not_return_with_the_undo_of_the_overwrite() {
         assert_eq!(cluster.at(1, &format!("get {keyspace} k")).ok().text().trim(), "10");
     }
 }
+
+#[test]
+fn a_transfer_within_one_key_is_not_split() {
+    let cluster = start(1);
+    let mut redis = cluster.redis(1);
+    redis.run("SELECT 1; HSET h a 100 b 100");
+    let period = period_of(|| _ = redis.run("HSET h a 50 b 150"));
+    undo(&cluster, &format!("{period} --field a"), 6);
+    redis.run("HSET h b 145");
+    undo(&cluster, &period, 6);
+    redis.expect("HMGET h a b", "[50 145]");
+
+    cluster.decided(1, "keyspace create d --kind doc --certified").ok();
+    let versions = [r#"{"state":"open","cash":100}"#, r#"{"state":"paid","cash":50}"#, r#"{"state":"sent"}"#];
+    let [_, payment, _] = versions.map(|version| gtid_of(cluster.at(1, &format!("patch d k {version} --json"))));
+    assert_eq!(undo(&cluster, &payment, 6), ["unresolved d k"]);
+}

@@ -49,7 +49,7 @@ use survey::Survey;
 #[command(after_help = "\
 A value is reverted only while a selected write still determines it. Selected increments and changes of sums are subtracted, and a dropped \
 or truncated keyspace gets its data and settings back. A certified transaction is reverted \
-completely or not at all. The command prints its plan and asks. It can be interrupted and \
+completely or not at all, unless it only deletes Redis data. The command prints its plan and asks. It can be interrupted and \
 repeated, and needs the role admin.
 
 At the end it lists the keys that are not simply reverted:
