@@ -116,6 +116,8 @@ struct Declared {
     pattern: PathPattern,
     /// The length of the pattern before its first `*`.
     stem_len: usize,
+    /// The names of the pattern, without a final `**`.
+    names: Vec<String>,
     of_values: ValueType,
 }
 
@@ -123,7 +125,8 @@ impl FromIterator<(PathPattern, ValueType)> for Types {
     fn from_iter<I: IntoIterator<Item = (PathPattern, ValueType)>>(types: I) -> Self {
         let declared = |(pattern, of_values): (PathPattern, _)| {
             let stem_len = pattern.as_str().find('*').unwrap_or(pattern.as_str().len());
-            Declared { pattern, stem_len, of_values }
+            let names = pattern.as_str().split('/').skip(1).filter(|name| *name != "**").map(str::to_owned).collect();
+            Declared { pattern, stem_len, names, of_values }
         };
         Self(types.into_iter().map(declared).collect())
     }
@@ -228,21 +231,43 @@ impl Types {
         if let Some(expected) = self.at(path) {
             return if expected.fits(value) { Ok(()) } else { visit(path, expected, value) };
         }
-        if !self.near(path).any(|one| one.pattern.matches_within(path)) {
-            return Ok(());
-        }
-        match value {
-            _ if path.len() > FIELD_BYTES_MAX => Err(DocumentError::PathTooLong { len: path.len() }),
-            Value::Object(members) => members
-                .iter()
-                .try_for_each(|(name, member)| self.visit_misfits(&member_path(path, name), member, visit)),
-            Value::Array(items) => {
-                let mut items = items.iter().enumerate();
-                items.try_for_each(|(index, item)| self.visit_misfits(&format!("{path}/{index}"), item, visit))
-            }
-            _ => Ok(()),
+        let inner: Vec<&Declared> = self.near(path).filter(|one| one.pattern.matches_within(path)).collect();
+        visit_inside(&inner, path.matches('/').count(), path, value, visit)
+    }
+}
+
+/// Visits the misfits inside a value without a type. `types` are those that match the `depth` names of its path, so each
+/// member costs one comparison of names for each of them.
+fn visit_inside(
+    types: &[&Declared],
+    depth: usize,
+    path: &str,
+    value: &Value,
+    visit: &mut impl FnMut(&str, ValueType, &Value) -> Result<(), DocumentError>,
+) -> Result<(), DocumentError> {
+    if types.is_empty() {
+        return Ok(());
+    }
+    if path.len() > FIELD_BYTES_MAX {
+        return Err(DocumentError::PathTooLong { len: path.len() });
+    }
+    let members = value.as_object().into_iter().flatten().map(|(name, member)| (member_path(path, name), member));
+    let items =
+        value.as_array().into_iter().flatten().enumerate().map(|(index, item)| (format!("{path}/{index}"), item));
+    let mut inner = Vec::new();
+    for (inner_path, member) in members.chain(items) {
+        let name = &inner_path[path.len() + 1..];
+        inner.clear();
+        inner.extend(
+            types.iter().copied().filter(|one| one.names.get(depth).is_some_and(|own| own == "*" || own == name)),
+        );
+        match inner.iter().find(|one| one.names.len() == depth + 1) {
+            Some(own) if own.of_values.fits(member) => {}
+            Some(own) => visit(&inner_path, own.of_values, member)?,
+            None => visit_inside(&inner, depth + 1, &inner_path, member, visit)?,
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]
