@@ -68,8 +68,9 @@ pub(super) fn computed(fields: &[FieldEdit], kept: &Record) -> Result<Vec<FieldE
 fn added(value: &Value, amount: &Decimal) -> Result<Value, &'static str> {
     let before = sums::amount_of(value).ok_or("its value is not a number")?;
     let after = before.plus(amount);
-    if value.is_string() && (!after.fits_json() || after.digits().1 > PLACES_EXACT) {
-        let text = Some(after.to_string()).filter(|text| Decimal::is_valid(text.as_bytes()));
+    let spelled_places = value.as_str().map_or(0, places_of);
+    if value.is_string() && (!after.fits_json() || after.digits().1.max(spelled_places as i64) > PLACES_EXACT) {
+        let text = Some(padded(after.to_string(), spelled_places)).filter(|text| Decimal::is_valid(text.as_bytes()));
         return text.map(Value::from).ok_or("the result is too large");
     }
     let nearest = after.to_json();
@@ -81,6 +82,20 @@ fn added(value: &Value, amount: &Decimal) -> Result<Value, &'static str> {
         return Ok(nearest.into());
     }
     Err("the result has more digits than a JSON number; store the value as a decimal string")
+}
+
+fn places_of(text: &str) -> usize {
+    text.split_once('.').map_or(0, |(_, fraction)| fraction.bytes().take_while(u8::is_ascii_digit).count())
+}
+
+/// Appends zeros, by which the next addition knows the precision.
+fn padded(text: String, places: usize) -> String {
+    let missing = places.saturating_sub(places_of(&text));
+    if missing == 0 || text.contains(['e', 'E']) {
+        return text;
+    }
+    let point = if text.contains('.') { "" } else { "." };
+    format!("{text}{point}{}", "0".repeat(missing))
 }
 
 fn is_noisy(number: &Decimal) -> bool {
@@ -122,6 +137,7 @@ mod tests {
             (json!("20000000.123456789"), "1 -1", Some(json!("20000000.123456789"))),
             (json!("20000000.123456789"), "-20000000 20000000", Some(json!("20000000.123456789"))),
             (json!("18446744073709551616"), "1", Some(json!("18446744073709551617"))),
+            (json!("1.000000000000000000"), "1000 0.123456789012345", Some(json!("1001.123456789012345000"))),
             (json!("100.00"), "-19.99", Some(json!(80.01))),
             (json!(0.1 + 0.2), "1000", Some(json!(1000.3))),
             (json!(20_000_000), "0.123456789", None),
