@@ -20,7 +20,12 @@ pub fn merge_by_type(
         _ => return None,
     }
     let values: Vec<&Value> = candidates.iter().map(|one| &one.value).filter(|value| !value.is_null()).collect();
-    let Some(declared) = declarations.type_of(path) else { return doubt(rule, candidates, &values).map(Err) };
+    // Queries compare times in UTC as instants without a type too.
+    let is_utc = |value: &&Value| value.as_str().is_some_and(|text| text.ends_with('Z')) && ValueType::Time.fits(value);
+    let evident = || values.iter().all(is_utc).then_some(ValueType::Time);
+    let Some(declared) = declarations.type_of(path).or_else(evident) else {
+        return doubt(rule, candidates, &values).map(Err);
+    };
     let compared = if declared.is_numeric() { ValueType::Number } else { declared };
     if let Some(misfit) = values.iter().find(|value| !compared.fits(value)) {
         return Some(Err(format!("it cannot compare the values: {}", declared.error(path, misfit))));

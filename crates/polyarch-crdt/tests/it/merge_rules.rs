@@ -141,6 +141,8 @@ fn typed_rules_are_lawful_and_a_union_has_the_order_of_its_elements() {
         let rule = |path: &str, all: &[Candidate]| merge_by_type(name, &declarations, path, all)?.ok();
         assert_eq!(law::check(&rule, "/bid", &samples), Ok(()));
     }
+    let times = [json!("2026-03-01T10:00:00Z"), json!("2026-03-01T10:00:00.500Z")];
+    assert_eq!(merge_by_type("max", &declarations, "/at", &law::candidates(&times)), Some(Ok(times[1].clone())));
     let lists = law::candidates(&[json!(["120.00", "99.50"]), json!([120, "9"])]);
     assert_eq!(merge_by_type("union", &declarations, "/bids", &lists), Some(Ok(json!(["9", "99.50", 120]))));
 }
