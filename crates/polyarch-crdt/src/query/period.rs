@@ -93,7 +93,9 @@ impl Interval {
 
     /// `None` if the JSON text is not a period.
     pub(super) fn of_period(operator: Operator, json: &[u8]) -> Result<Option<Self>, String> {
-        let Ok(text) = serde_json::from_slice::<String>(json) else { return Ok(None) };
+        // On a command line, a year is a JSON number.
+        let year = |_| serde_json::from_slice::<u16>(json).map(|year| year.to_string());
+        let Ok(text) = serde_json::from_slice::<String>(json).or_else(year) else { return Ok(None) };
         let (period, zone) = split_zone(&text);
         let period =
             if operator == Operator::StartsWith { period.trim_end_matches(['-', 'T', ' ', ':']) } else { period };
@@ -215,4 +217,16 @@ fn key_at(second: i64) -> Vec<u8> {
 
 fn contains(keys: &Keys, key: &[u8]) -> bool {
     (keys.start.as_slice()..keys.end.as_slice()).contains(&key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_year_can_be_a_number() {
+        let [number, text, other] =
+            ["2026", "\"2026\"", "20260"].map(|json| Interval::of_period(Operator::Equal, json.as_bytes()).unwrap());
+        assert!(number.is_some() && number == text && other.is_none());
+    }
 }
