@@ -13,7 +13,7 @@ import { type Hold, nameOf, Register, type ScanOptions, type WriteOptions } from
 import { type Form, JSON_HEADERS, siblingsOf } from './items.js';
 import { copyOf, isObject, type Json, type JsonInput, type JsonObject, parse, type Patch, stringify } from './json.js';
 import type { LiveQueryOptions } from './live.js';
-import { type Types, withNumbers, withSpelling } from './numbers.js';
+import { checkArithmetic, type Types, withNumbers, withSpelling } from './numbers.js';
 import { checkOptions, checkSurplus, type OptionNames, OPTIONS } from './options.js';
 import { foundPages, totals } from './queries.js';
 import type { QueryOptions, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
@@ -35,6 +35,11 @@ export interface Candidate {
     serverId: number;
     gtid: string;
     hlc: string;
+    /**
+     * The stored JSON, if `value` has numbers for its strings.
+     * @internal
+     */
+    text?: string;
 }
 
 /** An object or array that reads omit because it lacks a required member, as after a delete and an edit. */
@@ -133,9 +138,10 @@ export class Document<T> {
         const stored = document === undefined && text !== undefined ? parse(text) : document;
         this.value = withNumbers(stored, item.types) as T | undefined;
         this.exists = this.value !== undefined;
-        this.conflicts = conflicts ? candidatesOf(conflicts) : {};
+        this.conflicts = conflicts ? candidatesOf(conflicts, item.types) : {};
         this.remnants = (item.remnants ?? []).map(({ path, missing, value, fields }) => {
-            return { path, missing, value: value as Json, fields: candidatesOf(fields) };
+            const converted = withNumbers(value, item.types, path) as Json;
+            return { path, missing, value: converted, fields: candidatesOf(fields, item.types) };
         });
     }
 
@@ -310,7 +316,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         checkSurplus(arguments[2]);
         try {
             await this.#review(target, (document) => {
-                const fields = resolutions(document.conflicts, resolvers ?? {});
+                const fields = resolutions(document.conflicts, resolvers ?? {}, document.types);
                 return fields.length > 0 ? { fields } : undefined;
             });
         } catch (error) {
@@ -462,7 +468,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** Does not wait for the write concern, because `UnreplicatedError` would claim that the edit stands. */
     async #getResolved(key: Data, waitedMs: number, resolvers: Resolvers = {}): Promise<Document<T>> {
         const document = this.decode(await this.read(key, waitedMs));
-        const fields = resolutions(document.conflicts, resolvers);
+        const fields = resolutions(document.conflicts, resolvers, document.types);
         if (fields.length === 0) return document;
         try {
             await this.#decide(document, { fields });
@@ -494,14 +500,20 @@ interface Dump extends Pick<Document<Json>, 'keyspace' | 'context' | 'text' | 'v
 }
 
 /** The new value of each conflicting field that has a resolver. */
-export function resolutions(conflicts: Record<string, Candidate[]>, resolvers: Resolvers): FieldInput[] {
+export function resolutions(conflicts: Record<string, Candidate[]>, resolvers: Resolvers, types?: Types): FieldInput[] {
     return Object.entries(conflicts).flatMap(([path, candidates]): FieldInput[] => {
         const name = [path, withWildcards(path)].find((one) => Object.hasOwn(resolvers, one));
         if (name === undefined) return [];
+        // The resolver can change a candidate in place.
+        const sources = candidates.map(({ value, text }) => parse(text ?? stringify(value)));
         const result = resolvers[name]([...candidates]);
         if (result === REMOVE) return [{ path }];
         const chosen = candidates.find((candidate) => candidate === result);
-        return [{ path, value: stringify(chosen ? chosen.value : result, path) }];
+        const value = copyOf(chosen ? chosen.value : result, path);
+        if (types) checkArithmetic(value, sources, types, path);
+        const text = chosen?.text;
+        const isUnchanged = text !== undefined && isEqual(value, withNumbers(parse(text), types, path));
+        return [{ path, value: isUnchanged ? text : stringify(value) }];
     });
 }
 
@@ -569,10 +581,15 @@ function checkCompletes({ key, remnants }: Document<unknown>, path: string): voi
     }
 }
 
-export function candidatesOf(fields: Record<string, CandidateObject[]>): Record<string, Candidate[]> {
-    return Object.fromEntries(Object.entries(fields).map(([path, all]) => [path, all.map(candidateOf)]));
+export function candidatesOf(fields: Record<string, CandidateObject[]>, types?: Types): Record<string, Candidate[]> {
+    const pairs = Object.entries(fields).map(([path, all]) => [path, all.map((one) => candidateOf(one, path, types))]);
+    return Object.fromEntries(pairs);
 }
 
-function candidateOf({ value, server_id, gtid, hlc }: CandidateObject): Candidate {
-    return { value: value as Json, serverId: server_id, gtid, hlc };
+function candidateOf({ value, server_id, gtid, hlc }: CandidateObject, path: string, types?: Types): Candidate {
+    const candidate = { value: value as Json, serverId: server_id, gtid, hlc };
+    if (!types) return candidate;
+    const text = stringify(value);
+    const converted = withNumbers(parse(text), types, path) as Json;
+    return isEqual(converted, value) ? candidate : { ...candidate, value: converted, text };
 }

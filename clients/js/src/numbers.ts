@@ -10,6 +10,10 @@ export type Types = string[][];
 const DECIMAL = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?$/i;
 /** A node reads no longer string as a number. */
 const DECIMAL_LENGTH_MAX = 768;
+/** A `number` keeps every decimal with this many digits. */
+const EXACT_DIGITS_MAX = 15;
+/** Numbers as `+` prints them, in a row. Unlike `toExponential`, it prints no small exponent. */
+const JOINED_NUMBERS = /^(?:[\d.-]|(?<=\d)e(?:-[7-9]|[+-]\d\d))*$/;
 
 interface Place {
     path: string;
@@ -19,10 +23,10 @@ interface Place {
     stored?: unknown;
 }
 
-/** Converts those strings in a parsed document, in place. One with more digits than a `number` remains. */
-export function withNumbers(document: unknown, types: Types | undefined): unknown {
+/** Converts those strings in the parsed value at `root`, in place. One with more digits than a `number` remains. */
+export function withNumbers(document: unknown, types: Types | undefined, root = ''): unknown {
     if (!types) return document;
-    return mapLeaves(document, { path: '', field: '' }, (value, { path }) => {
+    return mapLeaves(document, { path: root, field: '' }, (value, { path }) => {
         return isDeclared(value, path, types) ? (numberOf(value) ?? value) : value;
     });
 }
@@ -30,6 +34,7 @@ export function withNumbers(document: unknown, types: Types | undefined): unknow
 /** Gives the unchanged numbers of an edited copy their stored spelling again, in place, so they are not written. */
 export function withSpelling(edited: unknown, document: unknown, types: Types | undefined): unknown {
     if (!types) return edited;
+    checkArithmetic(edited, [document], types);
     const spellings = new Map<string, string>();
     mapLeaves(document, { path: '', field: '' }, (value, { path, field }) => {
         if (isDeclared(value, path, types)) spellings.set(`${field} ${numberOf(value)}`, value);
@@ -37,30 +42,77 @@ export function withSpelling(edited: unknown, document: unknown, types: Types | 
     });
     return mapLeaves(edited, { path: '', field: '', stored: document }, (value, { path, field, stored }) => {
         if (value === stored) return value;
-        if (isDeclared(stored, path, types)) {
-            const number = numberOf(stored);
-            if (number === value) return stored;
-            if (number === undefined && typeof value === 'string' && value.startsWith(stored)) {
-                const cause = `${JSON.stringify(path)} has more digits than a number, and \`+\` has appended to them`;
-                throw new TypeError(`${cause}, so nothing was written; compute it with a library for decimals`);
-            }
-        }
+        if (isDeclared(stored, path, types) && numberOf(stored) === value) return stored;
         const isNumber = typeof value === 'number' || typeof value === 'bigint';
         return isNumber ? (spellings.get(`${field} ${value}`) ?? value) : value;
     });
 }
 
+/** Rejects a new value at `root` in which an operator has evidently joined or rounded a long decimal of `sources`. */
+export function checkArithmetic(edited: unknown, sources: unknown[], types: Types, root = ''): void {
+    const longs = new Set<string>();
+    const longPaths = new Set<string>();
+    const known = new Set<string>();
+    for (const source of sources) {
+        mapLeaves(source, { path: root, field: '' }, (value, { path, field }) => {
+            known.add(`${field} ${value}`);
+            if (!isDeclared(value, path, types)) return value;
+            const number = numberOf(value);
+            if (number === undefined) {
+                longs.add(value);
+                longPaths.add(path);
+            } else {
+                known.add(`${field} ${number}`);
+            }
+            return value;
+        });
+    }
+    if (longs.size === 0) return;
+    mapLeaves(edited, { path: root, field: '' }, (value, { path, field }) => {
+        if (known.has(`${field} ${value}`)) return value;
+        // A read omits the types of paths without a string, so a path without a type can be a number too.
+        const isJoined = isNumeric(typeAt(path, types) ?? 'number') && isJoinedWith(value, longs);
+        if (!isJoined && !(longPaths.has(path) && isRounded(value))) return value;
+        const effect = isJoined ? '`+` seems to have joined' : 'an operator seems to have rounded';
+        const cause = `at ${JSON.stringify(path)}, ${effect} a decimal with more digits than a number`;
+        const remedy = 'compute it with a library for decimals, and store the string of its `toExponential()`';
+        throw new TypeError(`${cause}, so nothing was written; ${remedy}`);
+    });
+}
+
+function isJoinedWith(value: unknown, longs: Set<string>): boolean {
+    if (typeof value !== 'string' || longs.has(value)) return false;
+    return [...longs].some((long) => {
+        const others = value.split(long);
+        return others.length > 1 && value !== `-${long}` && others.every((text) => JOINED_NUMBERS.test(text));
+    });
+}
+
+function isRounded(value: unknown): boolean {
+    return typeof value === 'number' && !Number.isSafeInteger(value) && digits(String(value)).length > EXACT_DIGITS_MAX;
+}
+
 function isDeclared(value: unknown, path: string, types: Types): value is string {
     if (typeof value !== 'string' || value.length > DECIMAL_LENGTH_MAX || !DECIMAL.test(value.trim())) return false;
-    const type = types.find(([pattern]) => matches(pattern, path))?.[1];
+    return isNumeric(typeAt(path, types));
+}
+
+function typeAt(path: string, types: Types): string | undefined {
+    return types.find(([pattern]) => matches(pattern, path))?.[1];
+}
+
+function isNumeric(type: string | undefined): boolean {
     return type === 'number' || type === 'integer';
 }
 
 function numberOf(text: string): number | bigint | undefined {
     const number = Number(text);
     if (!Number.isSafeInteger(number) && !/[.e]/i.test(text)) return BigInt(text);
-    const digits = (decimal: string) => decimal.replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
     return digits(String(number)) === digits(text) ? number + 0 : undefined;
+}
+
+function digits(decimal: string): string {
+    return decimal.replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
 }
 
 function mapLeaves(value: unknown, place: Place, convert: (value: unknown, place: Place) => unknown): unknown {

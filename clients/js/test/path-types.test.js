@@ -77,6 +77,79 @@ describe('types of paths', () => {
         assert.deepEqual(JSON.parse(await cluster.cli('get', 'doc', 'till')).till, { ...stored, cash: 100.5 });
     });
 
+    const third = `33.${'3'.repeat(26)}`;
+    const add = ([one, other]) => one.value + other.value;
+
+    async function numericDocuments() {
+        const db = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
+        for (const path of ['/v', '/total', '/rows/*/v']) await db.setType('doc', path, 'number');
+        return db.documents('doc');
+    }
+
+    async function withConflict(key, values, path = 'v') {
+        const shop = await numericDocuments();
+        await shop.put(key, { [path]: null });
+        const reads = [await shop.get(key), await shop.get(key)];
+        for (const value of values) await shop.save(reads.pop(), { [path]: value });
+        return shop;
+    }
+
+    it('give a resolver numbers', async () => {
+        const shop = await withConflict('added', ['100', '5']);
+        await shop.resolve('added', { '/v': add });
+        assert.equal((await shop.get('added')).text, '{"v":105}');
+    });
+
+    it('give a resolver a number for a string that only a candidate has', async () => {
+        const shop = await withConflict('hidden', ['100', 5]);
+        assert.equal(add((await shop.get('hidden')).conflicts['/v']), 105);
+    });
+
+    it('keep the spelling of the candidate that a resolver chooses', async () => {
+        const shop = await withConflict('chosen', [[{ v: '1.50' }], [{ v: '2.50' }]], 'rows');
+        const read = shop.restore((await shop.get('chosen')).dump());
+        await shop.resolve(read, { '/rows': (all) => all.find(({ value }) => value[0].v === 1.5) });
+        assert.equal((await shop.get('chosen')).text, '{"rows":[{"v":"1.50"}]}');
+    });
+
+    it('reject a resolver that joins or rounds a long decimal', async () => {
+        const shop = await withConflict('joined', ['1', third]);
+        for (const resolver of [add, ([one, other]) => one.value - other.value]) {
+            await assert.rejects(shop.resolve('joined', { '/v': resolver }), /more digits than a number/);
+        }
+    });
+
+    for (const [v, change] of [
+        ['20000000.123456789', (d) => (d.v -= 1)],
+        ['20000000.123456789', (d) => (d.v = 5 + d.v)],
+        [third, (d) => (d.total += d.v)],
+        [third, (d) => (d.v += 1e-7)],
+        [third, (d) => (d.rows = [{ v: 1 + d.v + 2 }])],
+    ]) {
+        it(`reject ${change} for a long decimal`, async () => {
+            const shop = await numericDocuments();
+            await shop.put('long', { v, total: 1 });
+            await assert.rejects(shop.edit('long', change), /more digits than a number/);
+            assert.deepEqual((await shop.get('long')).value, { v, total: 1 });
+        });
+    }
+
+    it('let a program copy, move, replace and exactly compute a long decimal', async () => {
+        const shop = await numericDocuments();
+        const expected = { v: third, total: 2, rows: [{ v: third }, { v: `1${third}` }, { v: 1 / 3 }] };
+        await shop.put('exact', expected);
+        for (const change of [
+            (d) => d.rows.reverse(),
+            (d) => Object.assign(d, { total: `-${d.v}`, copy: d.v, note: `1 of ${d.v}` }),
+            (d) => (d.v = `1.${'3'.repeat(28)}e+2`),
+            (d) => (d.v = 133.33),
+        ]) {
+            await shop.edit('exact', change);
+            change(expected);
+            assert.deepEqual((await shop.get('exact')).value, expected);
+        }
+    });
+
     it('leave a cursor valid for the same conditions in another order', async () => {
         const pairs = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS }).documents('doc');
         for (const b of [1, 2]) await pairs.put(`pair/${b}`, { a: 1, b });

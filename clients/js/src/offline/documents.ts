@@ -97,7 +97,7 @@ export class LocalDocuments<T = JsonObject> {
     /** Resolves the shown conflicts that have a resolver. A value that the page has not shown is kept. */
     resolve(key: string, resolvers: Resolvers): Promise<void> {
         return this.#change(key, (draft) => {
-            const fields = resolutions(draft.conflicts, resolvers);
+            const fields = resolutions(draft.conflicts, resolvers, draft.origin.types);
             let document = parsed(draft.value, true);
             for (const { path, value } of fields) document = setAt(document, path, parsed(value, true));
             return { value: textOf(document), resolved: fields.map(({ path }) => path) };

@@ -104,7 +104,7 @@ export interface State {
 
 export function readOf({ document, types, context, conflicts }: ListedKey): Read {
     const text = textOf(document);
-    return { text, types, context: context ?? undefined, conflicts: conflicts && candidatesOf(conflicts) };
+    return { text, types, context: context ?? undefined, conflicts: conflicts && candidatesOf(conflicts, types) };
 }
 
 export function textOf(value: unknown): string | undefined {

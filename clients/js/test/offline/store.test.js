@@ -87,6 +87,14 @@ describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
         assert.deepEqual([held, JSON.parse(read.text)], [[], { ...initial, hours: 5, title: 'Valve' }]);
     });
 
+    it('gives a resolver numbers for decimal strings', async (context) => {
+        await admin.setType('jobs', '/steps/*/cost', 'number');
+        const version = (cost) => ({ steps: [{ id: 'a', cost }] });
+        const { tab } = await race(context, version('1'), (job) => (job.steps[0].cost = '100'), version('5'));
+        await tab.jobs.resolve(tab.key, { '/steps/*/cost': ([one, other]) => one.value + other.value });
+        assert.deepEqual([await tab.flush(), (await tab.read()).value.steps], [[], version(105).steps]);
+    });
+
     it('rejects changes of the objects that its readers share', async (context) => {
         const tab = await open(context, { steps: list('a') });
         assert.throws(() => tab.jobs.snapshot().pop(), TypeError);

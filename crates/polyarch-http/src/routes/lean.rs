@@ -2,6 +2,8 @@
 //!
 //! `Accept` requests it, because an older node ignores that header's parameters and rejects those of a URL.
 
+use std::borrow::Cow;
+
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -111,8 +113,7 @@ impl Items {
             text.push(b'"');
         }
         text.push(b'}');
-        let typed = self.types_of.as_ref().zip(read.view.siblings.first());
-        let types = typed.map(|(types_of, shown)| types_of(&shown.value)).unwrap_or_default();
+        let types = self.types_of.as_ref().map(|types_of| types_of(&searched_text(read))).unwrap_or_default();
         if types.is_empty() && read.open_conflicts().is_empty() && read.remnants.is_empty() {
             return Ok(());
         }
@@ -147,6 +148,23 @@ impl Items {
         }
         Ok(text)
     }
+}
+
+/// The text that is searched for strings: the document, then `"path":value` for each value of a conflict or a remnant.
+fn searched_text(read: &RecordRead) -> Cow<'_, [u8]> {
+    let shown: &[u8] = read.view.siblings.first().map(|shown| &shown.value[..]).unwrap_or_default();
+    let mut text = Cow::Borrowed(shown);
+    let mut append = |path: &str, value: &[u8]| {
+        let parts: [&[u8]; 4] = [b"\"", path.as_bytes(), b"\":", value];
+        text.to_mut().extend(parts.concat());
+    };
+    for conflict in read.open_conflicts() {
+        conflict.siblings.iter().for_each(|sibling| append(conflict.path.as_str(), &sibling.value));
+    }
+    for field in read.remnants.iter().flat_map(|remnant| remnant.values.fields().iter()) {
+        field.siblings().iter().for_each(|sibling| append(field.path().as_str(), &sibling.value));
+    }
+    text
 }
 
 /// Continues an open object with the members of another, and closes it.
