@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_crdt::document::ValueType;
 use polyarch_crdt::document::is_within;
 use polyarch_crdt::query::{ABSENT, Evaluation, Filter, Parser, QueryPath, Test, successor};
 use polyarch_model::KeyspaceId;
