@@ -228,3 +228,11 @@ fn an_import_overwrites_sums_and_rejects_incomplete_documents() {
     concurrently(&cluster, &[&merge], &[&merge]);
     assert_eq!(get(&cluster, "a"), document);
 }
+
+#[test]
+fn an_export_reports_the_conflicts_that_it_omits() {
+    let cluster = Cluster::start(2);
+    declare_shop(&cluster);
+    concurrently(&cluster, &[r#"put shop a {"name":"tea"}"#], &[r#"put shop a {"name":"cup"}"#]);
+    cluster.at(1, "export shop").ok().says("open conflicts in 1 document");
+}

@@ -136,7 +136,9 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
         let session = client.session();
         let view = view_of(client, keyspace).await;
         let has_documents = view.as_ref().is_ok_and(|view| view.kind == KeyspaceKind::Doc);
+        let mut in_conflict = 0;
         let mut write = |key: &[u8], record: &Record, deadline_ms| {
+            in_conflict += u64::from(has_documents && !record.conflicts().is_empty());
             let line = RecordObject::exported(key, record).with_deadlines(std::iter::repeat(deadline_ms));
             Ok(exporter.write(key, &line)?)
         };
@@ -154,6 +156,10 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
             Err(error) => return Err(error.into()),
         }
         exporter.finish()?;
+        if in_conflict > 0 {
+            let documents = counted(in_conflict, "document");
+            note(&format!("omitted the hidden values of open conflicts in {documents}; `polyarch backup` keeps them"));
+        }
         if has_documents {
             note_remnants(&session, keyspace).await;
         }
