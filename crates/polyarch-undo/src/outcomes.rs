@@ -152,12 +152,15 @@ fn plan_unit(replay: &mut Replay, unit: &[KeyName], now_ms: u64) -> (BTreeMap<Ke
 /// Why the transactions of a unit cannot be reverted completely.
 fn obstacle(replay: &Replay, unit: &[KeyName], outcomes: &BTreeMap<KeyName, KeyOutcome>) -> Option<String> {
     if let Some(dot) = replay.transactions.group(unit.first()?)?.split {
-        return Some(format!("transaction {dot} also changed a key that is not selected"));
+        return Some(format!("transaction {dot} also changed a key or field that is not selected"));
     }
     let (_, key) = unit.iter().find(|name| {
         replay.keys[*name].later.has_overwritten
             || matches!(outcomes.get(*name), Some(KeyOutcome::Kept { .. } | KeyOutcome::Unresolved(_)))
     })?;
     let key = String::from_utf8_lossy(key);
-    Some(format!("it is in a transaction whose change of `{}` cannot be reverted", key.escape_debug()))
+    Some(format!(
+        "it is in a transaction whose change of `{}` was overwritten or cannot be reverted; see --split-transactions",
+        key.escape_debug()
+    ))
 }

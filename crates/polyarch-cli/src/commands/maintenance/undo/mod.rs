@@ -225,7 +225,8 @@ impl Undo {
         if saved.len() as u64 != unresolved {
             omissions.push("some old values are older than the log, and need --from-backup".to_owned());
         }
-        let directory = self.old_values.clone().unwrap_or_else(|| format!("undo-{}", now_ms() / 1_000).into());
+        let mut names = (now_ms() / 1_000..u64::MAX).map(|second| PathBuf::from(format!("undo-{second}")));
+        let directory = self.old_values.clone().or_else(|| names.find(|name| !name.exists())).unwrap_or_default();
         let saves = !saved.is_empty() && !self.dry_run;
         if saves {
             old_values::write(&directory, &replay, &saved).await?;
