@@ -336,7 +336,7 @@ pub const GUIDES: &[AlarmGuide] = &[
             accept reads and writes.",
         action: "On the member's machine, check that the process is running and read the end of its log; `polyarch \
             start --config FILE` starts it. If it is running, check that its advertised address is reachable over UDP, \
-            and that its clock is correct, because certificates are valid only for a period. If its disk is lost, \
+            that its clock is correct, and that its certificate has not expired. If its disk is lost, \
             start it with an empty data directory and a running member in its `peers`.",
         notes: "See [A node does not start](../operations/troubleshooting.md#a-node-does-not-start), [Restore one \
             node](../operations/backup.md#restore-one-node).",

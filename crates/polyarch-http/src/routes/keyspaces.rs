@@ -225,7 +225,13 @@ async fn next_ids(call: Call) -> Reply {
     request.is_snowflake = matches!(input.scheme, Some(IdScheme::Snowflake));
     request.allows_random = input.allow_random.unwrap_or(false);
     (request.concern, request.timeout_ms) = (writes::concern(&call)?, call.timeout_ms);
-    match call.send(Request::NextIds(Box::new(request))).await? {
+    let explain = |refusal| match refusal {
+        Refusal::Unconfirmed { .. } if input.allow_random != Some(true) => {
+            Problem::from(refusal).with_hint("if the ids need not be small, send `\"allow_random\": true`")
+        }
+        _ => refusal.into(),
+    };
+    match call.send(Request::NextIds(Box::new(request))).await.map_err(explain)? {
         Response::Ids { ids, .. } => json(&Ids { ids: ids.iter().map(u64::to_string).collect() }),
         _ => Err(Problem::unexpected()),
     }

@@ -275,8 +275,8 @@ impl fmt::Display for Event {
             Self::SnapshotBegun { from } => {
                 write!(
                     f,
-                    "the write sets that this node is missing are no longer in any member's log; fetching a \
-                     snapshot from member {from}"
+                    "the write sets that this node is missing are no longer in any member's log, or do not fit \
+                     on its disk; fetching a snapshot from member {from}"
                 )
             }
             Self::SnapshotFailed { from, reason, failures } => {
@@ -330,8 +330,8 @@ impl fmt::Display for Event {
             Self::OwnStampsAhead { hlc, ahead_ms } => {
                 write!(
                     f,
-                    "this server issued timestamps up to {hlc}, {} s ahead of its clock, so its writes win against \
-                     later ones; once the clock is correct, run `polyarch node reset-timestamps SERVER_ID`",
+                    "this server issued timestamps up to {hlc}, {} s ahead of its clock, so its writes can win against \
+                     later ones; if this stays when the clock is correct, run `polyarch node reset-timestamps SERVER_ID`",
                     ahead_ms / 1_000
                 )
             }

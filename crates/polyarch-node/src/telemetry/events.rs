@@ -88,7 +88,7 @@ impl EventLog {
     pub(crate) fn log(&mut self, event: &Event) {
         let (alarm, text) = (event.is_alarm(), event.to_string());
         match alarm {
-            true => warn!(target: LOG_TARGET, "{text}"),
+            true => warn!(target: LOG_TARGET, alarm = event.name(), "{text}"),
             false => info!(target: LOG_TARGET, "{text}"),
         }
         let text = shortened(text);
