@@ -48,9 +48,22 @@ export function withSpelling(edited: unknown, document: unknown, types: Types | 
     });
 }
 
-/** Rejects a new value at `root` in which an operator has evidently joined or rounded a long decimal of `sources`. */
-export function checkArithmetic(edited: unknown, sources: unknown[], types: Types, root = ''): void {
-    const longs = new Set<string>();
+/** The declared numbers that `withNumbers` leaves as strings. */
+export function longDecimals(document: unknown, types: Types): string[] {
+    const longs: string[] = [];
+    mapLeaves(document, { path: '', field: '' }, (value, { path }) => {
+        if (isDeclared(value, path, types) && numberOf(value) === undefined) longs.push(value);
+        return value;
+    });
+    return longs;
+}
+
+/**
+ * Rejects a new value at `root` in which an operator has evidently joined or rounded a long decimal of `sources`, or
+ * joined one of `others`.
+ */
+export function checkArithmetic(edited: unknown, sources: unknown[], types: Types, root = '', others?: Set<string>) {
+    const longs = new Set(others);
     const longPaths = new Set<string>();
     const known = new Set<string>();
     for (const source of sources) {

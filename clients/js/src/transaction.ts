@@ -1,9 +1,9 @@
 import { type Data, toBase64 } from './bytes.js';
-import type { Document, Documents } from './documents.js';
+import { Document, Documents } from './documents.js';
 import type { Handle, Register } from './handle.js';
 import { fullForm, isPresent } from './items.js';
 import { copyOf, parse } from './json.js';
-import { withSpelling } from './numbers.js';
+import { checkArithmetic, longDecimals, withSpelling } from './numbers.js';
 import { checkSurplus } from './options.js';
 import type { Transport } from './transport.js';
 import type { BatchInput, ConditionInput, EditInput, ListedKey } from './wire.js';
@@ -14,6 +14,8 @@ export class Transaction {
     readonly #reads = new Map<string, Promise<ListedKey>>();
     readonly #conditions = new Map<string, ConditionInput>();
     readonly #edits = new Map<string, EditInput>();
+    readonly #documents = new Map<string, Document<unknown>>();
+    readonly #longDecimals = new Set<string>();
     #hasEnded = false;
 
     /** @internal */
@@ -27,18 +29,23 @@ export class Transaction {
         if (edit) {
             const siblings = edit.delete ? [] : [{ ...edit, gtid: '', hlc: '', server_id: 0 }];
             const types = (await this.#reads.get(id))?.types;
-            return handle.decode({ ...handle.place(key), siblings, conflicts: {}, types });
+            return this.#record(id, handle.decode({ ...handle.place(key), siblings, conflicts: {}, types }));
         }
         const read = this.#reads.get(id) ?? handle.read(key).then(fullForm);
         this.#reads.set(id, read);
         const item = await read;
         this.#require(handle, key, isPresent(item), item.context);
-        return handle.decode(item);
+        return this.#record(id, handle.decode(item));
     }
 
     put<T>(handle: Register<T, unknown>, key: Data, value: T): void {
         checkSurplus(arguments[3]);
-        this.#edits.set(this.#idOf(handle, key), handle.putting(key, value));
+        const id = this.#idOf(handle, key);
+        if (this.#longDecimals.size > 0 && handle instanceof Documents) {
+            const { text, types = [] } = this.#documents.get(id) ?? {};
+            checkArithmetic(copyOf(value), text ? [parse(text)] : [], types, '', this.#longDecimals);
+        }
+        this.#edits.set(id, handle.putting(key, value));
     }
 
     /** Puts a document, on the condition that it is unchanged since its read. */
@@ -57,6 +64,15 @@ export class Transaction {
     end(): BatchInput {
         this.#hasEnded = true;
         return { edits: [...this.#edits.values()], conditions: [...this.#conditions.values()] };
+    }
+
+    /** Keeps what `put` needs to check the program's arithmetic. */
+    #record<R>(id: string, read: R): R {
+        if (read instanceof Document) {
+            this.#documents.set(id, read);
+            if (read.types) longDecimals(read.value, read.types).forEach((long) => this.#longDecimals.add(long));
+        }
+        return read;
     }
 
     #require(handle: Handle<unknown>, key: Data, exists: boolean, context?: string | null): void {

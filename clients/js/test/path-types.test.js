@@ -150,6 +150,25 @@ describe('types of paths', () => {
         }
     });
 
+    it('reject a put that joins or rounds a long decimal that its transaction has read', async () => {
+        const db = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
+        await db.createKeyspace('bank', 'doc', { certified: true });
+        await db.setType('bank', 'v', 'number');
+        const bank = db.documents('bank');
+        await bank.put('from', { v: third });
+        const put = (key, compute) => db.transaction(async (tx) => {
+            const { value } = await tx.get(bank, 'from');
+            value.v = compute(value.v);
+            tx.put(bank, key, value);
+        });
+        for (const [key, compute] of [['from', (v) => v + 5], ['from', (v) => v - 5], ['to', (v) => 5 + v]]) {
+            await assert.rejects(put(key, compute), /more digits than a number/);
+        }
+        await put('to', () => 1 / 3);
+        await put('to', (v) => v);
+        assert.deepEqual((await bank.get('to')).value, { v: third });
+    });
+
     it('leave a cursor valid for the same conditions in another order', async () => {
         const pairs = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS }).documents('doc');
         for (const b of [1, 2]) await pairs.put(`pair/${b}`, { a: 1, b });
