@@ -1,8 +1,10 @@
 """Types of paths, with SQLite as the oracle of imported files."""
 
 import contextlib
+import copy
 import json
 import os
+import pickle
 import random
 import sqlite3
 import uuid
@@ -155,3 +157,53 @@ def test_random_edits_at_three_sites_leave_no_wrong_type_and_a_late_declaration_
         objects = [read.value, read.value.get("w", {}), *read.value.get("l", []), *read.value.get("a", [])]
         assert {type(one.get("n")) for one in objects} <= {int, type(None)}, read
         assert {type(one) for one in [read.value.get("t"), *read.value.get("s", [])]} <= {str, type(None)}, read
+
+
+@pytest.fixture
+def prices(admin, name):
+    for path in ("/p", "/rows/*/p"):
+        admin.set_type(name, path, "number")
+    prices = admin.documents(name)
+    prices.put("a", {"p": "100", "rows": [{"p": "1.50"}], "zip": "01"})
+    return prices
+
+
+@pytest.mark.parametrize("compute", [lambda d: d["p"] * 2, lambda d: 2 * d["p"], lambda d: d["p"] + d["rows"][0]["p"]])
+def test_operators_do_not_repeat_or_join_a_number_in_a_string(prices, compute):
+    with pytest.raises(TypeError, match="Decimal"), prices.edit("a") as draft:
+        draft["p"] = compute(draft)
+    read = prices.get("a")
+    [(_, partial)] = prices.find({}, fields=["p", "rows"])
+    for one in (partial, copy.deepcopy(read), pickle.loads(pickle.dumps(read)), prices.restore(read.to_json())):
+        assert one.value["p"] == "100"
+        with pytest.raises(TypeError, match="Decimal"):
+            compute(one.value)
+
+
+def test_a_number_in_a_string_remains_a_string(prices):
+    with prices.edit("a") as draft:
+        assert ("$" + draft["p"], draft["p"] + " EUR", json.dumps(draft["p"])) == ("$100", "100 EUR", '"100"')
+        assert str(draft["p"]) * 2 == "100100"
+        draft["p"] = str(Decimal(draft["p"]) * 2)
+        draft["zip"] *= 2
+    assert prices.get("a").json == {"p": "200", "rows": [{"p": "1.50"}], "zip": "0101"}
+
+
+def test_a_resolver_does_not_join_numbers_in_strings(prices):
+    for read, price in [(prices.get("a"), "1"), (prices.get("a"), "2")]:
+        read.value["p"] = price
+        prices.save(read)
+    with pytest.raises(TypeError, match="Decimal"):
+        prices.resolve("a", {"/p": lambda both: both[0].value + both[1].value})
+
+
+def test_a_transaction_does_not_repeat_a_number_in_a_string(admin):
+    name = f"typed-{uuid.uuid4().hex}"
+    admin.create_keyspace(name, "doc", certified=True)
+    admin.set_type(name, "p", "number")
+    bank = admin.documents(name)
+    admin.transaction(lambda tx: tx.put(bank, "a", tx.get(bank, "a").value or {"p": "100"}))
+    with pytest.raises(TypeError, match="Decimal"):
+        admin.transaction(lambda tx: tx.put(bank, "a", {"p": tx.get(bank, "a").value["p"] * 2}))
+    admin.transaction(lambda tx: tx.put(bank, "a", {"p": int(tx.get(bank, "a").value["p"]) * 2}))
+    assert bank.get("a").value == {"p": 200}

@@ -6,7 +6,7 @@ from typing import Any, Generic, overload
 
 from ._core import wire
 from ._core.amounts import Number
-from ._core.calls import Form, Scope
+from ._core.calls import Scope
 from ._core.codec import T
 from ._core.effects import Steps
 from ._core.fields import ABSENT, dump
@@ -136,9 +136,13 @@ class Transaction(Changes[F]):
         self._place(handle, key)
         name = (handle.keyspace, wire.key_bytes(key))
         if name not in self._reads:
+            read = yield from wire.read(self._scope, handle.keyspace, key, handle._form)
+            # Only a lean read has types. Handles of other kinds share it, and need the full form.
+            if "siblings" not in read:
+                read["siblings"] = [{"value": dump(read["document"])}] if "document" in read else []
+                read.setdefault("conflicts", {})
             # Of concurrent reads of one key, all must return the version that the commit checks.
-            # Handles of different kinds share the read, so it has the full form.
-            self._reads.setdefault(name, (yield from wire.read(self._scope, handle.keyspace, key, Form.FULL)))
+            self._reads.setdefault(name, read)
         item = dict(self._reads[name])
         if edit := self._edits.get(name):
             item.pop("document", None)

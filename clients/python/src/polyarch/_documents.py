@@ -22,6 +22,7 @@ from ._core.elements import differs_at, is_in_array, with_wildcards
 from ._core.fields import ABSENT, difference, dump, enters_array, field_edit, is_within, overlaps
 from ._core.missing import missing_members
 from ._core.models import first_difference
+from ._core.numbers import Types, with_numeric_strings
 from ._core.paths import path_of
 from ._core.queues import Turn
 from ._core.rebase import Element, Rebase, elements_of
@@ -89,6 +90,7 @@ class Document(Generic[T]):
     _is_of_view: bool = field(default=False, compare=False, repr=False)
     # Whether an edit has resolved conflicts before this read, and still has to wait for their write concern.
     _follows_resolution: bool = field(default=False, compare=False, repr=False)
+    _types: Types = field(default=(), compare=False, repr=False)
     remnants: tuple[Remnant, ...] = field(default=(), kw_only=True)
     """The incomplete parts that `value` omits. An absent key can have one. Scans and live views do not have them."""
 
@@ -107,6 +109,8 @@ class Document(Generic[T]):
         item = wire.member("key", wire.key_bytes(self.key)) | {"context": self._context, "conflicts": conflicts}
         if self._stored is not ABSENT:
             item["document"] = self._stored
+        if self._types:
+            item["types"] = self._types
         if self.remnants:
             item["remnants"] = list(map(asdict, self.remnants))
         return wire.to_stored(self._keyspace, {"item": item, "read_id": self._identity()})
@@ -489,7 +493,9 @@ class Documents(Queries[F, T, Document[T]]):
         if not document.exists:
             return document
         document.value = self._parse_stored(document)
-        if self._codec.model is not None and document._context is not None:
+        if self._codec.model is None:
+            document.value = with_numeric_strings(document.value, document._types)
+        elif document._context is not None:
             document._before = self._codec.to_json(document.value)
             if document._stored != document._before:
                 document._elements = tuple(elements_of(document._stored, document._before, document.value))
@@ -522,22 +528,21 @@ class Documents(Queries[F, T, Document[T]]):
 
     def _decode_partial(self, item: Json) -> Document[T]:
         document = self._undecoded(item, Document)
-        document.value = copy.deepcopy(document._stored)
+        document.value = with_numeric_strings(copy.deepcopy(document._stored), document._types)
         return document
 
     def _undecoded(self, item: Json, kind: type[Document[T]]) -> Document[T]:
         if "siblings" in item and "conflicts" not in item:
             raise Rejected(f"{self.keyspace!r} is not a keyspace of kind `doc`", "wrong-kind")
-        conflicts = candidates_of(item.get("conflicts", {}))
-        remnants = tuple(
-            Remnant(one["path"], one["missing"], one["value"], candidates_of(one["fields"]))
-            for one in item.get("remnants", ())
-        )
+        types = item.get("types", ())
+        conflicts = candidates_of(item.get("conflicts", {}), types)
+        remnants = tuple(remnant_of(one, types) for one in item.get("remnants", ()))
         stored = item.get("document", ABSENT)
         exists = stored is not ABSENT
         key = wire.key_of(item)
         context = item.get("context")
         document = kind(key, None, exists, conflicts, self.keyspace, context, stored, ABSENT, remnants=remnants)
+        document._types = types
         document._server_id = self._scope.nodes.last_server_id
         return document
 
@@ -559,9 +564,17 @@ def resolver_of(path: str, resolvers: Resolvers) -> Callable[[list[Candidate]], 
     return resolvers.get(path) or resolvers.get(with_wildcards(path))
 
 
-def candidates_of(fields: Json) -> dict[str, list[Candidate]]:
+def remnant_of(remnant: Json, types: Types) -> Remnant:
+    value = with_numeric_strings(remnant["value"], types, remnant["path"])
+    return Remnant(remnant["path"], remnant["missing"], value, candidates_of(remnant["fields"], types))
+
+
+def candidates_of(fields: Json, types: Types) -> dict[str, list[Candidate]]:
     return {
-        path: [Candidate(one["value"], one["server_id"], one["gtid"], one["hlc"]) for one in candidates]
+        path: [
+            Candidate(with_numeric_strings(one["value"], types, path), one["server_id"], one["gtid"], one["hlc"])
+            for one in candidates
+        ]
         for path, candidates in fields.items()
     }
 
