@@ -225,7 +225,9 @@ fn a_reset_reaches_an_empty_disk_and_survives_the_merge_of_a_snapshot() {
     cluster.nodes[SHOP].now.wall_ms += YEAR_MS;
     cluster.nodes[SHOP].put("l/price", "ahead").unwrap();
     correct(&mut cluster);
-    cluster.live_ms(2_000);
+    assert!(cluster.nodes[SHOP].command(RESET).unwrap_err().to_string().contains("--force"));
+    // No heartbeat has shown the wrong clock, so only the periodic probe confirms the correct one.
+    cluster.live_ms(32_000);
     let before = cluster.nodes[SHOP].replica.frontier().clone();
     let reset = cluster.nodes[SHOP].command(RESET).unwrap().hlc;
     let after = cluster.nodes[SHOP].replica.frontier().clone();
