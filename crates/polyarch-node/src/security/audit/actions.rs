@@ -112,7 +112,7 @@ fn of_command(command: &Command) -> Option<Action> {
         Command::SetSizeLimit { keyspace, bytes } => {
             action!("keyspace-limit", "{keyspace:?} bytes {}", or(bytes.as_ref(), "unlimited"))
         }
-        Command::ResetTimestamps { force } => action!("node-reset-timestamps", "force={force}"),
+        Command::ResetTimestamps { force } => action!("member-reset-timestamps", "force={force}"),
         Command::SkipIds { keyspace, count } => action!("keyspace-skip-ids", "{keyspace:?} {count}"),
 
         Command::DefineRule { rule, .. } => action!("rule-define", "{rule:?}"),

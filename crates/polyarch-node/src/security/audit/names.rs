@@ -26,6 +26,7 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "member-drain",
     "member-rejoin",
     "member-remove",
+    "member-reset-timestamps",
     "member-voters",
     "placement-create",
     "placement-erase",
