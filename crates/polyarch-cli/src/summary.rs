@@ -133,8 +133,13 @@ pub(crate) mod tests {
                 clock_offset_ms: None,
             }
         };
-        let feed =
-            |id: u32| FeedView { origin: Origin::new(id, 1), from: None, behind: 0, behind_ms: 0, paused: false };
+        let feed = |id: u32| FeedView {
+            origin: Origin::new(id, 1),
+            from: Some(if me == 1 { id } else { 1 }),
+            behind: 0,
+            behind_ms: 0,
+            paused: false,
+        };
         StatusView {
             cluster_id: String::new(),
             server_id: me,
