@@ -1,7 +1,8 @@
 //! Batches over a group of keys whose numbers sum to zero. They must be atomic on every node at all times.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
 use polyarch_client::{Client, Dot, Hlc, Origin, Record};
 
@@ -12,6 +13,8 @@ use crate::support::writers::Rng;
 
 const GROUPS: u64 = 5;
 const KEYS: u64 = 3;
+/// Half of the lead up to which a node follows the timestamps that it receives.
+const SKEW_MS_MAX: u64 = 500;
 
 /// The value that determines the winner in an `lww` keyspace.
 pub(crate) type Stamp = (Hlc, Origin);
@@ -50,7 +53,7 @@ impl Batches {
     pub(crate) async fn step(&mut self, tally: &Tally) {
         self.count += 1;
         let (group, is_lww) = (self.rng.below(GROUPS), self.rng.below(2) == 0);
-        let id = format!("{}#{}", self.name, self.count);
+        let id = format!("{}#{}@{}", self.name, self.count, UNIX_EPOCH.elapsed().unwrap().as_millis());
         let keyspace = if is_lww { "sums" } else { "pairs" };
         // After a delete, the next winner may have an older timestamp, so nothing is deleted in the `lww` keyspace.
         let deletes = !is_lww && self.rng.below(5) == 0;
@@ -99,10 +102,12 @@ impl SumReader {
             let Ok(record) = self.at.anywhere().get("sums", key(group, at)).await else { return };
             tally.read();
             let stamp = record.as_ref().and_then(stamp);
-            if stamp < seen {
+            let first = record.as_ref().and_then(|record| record.siblings().first());
+            let skew = first.map_or(Ordering::Equal, |one| skew_of(&String::from_utf8_lossy(&one.value), one.hlc));
+            if stamp < seen && skew.is_ge() {
                 tally.violation(format!("a session that saw {seen:?} of group {group} is shown {record:?}"));
             }
-            seen = stamp;
+            seen = if skew.is_gt() { seen } else { stamp };
         }
     }
 }
@@ -111,13 +116,20 @@ fn stamp(record: &Record) -> Option<Stamp> {
     record.siblings().first().map(|sibling| (sibling.hlc, sibling.dot.origin))
 }
 
+/// Compares the timestamp of a batch with the time at which it was sent. A write has a lower timestamp than the value
+/// that it replaces only if its own is behind, or the other is ahead.
+fn skew_of(value: &str, hlc: Hlc) -> Ordering {
+    let sent_ms: u64 = value.split(['@', ' ']).nth(1).unwrap().parse().unwrap();
+    if hlc.millis().abs_diff(sent_ms) <= SKEW_MS_MAX { Ordering::Equal } else { hlc.millis().cmp(&sent_ms) }
+}
+
 fn key(group: u64, at: u64) -> String {
     format!("group-{group}.{at}")
 }
 
-/// The winners of the last check. Each stays until a write with a greater timestamp replaces it.
+/// The winners of the last check. Each has its timestamp and its [skew](skew_of).
 #[derive(Default)]
-pub(crate) struct Winners(BTreeMap<u64, Stamp>);
+pub(crate) struct Winners(BTreeMap<u64, (Stamp, Ordering)>);
 
 impl Winners {
     /// Describes each violation in the contents that all nodes agree on.
@@ -132,8 +144,9 @@ impl Winners {
         for group in 0..GROUPS {
             let of_group = |sent: &&Sent| sent.group == group && sent.gtid.is_none_or(|gtid| !lost.contains(&gtid));
             let acked = writers.iter().flat_map(|writer| &writer.acked).filter(of_group);
-            let stamps = acked.filter_map(|sent| sent.stamp).chain(self.0.get(&group).copied());
-            let greatest = stamps.max();
+            let stamps = acked.filter_map(|sent| Some((sent.stamp?, skew_of(&sent.id, sent.stamp?.0))));
+            let stamps: Vec<_> = stamps.chain(self.0.get(&group).copied()).collect();
+            let greatest = stamps.iter().map(|(stamp, _)| *stamp).max();
             let shown = sums.get(&key(group, 0)).and_then(|siblings| siblings.iter().next());
             let Some((gtid, sibling)) = shown else {
                 violations.extend(greatest.map(|stamp| format!("group {group} shows nothing after {stamp:?}")));
@@ -142,10 +155,13 @@ impl Winners {
             let winner = (sibling.hlc, gtid.origin);
             let mut unknown = writers.iter().flat_map(|writer| &writer.unknown).filter(of_group);
             let is_unknown = unknown.any(|sent| sibling.value.split(' ').next() == Some(sent.id.as_str()));
-            if Some(winner) < greatest || (Some(winner) > greatest && !is_unknown) {
+            let skew = skew_of(&sibling.value, sibling.hlc);
+            let was_behind = skew.is_lt() || stamps.iter().any(|(_, skew)| skew.is_lt());
+            let is_outdated = !was_behind && stamps.iter().any(|(stamp, skew)| winner < *stamp && skew.is_eq());
+            if is_outdated || (Some(winner) > greatest && !is_unknown) {
                 violations.push(format!("group {group} shows {sibling:?} of {gtid} after {greatest:?}"));
             }
-            self.0.insert(group, winner);
+            self.0.insert(group, (winner, skew));
         }
         for writer in writers {
             writer.acked.clear();
