@@ -50,7 +50,8 @@ fn sums_and_the_order_of_a_list_do_not_depend_on_clocks() {
         eventually("the step of the clock", EQUAL_MAX, || {
             cluster.at(2, r#"put d probe {"name":1} --ttl 100h --write-concern all"#).ok();
             let ttl_ms = cluster.at(1, "ttl d probe --json").ok().json()["ttl_ms"].as_i64()?;
-            ((ttl_ms / 1_000 - 360_000 - seconds).abs() < 100).then_some(())
+            // A node whose clock has fallen back uses the time of its peer.
+            ((ttl_ms / 1_000 - 360_000 - seconds.max(0)).abs() < 100).then_some(())
         });
         for server_id in [2, 1] {
             items.push(format!(r#"{{"id":{}}}"#, 9 - items.len()));

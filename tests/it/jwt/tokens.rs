@@ -145,12 +145,14 @@ fn a_wrong_clock_changes_which_tokens_are_valid_but_not_their_grants() {
     sites.cluster.node(1).stop();
     sites.cluster.node(1).serve();
     let current = token(json!({"nbf": now()}));
+    let old = token(json!({"nbf": now() - 900.0, "exp": now() - 600.0}));
     let lasting = holder(&sites, json!({"exp": now() + 864_000.0}));
     lasting.put("/keyspaces/doc/keys/red%2F1", "{}").ok();
     sites.admin(1).put("/keyspaces/doc/keys/blue%2F1", "{}").ok();
-    for (offset, expected) in [(0, "accepted"), (7_200, "expired"), (-7_200, "not-yet-valid"), (0, "accepted")] {
+    for (offset, expected) in [(0, "accepted"), (7_200, "expired"), (-7_200, "accepted"), (0, "accepted")] {
         clock.set_ahead(offset);
         eventually(expected, EQUAL_MAX, || (verdict(&sites, &current) == expected).then_some(()));
+        eventually("an old token's expiry", EQUAL_MAX, || (verdict(&sites, &old) == "expired").then_some(()));
         lasting.get("/keyspaces/doc/keys/red%2F1").ok();
         lasting.get("/keyspaces/doc/keys/blue%2F1").fails(403, "forbidden");
     }

@@ -31,8 +31,11 @@ fn gtids_select_the_writes_of_a_wrong_clock_and_a_period_reports_that_it_may_not
         |server_id, key| gtid_of(cluster.at(server_id, &format!("put k {key} bad --write-concern all --json")));
     let get = |key| cluster.at(1, &format!("get k {key}")).ok().text();
 
-    // The timestamps of a slow clock follow those that its node receives.
-    set_ahead(&cluster, &clock, -300);
+    // A node whose clock has fallen back uses the time of its peer.
+    clock.set_ahead(-300);
+    eventually("the alarm", EQUAL_MAX, || {
+        cluster.at(2, "alarms").text().contains("so the node uses the time").then_some(())
+    });
     let behind = mistake(2, "behind");
     assert!(undo(&cluster, &behind, 0).is_empty());
     assert_eq!(get("behind"), "old");
