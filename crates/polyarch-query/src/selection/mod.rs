@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::document::ValueType;
 use polyarch_crdt::document::is_within;
 use polyarch_crdt::query::{ABSENT, Evaluation, Filter, Parser, QueryPath, Test, successor};
 use polyarch_model::KeyspaceId;
@@ -172,14 +171,8 @@ impl Selection {
         let paths = self.order.paths.iter().chain(&self.by).chain(declared);
         let types: String =
             paths.filter_map(|path| Some(format!("{}={}", path.as_str(), path.value_type()?))).collect();
-        // Release 0.7 reads a date as an instant and has another order of text, so it must not continue such queries.
-        let orders_text =
-            self.order.paths.iter().chain(&self.by).any(|path| path.value_type() == Some(ValueType::Text));
-        if orders_text || self.filter.has_test(&|_, test| matches!(test, Test::During(_))) {
-            types + "\0"
-        } else {
-            types
-        }
+        // Release 0.7 reads a date as an instant, so it must not continue such totals.
+        if self.filter.has_test(&|_, test| matches!(test, Test::During(_))) { types + "\0" } else { types }
     }
 
     fn is_declared(&self, path: &QueryPath) -> bool {
