@@ -74,9 +74,11 @@ fn the_stalled_hub_of_a_star_relays_between_the_voters() {
         eventually("the star", WITHIN, || is_star().then_some(()));
     }
     let leader = cluster.wait_for_voters(&VOTERS);
-    let before = (cluster.term(leader), lost_links(&cluster));
+    // After 8 s the spokes also link around the hub, and close the links that they do not need for that.
+    let lost_at_hub = || lost_links(&cluster)[3];
+    let before = (cluster.term(leader), lost_at_hub());
     count_during(&cluster, stall(&cluster, 4, 1), &[0]);
-    assert_eq!((cluster.term(leader), lost_links(&cluster)), before);
+    assert_eq!((cluster.term(leader), lost_at_hub()), before);
 }
 
 #[test]
