@@ -6,6 +6,7 @@ import { json } from './codecs.js';
 import { awaitConcern, withConcern } from './concern.js';
 import { pathOf, type Filter, type Where } from './conditions.js';
 import type { View } from './copy.js';
+import { typesOfDefault } from './defaults.js';
 import { difference, entersArray, isEqual, isWithin, overlaps } from './difference.js';
 import { differsAt, isInArray, withWildcards } from './elements.js';
 import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError, WrongKind } from './errors.js';
@@ -91,6 +92,7 @@ interface Origin {
     isOfView?: boolean;
     /** The JSON from which an absent key has started. */
     default?: string;
+    defaultTypes?: Types;
     /** Whether an edit has resolved conflicts before the read, and still has to wait for their write concern. */
     followsResolution?: boolean;
 }
@@ -240,9 +242,10 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             const { ttl, resolve } = checkOptions(options, OPTIONS.edit);
             const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
             const initial = document.text ?? stringify(options.default ?? {});
-            const draft = withNumbers(parse(initial, true), document.types) as T;
-            if (!document.exists && initial !== '{}') document.origin.default = initial;
-            checkEditedInPlace(await hold.callBack(() => change(draft)), draft, initial, document.types);
+            if (!document.exists && initial !== '{}') await this.#startFrom(document, initial);
+            const types = document.origin.defaultTypes ?? document.types;
+            const draft = withNumbers(parse(initial, true), types) as T;
+            checkEditedInPlace(await hold.callBack(() => change(draft)), draft, initial, types);
             const staysAbsent = !document.exists && initial === '{}' && stringify(draft) === '{}';
             if (!staysAbsent) await this.#save(hold.write, document, draft, { ttl });
         });
@@ -257,8 +260,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             if (typeof change !== 'function') throw new TypeError('`update` takes a function; `patch` takes fields');
             const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
             if (!document.exists && options.default !== undefined) {
-                document.origin.default = stringify(options.default);
-                document.value = parse(document.origin.default) as T;
+                const initial = stringify(options.default);
+                await this.#startFrom(document, initial);
+                document.value = withNumbers(parse(initial), document.origin.defaultTypes) as T;
             }
             const value = await hold.callBack(() => change(document.value as T));
             await this.#save(hold.write, document, value, { ttl });
@@ -396,7 +400,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         // A second difference from the same read would add to a sum again, and omit a field that was changed back.
         if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
         const before = text === undefined ? undefined : parse(text);
-        const after = withSpelling(copyOf(value), before, document.types);
+        const start = origin.default === undefined ? before : parse(origin.default);
+        const after = withSpelling(copyOf(value), start, origin.defaultTypes ?? document.types);
         const fields = difference(before, after);
         checkConflicts(key, conflicts, before, after);
         // A save without changes can follow one with changes, which only a node knows.
@@ -413,6 +418,11 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         if (document.keyspace !== this.keyspace) throw new TypeError('the document was not read from this keyspace');
         checkWritable(document);
         return document;
+    }
+
+    async #startFrom({ origin }: Document<T>, initial: string): Promise<void> {
+        origin.default = initial;
+        origin.defaultTypes = await typesOfDefault(this.transport, this.keyspace, initial);
     }
 
     async #save(write: Hold['write'], document: Document<T>, value = document.value, options?: WriteOptions) {

@@ -48,6 +48,11 @@ export function withSpelling(edited: unknown, document: unknown, types: Types | 
     });
 }
 
+export function hasDecimalString(value: unknown): boolean {
+    if (Array.isArray(value) || isObject(value)) return Object.values(value).some(hasDecimalString);
+    return isDecimal(value);
+}
+
 /** The declared numbers that `withNumbers` leaves as strings. */
 export function longDecimals(document: unknown, types: Types): string[] {
     const longs: string[] = [];
@@ -106,8 +111,11 @@ function isRounded(value: unknown): boolean {
 }
 
 function isDeclared(value: unknown, path: string, types: Types): value is string {
-    if (typeof value !== 'string' || value.length > DECIMAL_LENGTH_MAX || !DECIMAL.test(value.trim())) return false;
-    return isNumeric(typeAt(path, types));
+    return isDecimal(value) && isNumeric(typeAt(path, types));
+}
+
+function isDecimal(value: unknown): value is string {
+    return typeof value === 'string' && value.length <= DECIMAL_LENGTH_MAX && DECIMAL.test(value.trim());
 }
 
 function typeAt(path: string, types: Types): string | undefined {

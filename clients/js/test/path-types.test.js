@@ -169,6 +169,21 @@ describe('types of paths', () => {
         assert.deepEqual((await bank.get('to')).value, { v: third });
     });
 
+    it('convert the declared numbers of a default, and keep its other strings', async () => {
+        const db = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
+        await db.createKeyspace('tills', 'doc');
+        for (const field of ['cash', 'float']) await db.setType('tills', field, 'number');
+        await db.addRule('tills', '/sold', '@sum');
+        const tills = db.documents('tills');
+        const sell = (till) => Object.assign(till, { cash: till.cash + 5, sold: till.sold + 1, code: till.code + 7 });
+        for (const way of ['edit', 'update']) {
+            await tills[way](way, sell, { default: { cash: '100', sold: '10', code: '01', float: '2.50' } });
+            const { value, text } = await tills.get(way);
+            assert.deepEqual(value, { cash: 105, sold: 11, code: '017', float: 2.5 });
+            assert.match(text, /"2.50"/);
+        }
+    });
+
     it('leave a cursor valid for the same conditions in another order', async () => {
         const pairs = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS }).documents('doc');
         for (const b of [1, 2]) await pairs.put(`pair/${b}`, { a: 1, b });
