@@ -228,12 +228,13 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "field-rules-lost",
-        meaning: "The merge rules of a keyspace were set concurrently on two nodes. All nodes use the same winning \
-            rules.",
+        meaning: "Two nodes concurrently gave one pattern different types, forms or merge rules. All nodes use \
+            the later one, and the alarm names the other. A type also loses against a form that contradicts it.",
         risk: "No stored data. Documents may be merged differently than intended.",
-        action: "Check the rules with `polyarch merge list KEYSPACE`. Setting them with `polyarch merge set`, even \
-            unchanged, clears the alarm.",
-        notes: "",
+        action: "Check `polyarch merge list KEYSPACE`. Repeating the intended `polyarch merge add` clears the \
+            alarm, and so does `polyarch merge set`, even unchanged.",
+        notes: "Until the upgrade to 0.8 is finished, any two concurrent changes of a keyspace's list raise it, \
+            and only the later list applies.",
     },
     AlarmGuide {
         name: "fork",

@@ -40,6 +40,17 @@ impl Form {
     }
 }
 
+impl std::fmt::Display for Form {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Whole => f.write_str("@whole"),
+            Self::Sum => f.write_str("@sum"),
+            Self::Array(ArrayForm::Set) => f.write_str("@set"),
+            Self::Array(ArrayForm::List(id)) => write!(f, "@list:{id}"),
+        }
+    }
+}
+
 impl std::str::FromStr for Form {
     type Err = FormError;
 

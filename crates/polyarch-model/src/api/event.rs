@@ -154,6 +154,13 @@ pub enum Event {
         /// The keyspace.
         keyspace: String,
     },
+    /// Alarm: a type, a form or a merge rule was changed on two nodes concurrently, and one change lost.
+    DeclarationLost {
+        /// The keyspace.
+        keyspace: String,
+        /// Both changes.
+        change: Box<crate::catalog::LostChange>,
+    },
     /// Alarm: a stored or custom merge rule failed.
     RuleFailed {
         /// The rule.
@@ -636,7 +643,7 @@ impl Event {
             Self::TopologyChanged { .. } => "topology-changed",
             Self::TopologyLost { .. } => "topology-lost",
             Self::RuleNotApplied { .. } => "rule-not-applied",
-            Self::FieldRulesLost { .. } => "field-rules-lost",
+            Self::FieldRulesLost { .. } | Self::DeclarationLost { .. } => "field-rules-lost",
             Self::RuleDefinitionLost { .. } => "rule-definition-lost",
             Self::RuleFailed { .. } => "rule-failed",
             Self::RuleApplied { .. } => "rule-applied",

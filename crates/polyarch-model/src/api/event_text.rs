@@ -239,6 +239,14 @@ impl fmt::Display for Event {
                      {dot} lost. Set the intended rules again"
                 )
             }
+            Self::DeclarationLost { keyspace, change } => {
+                write!(
+                    f,
+                    "keyspace {keyspace} was changed twice concurrently: {} applies, and {} by {} lost. Repeat the \
+                     intended change",
+                    change.kept, change.lost, change.dot
+                )
+            }
             Self::RuleDefinitionLost { dot, rule } => {
                 write!(
                     f,

@@ -155,6 +155,8 @@ pub enum Feature {
     TypedRules,
     /// Imports of values that contradict a declaration. An older member would forward them for any role.
     RestoredValues,
+    /// The records of single declarations and of models, which an older member would ignore.
+    MergedSchemas,
 }
 
 impl Feature {
@@ -216,6 +218,7 @@ impl Feature {
             Self::SavedReads => (Level::V7, "the identity of a read"),
             Self::ClockReset => (Level::V8, "resetting timestamps"),
             Self::TypedRules => (Level::V8, "merging by the type of a field"),
+            Self::MergedSchemas => (Level::V8, "adding declarations with `ensure`"),
             Self::RestoredValues => (Level::V8, "importing a value that does not fit its declaration"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),

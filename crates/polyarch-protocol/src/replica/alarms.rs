@@ -72,14 +72,10 @@ impl<S: Storage> Replica<S> {
         let topologies = catalog.topology_losers().iter();
         let topologies =
             topologies.map(|(dot, topology)| Event::TopologyLost { dot: *dot, topology: topology.clone() });
-        let field_rules = catalog.field_rules_losers().iter();
-        let field_rules =
-            field_rules.map(|(dot, keyspace)| super::write::catalog::rules::lost(catalog, *dot, *keyspace));
         let not_applied = catalog.rules_in_use().into_iter().filter_map(|rule| {
             let members = catalog.members_without(rule);
             (!members.is_empty()).then(|| Event::RuleNotApplied { rule: rule.to_owned(), members })
         });
-        let definitions = super::write::catalog::stored_rules::lost_definition_alarms(catalog);
-        topologies.chain(field_rules).chain(definitions).chain(not_applied).collect()
+        topologies.chain(super::write::catalog::rules::lost_alarms(catalog)).chain(not_applied).collect()
     }
 }

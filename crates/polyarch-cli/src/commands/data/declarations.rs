@@ -1,7 +1,8 @@
 //! The declared forms and the required members of a keyspace, as commands read and use them.
 
-use polyarch_client::{Client, Error, FieldPath, FieldRule, Refusal};
+use polyarch_client::{Client, Error, FieldPath, Refusal};
 use polyarch_crdt::document::{Declarations, DocumentError, elements};
+use polyarch_protocol::catalog::FieldSettings;
 
 use crate::permission::is_forbidden;
 
@@ -16,11 +17,8 @@ pub(crate) fn if_available<T: Default>(result: Result<T, Error>) -> Result<T, Er
 
 /// The declarations of a document keyspace.
 pub(crate) async fn declarations_of(client: &Client, keyspace: &str) -> Result<Declarations, Error> {
-    let rules = if_available(client.field_rules(keyspace).await.map(|view| view.rules.rules))?;
-    let form = |rule: &FieldRule| Some((rule.pattern.parse().ok()?, rule.rule.parse().ok()?));
-    let mut declarations = Declarations::default();
-    declarations.forms = rules.iter().filter_map(form).collect();
-    declarations.types = polyarch_client::FieldRules { rules }.types().collect();
+    let rules = if_available(client.field_rules(keyspace).await.map(|view| view.rules))?;
+    let mut declarations = FieldSettings::from(rules).declarations();
     declarations.required = if_available(client.required(keyspace).await)?.into_iter().collect();
     Ok(declarations)
 }

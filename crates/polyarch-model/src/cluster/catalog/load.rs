@@ -6,8 +6,8 @@ use polyarch_crdt::merge::{check_name, is_built_in};
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
 
 use super::{
-    Catalog, KeyspaceDefinition, Member, RESTORE_KEY, StoredRule, SystemRecord, cluster_key_key, is_keyspace_name,
-    member_key, member_rules_key, stored_level, topology_key,
+    Catalog, KeyspaceDefinition, Member, RESTORE_KEY, StoredRule, SystemRecord, cluster_key_key, field_changes,
+    is_keyspace_name, member_key, member_rules_key, stored_level, topology_key,
 };
 use crate::cluster::bases::BasesReader;
 use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
@@ -124,15 +124,20 @@ impl Catalog {
                 Ok(SystemRecord::FieldRules(rules)) => match named_by(key, "field-rules/") {
                     Some(id) if catalog.schema.dropped.contains_key(&id) => {}
                     Some(id) => {
-                        let lost = siblings.iter().filter(|sibling| sibling.value != winner.value);
-                        catalog.field_rules_losers.extend(lost.map(|sibling| (sibling.dot, id)));
-                        catalog.declarations.entry(id).or_default().forms = rules.forms();
-                        catalog.declarations.entry(id).or_default().types = rules.types().collect();
-                        catalog.has_types |= rules.types().next().is_some();
+                        catalog.fields.entry(id).or_default().read_lists(rules.clone().into(), siblings);
                         catalog.field_rules.insert(id, (winner.dot, rules));
                     }
                     None => catalog.unreadable.push(key.key_bytes()),
                 },
+                // `field-rules/` sorts before it.
+                Ok(SystemRecord::FieldChange(change))
+                    if let Some(id) = keyspace_before_hash(key, field_changes::KEY_PREFIX)
+                        && key.key() == change.key(id) =>
+                {
+                    if let Some(fields) = catalog.fields.get_mut(&id) {
+                        fields.read_change(winner.dot, change, siblings);
+                    }
+                }
                 // `keyspace/` sorts before it.
                 Ok(SystemRecord::Required(_)) if let Some(id) = named_by(key, "required/") => {
                     if catalog.kind(id).is_some() {
@@ -174,6 +179,7 @@ impl Catalog {
         let is_copy = |id: &KeyspaceId| catalog.name_of(*id).ends_with(COPY_SUFFIX);
         let copies: Vec<KeyspaceId> = catalog.certification.databases().filter(is_copy).collect();
         catalog.certification.converting.extend(copies);
+        catalog.merge_fields();
         for declarations in catalog.declarations.values_mut() {
             declarations.has_defaults = catalog.schema.supports(Feature::Defaults);
         }
@@ -181,6 +187,19 @@ impl Catalog {
         catalog.bases = bases;
         catalog.unreadable.extend(unreadable);
         catalog
+    }
+
+    fn merge_fields(&mut self) {
+        for (id, (version, rules)) in &mut self.field_rules {
+            let fields = self.fields.entry(*id).or_default();
+            fields.merge(*version);
+            *rules = fields.settings().clone().into();
+            self.field_rules_losers.extend(fields.lost_lists().map(|dot| (dot, *id)));
+            let mut declarations = fields.settings().declarations();
+            declarations.required = self.declarations.remove(id).unwrap_or_default().required;
+            self.has_types |= !declarations.types.is_empty();
+            self.declarations.insert(*id, declarations);
+        }
     }
 
     /// Applies one record of a keyspace's ranges, and notes a concurrent one that lost. `keyspace/` sorts before them.
@@ -270,8 +289,12 @@ fn required(siblings: &[Sibling]) -> impl Iterator<Item = String> {
 
 /// The keyspace of an index, if the definition is valid and has this key.
 fn indexed_by(key: &RecordKey, paths: &[String]) -> Option<KeyspaceId> {
-    let id = named_by::<String>(key, "query-index/")?.rsplit_once('/')?.0.parse().ok()?;
+    let id = keyspace_before_hash(key, "query-index/")?;
     (key.key() == super::index_key(id, paths) && crate::query::index_paths(paths).is_ok()).then_some(id)
+}
+
+fn keyspace_before_hash(key: &RecordKey, prefix: &str) -> Option<KeyspaceId> {
+    named_by::<String>(key, prefix)?.rsplit_once('/')?.0.parse().ok()
 }
 
 /// All topologies among these siblings that can be read.

@@ -4,6 +4,8 @@
 //! Each is one record under a key that names it, and is read as `lww`. A member's record combines what the member wrote
 //! with what others wrote. [`Catalog`] is the parsed form of all records.
 
+mod field_changes;
+mod fields;
 mod keyspace;
 mod load;
 mod member;
@@ -11,10 +13,11 @@ mod record;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use polyarch_crdt::document::{Declarations, Form};
-use polyarch_crdt::merge::{PathPattern, is_built_in};
+use polyarch_crdt::merge::is_built_in;
 use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 
 use crate::cluster::bases::Bases;
@@ -29,6 +32,8 @@ use crate::cluster::topology::Topology;
 use crate::cluster::users::Users;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
+pub use field_changes::{FieldChange, LostChange, MergedFields};
+pub use fields::{Aspect, FIELD_SETTINGS_MAX, FieldSetting, FieldSettings, Setting};
 pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};
 pub use member::{Member, MemberChange, MemberStatus};
 pub use record::{
@@ -55,7 +60,8 @@ pub struct Catalog {
     ownerships: BTreeMap<KeyspaceId, Ownership>,
     sequences: BTreeMap<KeyspaceId, Sequence>,
     size_limits: BTreeMap<KeyspaceId, u64>,
-    /// The merge rules of each keyspace, with the write set that set them.
+    fields: BTreeMap<KeyspaceId, MergedFields>,
+    /// The same settings in their released form, with the write set of the latest change.
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
     /// The write sets of rules that were set concurrently with those in force, and differ.
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
@@ -200,7 +206,13 @@ impl Catalog {
         &self.bases
     }
 
-    /// The merge rules of a keyspace, in order.
+    /// The types, forms and merge rules of a keyspace.
+    pub fn fields(&self, keyspace: KeyspaceId) -> &MergedFields {
+        static NONE: LazyLock<MergedFields> = LazyLock::new(MergedFields::default);
+        self.fields.get(&keyspace).unwrap_or(&NONE)
+    }
+
+    /// The same settings in their released form, in order.
     pub fn field_rules(&self, keyspace: KeyspaceId) -> &[FieldRule] {
         self.field_rules.get(&keyspace).map_or(&[], |(_, held)| &held.rules)
     }
@@ -241,8 +253,9 @@ impl Catalog {
 
     /// The merge rule that applies to a field, if any.
     pub fn field_rule(&self, keyspace: KeyspaceId, path: &FieldPath) -> Option<&FieldRule> {
-        let matches = |rule: &&FieldRule| rule.pattern.parse().is_ok_and(|pattern: PathPattern| pattern.matches(path));
-        self.field_rules(keyspace).iter().filter(|rule| !rule.is_declaration()).find(matches)
+        let mut settings = self.fields(keyspace).settings().all().iter();
+        let position = settings.position(|one| one.aspect() == Aspect::Rule && one.pattern.matches(path))?;
+        self.field_rules(keyspace).get(position)
     }
 
     /// The rule in Lua with this name. It takes precedence over a custom rule of a member's binary.
@@ -273,7 +286,7 @@ impl Catalog {
 
     /// The rules that any keyspace uses.
     pub fn rules_in_use(&self) -> BTreeSet<&str> {
-        self.field_rules.values().flat_map(|(_, held)| &held.rules).map(|rule| rule.rule.as_str()).collect()
+        self.fields.values().flat_map(|fields| fields.settings().all()).filter_map(FieldSetting::rule).collect()
     }
 
     /// The members on which a rule is missing, or has another version than on most. Every member has the built-in

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, Hlc, Origin};
 use serde::{Deserialize, Serialize};
 
-use super::{FieldRules, KeyspaceDefinition, Member, MemberRules, MemberStatus, RuleDefinition};
+use super::{FieldChange, FieldRules, KeyspaceDefinition, Member, MemberRules, MemberStatus, RuleDefinition};
 use crate::cluster::certification::Leader;
 use crate::cluster::clocks::SuspectClock;
 use crate::cluster::level::Level;
@@ -84,6 +84,8 @@ pub enum SystemRecord {
     SuspectClock(SuspectClock),
     /// The server in the record's key has reset its timestamps, of which this was the greatest.
     ClockReset(Hlc),
+    /// The type, the form or the merge rule of one pattern.
+    FieldChange(FieldChange),
 }
 
 /// A published base, as the difference from its parent.

@@ -7,11 +7,9 @@ use polyarch_crdt::merge::PathPattern;
 use polyarch_crdt::merge::law::SAMPLES_MAX;
 use serde::{Deserialize, Serialize};
 
-use super::SystemRecord;
+use super::{Aspect, FieldSettings, SystemRecord};
 use crate::codec;
 
-/// The most assignments of a keyspace. A read may match a field against all of them.
-const FIELD_RULES_MAX: usize = 256;
 /// The assignment that removes a type. It is never stored.
 const NO_TYPE: &str = "@any";
 
@@ -30,62 +28,22 @@ impl FieldRules {
         hash.to_hex().chars().take(16).collect()
     }
 
-    /// Adds an assignment, or replaces the one with the same pattern. A new one comes before the first pattern that
-    /// would hide it, and otherwise last. Forms, types and merge rules neither replace nor hide each other.
     #[doc(hidden)]
     pub fn assign(&mut self, pattern: &PathPattern, assignment: FieldRule) {
-        let is_alike = |other: &FieldRule| other.is_alike(&assignment);
-        let covers = |other: &FieldRule| other.pattern.parse().is_ok_and(|other: PathPattern| other.covers(pattern));
-        // A pattern covers itself, so no assignment before this position is removed.
-        let position = self.rules.iter().position(|other| is_alike(other) && covers(other));
-        self.rules.retain(|other| !(is_alike(other) && other.has_pattern(pattern)));
-        if assignment.rule != NO_TYPE {
-            self.rules.insert(position.unwrap_or(self.rules.len()), assignment);
+        let mut settings = FieldSettings::from(self.clone());
+        if assignment.removes_type() {
+            settings.remove(pattern, Aspect::Type);
+        } else if let Ok(new) = assignment.try_into() {
+            settings.assign(new);
         }
+        *self = settings.into();
     }
 
-    /// The declarations among the assignments.
-    pub(super) fn forms(&self) -> Vec<(PathPattern, Form)> {
-        self.rules.iter().filter_map(|rule| Some((rule.pattern.parse().ok()?, rule.rule.parse().ok()?))).collect()
-    }
-
-    /// Checks the number of assignments.
-    ///
-    /// # Errors
-    /// The reason.
-    #[doc(hidden)]
-    pub fn check_len(&self) -> Result<(), String> {
-        let len = self.rules.len();
-        if len > FIELD_RULES_MAX {
-            return Err(format!(
-                "{len} types, forms and merge rules, the limit is {FIELD_RULES_MAX}; use patterns with `*`"
-            ));
-        }
-        Ok(())
-    }
-
-    /// Checks that an assignment of a type names values, and that no declared form contradicts it.
-    ///
-    /// # Errors
-    /// The reason.
     #[doc(hidden)]
     pub fn check_type(&self, assignment: &FieldRule, declared: ValueType) -> Result<(), String> {
-        let path = assignment.pattern.escape_debug();
-        if assignment.pattern.is_empty() || assignment.pattern.ends_with("**") {
-            return Err(format!("`{path}` cannot have a type; expected a path such as `/total` or `/items/*/qty`"));
-        }
-        let contradicts = |other: &&FieldRule| {
-            other.pattern == assignment.pattern
-                && other.rule.parse().is_ok_and(|form: Form| form != Form::Sum || !declared.is_numeric())
-        };
-        match self.rules.iter().find(contradicts) {
-            Some(other) => Err(format!(
-                "`{path}` cannot be both `{}` and {declared}. A sum is a number, and `{path}/*` names the parts of \
-                 an array or an object",
-                other.rule.escape_debug()
-            )),
-            None => Ok(()),
-        }
+        let mut settings = FieldSettings::from(self.clone());
+        settings.assign(FieldRule::of_type(&assignment.pattern, Some(declared)).try_into()?);
+        settings.check(&settings)
     }
 
     /// The types among the assignments.
@@ -129,6 +87,11 @@ impl FieldRule {
     /// The type that it declares.
     pub fn value_type(&self) -> Option<ValueType> {
         self.rule.strip_prefix('@')?.parse().ok()
+    }
+
+    /// Whether it is [`FieldRule::of_type`] without a type.
+    pub fn removes_type(&self) -> bool {
+        self.rule == NO_TYPE
     }
 
     /// Whether both are merge rules, forms or types. A pattern can have one of each.

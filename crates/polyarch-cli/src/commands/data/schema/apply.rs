@@ -150,7 +150,7 @@ impl KeyspaceSchema {
         for new in &self.rules.rules {
             rules.assign(&new.pattern.parse().expect("the file was checked"), new.clone());
         }
-        rules.check_len()?;
+        polyarch_protocol::catalog::FieldSettings::from(rules.clone()).check(&Default::default())?;
         for rule in &rules.rules {
             rule.value_type().map_or(Ok(()), |declared| rules.check_type(rule, declared))?;
         }

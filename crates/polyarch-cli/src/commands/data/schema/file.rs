@@ -172,7 +172,9 @@ impl Source<'_> {
         fields.sort_by_key(|(pattern, _)| pattern.span().start);
         for (pattern, field) in fields {
             field.add_to(pattern.get_ref(), &mut keyspace.rules).map_err(|error| self.error(pattern, error))?;
-            keyspace.rules.check_len().map_err(|error| self.error(pattern, error))?;
+            polyarch_protocol::catalog::FieldSettings::from(keyspace.rules.clone())
+                .check(&Default::default())
+                .map_err(|error| self.error(pattern, error))?;
         }
         keyspace.contradiction(name.get_ref()).map_or(Ok(keyspace), |cause| Err(self.error(name, cause)))
     }

@@ -64,6 +64,17 @@ impl<S: Storage> CatalogEditor<'_, S> {
         Ok(Decision::write(changes))
     }
 
+    /// The changes that write several records in that way.
+    fn puts(&mut self, records: Vec<(Bytes, SystemRecord)>) -> Result<Vec<Change>, Refusal> {
+        let mut changes = Vec::new();
+        for (key, record) in records {
+            let held = self.held(&key)?;
+            changes.push(system_change(key, held, &record));
+        }
+        self.view.check_length(&changes)?;
+        Ok(changes)
+    }
+
     /// The deletes of those of these system records that exist.
     pub(in crate::replica) fn system_deletes(
         &mut self,

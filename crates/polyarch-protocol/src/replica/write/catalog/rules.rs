@@ -1,7 +1,6 @@
 //! Merge rules: those that keyspaces use, and those that this member's binary provides.
 
-use polyarch_crdt::Dot;
-use polyarch_crdt::document::Form;
+use bytes::Bytes;
 use polyarch_crdt::merge::{PREFER_PREFIX, PathPattern};
 
 use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
@@ -9,7 +8,10 @@ use super::{CatalogEditor, Decision};
 use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::api::health::MergeRuleView;
-use crate::cluster::catalog::{self, Catalog, FieldRule, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
+use crate::cluster::catalog::{
+    self, Aspect, Catalog, FieldChange, FieldRule, FieldRules, FieldSetting, FieldSettings, KeyspaceKind, MemberRules,
+    SystemRecord,
+};
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::ReplicaConfig;
@@ -18,64 +20,102 @@ use crate::storage::Storage;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn set_field_rules(&mut self, name: &str, rules: FieldRules) -> Result<Decision, Refusal> {
-        self.admission.check_administrable()?;
-        if rules.rules.iter().any(|rule| rule.value_type().is_none()) {
-            self.view.check_not_certified(name, "a merge rule")?;
-        }
-        let Some((id, definition)) = self.view.catalog.keyspace(name) else {
-            return Err(Refusal::UnknownKeyspace(name.to_owned()));
-        };
-        if definition.kind != KeyspaceKind::Doc {
-            let keyspace = name.to_owned();
-            let kind = definition.kind;
-            return Err(Refusal::WrongKind { keyspace, kind, action: "a merge rule".to_owned() });
-        }
-        rules.check_len().map_err(Refusal::FieldRules)?;
-        for rule in &rules.rules {
-            parse_pattern(&rule.pattern)?;
-            if let Some(declared) = rule.value_type() {
-                self.view.check_feature(Feature::Types)?;
-                rules.check_type(rule, declared).map_err(Refusal::FieldRules)?;
-            } else if rule.is_declaration() {
-                rule.rule.parse::<Form>().map_err(|error| Refusal::FieldRules(error.to_string()))?;
-                self.view.check_feature(Feature::Declarations)?;
-            }
-            if rule.rule.starts_with(PREFER_PREFIX) {
-                self.view.check_feature(Feature::PreferRules)?;
-            }
-        }
-        self.put(catalog::field_rules_key(id), &SystemRecord::FieldRules(rules))
+        let settings: Result<_, _> = rules.rules.into_iter().map(FieldSetting::try_from).collect();
+        self.set_fields(name, settings.map_err(Refusal::FieldRules)?, None)
     }
 
     /// Adds or replaces one assignment, and keeps the others.
     pub(in crate::replica) fn assign_rule(&mut self, name: &str, assignment: FieldRule) -> Result<Decision, Refusal> {
-        let rule = &assignment.rule;
-        let is_own = assignment.is_declaration() || self.view.config.merge_rules.iter().any(|(own, _)| own == rule);
-        // It can have been removed during its check.
-        if !is_own && !is_in_a_binary(self.view.catalog, rule) && self.view.catalog.stored_rule(rule).is_none() {
-            return Err(Refusal::FieldRules(format!("there is no merge rule `{rule}`")));
+        let mut settings = self.settings_of(name)?;
+        let pattern = parse_pattern(&assignment.pattern)?;
+        if assignment.removes_type() {
+            settings.remove(&pattern, Aspect::Type);
+            return self.set_fields(name, settings, Some((pattern.as_str(), Aspect::Type)));
         }
-        let mut rules = self.rules_of(name)?;
-        rules.assign(&parse_pattern(&assignment.pattern)?, assignment);
-        self.set_field_rules(name, rules)
+        let new = FieldSetting::try_from(assignment).map_err(Refusal::FieldRules)?;
+        let aspect = new.aspect();
+        self.check_rule_exists(&new)?;
+        settings.assign(new);
+        self.set_fields(name, settings, Some((pattern.as_str(), aspect)))
     }
 
     /// Removes the merge rule with a pattern, or else its form, or else its type, and keeps the other assignments.
     pub(in crate::replica) fn unassign_rule(&mut self, name: &str, fields: &str) -> Result<Decision, Refusal> {
         let pattern = parse_pattern(fields)?;
-        let mut rules = self.rules_of(name)?;
-        let assigned = rules.rules.iter().filter(|rule| rule.has_pattern(&pattern));
-        let Some(first) = assigned.min_by_key(|rule| (rule.is_declaration(), rule.value_type())).cloned() else {
+        let mut settings = self.settings_of(name)?;
+        let assigned = settings.all().iter().filter(|one| one.pattern == pattern).map(FieldSetting::aspect).max();
+        // A removal that has won against a concurrent change can be repeated, to end the alarm.
+        let mut kept = self.view.catalog.fields(self.view.keyspace_id(name)?).lost().iter().map(|one| &one.kept);
+        let removed = kept.find(|one| matches!(one, FieldChange::Removed(own, _) if own == pattern.as_str()));
+        let Some(aspect) = assigned.max(removed.map(|one| one.place().1)) else {
             return Err(Refusal::FieldRules(format!(
                 "keyspace `{name}` has no merge rule with the pattern `{fields}`"
             )));
         };
-        rules.rules.retain(|rule| !rule.has_pattern(&pattern) || !rule.is_alike(&first));
-        self.set_field_rules(name, rules)
+        settings.remove(&pattern, aspect);
+        self.set_fields(name, settings, Some((pattern.as_str(), aspect)))
     }
 
-    fn rules_of(&self, name: &str) -> Result<FieldRules, Refusal> {
-        Ok(FieldRules { rules: self.view.catalog.field_rules(self.view.keyspace_id(name)?).to_vec() })
+    /// `only` is the one place that the command names. Without it, the command decides about all lost changes.
+    fn set_fields(
+        &mut self,
+        name: &str,
+        settings: FieldSettings,
+        only: Option<(&str, Aspect)>,
+    ) -> Result<Decision, Refusal> {
+        self.admission.check_administrable()?;
+        if settings.all().iter().any(|one| one.aspect() != Aspect::Type) {
+            self.view.check_not_certified(name, "a merge rule")?;
+        }
+        let (id, definition) = self.view.definition(name)?;
+        if definition.kind != KeyspaceKind::Doc {
+            let keyspace = name.to_owned();
+            let kind = definition.kind;
+            return Err(Refusal::WrongKind { keyspace, kind, action: "a merge rule".to_owned() });
+        }
+        let fields = self.view.catalog.fields(id);
+        settings.check(fields.settings()).map_err(Refusal::FieldRules)?;
+        for one in settings.all() {
+            match one.rule() {
+                Some(rule) if rule.starts_with(PREFER_PREFIX) => self.view.check_feature(Feature::PreferRules)?,
+                Some(_) => {}
+                None if one.aspect() == Aspect::Type => self.view.check_feature(Feature::Types)?,
+                None => self.view.check_feature(Feature::Declarations)?,
+            }
+        }
+        let changes = fields.changes_to(&settings, |place| only.is_none_or(|only| only == place));
+        let ends_alarm = only.is_none() && fields.lost_lists().next().is_some();
+        if changes.is_empty() && settings == *fields.settings() && !ends_alarm {
+            return Ok(Decision::Nothing);
+        }
+        self.puts(self.field_records(id, settings, changes)).map(Decision::write)
+    }
+
+    pub(super) fn field_records(
+        &self,
+        id: KeyspaceId,
+        settings: FieldSettings,
+        changes: Vec<FieldChange>,
+    ) -> Vec<(Bytes, SystemRecord)> {
+        let mut records = vec![(catalog::field_rules_key(id), SystemRecord::FieldRules(settings.into()))];
+        if self.view.catalog.schema().supports(Feature::MergedSchemas) {
+            records.extend(changes.into_iter().map(|change| (change.key(id), SystemRecord::FieldChange(change))));
+        }
+        records
+    }
+
+    /// A rule can have been removed during its check.
+    pub(super) fn check_rule_exists(&self, setting: &FieldSetting) -> Result<(), Refusal> {
+        let Some(rule) = setting.rule() else { return Ok(()) };
+        let is_own = self.view.config.merge_rules.iter().any(|(own, _)| own == rule);
+        if !is_own && !is_in_a_binary(self.view.catalog, rule) && self.view.catalog.stored_rule(rule).is_none() {
+            return Err(Refusal::FieldRules(format!("there is no merge rule `{rule}`")));
+        }
+        Ok(())
+    }
+
+    fn settings_of(&self, name: &str) -> Result<FieldSettings, Refusal> {
+        Ok(self.view.catalog.fields(self.view.keyspace_id(name)?).settings().clone())
     }
 }
 
@@ -112,14 +152,9 @@ pub(in crate::replica) fn doubtful_rules(catalog: &Catalog) -> Vec<MergeRuleView
 
 /// The events for rules that become disabled because the members' binaries differ, and those that are enabled again.
 pub(super) fn change_events(before: &Catalog, after: &Catalog) -> Vec<Event> {
-    let mut events = Vec::new();
-    for (dot, keyspace) in after.field_rules_losers() {
-        if !before.field_rules_losers().iter().any(|(known, _)| known == dot) {
-            events.push(lost(after, *dot, *keyspace));
-        }
-    }
-    let known = lost_definition_alarms(before);
-    events.extend(lost_definition_alarms(after).into_iter().filter(|alarm| !known.contains(alarm)));
+    let known = lost_alarms(before);
+    let mut events = lost_alarms(after);
+    events.retain(|alarm| !known.contains(alarm));
     for rule in after.rules_in_use() {
         let had = before.members_without(rule);
         let has = after.members_without(rule);
@@ -138,8 +173,16 @@ fn parse_pattern(text: &str) -> Result<PathPattern, Refusal> {
     text.parse::<PathPattern>().map_err(|error| Refusal::FieldRules(error.to_string()))
 }
 
-/// The alarm for merge rules that lost against concurrent ones.
-pub(in crate::replica) fn lost(catalog: &Catalog, dot: Dot, keyspace: KeyspaceId) -> Event {
-    let name = catalog.keyspaces().find(|(id, ..)| *id == keyspace).map(|(_, definition, _)| definition.name.clone());
-    Event::FieldRulesLost { dot, keyspace: name.unwrap_or_else(|| keyspace.to_string()) }
+/// The alarms for assignments and definitions that lost against concurrent ones.
+pub(in crate::replica) fn lost_alarms(catalog: &Catalog) -> Vec<Event> {
+    let mut alarms = Vec::new();
+    for (id, definition, _) in catalog.keyspaces() {
+        let fields = catalog.fields(id);
+        alarms.extend(fields.lost_lists().map(|dot| Event::FieldRulesLost { dot, keyspace: definition.name.clone() }));
+        for change in fields.lost() {
+            alarms.push(Event::DeclarationLost { keyspace: definition.name.clone(), change: Box::new(change.clone()) });
+        }
+    }
+    alarms.extend(lost_definition_alarms(catalog));
+    alarms
 }

@@ -126,6 +126,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             catalog::size_limit_key(id),
             catalog::required_key(id),
         ]))?;
+        changes.extend(self.system_deletes(self.view.catalog.fields(id).keys(id))?);
         changes.extend(self.index_deletes(id)?);
         changes.push(dropped);
         Ok(changes)
