@@ -243,6 +243,14 @@ pub enum Command {
         /// Whether to do so although a member is unreachable.
         force: bool,
     },
+    /// Adds the settings that a keyspace is missing, in one write set. It creates the keyspace, unless that is certified
+    /// or a Redis database.
+    Ensure {
+        /// The keyspace.
+        keyspace: String,
+        /// What the program needs.
+        wanted: Box<crate::catalog::KeyspaceSchema>,
+    },
 }
 
 impl Command {
@@ -262,7 +270,7 @@ impl Command {
     pub fn is_idempotent(&self) -> bool {
         match self {
             Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
-            Self::Revoke(_) | Self::GetSizeLimit { .. } => true,
+            Self::Revoke(_) | Self::GetSizeLimit { .. } | Self::Ensure { .. } => true,
             Self::CertifyDatabase(_) | Self::CancelConversion(_) | Self::ContinueConversion(_) => true,
             Self::CreatePlacement(_) | Self::ErasePlacement { .. } | Self::ListPlacements | Self::Advertise { .. } => {
                 true

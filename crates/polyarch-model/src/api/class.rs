@@ -149,6 +149,8 @@ impl RequestClass {
             | Command::CreateRequiring { .. }
             | Command::AddIndex { .. }
             | Command::RemoveIndex { .. } => class(4, Execution::Direct).write(),
+            // It can be repeated like a read.
+            Command::Ensure { .. } => class(6, Execution::Deferred),
             Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
             Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
             Command::FinishUpgrade
@@ -290,6 +292,7 @@ impl RequestV3 {
             },
             // It is part of a status, which a node without data reports too.
             Self::Indexes { keyspace: None } => RequestClass::new(4, Verb::Read, Execution::Deferred).operation(),
+            Self::Schema { .. } => RequestClass::new(6, Verb::Read, Execution::Deferred),
             Self::Sequence { .. } => RequestClass::new(5, Verb::Read, Execution::Deferred),
             Self::Required { .. } | Self::Indexes { .. } => RequestClass::new(4, Verb::Read, Execution::Deferred),
             Self::Survey(_) => RequestClass::new(4, Verb::Read, Execution::Deferred).bulk(),

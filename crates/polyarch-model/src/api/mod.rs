@@ -15,6 +15,7 @@ pub mod event;
 mod event_text;
 pub mod health;
 pub mod history;
+pub(crate) mod keyspace_schema;
 pub mod logins;
 mod parts;
 pub mod placements;

@@ -23,6 +23,7 @@ impl RequestV3 {
             | Self::ShortHistory
             | Self::Logins
             | Self::Required { .. }
+            | Self::Schema { .. }
             | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)
@@ -48,6 +49,7 @@ impl RequestV3 {
             | Self::ShortHistory
             | Self::Logins
             | Self::Required { .. }
+            | Self::Schema { .. }
             | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)
@@ -74,6 +76,7 @@ impl RequestV3 {
             | Self::ShortHistory
             | Self::Logins
             | Self::Required { .. }
+            | Self::Schema { .. }
             | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)

@@ -24,6 +24,7 @@ use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::state::{StateOptions, StatePage, StateRequest};
 use crate::api::survey::{Survey, SurveyPage};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
+use crate::cluster::catalog::KeyspaceSchema;
 use crate::codec::{self, CodecError, Kind};
 use crate::model::chain::ChainHeads;
 use crate::model::sequence::Sequence;
@@ -85,6 +86,11 @@ pub enum RequestV3 {
     ShortHistory,
     /// Reads the heaviest logins.
     Logins,
+    /// All settings of a keyspace.
+    Schema {
+        /// The keyspace.
+        keyspace: String,
+    },
 }
 
 /// A response of client protocol 3 or later.
@@ -127,6 +133,8 @@ pub enum ResponseV3 {
     ShortHistory(Option<ShortHistory>),
     /// To [`RequestV3::Logins`].
     Logins(LoginReport),
+    /// To [`RequestV3::Schema`]: `None` if there is no such keyspace.
+    Schema(Option<Box<KeyspaceSchema>>),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -154,6 +162,7 @@ enum EncodedRequest<'a> {
     ShortHistory,
     Logins,
     IdsOrRandom(IdRequest),
+    Schema(String),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -188,6 +197,8 @@ enum EncodedResponse {
     OrderedState(Box<StatePage>, #[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
     ShortHistory(Option<ShortHistory>),
     Logins(LoginReport),
+    /// To [`RequestV3::Schema`]: `None` if there is no such keyspace.
+    Schema(Option<Box<KeyspaceSchema>>),
 }
 
 impl RequestV3 {
@@ -300,6 +311,7 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
             frame(Kind::RequestV3, request, &EncodedRequest::AuditedCommit(Cow::Borrowed(audited)))
         }
         RequestV3::ShortHistory => frame(Kind::RequestV3, request, &EncodedRequest::ShortHistory),
+        RequestV3::Schema { keyspace } => frame(Kind::RequestV3, request, &EncodedRequest::Schema(keyspace.clone())),
         RequestV3::Logins => frame(Kind::RequestV3, request, &EncodedRequest::Logins),
         RequestV3::LogStart => frame(Kind::RequestV3, request, &EncodedRequest::LogStart),
         RequestV3::AuditUndo(text) => frame(Kind::RequestV3, request, &EncodedRequest::AuditUndo(text.into())),
@@ -345,6 +357,7 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::IdsOrRandom(ids) => {
             RequestV3::Frozen(Request::NextIds(Box::new(IdRequest { allows_random: true, ..ids })))
         }
+        EncodedRequest::Schema(keyspace) => RequestV3::Schema { keyspace },
         EncodedRequest::Logins => RequestV3::Logins,
         EncodedRequest::LogStart => RequestV3::LogStart,
         EncodedRequest::AuditUndo(text) => RequestV3::AuditUndo(text.into_owned()),
@@ -378,6 +391,7 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::FoundWrites(page) => EncodedResponse::FoundWrites(page),
         ResponseV3::Audit(page) => EncodedResponse::Audit(page),
         ResponseV3::ShortHistory(history) => EncodedResponse::ShortHistory(history),
+        ResponseV3::Schema(schema) => EncodedResponse::Schema(schema),
         ResponseV3::Logins(report) => EncodedResponse::Logins(report),
         ResponseV3::LogStart(heads) => EncodedResponse::LogStart(heads),
         ResponseV3::Remnants(record, conflicts, remnants) => EncodedResponse::Remnants(record, conflicts, remnants),
@@ -420,6 +434,7 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::FoundWrites(page) => ResponseV3::FoundWrites(page),
         EncodedResponse::Audit(page) => ResponseV3::Audit(page),
         EncodedResponse::ShortHistory(history) => ResponseV3::ShortHistory(history),
+        EncodedResponse::Schema(schema) => ResponseV3::Schema(schema),
         EncodedResponse::Logins(report) => ResponseV3::Logins(report),
         EncodedResponse::LogStart(heads) => ResponseV3::LogStart(heads),
         EncodedResponse::Remnants(record, conflicts, remnants) => ResponseV3::Remnants(record, conflicts, remnants),

@@ -46,6 +46,9 @@ impl Service {
                 complete_definition(&self.view.published().catalog, rule, definition)?;
             }
             Command::AssignRule { keyspace, assignment } => self.check_assignment(keyspace, assignment)?,
+            Command::Ensure { keyspace, wanted } => {
+                wanted.fields = self.check_field_rules(keyspace, wanted.fields.clone().into())?.into();
+            }
             _ => {}
         }
         Ok(command)
@@ -65,7 +68,9 @@ impl Service {
         let pattern: PathPattern =
             assignment.pattern.parse().map_err(|error: PatternError| Refusal::FieldRules(error.to_string()))?;
         let mut samples = Samples::default();
-        self.add_samples(&mut samples, self.resolve(keyspace)?.keyspace, &|path| pattern.matches(path))?;
+        if let Some((id, _)) = catalog.keyspace(keyspace) {
+            self.add_samples(&mut samples, id, &|path| pattern.matches(path))?;
+        }
         match self.check_on(&assignment.rule, samples) {
             Err(Refusal::Unlawful(_)) if assignment.is_unlawful => {}
             Err(refusal) => return Err(refusal),

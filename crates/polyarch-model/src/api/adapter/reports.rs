@@ -38,6 +38,7 @@ impl RequestV3 {
             Self::ReverseScan { .. }
             | Self::AuditedCommit(_)
             | Self::Required { .. }
+            | Self::Schema { .. }
             | Self::Sequence { .. }
             | Self::Survey(_) => return None,
         };
@@ -59,7 +60,8 @@ impl ResponseV3 {
             }
             // No request of protocol 2 has this response.
             Self::Rules(_) | Self::State(_) | Self::Required(_) | Self::Sequence(_) | Self::Survey(_) => Response::Done,
-            Self::FoundWrites(_)
+            Self::Schema(_)
+            | Self::FoundWrites(_)
             | Self::Audit(_)
             | Self::LogStart(_)
             | Self::ShortHistory(_)
@@ -82,6 +84,7 @@ impl ResponseV3 {
             (RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_), _) => None,
             (
                 RequestV3::Required { .. }
+                | RequestV3::Schema { .. }
                 | RequestV3::Sequence { .. }
                 | RequestV3::ShortHistory
                 | RequestV3::Logins

@@ -6,8 +6,8 @@ use polyarch_crdt::merge::{check_name, is_built_in};
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
 
 use super::{
-    Catalog, KeyspaceDefinition, Member, RESTORE_KEY, StoredRule, SystemRecord, cluster_key_key, field_changes,
-    is_keyspace_name, member_key, member_rules_key, stored_level, topology_key,
+    Catalog, KeyspaceDefinition, Member, ModelFields, RESTORE_KEY, StoredRule, SystemRecord, cluster_key_key,
+    field_changes, is_keyspace_name, member_key, member_rules_key, stored_level, topology_key,
 };
 use crate::cluster::bases::BasesReader;
 use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
@@ -141,7 +141,14 @@ impl Catalog {
                 // `keyspace/` sorts before it.
                 Ok(SystemRecord::Required(_)) if let Some(id) = named_by(key, "required/") => {
                     if catalog.kind(id).is_some() {
-                        catalog.declarations.entry(id).or_default().required = required(siblings).collect();
+                        catalog.require(id, required(siblings));
+                    }
+                }
+                Ok(SystemRecord::Model(_)) if let Some(id) = named_by(key, "model/") => {
+                    if catalog.kind(id).is_some() {
+                        let model = ModelFields::merged(&models(siblings));
+                        catalog.require(id, model.required.iter().cloned());
+                        catalog.models.insert(id, model);
                     }
                 }
                 Ok(SystemRecord::Index(paths)) if let Some(id) = indexed_by(key, &paths) => {
@@ -187,6 +194,11 @@ impl Catalog {
         catalog.bases = bases;
         catalog.unreadable.extend(unreadable);
         catalog
+    }
+
+    fn require(&mut self, id: KeyspaceId, fields: impl Iterator<Item = String>) {
+        let required = &mut self.declarations.entry(id).or_default().required;
+        *required = fields.chain(required.patterns().to_vec()).collect();
     }
 
     fn merge_fields(&mut self) {
@@ -285,6 +297,14 @@ fn required(siblings: &[Sibling]) -> impl Iterator<Item = String> {
         Ok(SystemRecord::Required(members)) => members,
         _ => Vec::new(),
     })
+}
+
+fn models(siblings: &[Sibling]) -> Vec<ModelFields> {
+    let model = |sibling: &Sibling| match SystemRecord::decode(&sibling.value) {
+        Ok(SystemRecord::Model(model)) => model,
+        _ => ModelFields::unknown(),
+    };
+    siblings.iter().map(model).collect()
 }
 
 /// The keyspace of an index, if the definition is valid and has this key.

@@ -9,6 +9,7 @@ mod fields;
 mod keyspace;
 mod load;
 mod member;
+mod model_fields;
 mod record;
 mod rules;
 
@@ -20,6 +21,7 @@ use polyarch_crdt::document::{Declarations, Form};
 use polyarch_crdt::merge::is_built_in;
 use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 
+pub use crate::api::keyspace_schema::KeyspaceSchema;
 use crate::cluster::bases::Bases;
 use crate::cluster::certification::Certification;
 use crate::cluster::clocks::Clocks;
@@ -36,9 +38,10 @@ pub use field_changes::{FieldChange, LostChange, MergedFields};
 pub use fields::{Aspect, FIELD_SETTINGS_MAX, FieldSetting, FieldSettings, Setting};
 pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};
 pub use member::{Member, MemberChange, MemberStatus};
+pub use model_fields::ModelFields;
 pub use record::{
     BaseDefinition, SystemRecord, base_key, cluster_key_key, field_rules_key, index_key, keyspace_key, member_key,
-    member_rules_key, required_key, size_limit_key, stored_level, stored_rule_key, topology_key,
+    member_rules_key, model_key, required_key, size_limit_key, stored_level, stored_rule_key, topology_key,
 };
 pub use rules::{FieldRule, FieldRules, MemberRules, RuleDefinition, StoredRule};
 
@@ -67,6 +70,7 @@ pub struct Catalog {
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
     /// The required members of each keyspace, and the declarations among its rules.
     declarations: BTreeMap<KeyspaceId, Declarations>,
+    models: BTreeMap<KeyspaceId, ModelFields>,
     has_types: bool,
     indexes: BTreeMap<KeyspaceId, BTreeSet<Vec<String>>>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
@@ -233,6 +237,11 @@ impl Catalog {
         static NONE_WITH_DEFAULTS: Declarations = Declarations::NONE_WITH_DEFAULTS;
         let none = if self.schema.supports(Feature::Defaults) { &NONE_WITH_DEFAULTS } else { &NONE };
         self.declarations.get(&keyspace).unwrap_or(none)
+    }
+
+    /// The required fields that programs have declared for a keyspace.
+    pub fn model(&self, keyspace: KeyspaceId) -> Option<&ModelFields> {
+        self.models.get(&keyspace)
     }
 
     /// Whether any keyspace declares a type.

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, Hlc, Origin};
 use serde::{Deserialize, Serialize};
 
-use super::{FieldChange, FieldRules, KeyspaceDefinition, Member, MemberRules, MemberStatus, RuleDefinition};
+use super::{
+    FieldChange, FieldRules, KeyspaceDefinition, Member, MemberRules, MemberStatus, ModelFields, RuleDefinition,
+};
 use crate::cluster::certification::Leader;
 use crate::cluster::clocks::SuspectClock;
 use crate::cluster::level::Level;
@@ -86,6 +88,8 @@ pub enum SystemRecord {
     ClockReset(Hlc),
     /// The type, the form or the merge rule of one pattern.
     FieldChange(FieldChange),
+    /// The required fields that programs have declared for a document keyspace.
+    Model(ModelFields),
 }
 
 /// A published base, as the difference from its parent.
@@ -136,6 +140,11 @@ pub fn field_rules_key(id: KeyspaceId) -> Bytes {
 /// The key of a keyspace's required members.
 pub fn required_key(id: KeyspaceId) -> Bytes {
     format!("required/{id}").into()
+}
+
+/// The key of the required fields that programs have declared.
+pub fn model_key(id: KeyspaceId) -> Bytes {
+    format!("model/{id}").into()
 }
 
 /// The key of an index's definition.

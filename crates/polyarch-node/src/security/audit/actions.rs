@@ -128,6 +128,13 @@ fn of_command(command: &Command) -> Option<Action> {
                 each(members, |member, f| write!(f, " {member:?}"))
             )
         }
+        Command::Ensure { keyspace, wanted } => {
+            action!(
+                "schema-ensure",
+                "{keyspace:?}{}",
+                each(wanted.fields.all(), |one, f| write!(f, " {:?}", one.to_string()))
+            )
+        }
         Command::Require { keyspace, members } => {
             action!("keyspace-require", "{keyspace:?}{}", each(members, |member, f| write!(f, " {member:?}")))
         }

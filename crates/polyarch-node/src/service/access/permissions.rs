@@ -149,9 +149,10 @@ impl Permissions {
                 (None, _) => Ok(()),
             },
             Report::ConflictValue(query) => self.require(&query.keyspace, &query.key, Access::Read),
-            Report::Ranges { keyspace } | Report::Sequence { keyspace } | Report::Required { keyspace } => {
-                self.require_some(keyspace, Access::Read)
-            }
+            Report::Ranges { keyspace }
+            | Report::Sequence { keyspace }
+            | Report::Required { keyspace }
+            | Report::Schema { keyspace } => self.require_some(keyspace, Access::Read),
             Report::Indexes { keyspace: Some(keyspace) } if self.allows_some(keyspace, Access::Read) => Ok(()),
             Report::Indexes { .. } => self.require_operator(),
             Report::Survey(survey) => self.require(&survey.keyspace, &survey.prefix, Access::Read),

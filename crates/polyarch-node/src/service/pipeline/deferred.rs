@@ -1,6 +1,7 @@
 //! The evaluation of deferred requests: reads, watches, reports and some of the administration.
 
 use polyarch_protocol::admin::Command;
+use polyarch_protocol::catalog::KeyspaceSchema;
 use polyarch_protocol::client::{Execution, Refusal, RequestClass, Response, StateRequest, WatchRequest};
 use polyarch_protocol::users::NewToken;
 use polyarch_protocol::{Input, RequestTag, size_limit_of};
@@ -183,6 +184,9 @@ impl<T: Transport> Pipeline<T> {
                 let found = service.resolve(&keyspace)?;
                 Ok(Reply::Sequence(found.catalog.sequence(found.keyspace)))
             }
+            Report::Schema { keyspace } => {
+                Ok(Reply::Schema(KeyspaceSchema::of(&service.view.published().catalog, &keyspace).map(Box::new)))
+            }
             Report::Required { keyspace } => {
                 let found = service.resolve(&keyspace)?;
                 Ok(Reply::Required(found.declarations().required.patterns().to_vec()))
@@ -224,7 +228,7 @@ impl<T: Transport> Pipeline<T> {
     async fn run_command(&mut self, tag: RequestTag, command: Command, timeout_ms: u32) -> Result<Response, Refusal> {
         let service = self.service.clone();
         match command {
-            Command::DefineRule { .. } | Command::AssignRule { .. } => {
+            Command::DefineRule { .. } | Command::AssignRule { .. } | Command::Ensure { .. } => {
                 let command = blocking(move || service.check_rule_command(command)).await?;
                 self.call_driver(Input::Administer(tag, command, timeout_ms).into()).await
             }

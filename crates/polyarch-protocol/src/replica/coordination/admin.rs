@@ -120,6 +120,9 @@ impl<S: Storage> Replica<S> {
             Command::CreateRequiring { name, sequence, members } => {
                 self.change_catalog(now, |editor| editor.create_requiring(name, sequence, &members)).map(Some)
             }
+            Command::Ensure { keyspace, wanted } => {
+                self.change_catalog(now, |editor| editor.ensure(&keyspace, &wanted)).map(Some)
+            }
             Command::Require { keyspace, members } => {
                 self.change_catalog(now, |editor| editor.set_required(&keyspace, &members)).map(Some)
             }

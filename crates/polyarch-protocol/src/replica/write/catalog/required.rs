@@ -5,7 +5,7 @@ use polyarch_crdt::document::Required;
 use super::schema::{check_creation, creation};
 use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
-use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord, required_key};
+use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord, model_key, required_key};
 use crate::cluster::level::Feature;
 use crate::model::sequence::Sequence;
 use crate::storage::Storage;
@@ -26,7 +26,8 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.check_name_is_free(&name)?;
         check_creation(&name, kind, sequence, false)?;
         let id = self.derive_id(&name, kind, sequence, false)?;
-        let required = vec![system_change(required_key(id), Vec::new(), &required)];
+        let mut required = vec![system_change(required_key(id), Vec::new(), &required)];
+        required.extend(self.unknown_model(id));
         self.view.check_length(&required)?;
         Ok(Decision::new(false, move |_, created| {
             [creation(id, KeyspaceDefinition { name, kind, created }, sequence, false), required].concat()
@@ -46,7 +47,15 @@ impl<S: Storage> CatalogEditor<'_, S> {
         if required == self.view.catalog.declarations(id).required {
             return Ok(Decision::Nothing);
         }
-        self.put(required_key(id), &SystemRecord::Required(required.patterns().to_vec()))
+        let mut records = vec![(required_key(id), SystemRecord::Required(required.patterns().to_vec()))];
+        if let Some(held) = self.view.catalog.model(id) {
+            let mut model = held.clone();
+            model.required.retain(|field| members.contains(field));
+            if model != *held {
+                records.push((model_key(id), SystemRecord::Model(model)));
+            }
+        }
+        self.puts(records).map(Decision::write)
     }
 }
 

@@ -44,9 +44,13 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let is_derived =
             self.view.catalog.schema().supports(Feature::DerivedKeyspaceIds) && !seeded_bug("keyspace-id-of-creation");
         let derived = is_derived.then(|| self.derive_id(&name, kind, sequence, is_certified)).transpose()?;
+        let model =
+            derived.filter(|_| kind == KeyspaceKind::Doc && !is_certified).and_then(|id| self.unknown_model(id));
         Ok(Decision::new(is_certified, move |dot, created| {
             let id = derived.unwrap_or(KeyspaceId { dot, index: 0 });
-            creation(id, KeyspaceDefinition { name, kind, created }, sequence, is_certified)
+            let mut changes = creation(id, KeyspaceDefinition { name, kind, created }, sequence, is_certified);
+            changes.extend(model);
+            changes
         }))
     }
 
@@ -125,6 +129,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             assignment_key(id),
             catalog::size_limit_key(id),
             catalog::required_key(id),
+            catalog::model_key(id),
         ]))?;
         changes.extend(self.system_deletes(self.view.catalog.fields(id).keys(id))?);
         changes.extend(self.index_deletes(id)?);
@@ -168,6 +173,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let required = self.view.catalog.declarations(old).required.patterns().to_vec();
         if !required.is_empty() {
             changes.push(system_change(catalog::required_key(new), Vec::new(), &SystemRecord::Required(required)));
+        }
+        if let Some(model) = self.view.catalog.model(old) {
+            changes.push(system_change(catalog::model_key(new), Vec::new(), &SystemRecord::Model(model.clone())));
         }
         changes.extend(self.index_copies(old, new));
         self.view.check_length(&changes)?;

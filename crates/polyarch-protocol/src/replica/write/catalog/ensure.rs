@@ -1,0 +1,63 @@
+//! The settings that a program adds at its start.
+
+use super::schema::creation;
+use super::{CatalogEditor, Decision, system_change};
+use crate::api::Refusal;
+use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceSchema, ModelFields, SystemRecord, index_key, model_key};
+use crate::cluster::level::Feature;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::Change;
+use crate::storage::Storage;
+
+impl<S: Storage> CatalogEditor<'_, S> {
+    /// One write set has the keyspace and its settings, so no member accepts a document without them.
+    pub(in crate::replica) fn ensure(&mut self, name: &str, wanted: &KeyspaceSchema) -> Result<Decision, Refusal> {
+        self.view.check_feature(Feature::MergedSchemas)?;
+        if let Some(held) = KeyspaceSchema::of(self.view.catalog, name) {
+            self.admission.check_administrable()?;
+            let changes = self.additions(name, self.view.keyspace_id(name)?, &held, wanted)?;
+            return Ok(if changes.is_empty() { Decision::Nothing } else { Decision::write(changes) });
+        }
+        let Some(kind) = wanted.kind.filter(|_| !wanted.is_certified) else {
+            return Err(Refusal::UnknownKeyspace(name.to_owned()));
+        };
+        self.admission.check_writable()?;
+        self.check_name_is_free(name)?;
+        let sequence = wanted.sequence;
+        let id = self.derive_id(name, kind, sequence, false)?;
+        let changes = self.additions(name, id, &wanted.bare(), wanted)?;
+        let name = name.to_owned();
+        Ok(Decision::new(false, move |_, created| {
+            [creation(id, KeyspaceDefinition { name, kind, created }, sequence, false), changes].concat()
+        }))
+    }
+
+    /// For a creation without a model: the record that keeps a concurrent `ensure` from hiding its documents.
+    pub(super) fn unknown_model(&self, id: KeyspaceId) -> Option<Change> {
+        let is_supported = self.view.catalog.schema().supports(Feature::MergedSchemas);
+        is_supported.then(|| system_change(model_key(id), Vec::new(), &SystemRecord::Model(ModelFields::unknown())))
+    }
+
+    fn additions(
+        &mut self,
+        name: &str,
+        id: KeyspaceId,
+        held: &KeyspaceSchema,
+        wanted: &KeyspaceSchema,
+    ) -> Result<Vec<Change>, Refusal> {
+        let target = held.ensuring(name, wanted).map_err(|cause| KeyspaceSchema::refusal(name, &cause))?;
+        target.fields.missing_from(&held.fields).try_for_each(|new| self.check_rule_exists(new))?;
+        let mut records = Vec::new();
+        if target.fields != held.fields {
+            let changes = self.view.catalog.fields(id).changes_to(&target.fields, |_| false);
+            records = self.field_records(id, target.fields, changes);
+        }
+        if target.model != held.model {
+            records.push((model_key(id), SystemRecord::Model(target.model)));
+        }
+        for paths in target.indexes.difference(&held.indexes) {
+            records.push((index_key(id, paths), SystemRecord::Index(paths.clone())));
+        }
+        self.puts(records)
+    }
+}
