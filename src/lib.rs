@@ -42,16 +42,20 @@
 //! |---|---|---|
 //! | `cli` | on | Builds the `polyarch` binary. The client and the node do not need it. |
 //! | `fjall` | on | Adds the fjall state store backend. The sled backend is always included. |
+//! | `schemars` | on | Adds `Client::ensure`, which derives declarations from a type. |
 
 pub use polyarch_client as client;
 pub use polyarch_node as node;
 
+#[cfg(feature = "schemars")]
+pub use polyarch_client::schema_of;
 pub use polyarch_client::{
-    Batch, Client, Credentials, Document, Documents, Dot, Error, FieldRule, Filter, Find, Hlc, Keyspace, KeyspaceKind,
-    LiveView, NodeAddress, Profile, Record, Refusal, Scan, ScanStream, SealedContext, Session, SiblingView, StatusView,
-    Supersede, Transaction, View, Written,
+    Batch, Candidate, Client, Credentials, Document, Documents, Dot, Ensured, Error, FieldRule, Filter, Find, Hlc,
+    Keyspace, KeyspaceKind, LiveView, NodeAddress, Profile, Record, Refusal, Scan, ScanStream, Schema, SchemaError,
+    SealedContext, Session, SiblingView, StatusView, Supersede, Transaction, ValueType, View, WriteConcern, Written,
+    read_schema,
 };
-pub use polyarch_node::{Invitation, Node, NodeConfig, TestCluster};
+pub use polyarch_node::{Invitation, Node, NodeConfig, StartError, TestCluster};
 
 /// Compiles the README's example.
 #[cfg(doctest)]

@@ -20,6 +20,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-client", 4),
     ("polyarch-query", 4),
     ("polyarch-undo", 4),
+    ("polyarch-schema", 3),
     ("polyarch-node", 5),
     ("polyarch-sim", 5),
     ("polyarch-transfer", 5),

@@ -5,8 +5,15 @@ use crate::code::{has_word, shipped_lines};
 use crate::tree::{Manifest, RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-const PURE: &[&str] =
-    &["polyarch-crdt", "polyarch-model", "polyarch-protocol", "polyarch-query", "polyarch-redis", "polyarch-undo"];
+const PURE: &[&str] = &[
+    "polyarch-crdt",
+    "polyarch-model",
+    "polyarch-protocol",
+    "polyarch-query",
+    "polyarch-redis",
+    "polyarch-schema",
+    "polyarch-undo",
+];
 
 /// The allowed dependencies of a pure crate. All of them only compute.
 const PURE_DEPENDENCIES: &[&str] = &[
@@ -24,15 +31,19 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "murmur2",
     // Locks, so that the threads of a node can share an index.
     "parking_lot",
+    "percent-encoding",
     "polyarch-crdt",
     "polyarch-model",
     "polyarch-redis",
+    // Only its explanations of errors.
+    "polyarch-toml",
     "postcard",
     "serde",
     "serde_json",
     "smallvec",
     "thiserror",
     "time",
+    "toml",
     "unicode-normalization",
     "xxhash-rust",
 ];
@@ -49,6 +60,7 @@ const IMPURE: &[(&str, &str)] = &[
     ("TimeZone::system", "settings are arguments"),
     ("TimeZone::get", "it reads the host's time zones; use the bundled ones"),
     ("std::env", "settings are arguments"),
+    ("polyarch_toml::read", "storage is an argument"),
     ("std::fs", "storage is an argument"),
     ("std::net", "messages are arguments"),
     ("std::process", "the world outside is not known here"),

@@ -208,6 +208,11 @@ impl Failure {
         matches!(self.status(), Status::Done | Status::HungUp | Status::Interrupted | Status::Terminated)
     }
 
+    /// The message, without its hint.
+    pub(crate) fn into_message(self) -> String {
+        if let Self::Reported { message, .. } = self { message } else { "the output was closed".to_owned() }
+    }
+
     fn status(&self) -> Status {
         match self {
             Self::BrokenPipe => Status::Done,

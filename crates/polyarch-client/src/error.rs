@@ -84,6 +84,9 @@ pub enum Error {
     /// The client's settings are invalid.
     #[error(transparent)]
     Profile(#[from] ProfileError),
+    /// A schema file or a model is invalid. Nothing was written.
+    #[error(transparent)]
+    Schema(#[from] polyarch_schema::SchemaError),
     /// A quiesce is not in force on every member.
     #[error(
         "{}, so the quiesce is not proven: its time limit passed, or a clock is ahead. Quiesce again with a longer limit",

@@ -122,6 +122,9 @@ mod value_search;
 pub use address::{AddressError, NodeAddress};
 pub use admin::conversion::ConversionProgress;
 pub use admin::declarations::{ConversionReport, Converted};
+pub use admin::ensure::read_schema;
+#[cfg(feature = "schemars")]
+pub use admin::ensure::schema_of;
 pub use admin::quiesce::QuiesceProof;
 pub use admin::rules::RuleRef;
 pub use admin::snapshot::SnapshotStream;
@@ -199,6 +202,7 @@ pub use polyarch_model::{
     ChainHash, ChainHeads, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest,
     RecordKey, Resume, SnapshotId, Topology, TopologyError, of_all_buckets,
 };
+pub use polyarch_schema::{Ensured, KeyspaceSchema, Schema, SchemaError};
 pub use polyarch_transport::{
     BindError, CertificateError, CertificateNameError, ClientName, ClusterName, CongestionControl, ConnectionStats,
     Credentials, CredentialsError, Identity, KeyFingerprint, KeyFingerprintParseError, Obstacle, PeerRefusal,

@@ -13,6 +13,7 @@ mod types;
 
 mod backups;
 mod disk;
+pub(crate) mod ensure;
 mod history;
 mod logins;
 mod members;

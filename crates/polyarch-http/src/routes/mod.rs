@@ -19,6 +19,7 @@ mod reads;
 mod redis;
 mod rules;
 mod scans;
+mod schema;
 mod state;
 mod types;
 mod unresolved;
@@ -69,7 +70,7 @@ pub(crate) fn all() -> (Router, OpenApi) {
     let routers = data
         .into_iter()
         .chain(administration)
-        .chain([declarations::router(), types::router(), queries::router(), indexes::router()])
+        .chain([declarations::router(), types::router(), schema::router(), queries::router(), indexes::router()])
         .chain(browsing);
     let (router, document) = routers.fold(api, OpenApiRouter::merge).split_for_parts();
     let router = router.route("/", get(console_file)).route("/console/{*path}", get(console_file));

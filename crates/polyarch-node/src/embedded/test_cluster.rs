@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
-use polyarch_client::{Client, Error, MemberStatus, Profile, StatusView};
+use polyarch_client::{Client, Error, MemberStatus, Profile, Schema, StatusView};
 use polyarch_crdt::AppliedSet;
 use tempfile::TempDir;
 
@@ -71,6 +71,32 @@ impl TestCluster {
         let cluster = Self { nodes: started, cut: Mutex::default(), profile, _directory: directory };
         cluster.sync().await.map_err(setup_error)?;
         Ok(cluster)
+    }
+
+    /// Like [`start`](Self::start), and [adds](Self::ensure) a schema.
+    ///
+    /// # Errors
+    /// As both methods.
+    pub async fn start_with_schema(nodes: u32, schema: &Schema) -> Result<Self, StartError> {
+        let cluster = Self::start(nodes).await?;
+        cluster.ensure(schema).await.map_err(setup_error)?;
+        Ok(cluster)
+    }
+
+    /// Adds a schema at node 1, and waits for a [`sync`](Self::sync). If a certified keyspace needs voters, these are the
+    /// first three nodes, or node 1 of a smaller cluster.
+    ///
+    /// # Errors
+    /// As [`Client::ensure_schema`].
+    pub async fn ensure(&self, schema: &Schema) -> Result<(), Error> {
+        let client = self.client(1);
+        if schema.keyspaces.values().any(|keyspace| keyspace.is_certified)
+            && client.certification().await?.group.is_none()
+        {
+            client.set_voters(if self.nodes.len() < 3 { &[1] } else { &[1, 2, 3] }).await?;
+        }
+        client.ensure_schema(schema).await?;
+        self.sync().await
     }
 
     /// The [client](Node::client) of a node.

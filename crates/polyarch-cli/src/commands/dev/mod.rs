@@ -15,7 +15,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use polyarch_client::{Client, PROFILE_ENV};
 
-use crate::commands::data::schema::{ApplyOptions, Schema};
+use crate::commands::data::schema::{self, ApplyOptions};
 use crate::failure::{Failure, Status};
 use crate::local_cluster::LocalCluster;
 use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY, check_json_path};
@@ -100,7 +100,7 @@ impl Dev {
     async fn run_until_stopped(&self, program: &str) -> Result<(), Failure> {
         // SIGHUP keeps its default action, so that `nohup` works. The nodes stop however this process ends.
         let mut stop_signals = StopSignals::listen()?;
-        let schema = self.schema.as_deref().map(Schema::read).transpose()?;
+        let schema = self.schema.as_deref().map(schema::read).transpose()?;
         let (mut directory, _ports) = self.open_directory()?;
         let files = self.files(directory.manifest());
         let mut cluster = LocalCluster::of(files.clone()).listening_on(self.listen);
@@ -185,7 +185,7 @@ impl Dev {
         directory: &mut DevDirectory,
         files: &ClusterFiles,
         cluster: &mut LocalCluster,
-        schema: Option<Schema>,
+        schema: Option<polyarch_schema::Schema>,
         program: &str,
     ) -> Result<(), Failure> {
         let verb = if directory.manifest().stage == Stage::Ready { "Restarting the" } else { "Creating a" };
@@ -194,7 +194,7 @@ impl Dev {
         let client = setup::start(directory, files, cluster, self.certify.as_ref(), self.picks_ports()).await?;
         if let Some(schema) = schema {
             let session = client.session();
-            match schema.apply(&session, ApplyOptions::default().quiet(self.json)).await {
+            match schema::apply(&schema, &session, ApplyOptions::default().quiet(self.json)).await {
                 // The documents that prevent a step can only be corrected in a running cluster.
                 Err(failure @ Failure::Reported { status: Status::Incomplete, .. }) => _ = failure.report(),
                 applied => applied?,

@@ -1,20 +1,18 @@
 //! `polyarch schema`: the settings of an application's keyspaces as one file.
 
 mod apply;
-mod file;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use clap::{Subcommand, ValueEnum as _};
-use polyarch_client::{Client, Error, FieldRule, FieldRules, KeyspaceView, Refusal, RuleDefinition, Sequence};
-use polyarch_crdt::merge::PathPattern;
+use clap::Subcommand;
+use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceView, Refusal};
+use polyarch_schema::{FILE_BYTES_MAX, KeyspaceSchema, Schema, SchemaError};
 
-pub(crate) use self::apply::ApplyOptions;
-use super::keyspace::Kind;
+pub(crate) use self::apply::{ApplyOptions, apply};
+use super::lua_rules::read_source;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
-use crate::terminal::Output;
+use crate::terminal::{Output, PathOrStdio, printable_line};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SchemaCommand {
@@ -46,23 +44,20 @@ Examples:
         #[command(flatten)]
         options: ApplyOptions,
     },
-}
+    /// Print the schema file for the JSON Schema of a program's model
+    #[command(after_help = "\
+These are the declarations that `ensure` adds in the clients. The command needs no cluster.
 
-/// The settings of a file, or those of a cluster.
-#[derive(Default)]
-pub(crate) struct Schema {
-    keyspaces: BTreeMap<String, KeyspaceSchema>,
-    rules: BTreeMap<String, RuleDefinition>,
-}
-
-struct KeyspaceSchema {
-    kind: Kind,
-    is_certified: bool,
-    sequence: Sequence,
-    max_bytes: Option<u64>,
-    required: BTreeSet<String>,
-    indexes: BTreeSet<Vec<String>>,
-    rules: FieldRules,
+Examples:
+  polyarch schema derive products.json > schema.toml
+  polyarch schema derive model.json --keyspace products | polyarch schema apply -")]
+    Derive {
+        /// The JSON Schema, or `-` for standard input
+        file: PathBuf,
+        /// The keyspace [default: the file's name, up to its first dot]
+        #[arg(long, value_name = "NAME", required_if_eq("file", "-"))]
+        keyspace: Option<String>,
+    },
 }
 
 impl SchemaCommand {
@@ -71,85 +66,91 @@ impl SchemaCommand {
             Self::Export { keyspaces } => {
                 connection.run(async |connection| export(&connection.client, &keyspaces).await)
             }
+            Self::Derive { file, keyspace } => derive(&file, keyspace),
             Self::Apply { file, options } => {
-                let schema = Schema::read(&file)?;
-                connection.run(async |connection| schema.apply(&connection.bulk_client(), options).await)
+                let schema = read(&file)?;
+                connection.run(async |connection| apply(&schema, &connection.bulk_client(), options).await)
             }
         }
     }
 }
 
 async fn export(client: &Client, only: &[String]) -> Result<(), Failure> {
-    let mut schema = Schema::of_cluster(client, |name| only.is_empty() || only.contains(name)).await?;
+    let mut schema = of_cluster(client, |name| only.is_empty() || only.contains(name)).await?;
     if let Some(unknown) = only.iter().find(|name| !schema.keyspaces.contains_key(*name)) {
         return Err(Error::Refused(Refusal::UnknownKeyspace(unknown.clone())).into());
     }
-    let assigned = schema.keyspaces.values().flat_map(|keyspace| &keyspace.rules.rules);
-    schema.rules.retain(|name, _| only.is_empty() || assigned.clone().any(|assignment| assignment.rule == *name));
+    let assigned = schema.keyspaces.values().flat_map(|keyspace| keyspace.fields.all());
+    schema
+        .rules
+        .retain(|name, _| only.is_empty() || assigned.clone().any(|assignment| assignment.rule() == Some(name)));
+    print(&schema)
+}
+
+fn print(schema: &Schema) -> Result<(), Failure> {
     let mut output = Output::stdout();
     output.bytes(schema.to_toml().as_bytes())?;
     output.flush()
 }
 
-impl Schema {
-    async fn of_cluster(client: &Client, is_wanted: impl Fn(&String) -> bool) -> Result<Self, Error> {
-        let certified = client.certification().await?.keyspaces;
-        let mut schema = Self::default();
-        for view in client.keyspaces().await?.into_iter().filter(|view| view.by_name && is_wanted(&view.name)) {
-            let keyspace = KeyspaceSchema::of_cluster(client, &view).await?;
-            schema
-                .keyspaces
-                .insert(view.name, KeyspaceSchema { is_certified: certified.contains(&view.id), ..keyspace });
-        }
-        schema.rules =
-            client.stored_merge_rules().await?.into_iter().map(|rule| (rule.name, rule.definition)).collect();
-        Ok(schema)
-    }
+/// Reads and checks a schema file, and the rules that it names.
+pub(crate) fn read(path: &Path) -> Result<Schema, Failure> {
+    let read_rule =
+        |file: &str| read_source(&PathOrStdio::File(path.with_file_name(file))).map_err(Failure::into_message);
+    Schema::parse(&read_text(path)?, &read_rule).map_err(|error| match error {
+        SchemaError::Source(cause) => Failure::usage(cause),
+        error => invalid(path, &error),
+    })
 }
 
-impl KeyspaceSchema {
-    fn new(kind: Kind) -> Self {
-        Self {
-            kind,
-            is_certified: false,
-            sequence: Sequence::default(),
-            max_bytes: None,
-            required: BTreeSet::new(),
-            indexes: BTreeSet::new(),
-            rules: FieldRules::default(),
-        }
+fn derive(path: &Path, keyspace: Option<String>) -> Result<(), Failure> {
+    let model = serde_json::from_str(&read_text(path)?)
+        .map_err(|error| invalid(path, &format_args!("invalid JSON: {error}")))?;
+    let keyspace = keyspace.unwrap_or_else(|| path.file_prefix().unwrap_or_default().to_string_lossy().to_lowercase());
+    if !polyarch_protocol::catalog::is_keyspace_name(&keyspace) {
+        return Err(Failure::usage(Refusal::KeyspaceName(keyspace)).hint("name the keyspace with --keyspace"));
     }
+    print(&Schema::from_json_schema(&keyspace, &model).map_err(|error| invalid(path, &error))?)
+}
 
-    async fn of_cluster(client: &Client, view: &KeyspaceView) -> Result<Self, Error> {
-        let name = &view.name;
-        let mut keyspace = Self::new(Kind::from_str(view.kind_name(), false).expect("the kinds are frozen"));
-        if keyspace.kind == Kind::Redis {
-            keyspace.max_bytes = client.size_limit(name).await?;
-        } else {
-            keyspace.sequence = client.sequence(name).await?;
-        }
-        if keyspace.kind == Kind::Doc {
-            keyspace.required = client.required(name).await?.into_iter().collect();
-            keyspace.indexes = client.indexes(name).await?.into_iter().map(|index| index.paths).collect();
-            keyspace.rules = client.field_rules(name).await?.rules;
-        }
-        Ok(keyspace)
-    }
+fn read_text(path: &Path) -> Result<String, Failure> {
+    let (mut input, _) = PathOrStdio::from(path.as_os_str()).open()?;
+    polyarch_toml::read_from(&mut input, FILE_BYTES_MAX).map_err(|error| Failure::file(path, &error))
+}
 
-    fn kind_name(&self) -> String {
-        format!("{:?}", self.kind).to_lowercase()
-    }
+fn invalid(path: &Path, cause: &dyn std::fmt::Display) -> Failure {
+    Failure::usage(format_args!(
+        "{}, {}",
+        PathOrStdio::from(path.as_os_str()).name(),
+        printable_line(&cause.to_string())
+    ))
+}
 
-    /// The assignments that no earlier one hides. In a file, the more specific pattern always applies.
-    fn effective_rules(&self) -> impl Iterator<Item = &FieldRule> {
-        let hides = |earlier: &FieldRule, later: &FieldRule| {
-            let patterns = earlier.pattern.parse::<PathPattern>().ok().zip(later.pattern.parse().ok());
-            earlier.is_alike(later) && patterns.is_some_and(|(outer, inner)| outer.covers(&inner))
-        };
-        let all = &self.rules.rules;
-        all.iter()
-            .enumerate()
-            .filter(move |(at, rule)| !all[..*at].iter().any(|earlier| hides(earlier, rule)))
-            .map(|(_, rule)| rule)
+/// It uses only requests that released nodes have.
+async fn of_cluster(client: &Client, is_wanted: impl Fn(&String) -> bool) -> Result<Schema, Error> {
+    let certified = client.certification().await?.keyspaces;
+    let mut schema = Schema::default();
+    for view in client.keyspaces().await?.into_iter().filter(|view| view.by_name && is_wanted(&view.name)) {
+        let mut keyspace = of_keyspace(client, &view).await?;
+        keyspace.is_certified = certified.contains(&view.id);
+        schema.keyspaces.insert(view.name, keyspace);
     }
+    schema.rules = client.stored_merge_rules().await?.into_iter().map(|rule| (rule.name, rule.definition)).collect();
+    Ok(schema)
+}
+
+async fn of_keyspace(client: &Client, view: &KeyspaceView) -> Result<KeyspaceSchema, Error> {
+    let name = &view.name;
+    let mut keyspace = KeyspaceSchema::new((!view.id.is_redis()).then_some(view.kind));
+    if view.id.is_redis() {
+        keyspace.max_bytes = client.size_limit(name).await?;
+    } else {
+        keyspace.sequence = client.sequence(name).await?;
+    }
+    if view.kind == KeyspaceKind::Doc {
+        keyspace.required = client.required(name).await?.into_iter().collect();
+        keyspace.indexes = client.indexes(name).await?.into_iter().map(|index| index.paths).collect();
+        keyspace.fields = client.field_rules(name).await?.rules.into();
+    }
+    Ok(keyspace)
 }

@@ -1,0 +1,260 @@
+//! Declarations from the JSON Schema of a model.
+//!
+//! The aim is that two valid edits never merge into a document that the model cannot read, or into a variant that
+//! neither wrote.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_crdt::document::{ArrayForm, FIELD_BYTES_MAX, Form, ValueType, member_path};
+use polyarch_model::catalog::{FIELD_SETTINGS_MAX, FieldSetting, KeyspaceKind, Setting, is_keyspace_name};
+use polyarch_model::client::Refusal;
+use polyarch_model::query::INDEXES_MAX;
+use serde_json::Value;
+
+use crate::file::parse_form;
+use crate::shape::{Shape, elements};
+use crate::{KeyspaceSchema, Schema, SchemaError};
+
+/// The levels of a recursive type that merge by fields. Deeper values are whole.
+const RECURSION_LEVELS: usize = 3;
+const DEPTH_MAX: usize = 64;
+/// The most schemas that are read. References can multiply them.
+const STEPS_MAX: usize = 50_000;
+const ADVICE: &str = "give large or recursive parts `x-merge: whole`";
+
+/// What contains a value.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Container {
+    /// Only objects, maps and lists that merge by their parts.
+    Merged,
+    /// An array that is one value, or a set.
+    Array,
+    /// An object that is whole because its fields depend on each other. Its variants can have different types.
+    Union,
+}
+
+struct Deriving<'a> {
+    root: &'a Value,
+    keyspace: KeyspaceSchema,
+    /// The schemas of the values above the current one.
+    outer: Vec<Vec<&'a Value>>,
+    steps: usize,
+}
+
+impl Schema {
+    /// The schema of one `doc` keyspace, from the JSON Schema of what its program can read.
+    ///
+    /// # Errors
+    /// [`SchemaError::Model`] with the path of an annotation that cannot work, or with the limit that is exceeded.
+    pub fn from_json_schema(keyspace: &str, model: &Value) -> Result<Self, SchemaError> {
+        if !is_keyspace_name(keyspace) {
+            return Err(error_at("", Refusal::KeyspaceName(keyspace.to_owned()).to_string()));
+        }
+        if !Shape::of(model, vec![model]).map_err(|cause| error_at("", cause))?.is_object() {
+            return Err(error_at("", "expected the JSON Schema of an object, with `type` or `properties`".to_owned()));
+        }
+        let bare = KeyspaceSchema::new(Some(KeyspaceKind::Doc));
+        let mut deriving = Deriving { root: model, keyspace: bare.clone(), outer: Vec::new(), steps: 0 };
+        deriving.value("", vec![model], Container::Merged)?;
+        let mut derived = deriving.keyspace;
+        derived.required.clone_from(&derived.model.required);
+        derived.check(keyspace, &bare).map_err(|cause| error_at("", cause))?;
+        Ok(Self { keyspaces: [(keyspace.to_owned(), derived)].into(), is_of_model: true, ..Self::default() })
+    }
+}
+
+impl<'a> Deriving<'a> {
+    fn value(&mut self, path: &str, schemas: Vec<&'a Value>, container: Container) -> Result<(), SchemaError> {
+        let shape = Shape::of(self.root, schemas).map_err(|cause| error_at(path, cause))?;
+        let Some(inside) = self.declare(path, &shape, container).map_err(|cause| error_at(path, cause))? else {
+            return Ok(());
+        };
+        let mut members: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
+        for (name, schema) in shape.properties() {
+            if inside == Container::Merged && (name.is_empty() || name == "*" || name.contains("**")) {
+                return Err(error_at(
+                    path,
+                    format!("no pattern can name the field {name:?}; give its object `x-merge: whole`"),
+                ));
+            }
+            members.entry(name).or_default().push(schema);
+        }
+        let mut unnamed = shape.entries();
+        unnamed.extend(shape.all("items").filter(|items| items.is_object()));
+        // `*` would also match the named fields, and the positions of a tuple.
+        if members.is_empty() && !unnamed.is_empty() && shape.get("prefixItems").is_none() {
+            members.insert("*", unnamed);
+        }
+        self.outer.push(shape.parts);
+        for (name, schemas) in members {
+            self.value(&member_path(path, name), schemas, inside)?;
+        }
+        self.outer.pop();
+        Ok(())
+    }
+
+    /// Declares one value. Returns the container of its parts, unless they get no declarations.
+    fn declare(&mut self, path: &str, shape: &Shape<'a>, container: Container) -> Result<Option<Container>, String> {
+        self.steps += shape.parts.len() + shape.properties().count() + shape.all("required").flat_map(elements).count();
+        if self.steps > STEPS_MAX || self.outer.len() > DEPTH_MAX || path.len() > FIELD_BYTES_MAX {
+            return Err(format!(
+                "it exceeds {STEPS_MAX} parts, {DEPTH_MAX} levels or paths of {FIELD_BYTES_MAX} bytes; {ADVICE}"
+            ));
+        }
+        let level = self.level(shape);
+        let declared = self.declare_type(path, shape, container)?;
+        if level == 0 {
+            self.declare_indexes(path, shape)?;
+        }
+        let stated = stated_form(shape, declared)?;
+        let is_opaque = stated == Some(Form::Whole) || level >= RECURSION_LEVELS;
+        if container != Container::Merged {
+            check_enclosed(stated.as_ref(), container)?;
+            let inside = if shape.is_union() { Container::Union } else { container };
+            return Ok((!is_opaque && level == 0).then_some(inside));
+        }
+        if let Some(name) = annotation(shape, "x-rule")? {
+            if Form::is_named_by(name) {
+                return Err("`x-rule` names a merge rule; use `x-merge` or `x-type`".to_owned());
+            }
+            self.assign(path, Setting::Rule { name: name.to_owned(), is_unlawful: false })?;
+        }
+        let form = if is_opaque {
+            shape.may_have_fields().then_some(Form::Whole)
+        } else {
+            stated.or(self.implied_form(shape)?)
+        };
+        let inside = match &form {
+            Some(Form::Array(ArrayForm::List(id))) => self.check_id(shape, id).map(|()| Container::Merged)?,
+            _ if shape.is_union() || form == Some(Form::Whole) => Container::Union,
+            _ if shape.allows("array") => Container::Array,
+            _ => Container::Merged,
+        };
+        form.map_or(Ok(()), |form| self.assign(path, Setting::Form(form)))?;
+        self.declare_object(path, shape, inside == Container::Merged && !is_opaque);
+        Ok((!is_opaque).then_some(inside))
+    }
+
+    /// How often the value's own definition contains it.
+    fn level(&self, shape: &Shape<'a>) -> usize {
+        let own: BTreeSet<*const Value> = shape.definitions().map(std::ptr::from_ref).collect();
+        self.outer.iter().filter(|parts| parts.iter().any(|part| own.contains(&std::ptr::from_ref(*part)))).count()
+    }
+
+    fn declare_type(
+        &mut self,
+        path: &str,
+        shape: &Shape<'a>,
+        container: Container,
+    ) -> Result<Option<ValueType>, String> {
+        let declared = match annotation(shape, "x-type")? {
+            Some("any") => None,
+            Some(name) => Some(name.parse::<ValueType>().map_err(|error| error.to_string())?),
+            None => shape.value_type().filter(|_| container != Container::Union),
+        };
+        if let Some(declared) = declared {
+            if shape.is_object() || shape.allows("array") {
+                return Err("an object or an array cannot have `x-type`; give it to the fields or elements".to_owned());
+            }
+            self.assign(path, Setting::Type(declared))?;
+        }
+        Ok(declared.or_else(|| shape.value_type()))
+    }
+
+    fn declare_indexes(&mut self, path: &str, shape: &Shape<'a>) -> Result<(), String> {
+        let indexes: Vec<Vec<String>> = match shape.get("x-index") {
+            None | Some(Value::Bool(false)) => return Ok(()),
+            Some(Value::Bool(true)) => vec![vec![if shape.allows("array") { "/*" } else { "" }.to_owned()]],
+            Some(lists) => serde_json::from_value(lists.clone())
+                .map_err(|_| r#"`x-index` must be true, or lists of paths such as [["/customer", "/created"]]"#)?,
+        };
+        for below in indexes {
+            self.keyspace.indexes.insert(below.iter().map(|rest| format!("{path}{rest}")).collect());
+        }
+        if self.keyspace.indexes.len() > INDEXES_MAX {
+            return Err(format!("a keyspace can have at most {INDEXES_MAX} indexes"));
+        }
+        Ok(())
+    }
+
+    /// Records where the program writes objects, and what it requires of those that are `is_merged` by their fields.
+    fn declare_object(&mut self, path: &str, shape: &Shape<'a>, is_merged: bool) {
+        let model = &mut self.keyspace.model;
+        let is_described = shape.get("properties").is_some() || !shape.entries().is_empty();
+        if is_merged && is_described {
+            model.objects.insert(path.to_owned());
+            let names = shape.all("required").flat_map(elements).filter_map(Value::as_str);
+            model.required.extend(names.map(|name| member_path(path, name)));
+        } else if shape.may_have_fields() || (shape.allows("array") && !is_merged) {
+            model.objects.insert(format!("{path}/**"));
+        }
+    }
+
+    fn implied_form(&self, shape: &Shape<'a>) -> Result<Option<Form>, String> {
+        if shape.is_object() {
+            // No pattern tells the entries of a map from the named fields beside them.
+            let is_mixed = shape.properties().next().is_some() && Shape::of(self.root, shape.entries())?.is_object();
+            return Ok((is_mixed || shape.has_dependent_fields()).then_some(Form::Whole));
+        }
+        // Concurrent additions and removals can cross any bound.
+        let is_bounded = shape.get("maxItems").is_some() || shape.all("minItems").any(|least| *least != 0);
+        let is_set = shape.get("uniqueItems") == Some(&Value::Bool(true)) && !is_bounded && !shape.is_union();
+        Ok(is_set.then_some(Form::Array(ArrayForm::Set)))
+    }
+
+    fn check_id(&self, list: &Shape<'a>, id: &str) -> Result<(), String> {
+        let element = Shape::of(self.root, list.all("items").collect())?;
+        let is_open = element.may_have_fields() && element.get("properties").is_none();
+        if !is_open && element.properties().all(|(name, _)| name != id) {
+            return Err(format!("the elements of the list have no field {id:?}"));
+        }
+        Ok(())
+    }
+
+    fn assign(&mut self, path: &str, setting: Setting) -> Result<(), String> {
+        if self.keyspace.fields.all().len() >= FIELD_SETTINGS_MAX {
+            return Err(format!("it needs more than {FIELD_SETTINGS_MAX} types, forms and merge rules; {ADVICE}"));
+        }
+        self.keyspace.fields.assign(FieldSetting::new(path, setting)?);
+        Ok(())
+    }
+}
+
+fn stated_form(shape: &Shape<'_>, declared: Option<ValueType>) -> Result<Option<Form>, String> {
+    let Some(name) = annotation(shape, "x-merge")? else { return Ok(None) };
+    let form =
+        parse_form(name).ok_or("`x-merge` must be sum, set, whole or list:ID; a merge rule is named by `x-rule`")?;
+    let mut bounds = shape.all("minimum").chain(shape.all("exclusiveMinimum")).filter_map(Value::as_f64);
+    let cause = match form {
+        Form::Sum if !declared.is_some_and(ValueType::is_numeric) => {
+            "a sum must be a number, or a string with `format: decimal`"
+        }
+        Form::Sum if bounds.any(|least| least >= 0.0) => {
+            "a sum becomes negative if two sites both take the last unit; use a signed type without a minimum"
+        }
+        Form::Array(_) if !shape.allows("array") => "a set or a list must be an array",
+        _ => return Ok(Some(form)),
+    };
+    Err(cause.to_owned())
+}
+
+/// Inside one value, two equal changes of a sum would count once.
+fn check_enclosed(stated: Option<&Form>, container: Container) -> Result<(), &'static str> {
+    match (stated, container) {
+        (Some(Form::Sum), Container::Array) => Err(
+            "a sum cannot be inside an array that merges as one value; give the array `x-merge: list:ID`, or `whole`",
+        ),
+        (Some(Form::Sum), _) => Err(
+            "a sum cannot be inside a union, which merges as one value; move it out, or give the union `x-merge: whole`",
+        ),
+        _ => Ok(()),
+    }
+}
+
+fn annotation<'a>(shape: &Shape<'a>, keyword: &'static str) -> Result<Option<&'a str>, String> {
+    shape.get(keyword).map(|value| value.as_str().ok_or_else(|| format!("`{keyword}` must be a string"))).transpose()
+}
+
+fn error_at(path: &str, cause: String) -> SchemaError {
+    SchemaError::Model { path: path.chars().take(200).collect(), cause }
+}

@@ -1,0 +1,89 @@
+//! The differences between two schemas of a keyspace. A dry run prints them, and a real run removes them.
+
+use crate::KeyspaceSchema;
+
+/// The settings that one request changes, in the order of the requests. Indexes are last, because any other change
+/// builds them again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Part {
+    /// The keyspace itself.
+    Keyspace,
+    /// The size limit of a Redis database.
+    SizeLimit,
+    /// Types, forms and merge rules.
+    Fields,
+    /// Required fields.
+    Required,
+    /// Indexes.
+    Indexes,
+}
+
+/// What happens to a setting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Change {
+    /// It is removed.
+    Remove,
+    /// It is added.
+    Add,
+}
+
+/// One line of a plan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Difference {
+    /// The request that it belongs to.
+    pub part: Part,
+    /// What happens.
+    pub change: Change,
+    /// The setting, such as `/stock=@sum` or `index /name`.
+    pub setting: String,
+}
+
+/// The settings after an operator has applied `wanted`. Those that only `held` has stay, unless it `prunes`.
+pub fn applied(held: &KeyspaceSchema, wanted: &KeyspaceSchema, prunes: bool) -> KeyspaceSchema {
+    let mut target = wanted.clone();
+    let effective = held.fields.effective();
+    target.fields = effective.clone();
+    for new in wanted.fields.missing_from(&effective) {
+        target.fields.assign(new.clone());
+    }
+    if prunes {
+        target.fields = target.fields.all().iter().filter(|one| wanted.fields.contains(one)).cloned().collect();
+    } else {
+        target.max_bytes = wanted.max_bytes.or(held.max_bytes);
+        target.required.extend(held.required.iter().cloned());
+        target.indexes.extend(held.indexes.iter().cloned());
+    }
+    target
+}
+
+/// The differences that lead to `target`, in order. `held` is `None` if the keyspace does not exist.
+pub fn plan(held: Option<&KeyspaceSchema>, target: &KeyspaceSchema) -> Vec<Difference> {
+    let mut plan = Vec::new();
+    let mut push = |part, change, setting| plan.push(Difference { part, change, setting });
+    if held.is_none() {
+        push(Part::Keyspace, Change::Add, format!("keyspace of the kind {}", target.definition()));
+    }
+    let bare = target.bare();
+    let held = held.unwrap_or(&bare);
+    match target.max_bytes {
+        same if same == held.max_bytes => {}
+        Some(bytes) => push(Part::SizeLimit, Change::Add, format!("a size limit of {bytes} bytes")),
+        None => push(Part::SizeLimit, Change::Remove, "a size limit".to_owned()),
+    }
+    for (change, one, other) in [(Change::Remove, held, target), (Change::Add, target, held)] {
+        for field in one.fields.effective().missing_from(&other.fields.effective()) {
+            push(Part::Fields, change, field.to_string());
+        }
+        for field in one.required.difference(&other.required) {
+            push(Part::Required, change, format!("required member {field}"));
+        }
+        for paths in one.indexes.difference(&other.indexes) {
+            push(Part::Indexes, change, format!("index {}", paths.join(" ")));
+        }
+    }
+    plan.sort_by_key(|difference| (difference.part, difference.change));
+    plan
+}
