@@ -1,9 +1,9 @@
 //! Typed access to JSON documents through serde.
 
 mod bulk;
+mod decoding;
 mod document;
 mod edit;
-mod emptied;
 mod live;
 mod rebase;
 mod resolve;
@@ -20,9 +20,9 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::Value;
 
+use self::decoding::from_json;
 pub use self::document::Document;
 pub use self::edit::{DocumentEdit, EditOutcome};
-use self::emptied::from_json;
 pub use self::live::LiveView;
 pub(crate) use self::save::Save;
 pub use self::view::View;
