@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 use uuid::Uuid;
 
+use super::model::Model;
 use super::resolve::candidates;
 use super::save::{Basis, Save};
-use super::{Documents, decode, from_json, to_json};
+use super::{Documents, decode, to_json};
 use crate::error::Error;
 use crate::record::Record;
 
@@ -105,8 +106,7 @@ impl<T: Serialize + DeserializeOwned> Document<T> {
     pub(super) fn into_save(self) -> Result<(T, Save), Error> {
         let Self { value, basis, id, .. } = self;
         let after = to_json(&basis.keyspace, &basis.key, &value)?;
-        let read_back = |json| from_json::<T>(json).map(drop);
-        Ok((value, Save { basis, after, id: id.into_inner(), read_back }))
+        Ok((value, Save { basis, after, id: id.into_inner(), model: Model::of::<T>() }))
     }
 }
 

@@ -5,10 +5,12 @@ mod decoding;
 mod document;
 mod edit;
 mod live;
+mod model;
 mod rebase;
 mod resolve;
 mod results;
 mod save;
+mod variants;
 mod view;
 
 use std::fmt;
@@ -24,6 +26,7 @@ use self::decoding::from_json;
 pub use self::document::Document;
 pub use self::edit::{DocumentEdit, EditOutcome};
 pub use self::live::LiveView;
+use self::model::Model;
 pub(crate) use self::save::Save;
 pub use self::view::View;
 use crate::client::Client;
@@ -163,8 +166,10 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
     /// # Errors
     /// As [`Client::put`]. [`Error::Encode`] if the document cannot be serialized as JSON and read back as a `T`.
     pub async fn put(&self, key: impl AsRef<[u8]>, document: &T) -> Result<Written, Error> {
-        let text = self.to_text(key.as_ref(), document)?;
-        self.keyspace.put(key, text).await
+        let json = self.to_valid_json(key.as_ref(), document)?;
+        let written = self.keyspace.put(key, json.to_string()).await?;
+        variants::warn_of_mixing(self.client(), self.name(), Model::of::<T>(), &json).await;
+        Ok(written)
     }
 
     /// Reads a document, applies `change`, and writes only the fields that changed. Returns the changed document. If the
@@ -188,10 +193,14 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
     }
 
     /// Rejects a document that every later read would fail on. For example, serde_json serializes NaN as `null`.
-    fn to_text(&self, key: &[u8], document: &T) -> Result<Bytes, Error> {
+    fn to_valid_json(&self, key: &[u8], document: &T) -> Result<Value, Error> {
         let json = to_json(self.name(), key, document)?;
         T::deserialize(&json).map_err(|cause| encode_error(self.name(), key, cause))?;
-        Ok(json.to_string().into())
+        Ok(json)
+    }
+
+    fn to_text(&self, key: &[u8], document: &T) -> Result<Bytes, Error> {
+        Ok(self.to_valid_json(key, document)?.to_string().into())
     }
 }
 

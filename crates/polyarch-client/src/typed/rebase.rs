@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use polyarch_crdt::document::{ArrayForm, Declarations, Form, is_same_value, member_path, normalized};
 use serde_json::{Map, Value};
 
+use super::model::Model;
+use super::variants::{unknown_words, with_unknown_words};
+
 /// The member that identifies the elements of an array without a declaration.
 const DEFAULT_ID: &str = "id";
 
@@ -16,8 +19,15 @@ const DEFAULT_ID: &str = "id";
 /// # Errors
 /// The path of a value with unknown members, if a new value may be its changed or moved form. A guess could attach the
 /// members to the wrong object.
-pub(super) fn rebase(declared: &Declarations, stored: &Value, before: &Value, after: &Value) -> Result<Value, String> {
-    let mut rebase = Rebase { declared, removed: Vec::new(), added: Vec::new(), changed: Vec::new() };
+pub(super) fn rebase(
+    model: Model,
+    declared: &Declarations,
+    stored: &Value,
+    before: &Value,
+    after: &Value,
+) -> Result<Value, String> {
+    let mut rebase =
+        Rebase { model, document: stored, declared, removed: Vec::new(), added: Vec::new(), changed: Vec::new() };
     let result = rebase.value("", stored, before, after)?;
     rebase.check_replacements()?;
     rebase.check_moves()?;
@@ -36,6 +46,8 @@ pub(super) fn needs_declarations(stored: &Value, before: &Value, after: &Value) 
 }
 
 struct Rebase<'a> {
+    model: Model,
+    document: &'a Value,
     declared: &'a Declarations,
     removed: Vec<Original>,
     added: Vec<Value>,
@@ -54,7 +66,9 @@ impl Original {
     fn new(path: &str, stored: &Value, before: &Value) -> Self {
         // A type often omits its own empty members.
         let is_data = |value: &Value| !value.is_null() && value.as_array().is_none_or(|items| !items.is_empty());
-        Self { path: path.to_owned(), before: before.clone(), has_unknown_data: has_more(stored, before, is_data) }
+        let has_unknown_data =
+            has_more(stored, before, is_data) || (stored.is_object() && !unknown_words(stored, before).is_empty());
+        Self { path: path.to_owned(), before: before.clone(), has_unknown_data }
     }
 }
 
@@ -83,14 +97,23 @@ impl Rebase<'_> {
 
     fn object(&mut self, path: &str, stored: &Members, before: &Members, after: &Members) -> Result<Value, String> {
         let below = |name: &str| member_path(path, name);
+        // A renamed field keeps its stored name, which older programs and the declarations know.
+        let Self { model, document, .. } = *self;
+        let may_have_alias = stored.keys().any(|name| !before.contains_key(name));
+        let stored_name = |name: &String, value: &Value| {
+            let is_possible = may_have_alias && !stored.contains_key(name) && before.get(name) != after.get(name);
+            is_possible.then(|| model.alias(document, stored, name, value)).flatten().unwrap_or_else(|| name.clone())
+        };
         let mut result = stored.clone();
         for (name, before) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
-            if let Some(stored) = result.remove(name) {
+            if let Some(stored) = result.remove(&stored_name(name, before)) {
                 self.remove(&below(name), &stored, before);
             }
         }
         for (name, after) in after {
-            let value = match (stored.get(name), before.get(name)) {
+            let read = before.get(name);
+            let name = &stored_name(name, after);
+            let value = match (stored.get(name), read) {
                 (Some(stored), Some(before)) => self.value(&below(name), stored, before, after)?,
                 (Some(Value::Object(stored)), None) if let Value::Object(after) = after => {
                     self.object(&below(name), stored, &Members::new(), after)?
@@ -107,7 +130,10 @@ impl Rebase<'_> {
     fn array(&mut self, path: &str, stored: &[Value], before: &[Value], after: &[Value]) -> Result<Value, String> {
         let form = self.form_of(path, [stored, before, after]);
         let Some(originals) = originals(&form, stored, before) else {
-            return if after.is_empty() { Ok(Value::Array(Vec::new())) } else { Err(path.to_owned()) };
+            if after.is_empty() {
+                return Ok(Value::Array(Vec::new()));
+            }
+            return with_unknown_words(stored, before, after).ok_or_else(|| path.to_owned());
         };
         let mut unpaired: BTreeMap<_, VecDeque<_>> = BTreeMap::new();
         for (stored, before) in originals.into_iter().zip(before) {
@@ -209,22 +235,28 @@ fn originals<'a>(form: &ArrayForm, stored: &'a [Value], before: &[Value]) -> Opt
         return None;
     }
     if *form == ArrayForm::Set {
-        return stored.iter().zip(before).map(|(stored, before)| agrees(stored, before).then_some(stored)).collect();
+        let all: Value = stored.into();
+        let unknown = unknown_words(&all, &before.into());
+        return stored
+            .iter()
+            .zip(before)
+            .map(|(stored, before)| agrees(stored, before, &unknown).then_some(stored))
+            .collect();
     }
     let by_id: BTreeMap<_, _> = stored.iter().map(|item| (identity(form, item), item)).collect();
     before.iter().map(|item| by_id.get(&identity(form, item)).copied()).collect()
 }
 
-/// Whether two values are equal in all members that both have.
-fn agrees(one: &Value, other: &Value) -> bool {
+/// Whether two values are equal in all members that both have, apart from the `unknown` words of the first.
+fn agrees(one: &Value, other: &Value, unknown: &BTreeSet<&str>) -> bool {
     match (one, other) {
         (Value::Object(one), Value::Object(other)) => {
-            one.iter().all(|(name, one)| other.get(name).is_none_or(|other| agrees(one, other)))
+            one.iter().all(|(name, one)| other.get(name).is_none_or(|other| agrees(one, other, unknown)))
         }
         (Value::Array(one), Value::Array(other)) => {
-            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| agrees(one, other))
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| agrees(one, other, unknown))
         }
-        _ => is_same_value(one, other),
+        _ => is_same_value(one, other) || one.as_str().is_some_and(|word| unknown.contains(word)),
     }
 }
 
@@ -237,7 +269,7 @@ fn without_id(value: &Value) -> String {
 }
 
 fn has_unknown_members(stored: &Value, before: &Value) -> bool {
-    has_more(stored, before, |_| true)
+    has_more(stored, before, |_| true) || (stored.is_array() && !unknown_words(stored, before).is_empty())
 }
 
 /// Counts members instead of comparing elements, because a set in the type can have another order.
@@ -284,7 +316,7 @@ mod tests {
                 _ => value.clone(),
             }
         }
-        rebase(&Declarations::NONE, stored, &read(stored), after)
+        rebase(Model::of::<Value>(), &Declarations::NONE, stored, &read(stored), after)
     }
 
     #[test]
@@ -303,7 +335,7 @@ mod tests {
             (json!([{"x": 1, "y": null}]), json!([{"x": 1}]), json!([{"x": 2}]), json!([{"x": 2}])),
         ];
         for (stored, before, after, expected) in cases {
-            assert_eq!(rebase(&Declarations::NONE, &stored, &before, &after), Ok(expected));
+            assert_eq!(rebase(Model::of::<Value>(), &Declarations::NONE, &stored, &before, &after), Ok(expected));
         }
     }
 
@@ -348,8 +380,8 @@ mod tests {
         let after = json!([{"sku": "a"}]);
         assert!(needs_declarations(&stored, &before, &after));
         let mut declared = Declarations::NONE;
-        assert!(rebase(&declared, &stored, &before, &after).is_err());
+        assert!(rebase(Model::of::<Value>(), &declared, &stored, &before, &after).is_err());
         declared.forms.push(("".parse().unwrap(), "@list:sku".parse().unwrap()));
-        assert_eq!(rebase(&declared, &stored, &before, &after), Ok(json!([stored[1]])));
+        assert_eq!(rebase(Model::of::<Value>(), &declared, &stored, &before, &after), Ok(json!([stored[1]])));
     }
 }

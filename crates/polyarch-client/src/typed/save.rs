@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use polyarch_crdt::document::{self, Declarations, Directive, FieldEdit, ReadId, member_at};
 use polyarch_crdt::{SealedContext, SessionToken};
+use polyarch_model::catalog::FieldSettings;
 use polyarch_model::client::{OpenConflict, Refusal, Supersede, Written};
 use polyarch_model::commit::{Check, Commit};
 use polyarch_model::edit::{Action, Edit};
@@ -15,7 +16,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::model::{Model, may_remove_sum};
 use super::rebase::{needs_declarations, rebase};
+use super::variants::warn_of_mixing;
 use super::{Document, Documents, encode_error};
 use crate::batch::Batch;
 use crate::boxed::Boxed;
@@ -46,7 +49,7 @@ pub(crate) struct Save {
     pub(super) basis: Basis,
     pub(super) after: Value,
     pub(super) id: Option<ReadId>,
-    pub(super) read_back: fn(Value) -> Result<(), serde_json::Error>,
+    pub(super) model: Model,
 }
 
 impl Batch {
@@ -149,9 +152,10 @@ impl Batch {
 impl Save {
     async fn changed_fields(&self, client: &Client) -> Result<Vec<FieldEdit>, Error> {
         let Basis { keyspace, key, stored, conflicts, .. } = &self.basis;
-        let updated = if stored.is_null() { self.after.clone() } else { self.rebased(client).await? };
-        (self.read_back)(updated.clone()).map_err(|cause| encode_error(keyspace, key, cause))?;
+        let updated = self.rebased(client).await?;
+        (self.model.round_trip)(updated.clone()).map_err(|cause| encode_error(keyspace, key, cause))?;
         check_conflicts(keyspace, key, conflicts, stored, &updated)?;
+        warn_of_mixing(client, keyspace, self.model, &self.after).await;
         document::difference(stored, &updated).map_err(|error| Error::Refused(error.into()))
     }
 
@@ -159,13 +163,15 @@ impl Save {
     async fn rebased(&self, client: &Client) -> Result<Value, Error> {
         let Basis { keyspace, key, stored, before, .. } = &self.basis;
         let mut declared = Declarations::NONE;
-        if needs_declarations(stored, before, &self.after) {
-            let rules = client.field_rules(keyspace).await?.rules.rules;
-            let forms = rules.iter().filter_map(|rule| rule.pattern.parse().ok().zip(rule.rule.parse().ok()));
-            declared.forms = forms.collect();
+        if needs_declarations(stored, before, &self.after) || may_remove_sum(before, &self.after) {
+            declared = FieldSettings::from(client.field_rules(keyspace).await?.rules).declarations();
+        }
+        let after = self.model.with_zeros(&declared, before, &self.after);
+        if stored.is_null() {
+            return Ok(after);
         }
         let unknown = |path| Error::UnknownMembers { keyspace: keyspace.clone(), key: key.clone(), path };
-        rebase(&declared, stored, before, &self.after).map_err(unknown)
+        rebase(self.model, &declared, stored, before, &after).map_err(unknown)
     }
 }
 

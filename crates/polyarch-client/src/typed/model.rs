@@ -1,0 +1,125 @@
+//! What an application's type does with JSON. Serde does not describe a type, so these functions try values on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_crdt::document::{Declarations, Form, member_path, normalized, sums};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use super::decoding::{from_json, values_in};
+
+/// A type without its type parameter.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Model {
+    /// Deserializes a document, and serializes the result.
+    pub(super) round_trip: fn(Value) -> Result<Value, serde_json::Error>,
+}
+
+impl Model {
+    pub(super) fn of<T: Serialize + DeserializeOwned>() -> Self {
+        Self { round_trip: |json| serde_json::to_value(from_json::<T>(json)?) }
+    }
+
+    /// The member of `object` that the type reads as its field `name`, because of `#[serde(alias)]`. `object` is a part
+    /// of `document`, and `value` is valid for the field.
+    pub(super) fn alias(
+        self,
+        document: &Value,
+        object: &Map<String, Value>,
+        name: &str,
+        value: &Value,
+    ) -> Option<String> {
+        let is_it = |one: &Value| one.as_object().is_some_and(|members| std::ptr::eq(members, object));
+        let (pointer, _) = values_in(String::new(), document).find(|(_, one)| is_it(one))?;
+        let mut probe = document.clone();
+        probe.pointer_mut(&pointer)?[name] = value.clone();
+        (self.round_trip)(probe.clone()).err().filter(|error| error.to_string().starts_with("duplicate field"))?;
+        let is_alias = |other: &&String| {
+            let mut probe = probe.clone();
+            probe.pointer_mut(&pointer).and_then(Value::as_object_mut).map(|members| members.remove(*other));
+            (self.round_trip)(probe).is_ok()
+        };
+        object.keys().find(is_alias).cloned()
+    }
+
+    /// `after` with the sums that the type omits because they have reached 0. Their removal would reset them instead.
+    pub(super) fn with_zeros(self, declared: &Declarations, before: &Value, after: &Value) -> Value {
+        let mut places = Vec::new();
+        find_removed_sums(declared, "", before, after, &mut places);
+        let with_zeros = |places: &[(String, &str)]| {
+            let mut result = after.clone();
+            for (object, name) in places {
+                result.pointer_mut(object).expect("it was found in `after`")[name] = 0.into();
+            }
+            result
+        };
+        if !places.is_empty() {
+            // An option and the entry of a map keep a 0, so their absence means something else.
+            let read = (self.round_trip)(with_zeros(&places)).unwrap_or_default();
+            places.retain(|(object, name)| {
+                read.pointer(object).is_some_and(|object| object.is_object() && object.get(name).is_none())
+            });
+        }
+        with_zeros(&places)
+    }
+
+    /// Whether the type has an enum at a pointer.
+    pub(super) fn is_enum(self, document: &Value, pointer: &str) -> bool {
+        let mut probe = document.clone();
+        probe.pointer_mut(pointer).into_iter().for_each(|value| *value = true.into());
+        let message = (self.round_trip)(probe).err().map(|error| error.to_string()).unwrap_or_default();
+        message.contains("tagged enum") || message.contains("expected string or map")
+    }
+}
+
+/// Whether [`Model::with_zeros`] can have any effect.
+pub(super) fn may_remove_sum(before: &Value, after: &Value) -> bool {
+    match (before, after) {
+        _ if before == after => false,
+        (Value::Object(before), Value::Object(after)) => before.iter().any(|(name, one)| match after.get(name) {
+            Some(other) => may_remove_sum(one, other),
+            None => sums::amount_of(one).is_some(),
+        }),
+        // Only the declarations tell which elements belong together, but that is irrelevant if all have the same numbers.
+        (Value::Array(before), Value::Array(after)) => {
+            let values = before.iter().flat_map(|item| values_in(String::new(), item));
+            let numbers: BTreeSet<String> =
+                values.filter(|(_, one)| sums::amount_of(one).is_some()).map(|(pointer, _)| pointer).collect();
+            after.iter().any(|item| numbers.iter().any(|pointer| item.pointer(pointer).is_none()))
+        }
+        _ => false,
+    }
+}
+
+/// Collects the pointer in `after` of each object that has lost a sum, with the sum's name.
+fn find_removed_sums<'a>(
+    declared: &Declarations,
+    pointer: &str,
+    before: &'a Value,
+    after: &Value,
+    found: &mut Vec<(String, &'a str)>,
+) {
+    match (before, after, declared.form(pointer)) {
+        (Value::Object(before), Value::Object(after), _) => {
+            for (name, one) in before {
+                let inner = member_path(pointer, name);
+                match after.get(name) {
+                    Some(other) => find_removed_sums(declared, &inner, one, other, found),
+                    None if declared.is_sum(&inner) => found.push((pointer.to_owned(), name)),
+                    None => {}
+                }
+            }
+        }
+        (Value::Array(before), Value::Array(after), Some(Form::Array(form))) => {
+            let id = |item: &Value| form.id_of(item).map(|id| normalized(id.clone()).to_string());
+            let by_id: BTreeMap<_, _> = before.iter().map(|item| (id(item), item)).collect();
+            for (index, item) in after.iter().enumerate() {
+                if let Some(former) = by_id.get(&id(item)) {
+                    find_removed_sums(declared, &format!("{pointer}/{index}"), former, item, found);
+                }
+            }
+        }
+        _ => {}
+    }
+}
