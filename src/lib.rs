@@ -33,6 +33,7 @@
 //! | add nodes at other sites | [`Node::invite`], [`Node::join`] |
 //! | connect to nodes that run elsewhere | [`Client::connect`], [`Session`] |
 //! | read, edit, find and follow documents | [`Documents`] |
+//! | keep and merge concurrent values | [`Registers`] |
 //! | test with partitions | [`TestCluster`] |
 //! | understand timeouts, retries and ordering | the [`client`] module |
 //!
@@ -50,10 +51,10 @@ pub use polyarch_node as node;
 #[cfg(feature = "schemars")]
 pub use polyarch_client::schema_of;
 pub use polyarch_client::{
-    Batch, Candidate, Client, Credentials, Document, Documents, Dot, Ensured, Error, FieldRule, Filter, Find, Hlc,
-    Keyspace, KeyspaceKind, LiveView, NodeAddress, Profile, Record, Refusal, Scan, ScanStream, Schema, SchemaError,
-    SealedContext, Session, SiblingView, StatusView, Supersede, Transaction, ValueType, View, WriteConcern, Written,
-    read_schema,
+    Batch, Candidate, Client, Credentials, Document, Documents, Dot, Ensured, Error, FieldMerger, FieldRule, Filter,
+    Find, Hlc, Keyspace, KeyspaceKind, LiveView, NodeAddress, Profile, Record, Refusal, Registers, Scan, ScanStream,
+    Schema, SchemaError, SealedContext, Session, SiblingView, Siblings, StatusView, Supersede, Transaction, ValueType,
+    View, WriteConcern, Written, read_schema,
 };
 pub use polyarch_node::{Invitation, Node, NodeConfig, StartError, TestCluster};
 

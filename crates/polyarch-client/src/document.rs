@@ -261,9 +261,10 @@ impl Record {
     pub fn merged(&self, rule: &dyn FieldMerge) -> Option<Value> {
         let candidate = |s: &SiblingView| Candidate { value: document::read(&s.value), dot: s.dot, hlc: s.hlc };
         let candidates: Vec<Candidate> = self.siblings().iter().map(candidate).collect();
-        match Merged::of_candidates("", &candidates, Some(rule)) {
+        match Merged::of_candidates("", &candidates, None) {
             Merged::Agreed(value) | Merged::Merged(value) => Some(value),
-            Merged::Kept(_) => None,
+            // Unlike a field of a document, a register can get a new object.
+            Merged::Kept(_) => rule.merge("", &candidates),
         }
     }
 }

@@ -146,7 +146,7 @@ pub use session::Session;
 pub use settings::ClientSettings;
 pub use state::{StateEvent, StateUpdate, StateWatch};
 pub use transaction::Transaction;
-pub use typed::{Document, DocumentEdit, Documents, EditOutcome, LiveView, View};
+pub use typed::{Document, DocumentEdit, Documents, EditOutcome, FieldMerger, LiveView, Registers, Siblings, View};
 pub use watch::{Watch, WatchEvent};
 
 // Types of other crates that appear in this API, so that an application needs no dependency on a matching version.

@@ -165,7 +165,7 @@ pub(crate) type Convert<T> = fn(&str, &[u8], Record) -> Result<T, Error>;
 type Entry<T> = Result<(Bytes, T), Error>;
 
 impl<T> ScanStream<T> {
-    fn new(scan: Scan, convert: Convert<T>) -> Self {
+    pub(crate) fn new(scan: Scan, convert: Convert<T>) -> Self {
         let keyspace = scan.request.keyspace.clone();
         let records =
             stream::try_unfold(scan, |mut scan| async move { Ok(scan.next().await?.map(|entry| (entry, scan))) });

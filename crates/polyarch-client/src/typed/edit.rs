@@ -11,11 +11,12 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until};
 
 use super::resolve::Resolvers;
-use super::{Document, Documents};
+use super::{Document, Documents, Registers};
+use crate::batch::Batch;
 use crate::error::Error;
 use crate::nodes::backoff;
 
-/// An edit of one document, from [`Documents::edit`]. Await it to run it.
+/// An edit of one key, from [`Documents::edit`] or [`Registers::edit`]. Await it to run it.
 #[must_use = "nothing is written until the edit is awaited"]
 pub struct DocumentEdit<'a, T, O> {
     documents: Documents<T>,
@@ -24,6 +25,7 @@ pub struct DocumentEdit<'a, T, O> {
     default: Option<Box<dyn FnMut() -> T + Send + 'a>>,
     resolvers: Resolvers<'a>,
     ttl: Option<Duration>,
+    register: Option<Registers<T>>,
 }
 
 /// What the closure of an [edit](Documents::edit) can return: `()` or any `Result`.
@@ -92,7 +94,14 @@ impl<T> Documents<T> {
             default: None,
             resolvers: Resolvers::default(),
             ttl: None,
+            register: None,
         }
+    }
+}
+
+impl<T, O> DocumentEdit<'_, T, O> {
+    pub(super) fn of_register(self, register: Registers<T>) -> Self {
+        Self { register: Some(register), ..self }
     }
 }
 
@@ -156,16 +165,31 @@ impl<T: Serialize + DeserializeOwned, O: EditOutcome> DocumentEdit<'_, T, O> {
     }
 
     async fn attempt(&mut self) -> Result<O, Error> {
-        let mut document = self.read().await?;
-        let outcome = (self.change)(&mut document);
-        if outcome.is_success() {
-            let mut batch = self.documents.client().batch().save(document)?;
+        let (outcome, batch) = self.change().await?;
+        if let Some(mut batch) = batch {
             if let Some(ttl) = self.ttl {
                 batch = batch.expire(self.documents.name(), &self.key, ttl);
             }
             batch.commit().await?;
         }
         Ok(outcome)
+    }
+
+    async fn change(&mut self) -> Result<(O, Option<Batch>), Error> {
+        let Self { register: Some(register), key, default, change, resolvers, .. } = self else {
+            let mut document = self.read().await?;
+            let outcome = (self.change)(&mut document);
+            let batch = outcome.is_success().then(|| self.documents.client().batch().save(document)).transpose()?;
+            return Ok((outcome, batch));
+        };
+        if !resolvers.is_empty() {
+            return Err(Error::invalid_call(
+                "a register has no conflicts of fields; use `merge_with` or `merge_fields`",
+            ));
+        }
+        let read = register.siblings(&key).await?;
+        let not_found = || Error::NotFound { keyspace: register.name().to_owned(), key: key.clone() };
+        register.change(key, read, || default.as_mut().map(|default| default()).ok_or_else(not_found), change)
     }
 
     async fn read(&mut self) -> Result<Document<T>, Error> {

@@ -80,7 +80,7 @@ impl<T: DeserializeOwned> Documents<T> {
 }
 
 impl<T> LiveView<T> {
-    fn new(client: Client, request: StateRequest, convert: Convert<T>) -> Self {
+    pub(super) fn new(client: Client, request: StateRequest, convert: Convert<T>) -> Self {
         let view = View::new(request.keyspace.clone(), convert);
         let source = open(client.clone(), request.clone(), 0);
         Self { client, request, source, failures: 0, pending: Changes::default(), view }

@@ -5,11 +5,14 @@ mod decoding;
 mod document;
 mod edit;
 mod live;
+mod merger;
 mod model;
 mod rebase;
+mod registers;
 mod resolve;
 mod results;
 mod save;
+mod siblings;
 mod variants;
 mod view;
 
@@ -26,8 +29,11 @@ use self::decoding::from_json;
 pub use self::document::Document;
 pub use self::edit::{DocumentEdit, EditOutcome};
 pub use self::live::LiveView;
+pub use self::merger::FieldMerger;
 use self::model::Model;
+pub use self::registers::Registers;
 pub(crate) use self::save::Save;
+pub use self::siblings::Siblings;
 pub use self::view::View;
 use crate::client::Client;
 use crate::error::Error;
@@ -44,6 +50,7 @@ use crate::scan::ScanStream;
 /// [`read`](Self::read) also returns the open conflicts.
 ///
 /// The methods that get, put, scan or delete whole documents also work on JSON values in an `lww` or `mv` keyspace.
+/// [`Registers`] has the edits and the siblings of those.
 ///
 /// ```no_run
 /// use polyarch_client::{Client, Error, Filter};

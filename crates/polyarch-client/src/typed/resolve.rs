@@ -58,6 +58,10 @@ impl<T> Documents<T> {
 }
 
 impl<'a> Resolvers<'a> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn add<V: Serialize + DeserializeOwned>(
         &mut self,
         path: &str,
