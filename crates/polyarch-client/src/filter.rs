@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use polyarch_crdt::document::member_path;
 use polyarch_model::query::{Condition, Operator};
+use serde::Serialize;
 use serde_json::Value;
 
 /// Conditions on documents, all of which must hold. A filter without conditions matches every document.
@@ -26,6 +27,11 @@ impl Filter {
     /// A filter without conditions.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Starts a condition with a value of any serializable type, as in `.field("stage").equal(Stage::Paid)`.
+    pub fn field(self, path: &str) -> FieldFilter {
+        FieldFilter { filter: self, path: path.to_owned() }
     }
 
     /// The field has this value.
@@ -116,6 +122,62 @@ impl Filter {
     fn compare(mut self, path: &str, operator: Operator, value: &Value) -> Self {
         self.conditions.push(Condition::new(pointer(path), operator, value));
         self
+    }
+}
+
+/// A [`Filter`] with the path of its next condition. From [`Filter::field`].
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct FieldFilter {
+    filter: Filter,
+    path: String,
+}
+
+impl FieldFilter {
+    /// As [`Filter::equal`].
+    pub fn equal(self, value: impl Serialize) -> Filter {
+        self.compare(Operator::Equal, value)
+    }
+
+    /// As [`Filter::not_equal`].
+    pub fn not_equal(self, value: impl Serialize) -> Filter {
+        self.compare(Operator::NotEqual, value)
+    }
+
+    /// As [`Filter::less_than`].
+    pub fn less_than(self, value: impl Serialize) -> Filter {
+        self.compare(Operator::Less, value)
+    }
+
+    /// As [`Filter::at_most`].
+    pub fn at_most(self, value: impl Serialize) -> Filter {
+        self.compare(Operator::AtMost, value)
+    }
+
+    /// As [`Filter::greater_than`].
+    pub fn greater_than(self, value: impl Serialize) -> Filter {
+        self.compare(Operator::Greater, value)
+    }
+
+    /// As [`Filter::at_least`].
+    pub fn at_least(self, value: impl Serialize) -> Filter {
+        self.compare(Operator::AtLeast, value)
+    }
+
+    /// As [`Filter::one_of`].
+    pub fn one_of(self, values: impl IntoIterator<Item: Serialize>) -> Filter {
+        self.compare(Operator::OneOf, Vec::from_iter(values))
+    }
+
+    /// As [`Filter::none_of`].
+    pub fn none_of(self, values: impl IntoIterator<Item: Serialize>) -> Filter {
+        self.compare(Operator::NoneOf, Vec::from_iter(values))
+    }
+
+    /// If the value cannot be serialized, the condition has none, and the node rejects the query.
+    fn compare(self, operator: Operator, value: impl Serialize) -> Filter {
+        let json = serde_json::to_value(value).ok().map(|value| value.to_string().into());
+        self.filter.condition(&self.path, operator, json)
     }
 }
 

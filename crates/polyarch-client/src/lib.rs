@@ -132,7 +132,7 @@ pub use batch::Batch;
 pub use builder::Builder;
 pub use client::Client;
 pub use error::{Error, Tried};
-pub use filter::Filter;
+pub use filter::{FieldFilter, Filter};
 pub use find::{Find, QueryPlan};
 pub use ids::{Id, IdScheme};
 pub use keyspace::Keyspace;
