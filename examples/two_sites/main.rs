@@ -1,21 +1,20 @@
 //! Two embedded nodes edit one document while they are cut off, and then resolve its conflict.
 
-use polyarch::{FieldRule, KeyspaceKind, TestCluster};
+use polyarch::TestCluster;
 
-#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
 struct Job {
     note: String,
     phone: String,
+    #[schemars(extend("x-merge" = "sum"))]
     price: i64,
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = TestCluster::start(2).await?;
-    cluster.client(1).ensure_keyspace("jobs", KeyspaceKind::Doc).await?;
-    cluster.client(1).add_field_rule("jobs", FieldRule::new("/price", "@sum")).await?;
-    let workshop = cluster.client(1).documents::<Job>("jobs");
-    let desk = cluster.client(2).documents::<Job>("jobs");
+    let workshop = cluster.client(1).ensure::<Job>("jobs").await?;
+    let desk = cluster.client(2).ensure::<Job>("jobs").await?;
     workshop.put("job/1", &Job { price: 10, ..Job::default() }).await?;
 
     cluster.cut(2).await?;

@@ -15,19 +15,16 @@ fn run(example: &str) -> String {
 }
 
 #[test]
-fn shopping_cart() {
-    assert!(run("shopping_cart").contains("both:   apples, bread, cheese, tea"));
+fn conflict_merging() {
+    let said = run("conflict_merging");
+    assert!(said.contains(r#"the fullest is Some(Cart { items: {"bread", "cheese"}, tip: 0 })"#), "{said}");
+    assert!(said.contains(r#"both sites have Some(Cart { items: {"bread", "cheese", "tea"}, tip: 3 })"#), "{said}");
 }
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
 fn config_sync() {
     assert!(run("config_sync").ends_with("The limit is 250 everywhere.\n"));
-}
-
-#[test]
-fn embedded_node() {
-    assert_eq!(run("embedded_node"), "1 left.\n0 left.\nSold out.\n3 sold in all.\n");
 }
 
 #[test]
@@ -52,13 +49,4 @@ fn two_sites() {
     assert!(tutorial.contains(include_str!("../../examples/two_sites/main.rs")));
     let said = run("two_sites");
     assert!(tutorial.contains(&format!("```text\n{said}```")), "{said}");
-}
-
-#[test]
-fn stock_desk() {
-    let said = run("stock_desk");
-    assert!(
-        said.contains("merge rule `average` is rejected: it is not idempotent: for 1 and 2 it returns 1.5"),
-        "{said}"
-    );
 }
