@@ -14,6 +14,7 @@ class Job:
 
 def blocking(db: polyarch.Client[polyarch.Blocking]) -> None:
     jobs = db.documents("doc", Job)
+    assert_type(db.ensure("doc", Job).get("a").value, Job | None)
     assert_type(jobs.get("a").value, Job | None)
     view: dict[str, polyarch.Document[Job]] = assert_type(next(jobs.live()), polyarch.View[polyarch.Document[Job]])
     assert_type(jobs.get_many(jobs.keys()), dict[str, polyarch.Document[Job]])

@@ -23,6 +23,7 @@ from ._core.conditions import (
     starts_with,
 )
 from ._core.elements import element_path
+from ._core.schema import Ensured, json_schema
 from ._core.search import Misfits, Total
 from ._core.state import LiveEvent
 from ._core.streams import Change, Event
@@ -40,6 +41,7 @@ from ._errors import (
     PartialWrite,
     QueryWarning,
     Rejected,
+    SchemaWarning,
     SessionBehind,
     Unavailable,
     Unreplicated,
@@ -62,6 +64,7 @@ __all__ = [
     "Counters",
     "Document",
     "Documents",
+    "Ensured",
     "Error",
     "Event",
     "Filter",
@@ -81,6 +84,7 @@ __all__ = [
     "Rejected",
     "Remnant",
     "Resolvers",
+    "SchemaWarning",
     "SessionBehind",
     "Sets",
     "Siblings",
@@ -102,6 +106,7 @@ __all__ = [
     "element_path",
     "exists",
     "greater_than",
+    "json_schema",
     "less_than",
     "mistyped",
     "none_of",

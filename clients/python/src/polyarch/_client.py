@@ -20,6 +20,7 @@ from ._core.effects import Invoke, R, Steps
 from ._core.fields import dump
 from ._core.nodes import Nodes
 from ._core.paths import path_of
+from ._core.schema import Ensured, ensure, json_schema
 from ._core.search import Misfits, naming_the_release
 from ._core.session import Session
 from ._documents import Documents
@@ -141,6 +142,26 @@ class Client(Bound[F]):
             return result
 
         return self._driver.run(wire.until_unchanged(self._scope, attempt))
+
+    @overload
+    def ensure(self: "Client[Blocking]", keyspace: str, model: type[R]) -> Documents[Blocking, R]: ...
+
+    @overload
+    def ensure(self: "Client[Async]", keyspace: str, model: type[R]) -> Coroutine[Any, Any, Documents[Async, R]]: ...
+
+    def ensure(self, keyspace: str, model: type[Any]) -> Any:
+        """Creates a `doc` keyspace or completes its declarations, as a model needs them, and returns its handle."""
+
+        def steps() -> Steps[Documents[F, Any]]:
+            yield from ensure(self._scope, {"keyspace": keyspace, "model": json_schema(model)})
+            return self.documents(keyspace, model)
+
+        return self._driver.run(steps())
+
+    @operation
+    def ensure_schema(self, text: str) -> Steps[Ensured]:
+        """Adds what is missing of the text of a schema file. A stored setting that contradicts it is `Rejected`."""
+        return ensure(self._scope, {"file": text})
 
     @operation
     def create_keyspace(

@@ -22,6 +22,10 @@ class Error(Exception):
         self.reason = reason
 
 
+class SchemaWarning(UserWarning):
+    """`ensure` has left a step to an operator."""
+
+
 class QueryWarning(UserWarning):
     """A query has met values that it could not compare or add, so its result may not be what the program means."""
 

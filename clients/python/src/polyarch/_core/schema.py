@@ -1,0 +1,58 @@
+"""The declarations that a program adds at its start. The node derives them from the JSON Schema of a model."""
+
+import warnings
+from dataclasses import dataclass
+from typing import Any
+
+from .._errors import Rejected, SchemaWarning
+from . import wire
+from .calls import Call, Scope
+from .codec import adapter
+from .concern import with_concern
+from .effects import Steps
+
+
+@dataclass(frozen=True)
+class Ensured:
+    """The settings that were missing, the number of documents that need converting, and what is left to an operator."""
+
+    added: tuple[str, ...]
+    unconverted: int
+    warnings: tuple[str, ...]
+
+
+def json_schema(model: Any) -> dict[str, Any]:
+    """The JSON Schema from which `Client.ensure` and `polyarch schema derive` derive the declarations of a model."""
+    # Imported here, so that programs without models start faster.
+    from pydantic.json_schema import GenerateJsonSchema
+
+    class Generator(GenerateJsonSchema):
+        def decimal_schema(self, schema: Any) -> dict[str, Any]:
+            # Older versions of Pydantic describe a decimal like `float | str`.
+            return super().decimal_schema(schema) | {"format": "decimal"}
+
+        def datetime_schema(self, schema: Any) -> dict[str, Any]:
+            # The type `time` needs an offset.
+            return {"type": "string"} if schema.get("tz_constraint") == "naive" else super().datetime_schema(schema)
+
+        def handle_invalid_for_json_schema(self, schema: Any, error_info: str) -> dict[str, Any]:
+            return {"x-merge": "whole"}
+
+        def default_schema(self, schema: Any) -> dict[str, Any]:
+            # A default can be infinite or secret, and declares nothing.
+            return self.generate_inner(schema["schema"])
+
+    return dict(adapter(model).json_schema(schema_generator=Generator))
+
+
+def ensure(scope: Scope, body: wire.Json) -> Steps[Ensured]:
+    try:
+        # It can be repeated like a read.
+        result = yield from with_concern(scope, Call(scope, "read", "POST", "/v1/schema/ensure", body).json())
+    except Rejected as error:
+        if error.status == 404 and error.code != "unknown-keyspace":
+            raise Rejected("`ensure` needs a node of release 0.8 or later", error.code, error.status) from error
+        raise
+    for text in result["warnings"]:
+        warnings.warn(text, SchemaWarning, stacklevel=2)
+    return Ensured(tuple(result["added"]), result["unconverted"], tuple(result["warnings"]))

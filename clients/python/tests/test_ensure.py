@@ -1,0 +1,95 @@
+"""Declarations from a model."""
+
+from datetime import UTC, datetime
+from decimal import Decimal
+from enum import Enum
+from typing import Literal
+
+import pytest
+from pydantic import BaseModel, Field, NaiveDatetime
+
+import polyarch
+
+
+class Cents(BaseModel):
+    kind: Literal["cents"] = "cents"
+    amount: int
+
+
+class Percent(BaseModel):
+    kind: Literal["percent"] = "percent"
+    amount: int
+
+
+class Stage(Enum):
+    NEW = "new"
+    PAID = "paid"
+
+
+class Address(BaseModel):
+    street: str
+    city: str
+
+
+class Line(BaseModel):
+    id: int
+    note: str
+
+
+class Order(BaseModel):
+    stage: Stage = Stage.NEW
+    discount: Cents | Percent = Field(discriminator="kind")
+    ship: Address | None = None
+    stores: dict[str, Address]
+    lines: list[Line] = Field(json_schema_extra={"x-merge": "list:id"})
+    tags: set[str] = set()
+    total: Decimal = Field(json_schema_extra={"x-merge": "sum"})
+    paid_at: datetime = Field(alias="paidAt")
+    opens: NaiveDatetime = datetime.fromisoformat("2026-03-01T09:00")
+
+
+def test_edits_at_three_sites_merge_into_a_valid_order(dev, admin):
+    home = Address(street="Elm", city="Paris")
+    first = Order(
+        discount=Cents(amount=10),
+        ship=home,
+        stores={"a": home},
+        lines=[Line(id=1, note="")],
+        total=Decimal("10.00"),
+        paidAt=datetime(2026, 3, 1, tzinfo=UTC),
+    )
+    admin.with_options(write_concern="all").ensure("modelled", Order).put("o", first)
+    assert admin.types("modelled") == {"/lines/*/id": "integer", "/paidAt": "time", "/total": "number"}
+    clients = [polyarch.connect(url) for url in dev.urls]
+    # These logins have no role, and all three read before any of them writes.
+    sites = [client.with_options(write_concern="all").ensure("modelled", Order) for client in clients]
+    reads = [site.get("o") for site in sites]
+    paris, rome, oslo = (read.value for read in reads)
+    paris.discount, paris.ship, paris.stores, paris.lines = Percent(amount=10), None, {}, []
+    rome.discount.amount = 90
+    rome.ship.street = rome.stores["a"].street = rome.lines[0].note = "Oak"
+    oslo.stage = Stage.PAID
+    for order, tag in zip((paris, rome, oslo), "abc", strict=True):
+        order.total += Decimal("2.50")
+        order.tags.add(tag)
+    with dev.cut_off(2):
+        for client, read in zip(clients, reads, strict=True):
+            client.documents("modelled", Order).save(read)
+    for site in sites:
+        site.put("synchronized", first)
+    for site in sites:
+        order = site.get("o").value
+        assert order.discount in (Percent(amount=10), Cents(amount=90))
+        assert (order.ship, order.stores, order.lines, order.stage) == (None, {}, [], Stage.PAID)
+        assert (order.total, order.tags) == (Decimal("17.50"), set("abc"))
+
+
+def test_a_schema_file_adds_warns_and_never_replaces(admin):
+    text = 'keyspaces.filed = { kind = "doc", fields = { "/tags" = { merge = "set" } } }'
+    admin.create_keyspace("filed", "doc")
+    admin.documents("filed").put("a", {"tags": [1]})
+    with pytest.warns(polyarch.SchemaWarning, match="merge convert filed"):
+        assert admin.ensure_schema(text).unconverted == 1
+    assert admin.ensure_schema(text).added == ()
+    with pytest.raises(polyarch.Rejected, match=r"`/tags=@set`.*`/tags=@sum`"):
+        admin.ensure_schema(text.replace("set", "sum"))
