@@ -14,6 +14,7 @@ import { Nodes } from './nodes.js';
 import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import { type Index, type Misfits, throwQueryError, type ValueType } from './queries.js';
 import { Queue } from './queue.js';
+import { ensure, type Ensured, jsonSchemaOf, type Model } from './schema.js';
 import { Session } from './session.js';
 import { Transaction } from './transaction.js';
 import { type CallOptions, type Request, Transport } from './transport.js';
@@ -150,6 +151,19 @@ export class Client {
         checkOptions({ ...options }, OPTIONS.withOptions);
         const { connection, session, options: earlier } = this.#transport;
         return new Client(new Transport(connection, session, { ...earlier, ...options }));
+    }
+
+    /** Creates a `doc` keyspace or completes its declarations, from a zod schema or a JSON Schema. */
+    async ensure<T = JsonObject>(keyspace: string, model: Model<T> | object): Promise<Documents<T>> {
+        checkSurplus(arguments[2]);
+        await ensure(this.#transport, { keyspace, model: jsonSchemaOf(model) });
+        return this.documents(keyspace);
+    }
+
+    /** Adds what is missing of the text of a schema file. Throws `RejectedError` if a stored setting contradicts it. */
+    async ensureSchema(text: string): Promise<Ensured> {
+        checkSurplus(arguments[1]);
+        return ensure(this.#transport, { file: text });
     }
 
     async createKeyspace(name: string, kind: KeyspaceKind, options: KeyspaceOptions = {}): Promise<void> {
