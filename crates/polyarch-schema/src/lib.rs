@@ -10,6 +10,8 @@ mod ensure;
 mod file;
 mod plan;
 mod shape;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 

@@ -106,6 +106,7 @@ impl<'a> Shape<'a> {
         if self.is_union && self.parts.iter().any(|part| is_leaf(part) && part.get("type").is_none()) {
             return None;
         }
+        let outer = self.parts.iter().filter(|part| !is_leaf(part)).find_map(|part| type_of_string(part));
         let mut types = Vec::new();
         for part in &self.parts {
             for name in type_names(part) {
@@ -113,7 +114,7 @@ impl<'a> Shape<'a> {
                     "integer" => ValueType::Integer,
                     "number" => ValueType::Number,
                     "boolean" => ValueType::Boolean,
-                    "string" => type_of_string(part).or_else(|| type_of_string(self.parts[0]))?,
+                    "string" => type_of_string(part).or(outer)?,
                     _ => return None,
                 });
             }

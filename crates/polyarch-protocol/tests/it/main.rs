@@ -31,6 +31,7 @@ mod ids;
 mod kinds;
 mod ledger;
 mod members;
+mod merged_schemas;
 mod progress;
 mod quarantine;
 mod ranges;

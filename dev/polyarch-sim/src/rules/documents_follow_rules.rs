@@ -6,9 +6,9 @@
 
 use polyarch_crdt::Dot;
 use polyarch_crdt::document;
-use polyarch_crdt::merge::Candidate;
+use polyarch_crdt::merge::{Candidate, PathPattern};
 use polyarch_lua::rule::Accounting;
-use polyarch_protocol::catalog::{Catalog, SystemRecord, field_rules_key, stored_rule_key};
+use polyarch_protocol::catalog::{Aspect, Catalog, FieldChange, SystemRecord, field_rules_key, stored_rule_key};
 use polyarch_protocol::{Event, KeyspaceId, RecordKey};
 use serde_json::Value;
 
@@ -74,8 +74,15 @@ pub(crate) fn check_alarms(server_id: u32, alarms: &[Event], registers: &Registe
 fn model(registers: &Registers, keyspace: KeyspaceId, field: &str, candidates: &[Candidate]) -> Option<Value> {
     let SystemRecord::FieldRules(assigned) = in_force(registers, &field_rules_key(keyspace))? else { return None };
     // An added assignment takes precedence over a more general one.
-    let with_pattern = |pattern: &str| assigned.rules.iter().find(|one| one.pattern == pattern);
-    let name = &with_pattern(field).or(with_pattern(ALL_FIELDS))?.rule;
+    let with_pattern = |pattern: &str| {
+        let place = FieldChange::Removed(pattern.parse::<PathPattern>().ok()?.to_string(), Aspect::Rule);
+        match in_force(registers, &place.key(keyspace)) {
+            Some(SystemRecord::FieldChange(FieldChange::Set(latest))) => latest.rule().map(str::to_owned),
+            Some(_) => None,
+            None => assigned.rules.iter().find(|one| one.pattern == pattern).map(|one| one.rule.clone()),
+        }
+    };
+    let name = &with_pattern(field).or(with_pattern(ALL_FIELDS))?;
     let SystemRecord::StoredRule(definition) = in_force(registers, &stored_rule_key(name))? else { return None };
     let values: Vec<u64> = candidates.iter().filter_map(|candidate| candidate.value.as_u64()).collect();
     (RULES.iter().find(|rule| rule.source == definition.source)?.model)(&values)

@@ -29,7 +29,7 @@ def json_schema(model: Any) -> dict[str, Any]:
     class Generator(GenerateJsonSchema):
         def decimal_schema(self, schema: Any) -> dict[str, Any]:
             # Older versions of Pydantic describe a decimal like `float | str`.
-            return super().decimal_schema(schema) | {"format": "decimal"}
+            return dict(super().decimal_schema(schema)["anyOf"][0])
 
         def datetime_schema(self, schema: Any) -> dict[str, Any]:
             # The type `time` needs an offset.

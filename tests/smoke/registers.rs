@@ -1,0 +1,58 @@
+//! Typed `lww` and `mv` keyspaces.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use polyarch::client::Lifetime;
+use polyarch::{Client, Error, FieldMerger, TestCluster};
+use serde_json::{Value, json};
+
+#[derive(Debug, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+struct Cart {
+    items: BTreeSet<u8>,
+    #[schemars(extend("x-rule" = "max", "format" = "decimal"))]
+    tip: String,
+}
+
+async fn start(nodes: u32) -> TestCluster {
+    let schema = "keyspaces = { mv.kind = 'mv', lww.kind = 'lww', strict = { kind = 'lww', certified = true } }";
+    TestCluster::start_with_schema(nodes, &schema.parse().unwrap()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_edits_of_several_clients_of_a_node_all_count_and_keep_the_deadline() {
+    let cluster = start(1).await;
+    let clients = [cluster.client(1), Client::connect(cluster.profile()).unwrap()];
+    for keyspace in ["lww", "mv", "strict"] {
+        let add = |client: &Client| client.registers::<u32>(keyspace).edit("n", |n| *n += 1).or_default();
+        add(&clients[0]).ttl(Duration::from_secs(3_600)).await.unwrap();
+        try_join_all(clients.iter().cycle().take(10).map(|client| add(client).into_future())).await.unwrap();
+        assert_eq!(clients[0].registers(keyspace).get("n").await.unwrap(), Some(11));
+        assert_ne!(clients[0].ttl(keyspace, "n").await.unwrap(), Lifetime::Unlimited, "{keyspace}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn siblings_are_followed_and_merged_by_the_rules_of_their_type() {
+    let cluster = start(2).await;
+    let plain = |site| cluster.client(site).registers::<Value>("mv");
+    cluster.cut(2).await.unwrap();
+    plain(1).put("a", &json!({"items": [1], "tip": "10", "new": true})).await.unwrap();
+    plain(2).edit("a", |cart| *cart = json!({"items": [2], "tip": "9"})).or_default().await.unwrap();
+    cluster.heal(2).await.unwrap();
+
+    let carts = cluster.client(1).registers::<Cart>("mv");
+    let mut live = carts.live("");
+    assert_eq!(live.next().await.unwrap().get("a").unwrap().values().len(), 2);
+    assert!(matches!(carts.edit("a", |_| {}).await, Err(Error::MultipleValues(_))));
+    let partial = carts.clone().merge_fields(FieldMerger::new([("/items", "union")]).unwrap());
+    assert!(matches!(partial.get("a").await, Err(Error::OpenConflict { paths, .. }) if paths == ["/tip"]));
+
+    let merger = FieldMerger::of::<Cart>().unwrap();
+    let expected = Some(json!({"items": [1, 2], "tip": "10", "new": true}));
+    assert_eq!(carts.siblings("a").await.unwrap().unwrap().record().merged(&merger), expected);
+    carts.merge_fields(merger).edit("a", |_| {}).await.unwrap();
+    assert_eq!(plain(1).get("a").await.unwrap(), expected);
+    assert!(!live.next().await.unwrap().get("a").unwrap().is_conflict());
+}
