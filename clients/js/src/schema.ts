@@ -41,7 +41,7 @@ export async function ensure(transport: Transport, body: object): Promise<Ensure
         for (const warning of ensured.warnings) console.warn(`polyarch: ${warning}`);
         return ensured;
     } catch (error) {
-        if (!(error instanceof RejectedError) || error.status !== 404 || error.code === 'unknown-keyspace') throw error;
+        if (!(error instanceof RejectedError) || error.code !== 'unknown-route') throw error;
         const detail = '`ensure` needs a node of release 0.8 or later';
         throw new RejectedError({ code: error.code, status: error.status, detail });
     }

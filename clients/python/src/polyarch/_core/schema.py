@@ -50,7 +50,7 @@ def ensure(scope: Scope, body: wire.Json) -> Steps[Ensured]:
         # It can be repeated like a read.
         result = yield from with_concern(scope, Call(scope, "read", "POST", "/v1/schema/ensure", body).json())
     except Rejected as error:
-        if error.status == 404 and error.code != "unknown-keyspace":
+        if error.code == "unknown-route":
             raise Rejected("`ensure` needs a node of release 0.8 or later", error.code, error.status) from error
         raise
     for text in result["warnings"]:
