@@ -16,7 +16,7 @@ pub use comparison::Test;
 pub use condition::{Condition, Operator};
 pub use evaluation::Evaluation;
 pub use filter::{Filter, QueryError};
-pub(crate) use order::typed_key;
+pub use order::typed_key;
 pub use order::{ABSENT, key_len, kind, order_key, string_of_key, successor};
 pub use parser::{CONDITIONS_MAX, Parser};
 pub use path::{Document, QueryPath};

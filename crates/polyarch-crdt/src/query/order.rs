@@ -56,8 +56,8 @@ pub fn order_key(value: &Value) -> Vec<u8> {
     }
 }
 
-/// The key of a value at a path with a type. A value that does not fit has its [`order_key`].
-pub(crate) fn typed_key(declared: Option<ValueType>, value: &Value) -> Vec<u8> {
+/// The key of a value at a path with a type. A value that does not fit has its key without a type.
+pub fn typed_key(declared: Option<ValueType>, value: &Value) -> Vec<u8> {
     let string = |text: String| text_key(kind::STRING, text.as_bytes());
     let key = match declared {
         Some(ValueType::Number | ValueType::Integer) => sums::amount_of(value).as_ref().map(decimal_key),
