@@ -100,6 +100,8 @@ pub(crate) fn transport_config(config: &NodeConfig) -> TransportConfig {
         // Closing only notifies peers, because the store is already closed. Dials to unreachable members use the whole
         // timeout.
         close_timeout_ms: 500,
+        // A hub has a link to each site, and for each placement one to its site and one to the other hub.
+        connections_max: 4_096,
         connections_per_identity_max: config.limits.client_connections_max,
         // A client needs one stream, and a second for a backup. A member needs streams for control, its feed and
         // snapshots.

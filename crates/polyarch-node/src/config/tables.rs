@@ -122,7 +122,7 @@ pub struct Roles {
 /// These limits apply to client requests. Redis commands have larger ones, such as `redis.value_bytes_max`. Replicated
 /// writes are always applied.
 ///
-/// Other limits are fixed. A node accepts 1,024 connections, of which a quarter is reserved for members. It allows 256
+/// Other limits are fixed. A node accepts 4,096 connections, of which a quarter is reserved for members. It allows 256
 /// pending handshakes of up to 5 s each, and 64 per IPv4 address or IPv6 /64. It buffers 64 MiB of requests per client
 /// name, and further requests wait.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

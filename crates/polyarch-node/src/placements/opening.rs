@@ -16,7 +16,7 @@ use crate::lifecycle::placements::{Beginning, begin, identity_in};
 use crate::peers::dialling::Seed;
 
 /// The most placements that a process has open.
-const PLACEMENTS_MAX: usize = 64;
+const PLACEMENTS_MAX: usize = 1_024;
 
 /// A placement that is to be opened.
 pub(super) struct Opening {
