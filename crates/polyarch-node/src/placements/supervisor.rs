@@ -171,7 +171,15 @@ impl Supervisor {
         let of = |HolderView { server_id, addresses, .. }| {
             addresses.into_iter().map(move |address| Seed { address, server_id: Some(server_id) })
         };
-        holders.flat_map(of).collect()
+        let mut seeds: Vec<Seed> = holders.flat_map(of).collect();
+        if !seeds.is_empty() {
+            // A configured address that no member advertises, such as that of a tunnel, may lead to a holder.
+            let catalog = self.catalog();
+            let mut others = self.process.settings.config.other_peers();
+            others.retain(|peer| !catalog.members().any(|member| member.addresses.contains(peer)));
+            seeds.extend(others.into_iter().map(|address| Seed { address, server_id: None }));
+        }
+        seeds
     }
 
     fn may_open(&self, placement: &PlacementName) -> bool {
