@@ -37,6 +37,9 @@ pub use tables::{
     Roles, RuntimeConfig, StorageConfig,
 };
 
+/// In `advertise`: no other member can dial this node.
+pub(crate) const NO_ADDRESS: &str = "none";
+
 /// A node's configuration. Relative paths start at the directory of the configuration file.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -50,7 +53,7 @@ pub struct NodeConfig {
     #[serde(deserialize_with = "validate::listen")]
     pub listen: SocketAddr,
     /// The `HOST:PORT` addresses at which other members reach this node. Default: `listen`. Required if `listen` is a
-    /// wildcard address.
+    /// wildcard address. Behind NAT, `["none"]` makes the others wait until this node dials them.
     #[serde(default)]
     pub advertise: Vec<String>,
     /// The `HOST:PORT` addresses of other members, used to discover the cluster. One running member is enough, and the
@@ -277,7 +280,7 @@ impl NodeConfig {
     pub fn advertised(&self) -> Vec<String> {
         match self.advertise.is_empty() {
             true => vec![self.listen.to_string()],
-            false => self.advertise.clone(),
+            false => self.advertise.iter().filter(|address| *address != NO_ADDRESS).cloned().collect(),
         }
     }
 

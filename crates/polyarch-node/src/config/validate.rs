@@ -15,7 +15,7 @@ impl NodeConfig {
     /// Logs each address that looks like a list or a URL. It will not resolve, but the node can run without it.
     pub(super) fn warn_of_unusable_addresses(&self) {
         let is_separator = |character: char| character.is_whitespace() || matches!(character, ',' | ';' | '/');
-        for (key, addresses) in [("advertise", &self.advertise), ("peers", &self.peers)] {
+        for (key, addresses) in [("advertise", &self.advertised()), ("peers", &self.peers)] {
             for address in addresses.iter().filter(|address| address.contains(is_separator)) {
                 tracing::warn!(?address, "an element of `{key}` is unusable; each element must be one HOST:PORT");
             }
@@ -52,7 +52,7 @@ impl NodeConfig {
                 format!("is \"{backend}\", which this binary does not include; build it with `--features {backend}`");
             return Some(("storage.state_backend", problem));
         }
-        for (key, addresses) in [("advertise", &self.advertise), ("peers", &self.peers)] {
+        for (key, addresses) in [("advertise", &self.advertised()), ("peers", &self.peers)] {
             if let Some(address) = addresses.iter().find(|address| !is_host_port(address)) {
                 return Some((
                     key,

@@ -70,7 +70,7 @@ fn address_warnings(settings: &NodeSettings) -> Vec<String> {
             warnings.push(format!("`{key}`: this machine cannot listen on {}: {error}", address.ip()));
         }
     }
-    for (key, addresses) in [("advertise", &config.advertise), ("peers", &config.peers)] {
+    for (key, addresses) in [("advertise", &config.advertised()), ("peers", &config.peers)] {
         let unresolved = addresses.iter().filter_map(|address| Some((address, address.to_socket_addrs().err()?)));
         warnings.extend(unresolved.map(|(address, error)| format!("`{key}`: cannot resolve {address:?}: {error}")));
     }
