@@ -40,6 +40,12 @@ pub struct StatusView {
 }
 
 impl StatusView {
+    /// The number of write sets that no other member has confirmed, as for a display of "3 changes to send".
+    pub fn unsent(&self) -> u64 {
+        let others = self.peers.iter().filter(|peer| peer.status != MemberStatus::Removed);
+        others.min_by_key(|peer| (!peer.linked, peer.ahead)).map_or(0, |peer| peer.ahead)
+    }
+
     /// This node's links that are up, and the links between other members that both ends report.
     pub fn links_up(&self) -> BTreeSet<Edge> {
         let own = self.peers.iter().filter(|peer| peer.linked).map(|peer| Edge::new(self.server_id, peer.server_id));
@@ -79,7 +85,8 @@ pub struct PeerView {
     pub cut: bool,
     /// Write sets that the member last reported and this node is missing.
     pub behind: u64,
-    /// Write sets that this node has and the member was missing at its last report.
+    /// Write sets that this node has and the member was missing at its last report. While this node has no link, those
+    /// that no member has reported.
     pub ahead: u64,
     /// Whether the digests are equal. `None` if the applied-sets differ.
     pub equal: Option<bool>,

@@ -11,6 +11,7 @@ pub(crate) mod chain_hash;
 mod checkpoints;
 mod committer;
 mod conversion;
+mod delivered;
 mod digest_scan;
 mod full_disk;
 mod key_events;
@@ -56,6 +57,7 @@ use background_scans::BackgroundScans;
 use chain_hash::chain_hash;
 use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
+use delivered::Delivered;
 use digest_scan::DigestScan;
 use key_events::KeyEvents;
 use last_backup::LastBackup;
@@ -90,6 +92,7 @@ pub(crate) struct Driver {
     checkpoints: Checkpoints,
     retention: LogPruner,
     last_backup: LastBackup,
+    delivered: Delivered,
     retention_clock: SteadyClock,
     reclamation: Reclamation,
     /// Whether this is the root, whose ballast file also serves the placements.
@@ -155,6 +158,7 @@ impl Driver {
             tick_pace: TickPace::default(),
             links,
             retention: LogPruner::new(retention, watch_bytes, history, floor_bytes),
+            delivered: Delivered::new(&settings.config.data_dir),
             last_backup: LastBackup::open(&settings.config.data_dir),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
             restore_mark: RestoreMark::new(&settings.config.data_dir),
@@ -174,6 +178,7 @@ impl Driver {
     pub(crate) fn run(mut self) -> Option<LastCheckpoint> {
         let stalls = self.committer.view.stalls.clone();
         stalls.watch_this_thread();
+        self.delivered.load(&mut self.committer);
         self.restore_mark.advance(&mut self.committer);
         self.space.tick(&mut self.committer);
         self.snapshots.find_snapshot(&mut self.committer);
@@ -231,6 +236,7 @@ impl Driver {
         if !self.recovery.needs_log() {
             self.retention.tick(&mut self.committer, now_ms);
         }
+        self.delivered.tick(&self.committer);
         self.last_backup.tick(&mut self.committer);
         let reachable = self.committer.replica.reachable_servers().len();
         self.committer.view.reachable_members.store(reachable, Ordering::Relaxed);
@@ -517,6 +523,7 @@ impl Driver {
         if !self.committer.failed && self.committer.is_staged() && self.committer.sync() {
             self.key_events.publish(&mut self.committer);
         }
+        self.delivered.store(&self.committer);
         self.committer.handle(Input::Stop);
         self.perform();
         self.committer.view.has_answered_all.store(true, Ordering::Release);

@@ -12,6 +12,16 @@ use crate::cluster::catalog::Member;
 use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
+    /// The number of this node's write sets that another member has reported. It serves only for [`PeerView::ahead`].
+    pub fn delivered(&self) -> u64 {
+        self.peers.delivered(&self.durable.applied)
+    }
+
+    /// Continues from the [`delivered`](Self::delivered) of an earlier process.
+    pub fn restore_delivered(&mut self, delivered: u64) {
+        self.peers.restore_delivered(delivered, &self.durable.applied);
+    }
+
     pub(super) fn peer_views(&self) -> Vec<PeerView> {
         let me = self.config.server_id;
         let mut live = self.peers.link_states().component(me);
@@ -21,10 +31,11 @@ impl<S: Storage> Replica<S> {
         let bypass = topology.edges(&(&live - &self.peers.link_states().not_relaying()));
         let planned: BTreeSet<u32> = topology.edges(&live).union(&bypass).filter_map(|edge| edge.other(me)).collect();
         let others = self.catalog.members().filter(|member| member.server_id != me);
-        others.map(|member| self.peer_view(member, &live, &planned)).collect()
+        let unreported = self.peers.unreported(&self.durable.applied);
+        others.map(|member| self.peer_view(member, &live, &planned, unreported)).collect()
     }
 
-    fn peer_view(&self, member: &Member, live: &BTreeSet<u32>, planned: &BTreeSet<u32>) -> PeerView {
+    fn peer_view(&self, member: &Member, live: &BTreeSet<u32>, planned: &BTreeSet<u32>, unreported: u64) -> PeerView {
         let server_id = member.server_id;
         let session = self.peers.established().map(|(_, s)| s).find(|s| s.server_id == server_id);
         let theirs = session.and_then(|s| s.heartbeat.as_ref()).map(|h| &h.applied);
@@ -43,7 +54,7 @@ impl<S: Storage> Replica<S> {
             links: entry.filter(|_| reachable).map(|entry| entry.peers().to_vec()).unwrap_or_default(),
             cut: self.cut().contains(&server_id),
             behind: theirs.map_or(0, |theirs| missing(ours, theirs)),
-            ahead: theirs.map_or(0, |theirs| missing(theirs, ours)),
+            ahead: theirs.map_or(unreported, |theirs| missing(theirs, ours)),
             equal: session.and_then(|s| s.equal).filter(|_| theirs == Some(ours)),
             clock_offset_ms: session.and_then(|s| s.clock.likely_ms()),
         }

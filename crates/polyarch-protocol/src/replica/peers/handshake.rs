@@ -1,6 +1,7 @@
 //! The life of a link: its handshake, the choice between two links to one member, and its end.
 
 use super::Linker;
+use super::delivery::shared;
 use super::sessions::PeerSession;
 use crate::api::event::Event;
 use crate::replica::{Now, Output};
@@ -164,6 +165,7 @@ impl Linker<'_> {
     /// Ends the session of a link; the member may have another. Returns whether there was one.
     pub(super) fn end_session(&mut self, link: LinkId) -> bool {
         let Some(session) = self.state.sessions.remove(&link) else { return false };
+        self.state.delivered = self.state.delivered.max(shared(&session, &self.durable.applied));
         let server_id = session.server_id;
         if session.established.is_some() && !self.state.is_linked(server_id) && !self.is_removed {
             self.outbox.event(Event::Unlinked { server_id });

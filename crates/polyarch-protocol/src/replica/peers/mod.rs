@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod clock_offset;
+mod delivery;
 mod digest_diff;
 mod extensions;
 mod feeds;
@@ -83,6 +84,8 @@ pub(super) struct Peers {
     progress: Progress,
     /// When this member's progress was last sent.
     progress_sent_ms: u64,
+    /// The most write sets of this node that a member had when its link ended.
+    delivered: u64,
     held_progress: HeldProgress,
     /// Whether the links must be planned again.
     links_due: bool,
@@ -175,6 +178,7 @@ impl Peers {
             distances_of: 0,
             progress,
             progress_sent_ms: 0,
+            delivered: 0,
             held_progress: HeldProgress::default(),
             links_due: true,
             own_outdated: false,

@@ -96,6 +96,7 @@ fn described(peer: &PeerView) -> String {
             format!("equal: NO, despite equal applied-sets; `polyarch diff {}` lists the keys", peer.server_id)
         }
         (0, 0, None) if !peer.linked => "not compared here".to_owned(),
+        (_, ahead, None) if !peer.linked => format!("{} to send", counted(ahead, "write set")),
         (0, 0, None) => "digests not compared yet".to_owned(),
         (behind, ahead, None) => {
             format!("replicating: this node lacks {}, the member lacks {ahead}", counted(behind, "write set"))
