@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use polyarch_client::{Client, Error, MemberStatus, NodeAddress, Obstacle, PeerView, StatusView, Tried};
 use tokio::task::JoinSet;
@@ -11,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::terminal::printable_line;
 
 /// Without an explicit timeout, how long to wait for a node that the other members cannot reach either.
 const UNREACHABLE_WAIT: Duration = Duration::from_secs(3);
@@ -18,6 +18,9 @@ const UNREACHABLE_WAIT: Duration = Duration::from_secs(3);
 /// The most nodes from which reports are requested concurrently. The first request to each node has no such limit,
 /// because the timeouts of silent members would add up.
 const CONCURRENT_NODES_MAX: usize = 32;
+
+/// The connections through which members are asked over the links. Each has one request at a time.
+const RELAYS: usize = 16;
 
 /// The responses of all members.
 #[derive(Default)]
@@ -50,17 +53,28 @@ type Requests = JoinSet<(usize, Result<Answered, Error>)>;
 impl FanOut {
     /// Like [`FanOut::attempt`], but fails if no node responds.
     pub(crate) async fn of(connection: &Connection) -> Result<Self, Failure> {
-        let fan_out = Self::attempt(connection).await;
-        match fan_out.answered.is_empty() {
-            true => {
-                Err(fan_out.attempts.into_iter().find_map(|(_, outcome)| outcome.err()).expect("all failed").into())
-            }
-            false => Ok(fan_out),
-        }
+        Self::attempt(connection).await.checked()
     }
 
-    /// Sends the request to the node of `--node`, or else to the profile's nodes and to all members that they know.
+    /// Like [`FanOut::of`], for requests that no member relays.
+    pub(crate) async fn direct(connection: &Connection) -> Result<Self, Failure> {
+        Self::gather(connection, false).await.checked()
+    }
+
+    fn checked(self) -> Result<Self, Failure> {
+        if self.answered.is_empty() {
+            return Err(self.attempts.into_iter().find_map(|(_, outcome)| outcome.err()).expect("all failed").into());
+        }
+        Ok(self)
+    }
+
+    /// Sends the request to the node of `--node`, or else to the profile's nodes and to all members that they know. A
+    /// member that cannot be dialled is asked over the links.
     pub(crate) async fn attempt(connection: &Connection) -> Self {
+        Self::gather(connection, !connection.is_picked).await
+    }
+
+    async fn gather(connection: &Connection, mut may_relay: bool) -> Self {
         let (mut fan_out, mut requests) = (Self::default(), Requests::new());
         fan_out.send(&connection.client, connection.nodes.clone(), &mut requests);
         loop {
@@ -68,6 +82,10 @@ impl FanOut {
             let missing = fan_out.missing().into_iter().flat_map(addresses).collect();
             if !connection.is_picked && fan_out.send(&connection.client, missing, &mut requests) {
                 continue;
+            }
+            if may_relay && !fan_out.answered.is_empty() {
+                may_relay = false;
+                fan_out.ask_over_links(connection).await;
             }
             if is_complete || (connection.has_default_timeout() && fan_out.is_rest_unreachable().await) {
                 break;
@@ -101,6 +119,30 @@ impl FanOut {
         self.attempts.len() > before
     }
 
+    /// Asks the members that the first responding node reaches. Those of the profile are meant to be dialled.
+    async fn ask_over_links(&mut self, connection: &Connection) {
+        let mut responded =
+            self.attempts.iter().filter_map(|(node, outcome)| Some((node.clone(), *outcome.as_ref().ok()?)));
+        let Some((node, relay_id)) = responded.next() else { return };
+        let is_due = |peer: &&PeerView| {
+            peer.reachable
+                && should_run(peer)
+                && !self.answered.contains_key(&peer.server_id)
+                && !addresses(peer).any(|address| connection.nodes.contains(&address))
+        };
+        let relays: Vec<Client> = (0..RELAYS).map(|_| connection.client.only(&node)).collect();
+        let members = self.answered[&relay_id].status.peers.iter().filter(is_due);
+        let requests = members.zip(relays.iter().cycle()).map(async |(member, relay)| {
+            let client = relay.reporting_on(member.server_id);
+            let status = client.status().await.ok().filter(|status| status.server_id == member.server_id)?;
+            Some(Answered { client, status })
+        });
+        for answered in join_bounded(requests).await.into_iter().flatten() {
+            self.attempts.push((node.clone(), Ok(answered.status.server_id)));
+            self.answered.insert(answered.status.server_id, answered);
+        }
+    }
+
     /// Records outcomes until no request is pending. Cancel safe.
     async fn receive(&mut self, requests: &mut Requests) {
         while let Some(joined) = requests.join_next().await {
@@ -116,7 +158,7 @@ impl FanOut {
     /// Whether some nodes have responded, and none of them currently reaches a member that has not. A member that they do
     /// reach may be behind a slow link, and gets the full timeout.
     async fn is_rest_unreachable(&self) -> bool {
-        let statuses = join_all(self.answered.values().map(|answered| answered.client.status())).await;
+        let statuses = join_bounded(self.answered.values().map(|answered| answered.client.status())).await;
         let is_awaited = |peer: &PeerView| peer.reachable && !self.answered.contains_key(&peer.server_id);
         !statuses.is_empty() && !statuses.iter().flatten().flat_map(|status| &status.peers).any(is_awaited)
     }
@@ -132,7 +174,13 @@ impl FanOut {
         let addresses: Vec<NodeAddress> = addresses(member).collect();
         let mut attempts = self.attempts.iter().filter(|(node, _)| addresses.contains(node));
         let error = attempts.find_map(|(_, outcome)| outcome.as_ref().err());
-        let no_address = || "it advertises no address, or another node uses its address".to_owned();
+        let no_address = || {
+            if member.reachable || !addresses.is_empty() {
+                "it advertises no address, or another node uses its address".to_owned()
+            } else {
+                format!("no link leads to {}; `polyarch site list` shows since when", printable_line(&member.name))
+            }
+        };
         Silent { server_id: member.server_id, why: error.map_or_else(no_address, cause), addresses }
     }
 }

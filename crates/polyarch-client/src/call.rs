@@ -95,7 +95,7 @@ impl Client {
 
     async fn call_plain(&self, request: RequestV3, sink: &mut dyn Sink) -> Result<usize, Error> {
         let _running = self.nodes.preference.gate.enter().await;
-        let request = self.as_sent(request);
+        let request = self.relayed(self.as_sent(request));
         let class = request.class();
         let mut deadline = Deadline::start(if class.is_bulk { self.timeout.for_bulk() } else { self.timeout });
         let token = match &self.seen {

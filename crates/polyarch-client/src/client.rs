@@ -43,6 +43,8 @@ pub struct Client {
     pub(crate) concern: Option<WriteConcern>,
     pub(crate) keyed: Keyed,
     pub(crate) has_stale_reads: bool,
+    /// See [`Client::reporting_on`].
+    pub(crate) reported: Option<u32>,
 }
 
 /// # Connections and sessions
@@ -166,6 +168,7 @@ impl Client {
             concern: None,
             keyed: Keyed::Increments,
             has_stale_reads: false,
+            reported: None,
         }
     }
 

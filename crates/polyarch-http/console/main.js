@@ -15,6 +15,7 @@ import { loadView } from './views/load.js';
 import { loginView } from './views/login.js';
 import { reviewView } from './views/review.js';
 import { rulesView } from './views/rules.js';
+import { sitesView } from './views/sites.js';
 import { usersView } from './views/users.js';
 import { button, leaveEditors, select, toasts } from './widgets/controls.js';
 import { badge, failure, loading, notice } from './widgets/layout.js';
@@ -25,6 +26,7 @@ const SECTIONS = ['Cluster', 'Load', 'Data', 'Conflicts', 'Rules', 'Users'];
 /** @type {{ path: string, section: string, open: OpenView }[]} */
 const ROUTES = [
     { path: '#/cluster', section: 'Cluster', open: clusterView },
+    { path: '#/cluster/sites', section: 'Cluster', open: sitesView },
     { path: '#/load', section: 'Load', open: loadView },
     { path: '#/data', section: 'Data', open: dataView },
     { path: '#/data/indexes', section: 'Data', open: indexesView },

@@ -43,6 +43,7 @@ pub(crate) fn asset(path: &str) -> Option<(&'static str, &'static [u8])> {
         "/console/views/review.js" => (SCRIPT, include_bytes!("../console/views/review.js")),
         "/console/views/rules.js" => (SCRIPT, include_bytes!("../console/views/rules.js")),
         "/console/views/rules/editor.js" => (SCRIPT, include_bytes!("../console/views/rules/editor.js")),
+        "/console/views/sites.js" => (SCRIPT, include_bytes!("../console/views/sites.js")),
         "/console/views/users.js" => (SCRIPT, include_bytes!("../console/views/users.js")),
         "/console/widgets/chart.js" => (SCRIPT, include_bytes!("../console/widgets/chart.js")),
         "/console/widgets/controls.js" => (SCRIPT, include_bytes!("../console/widgets/controls.js")),

@@ -8,6 +8,7 @@ mod indexes;
 pub(crate) mod ranges;
 pub(crate) mod rules;
 mod schema;
+mod sites;
 mod size_limit;
 mod types;
 

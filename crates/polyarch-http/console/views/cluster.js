@@ -3,7 +3,7 @@
 /** @import { Alarm, LogEvent, Peer, Status } from '../types.js' */
 /** @import { OpenView, Session } from '../lib/session.js' */
 /** @import { Tone } from '../widgets/layout.js' */
-import { itemsIfPermitted, poll, send } from '../lib/api.js';
+import { itemsIfPermitted, placement, poll, send } from '../lib/api.js';
 import { h, update } from '../lib/dom.js';
 import { counted, duration, timeText, visible } from '../lib/format.js';
 import { loadSamples } from '../lib/load.js';
@@ -40,7 +40,8 @@ export async function clusterView(session, _params, signal) {
     function render() {
         const { server_id, version, writes_refused } = session.status;
         update(summary,
-            pageHeader('Cluster', `As seen by ${session.nameOf(server_id)} · Polyarch ${version}`),
+            pageHeader('Cluster', `As seen by ${session.nameOf(server_id)} · Polyarch ${version}`,
+                !placement() && h('a', { class: 'button', href: '#/cluster/sites' }, 'Sites')),
             h('div', {}, writes_refused && notice('bad', `This node rejects writes: ${visible(writes_refused)}`)),
             h('div', { class: 'tiles' }, membersTile(session), lagTile(session), raftTile(session),
                 alarmsTile(logs.alarms)));

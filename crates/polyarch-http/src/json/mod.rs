@@ -6,6 +6,7 @@ mod document;
 mod query;
 mod record;
 mod rules;
+mod sites;
 mod watch;
 
 pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject, RangeObject, range_text};
@@ -16,6 +17,7 @@ pub use query::{IndexObject, TotalObject};
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
 pub(crate) use record::{NameText, text_or_base64};
 pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};
+pub use sites::SiteObject;
 pub use watch::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor, state_cursor_text};
 
 /// GTIDs as text.

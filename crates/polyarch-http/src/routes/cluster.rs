@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use polyarch_model::Edge;
 use polyarch_model::admin::Command;
 use polyarch_model::catalog::{MemberChange, MemberStatus};
-use polyarch_model::client::{AlarmView, EventView, Request, StatusView};
+use polyarch_model::client::{AlarmView, EventView, Request, RequestV3, ResponseV3, StatusView};
+use polyarch_model::sites::{SiteRequest, SiteResponse};
 use polyarch_model::voter::CertificationView;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -14,7 +15,7 @@ use utoipa_axum::routes;
 
 use super::{List, Reply, Written, administer, fetch, json, list, write};
 use crate::call::{Call, parse};
-use crate::json::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject, gtids};
+use crate::json::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject, SiteObject, gtids};
 
 pub(super) fn router() -> OpenApiRouter {
     OpenApiRouter::new()
@@ -27,6 +28,7 @@ pub(super) fn router() -> OpenApiRouter {
         .routes(routes!(remove_member))
         .routes(routes!(rejoin_member))
         .routes(routes!(set_voters))
+        .routes(routes!(list_sites))
         .routes(routes!(list_alarms))
         .routes(routes!(list_events))
         .routes(routes!(list_conflict_rates))
@@ -251,6 +253,20 @@ struct Alarm {
     /// Whether the cause is still present.
     holds: bool,
     text: String,
+}
+
+/// List all members with their reports
+///
+/// The node asks them over its links, so the list covers sites behind NAT.
+#[utoipa::path(get, path = "/v1/sites", tag = "cluster", responses((status = 200, body = List<SiteObject>)))]
+async fn list_sites(call: Call) -> Reply {
+    let response = call.send_v3(RequestV3::Sites(SiteRequest::List { is_fresh: true })).await?;
+    if let ResponseV3::Sites(response) = response
+        && let SiteResponse::List(sites) = *response
+    {
+        return list(sites.into_iter().map(SiteObject::from));
+    }
+    Err(crate::problem::Problem::unexpected())
 }
 
 /// List the node's alarms

@@ -251,6 +251,15 @@ pub enum Command {
         /// What the program needs.
         wanted: Box<crate::catalog::KeyspaceSchema>,
     },
+    /// Reserves an invitation for one machine. The holder of the invitation's certificate may send it.
+    ClaimInvitation {
+        /// The name in that certificate.
+        invitation: String,
+        /// A random number that the machine keeps, so that only it can repeat the command.
+        claim: [u8; 16],
+    },
+    /// Delivers new certificates to the members that have their keys.
+    Renew(#[serde(deserialize_with = "codec::changes")] Vec<crate::enrolment::Renewal>),
 }
 
 impl Command {
@@ -262,6 +271,8 @@ impl Command {
                 | Self::ErasePlacement { .. }
                 | Self::Advertise { .. }
                 | Self::Revoke(_)
+                | Self::ClaimInvitation { .. }
+                | Self::Renew(_)
                 | Self::SetBlocked { .. }
         )
     }
@@ -275,6 +286,7 @@ impl Command {
             Self::CreatePlacement(_) | Self::ErasePlacement { .. } | Self::ListPlacements | Self::Advertise { .. } => {
                 true
             }
+            Self::ClaimInvitation { .. } | Self::Renew(_) => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,
             _ => false,

@@ -151,6 +151,7 @@ impl RequestClass {
             | Command::RemoveIndex { .. } => class(4, Execution::Direct).write(),
             // It can be repeated like a read.
             Command::Ensure { .. } => class(6, Execution::Deferred),
+            Command::ClaimInvitation { .. } | Command::Renew(_) => class(6, Execution::Direct),
             Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
             Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
             Command::FinishUpgrade
@@ -292,6 +293,10 @@ impl RequestV3 {
             },
             // It is part of a status, which a node without data reports too.
             Self::Indexes { keyspace: None } => RequestClass::new(4, Verb::Read, Execution::Deferred).operation(),
+            Self::Sites(super::sites::SiteRequest::Secret { .. }) => {
+                RequestClass::new(6, Verb::Administer, Execution::Deferred)
+            }
+            Self::Sites(_) => RequestClass::new(6, Verb::Read, Execution::Deferred).operation(),
             Self::Schema { .. } => RequestClass::new(6, Verb::Read, Execution::Deferred),
             Self::Sequence { .. } => RequestClass::new(5, Verb::Read, Execution::Deferred),
             Self::Required { .. } | Self::Indexes { .. } => RequestClass::new(4, Verb::Read, Execution::Deferred),

@@ -28,6 +28,7 @@ pub mod redis_limit;
 mod refusal;
 pub mod response_size;
 pub mod rules;
+pub mod sites;
 pub(crate) mod state;
 mod status;
 pub mod survey;

@@ -24,6 +24,7 @@ impl RequestV3 {
             | Self::Logins
             | Self::Required { .. }
             | Self::Schema { .. }
+            | Self::Sites(_)
             | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)
@@ -50,6 +51,7 @@ impl RequestV3 {
             | Self::Logins
             | Self::Required { .. }
             | Self::Schema { .. }
+            | Self::Sites(_)
             | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)
@@ -77,6 +79,7 @@ impl RequestV3 {
             | Self::Logins
             | Self::Required { .. }
             | Self::Schema { .. }
+            | Self::Sites(_)
             | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)

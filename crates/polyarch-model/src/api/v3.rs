@@ -21,6 +21,7 @@ use crate::api::query::{Condition, IndexReport, Query, QueryOptions, QueryPage, 
 use crate::api::ranges::IdRequest;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
+use crate::api::sites::{SiteRequest, SiteResponse};
 use crate::api::state::{StateOptions, StatePage, StateRequest};
 use crate::api::survey::{Survey, SurveyPage};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
@@ -91,6 +92,8 @@ pub enum RequestV3 {
         /// The keyspace.
         keyspace: String,
     },
+    /// A request about sites.
+    Sites(SiteRequest),
 }
 
 /// A response of client protocol 3 or later.
@@ -135,6 +138,8 @@ pub enum ResponseV3 {
     Logins(LoginReport),
     /// To [`RequestV3::Schema`]: `None` if there is no such keyspace.
     Schema(Option<Box<KeyspaceSchema>>),
+    /// To [`RequestV3::Sites`].
+    Sites(Box<SiteResponse>),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -163,6 +168,7 @@ enum EncodedRequest<'a> {
     Logins,
     IdsOrRandom(IdRequest),
     Schema(String),
+    Sites(SiteRequest),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -199,6 +205,8 @@ enum EncodedResponse {
     Logins(LoginReport),
     /// To [`RequestV3::Schema`]: `None` if there is no such keyspace.
     Schema(Option<Box<KeyspaceSchema>>),
+    /// To [`RequestV3::Sites`].
+    Sites(Box<SiteResponse>),
 }
 
 impl RequestV3 {
@@ -312,6 +320,7 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         }
         RequestV3::ShortHistory => frame(Kind::RequestV3, request, &EncodedRequest::ShortHistory),
         RequestV3::Schema { keyspace } => frame(Kind::RequestV3, request, &EncodedRequest::Schema(keyspace.clone())),
+        RequestV3::Sites(sites) => frame(Kind::RequestV3, request, &EncodedRequest::Sites(sites.clone())),
         RequestV3::Logins => frame(Kind::RequestV3, request, &EncodedRequest::Logins),
         RequestV3::LogStart => frame(Kind::RequestV3, request, &EncodedRequest::LogStart),
         RequestV3::AuditUndo(text) => frame(Kind::RequestV3, request, &EncodedRequest::AuditUndo(text.into())),
@@ -358,6 +367,7 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
             RequestV3::Frozen(Request::NextIds(Box::new(IdRequest { allows_random: true, ..ids })))
         }
         EncodedRequest::Schema(keyspace) => RequestV3::Schema { keyspace },
+        EncodedRequest::Sites(request) => RequestV3::Sites(request),
         EncodedRequest::Logins => RequestV3::Logins,
         EncodedRequest::LogStart => RequestV3::LogStart,
         EncodedRequest::AuditUndo(text) => RequestV3::AuditUndo(text.into_owned()),
@@ -392,6 +402,7 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::Audit(page) => EncodedResponse::Audit(page),
         ResponseV3::ShortHistory(history) => EncodedResponse::ShortHistory(history),
         ResponseV3::Schema(schema) => EncodedResponse::Schema(schema),
+        ResponseV3::Sites(response) => EncodedResponse::Sites(response),
         ResponseV3::Logins(report) => EncodedResponse::Logins(report),
         ResponseV3::LogStart(heads) => EncodedResponse::LogStart(heads),
         ResponseV3::Remnants(record, conflicts, remnants) => EncodedResponse::Remnants(record, conflicts, remnants),
@@ -435,6 +446,7 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::Audit(page) => ResponseV3::Audit(page),
         EncodedResponse::ShortHistory(history) => ResponseV3::ShortHistory(history),
         EncodedResponse::Schema(schema) => ResponseV3::Schema(schema),
+        EncodedResponse::Sites(response) => ResponseV3::Sites(response),
         EncodedResponse::Logins(report) => ResponseV3::Logins(report),
         EncodedResponse::LogStart(heads) => ResponseV3::LogStart(heads),
         EncodedResponse::Remnants(record, conflicts, remnants) => ResponseV3::Remnants(record, conflicts, remnants),

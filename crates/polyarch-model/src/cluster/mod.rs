@@ -6,6 +6,7 @@ pub mod catalog;
 pub mod certification;
 pub mod clocks;
 pub mod directory;
+pub mod enrolment;
 pub mod level;
 pub mod ownership;
 pub mod restores;

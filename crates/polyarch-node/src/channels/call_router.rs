@@ -18,6 +18,7 @@ use polyarch_protocol::{LinkId, LinkState, Replica, Storage};
 use tokio::sync::mpsc::{Sender, UnboundedSender, WeakUnboundedSender};
 
 use super::calls::CallQueue;
+use super::inquiries::Inquiries;
 use super::sentinels::Sentinels;
 use crate::telemetry::stalls::Stalls;
 
@@ -26,6 +27,7 @@ const ANNOUNCING_MEMBERS_MAX: usize = 32;
 
 pub(crate) struct CallRouter {
     pub(crate) sentinels: Sentinels,
+    pub(crate) inquiries: Inquiries,
     state: RwLock<State>,
     stalls: Arc<Stalls>,
     /// Whether this process has received a forwarded request or a Raft message.
@@ -49,6 +51,7 @@ impl CallRouter {
     pub(crate) fn new(stalls: Arc<Stalls>) -> Self {
         Self {
             sentinels: Sentinels::default(),
+            inquiries: Inquiries::default(),
             state: RwLock::default(),
             stalls,
             serves_members: AtomicBool::new(false),
@@ -114,9 +117,14 @@ impl CallRouter {
 
     /// Sends a call to all reachable members whose route carries it, and returns those members.
     pub(crate) fn notify_members(&self, notice: &CallBody) -> Vec<u32> {
-        let mut members: Vec<u32> = self.state.read().routes.members().collect();
+        let mut members = self.reachable();
         members.retain(|member| self.notify(*member, notice.clone()));
         members
+    }
+
+    /// The other members to which links lead.
+    pub(crate) fn reachable(&self) -> Vec<u32> {
+        self.state.read().routes.members().collect()
     }
 
     /// Sends a call without an id. Returns false if no route carries it.
@@ -180,6 +188,8 @@ impl CallRouter {
                 self.sentinels.record(call.from, notice);
                 true
             }
+            CallBody::Inquiry(number, frame) => self.inquiries.receive(call.from, *number, frame),
+            CallBody::Inquired(number, frame) => self.inquiries.complete(call.from, *number, frame),
             CallBody::Script(script) => {
                 state.scripts.as_ref().is_some_and(|scripts| scripts.try_send((call.from, script.clone())).is_ok())
             }

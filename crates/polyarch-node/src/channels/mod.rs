@@ -3,6 +3,7 @@
 pub(crate) mod answers;
 pub(crate) mod call_router;
 pub(crate) mod calls;
+mod inquiries;
 pub(crate) mod link;
 mod sentinels;
 

@@ -36,6 +36,7 @@ use crate::service::load::Meters;
 use crate::service::merge::Merging;
 use crate::service::redis::Redis;
 use crate::service::scope::Scope;
+use crate::service::sites::Sites;
 use crate::service::streams::Streams;
 use crate::telemetry::events::EventLog;
 use crate::telemetry::latency::Latencies;
@@ -133,6 +134,7 @@ impl Instance {
                 audit: Arc::new(AuditTrail::new(&config.data_dir)),
                 cursor_key: crate::random_bytes(),
             },
+            sites: Sites::new(router.clone()),
             redis: Redis { scripts, script_runs: script_runs.clone(), broker: broker.clone(), router },
             meters: Meters::new(latencies, process.gateways.clone()),
             read_barrier: Default::default(),
@@ -145,6 +147,7 @@ impl Instance {
             tokio::spawn(links.clone().dial().in_current_span()),
             tokio::spawn(accept(connections, links, service.clone(), open.subscribe()).in_current_span()),
             tokio::spawn(broker.deliver_held()),
+            tokio::spawn(service.clone().answer_inquiries()),
             tokio::spawn(script_runs.serve()),
             tokio::spawn(watchdog.in_current_span()),
             tokio::spawn(service.access.audit.clone().maintain()),

@@ -173,6 +173,8 @@ impl Collector {
         super::indexes::register(&self.service.index_views(), text);
         if text.placement.is_none() {
             measured.of_process(text);
+            let sites = if self.service.is_hub() { self.service.site_views() } else { Vec::new() };
+            super::sites::register(&sites, text);
         }
     }
 }

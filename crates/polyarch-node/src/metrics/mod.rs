@@ -15,6 +15,7 @@ mod families;
 mod gateways;
 mod indexes;
 mod quorum;
+mod sites;
 mod text;
 
 use std::collections::VecDeque;

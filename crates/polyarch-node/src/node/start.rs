@@ -91,6 +91,7 @@ impl Node {
             tokio::spawn(accept(endpoint, registry)),
             tokio::spawn(certificates.clone().watch_revocations(service.view.clone())),
             tokio::spawn(certificates.clone().watch_files()),
+            tokio::spawn(service.clone().watch_sites()),
             tokio::spawn(first_voters.clone().set(service.clone())),
         ];
         tasks.extend(jwt.map(|verifier| tokio::spawn(verifier.watch_file(certificates))));

@@ -93,6 +93,7 @@ pub(crate) enum Report {
     Sequence { keyspace: String },
     Required { keyspace: String },
     Schema { keyspace: String },
+    Sites(Box<polyarch_protocol::sites::SiteRequest>),
     Indexes { keyspace: Option<String> },
     Survey(Box<Survey>),
     Rules(Box<RuleQuery>),
@@ -139,6 +140,9 @@ pub(crate) enum Reply {
     SizeLimit(Option<u64>),
     Sequence(Sequence),
     Required(Vec<String>),
+    Sites(Box<polyarch_protocol::sites::SiteResponse>),
+    /// The response of another member, which only the edge looks at.
+    Relayed(Box<polyarch_protocol::client::ResponseV3>),
     Schema(Option<Box<polyarch_protocol::catalog::KeyspaceSchema>>),
     Indexes(IndexReport),
     Survey(Box<SurveyPage>),

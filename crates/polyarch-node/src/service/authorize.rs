@@ -2,6 +2,7 @@
 
 pub use polyarch_protocol::client::Verb;
 use polyarch_protocol::client::{Refusal, Request};
+use polyarch_protocol::enrolment::InvitationName;
 
 use crate::config::Roles;
 
@@ -10,6 +11,7 @@ impl Roles {
     pub fn of(&self, client_name: &str) -> Option<Verb> {
         let listed = |names: &[String]| names.iter().any(|name| name == client_name || name == "*");
         match () {
+            () if InvitationName::parse(client_name).is_some() => None,
             () if listed(&self.admin) => Some(Verb::Administer),
             () if listed(&self.write) => Some(Verb::Write),
             () if listed(&self.read) => Some(Verb::Read),

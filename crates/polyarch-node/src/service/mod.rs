@@ -29,6 +29,7 @@ mod reverse_scan;
 mod rule_check;
 mod rule_queries;
 pub(crate) mod scope;
+pub(crate) mod sites;
 mod stats;
 pub(crate) mod streams;
 mod survey;
@@ -64,6 +65,7 @@ pub(crate) struct Service {
     pub(crate) read_barrier: read_barrier::ReadBarrier,
     pub(crate) indexes: query::Indexes,
     pub(crate) redis: redis::Redis,
+    pub(crate) sites: sites::Sites,
     pub(crate) meters: load::Meters,
 }
 

@@ -68,6 +68,10 @@ pub enum CallBody {
     Sentinel(SentinelNotice),
     /// A message about a running Redis script. It bypasses the driver, which that script occupies.
     Script(ScriptCall),
+    /// A client's request for a report of the receiver, as a frame of the client protocol. The number is random.
+    Inquiry(u64, Bytes),
+    /// The response to the inquiry with this number.
+    Inquired(u64, Bytes),
 }
 
 /// The content of [`CallBody::Script`]. Variants are appended only.
@@ -144,7 +148,9 @@ impl Call {
     /// The first peer protocol that has the call.
     pub(crate) fn since(&self) -> PeerVersion {
         match self.body {
-            CallBody::Reach { report: Report::NodeOfLevel8, .. } => PeerVersion::V8,
+            CallBody::Reach { report: Report::NodeOfLevel8, .. } | CallBody::Inquiry(..) | CallBody::Inquired(..) => {
+                PeerVersion::V8
+            }
             CallBody::Reach { report: Report::NodeOfLevel7, .. } => PeerVersion::V7,
             CallBody::Reach { report: Report::NodeOfLevel6, .. } | CallBody::Sentinel(_) | CallBody::Script(_) => {
                 PeerVersion::V6

@@ -739,6 +739,8 @@ impl World {
                     | CallBody::Stalled(_)
                     | CallBody::Sentinel(_)
                     | CallBody::Script(_)
+                    | CallBody::Inquiry(..)
+                    | CallBody::Inquired(..)
                     | CallBody::ScriptMissing => None,
                     CallBody::Reach { set, .. } => Some(set),
                     CallBody::Reached(report) => report.as_ref().map(|report| &report.applied),

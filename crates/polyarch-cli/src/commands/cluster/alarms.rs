@@ -19,7 +19,7 @@ use crate::commands::cluster::placement::open_placements;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
-use crate::fan_out::{FanOut, should_run};
+use crate::fan_out::{FanOut, join_bounded, should_run};
 use crate::json::AlarmObject;
 use crate::summary::{LISTED_MEMBERS_MAX, id_ranges};
 use crate::terminal::{Output, counted, has_colours, moment, note};
@@ -80,8 +80,9 @@ impl Alarms {
                 }
             };
             let mut alarms = found(&fan_out);
-            for (server_id, answered) in &fan_out.answered {
-                match answered.client.alarms().await? {
+            let reports = join_bounded(fan_out.answered.values().map(|answered| answered.client.alarms())).await;
+            for ((server_id, answered), reported) in fan_out.answered.iter().zip(reports) {
+                match reported? {
                     Some(reported) => alarms.extend(reported.into_iter().map(|alarm| (*server_id, alarm))),
                     None => note(&format!(
                         "node {server_id} runs version {}, which does not report alarms; use `polyarch status`",
@@ -194,8 +195,11 @@ async fn during_slow_script(connection: &Connection) -> Vec<Found> {
 async fn of_placements(fan_out: &FanOut, coverage: &mut Coverage) -> Result<Vec<Found>, Failure> {
     let mut alarms = Vec::new();
     let mut statuses: BTreeMap<PlacementName, Vec<StatusView>> = BTreeMap::new();
-    for (server_id, placement, client) in open_placements(fan_out).await? {
-        match tokio::try_join!(client.status(), client.alarms()) {
+    let requests = open_placements(fan_out).await?.into_iter().map(async |(server_id, placement, client)| {
+        (server_id, placement, tokio::try_join!(client.status(), client.alarms()))
+    });
+    for (server_id, placement, result) in join_bounded(requests).await {
+        match result {
             Ok((status, reported)) => {
                 alarms.extend(reported.into_iter().flatten().map(|alarm| (server_id, Some(placement.clone()), alarm)));
                 statuses.entry(placement).or_default().push(status);

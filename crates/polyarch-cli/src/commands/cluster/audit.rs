@@ -59,7 +59,7 @@ impl Audit {
 
     /// Prints what the members return, also if some fail.
     async fn show(&self, connection: &Connection, query: &AuditQuery) -> Result<(), Failure> {
-        let fan_out = FanOut::of(connection).await?;
+        let fan_out = FanOut::direct(connection).await?;
         let mut failure = fan_out.silent.first().map(|silent| {
             let server_id = silent.server_id;
             Failure::unreachable(format!("the audit trail of member {server_id} is not included: {}", silent.why))

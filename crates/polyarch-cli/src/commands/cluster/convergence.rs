@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use polyarch_client::{Client, Dot, PlacementName, PlacementView, Refusal, StatusView};
 
 use crate::coverage::Coverage;
-use crate::fan_out::cause;
+use crate::fan_out::{cause, join_bounded};
 use crate::summary::{LISTED_MEMBERS_MAX, id_ranges};
 use crate::terminal::counted;
 
@@ -29,7 +28,7 @@ impl Comparison {
     pub(super) async fn of_all(members: &Members<'_>, coverage: &mut Coverage) -> Vec<Self> {
         let views = members.values().flat_map(|(_, views)| views.iter());
         let names: BTreeSet<PlacementName> = views.filter_map(|view| view.name.parse().ok()).collect();
-        let mut comparisons = join_all(names.into_iter().map(|placement| Self::of(placement, members))).await;
+        let mut comparisons = join_bounded(names.into_iter().map(|placement| Self::of(placement, members))).await;
         // Only holders that have left remain of a deleted placement.
         comparisons.retain(|comparison| !comparison.copies.is_empty() || !comparison.problems.is_empty());
         for comparison in &comparisons {

@@ -6,7 +6,7 @@ use polyarch_client::{Client, EventView, PlacementName};
 use crate::connection::{Connection, ConnectionArguments};
 use crate::coverage::{Coverage, CoverageArguments, note_if_root_only};
 use crate::failure::Failure;
-use crate::fan_out::FanOut;
+use crate::fan_out::{FanOut, join_bounded};
 use crate::json::EventObject;
 use crate::json::placements::PartObject;
 use crate::terminal::{Output, moment};
@@ -65,12 +65,12 @@ impl Events {
         let fan_out = FanOut::of(connection).await?;
         let mut events = Vec::new();
         let mut coverage = Coverage::default();
-        for (server_id, answered) in &fan_out.answered {
-            events.extend(self.ask(&answered.client, Some(*server_id), None).await?);
-            for (placement, client) in coverage.of_node(&answered.client).await? {
-                let found = self.ask(&client, Some(*server_id), Some(&placement)).await;
-                events.extend(coverage.keep(&placement, found)?.into_iter().flatten());
-            }
+        for part in
+            join_bounded(fan_out.answered.iter().map(|(id, answered)| self.of_node(*id, &answered.client))).await
+        {
+            let (found, covered) = part?;
+            events.extend(found);
+            coverage.merge(covered);
         }
         events.sort_by_key(|found| found.event.time_ms);
         self.print(&events)?;
@@ -78,6 +78,16 @@ impl Events {
         coverage.mention();
         let message = format!("the events of member {} are not included: {}", silent.server_id, silent.why);
         Err(Failure::unreachable(message))
+    }
+
+    async fn of_node(&self, server_id: u32, node: &Client) -> Result<(Vec<Found>, Coverage), Failure> {
+        let mut coverage = Coverage::default();
+        let mut events = self.ask(node, Some(server_id), None).await?;
+        for (placement, client) in coverage.of_node(node).await? {
+            let found = self.ask(&client, Some(server_id), Some(&placement)).await;
+            events.extend(coverage.keep(&placement, found)?.into_iter().flatten());
+        }
+        Ok((events, coverage))
     }
 
     async fn ask(

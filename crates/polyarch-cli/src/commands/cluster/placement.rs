@@ -5,7 +5,7 @@ use polyarch_client::{Client, Error, PlacementName};
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
-use crate::fan_out::FanOut;
+use crate::fan_out::{FanOut, join_bounded};
 use crate::json::placements::{CreatedObject, PlacementObject};
 use crate::terminal::{Output, note};
 
@@ -107,8 +107,10 @@ async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
 /// fan-out was for a placement.
 pub(crate) async fn open_placements(fan_out: &FanOut) -> Result<Vec<(u32, PlacementName, Client)>, Error> {
     let mut clients = Vec::new();
-    for (server_id, node) in fan_out.answered.iter().filter(|(_, node)| node.client.placement_name().is_none()) {
-        let open = node.client.placements().await?.into_iter().filter(|view| view.is_open);
+    let nodes = fan_out.answered.iter().filter(|(_, node)| node.client.placement_name().is_none());
+    let lists = join_bounded(nodes.clone().map(|(_, node)| node.client.placements())).await;
+    for ((server_id, node), views) in nodes.zip(lists) {
+        let open = views?.into_iter().filter(|view| view.is_open);
         for placement in open.filter_map(|view| view.name.parse().ok()) {
             let client = node.client.placement(&placement);
             clients.push((*server_id, placement, client));

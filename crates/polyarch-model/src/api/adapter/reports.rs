@@ -39,6 +39,7 @@ impl RequestV3 {
             | Self::AuditedCommit(_)
             | Self::Required { .. }
             | Self::Schema { .. }
+            | Self::Sites(_)
             | Self::Sequence { .. }
             | Self::Survey(_) => return None,
         };
@@ -61,6 +62,7 @@ impl ResponseV3 {
             // No request of protocol 2 has this response.
             Self::Rules(_) | Self::State(_) | Self::Required(_) | Self::Sequence(_) | Self::Survey(_) => Response::Done,
             Self::Schema(_)
+            | Self::Sites(_)
             | Self::FoundWrites(_)
             | Self::Audit(_)
             | Self::LogStart(_)
@@ -85,6 +87,7 @@ impl ResponseV3 {
             (
                 RequestV3::Required { .. }
                 | RequestV3::Schema { .. }
+                | RequestV3::Sites(_)
                 | RequestV3::Sequence { .. }
                 | RequestV3::ShortHistory
                 | RequestV3::Logins

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::cluster::bases::BasesReader;
 use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
+use crate::cluster::enrolment::InvitationName;
 use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Boundary, Ownership};
 use crate::cluster::schema::level_key;
@@ -173,6 +174,15 @@ impl Catalog {
                 }
                 Ok(SystemRecord::ClockReset(greatest)) if let Some(id) = named_by(key, "clock-reset/") => {
                     catalog.clocks.resets.insert(id, greatest);
+                }
+                Ok(SystemRecord::Claim(claim))
+                    if let Some(name) = named_by::<String>(key, "claimed/")
+                        && let Some(invitation) = InvitationName::parse(&name) =>
+                {
+                    catalog.enrolment.claims.insert(invitation, claim);
+                }
+                Ok(SystemRecord::Renewal(renewal)) if key.key() == renewal.record_key() => {
+                    catalog.enrolment.renewals.insert(renewal.key_sha256, renewal.pem);
                 }
                 Ok(SystemRecord::Restore) if key.key() == RESTORE_KEY => {
                     siblings.iter().for_each(|sibling| catalog.restores.add(sibling.dot));

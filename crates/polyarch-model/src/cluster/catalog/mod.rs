@@ -26,6 +26,7 @@ use crate::cluster::bases::Bases;
 use crate::cluster::certification::Certification;
 use crate::cluster::clocks::Clocks;
 use crate::cluster::directory::Directory;
+use crate::cluster::enrolment::Enrolment;
 use crate::cluster::level::Feature;
 use crate::cluster::ownership::Ownership;
 pub use crate::cluster::restores::{RESTORE_KEY, RestoreMarks};
@@ -77,6 +78,7 @@ pub struct Catalog {
     stored_rules: BTreeMap<String, StoredRule>,
     restores: RestoreMarks,
     clocks: Clocks,
+    enrolment: Enrolment,
     /// The keys of records that a newer version wrote and this one cannot read, or that are stored under the wrong key.
     unreadable: Vec<Bytes>,
 }
@@ -105,6 +107,11 @@ impl Catalog {
     /// The feature level, dropped and expiring keyspaces, and quiesces.
     pub fn schema(&self) -> &Schema {
         &self.schema
+    }
+
+    /// The claimed invitations and the renewed certificates.
+    pub fn enrolment(&self) -> &Enrolment {
+        &self.enrolment
     }
 
     /// The records about wrong clocks.

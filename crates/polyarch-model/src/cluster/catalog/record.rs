@@ -9,6 +9,7 @@ use super::{
 };
 use crate::cluster::certification::Leader;
 use crate::cluster::clocks::SuspectClock;
+use crate::cluster::enrolment::Renewal;
 use crate::cluster::level::Level;
 use crate::cluster::ownership::Boundary;
 use crate::cluster::revocation::Revocation;
@@ -90,6 +91,10 @@ pub enum SystemRecord {
     FieldChange(FieldChange),
     /// The required fields that programs have declared for a document keyspace.
     Model(ModelFields),
+    /// A machine has claimed the invitation in the record's key. Older releases ignore it, so it needs no level.
+    Claim([u8; 16]),
+    /// A new certificate. Older releases ignore it, so it needs no level.
+    Renewal(Renewal),
 }
 
 /// A published base, as the difference from its parent.

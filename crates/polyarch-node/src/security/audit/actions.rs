@@ -135,6 +135,8 @@ fn of_command(command: &Command) -> Option<Action> {
                 each(wanted.fields.all(), |one, f| write!(f, " {:?}", one.to_string()))
             )
         }
+        Command::ClaimInvitation { invitation, .. } => action!("invitation-claim", "{invitation:?}"),
+        Command::Renew(renewals) => action!("certificates-renew", "{}", renewals.len()),
         Command::Require { keyspace, members } => {
             action!("keyspace-require", "{keyspace:?}{}", each(members, |member, f| write!(f, " {member:?}")))
         }

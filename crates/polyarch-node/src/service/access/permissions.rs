@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, RequestClass, WatchRequest};
 use polyarch_protocol::redis::Commands;
+use polyarch_protocol::sites::SiteRequest;
 use polyarch_protocol::users::{Access, Account, Grant, Role};
 use polyarch_redis::{CHANNELS, Invocation, KeySpec};
 
-use crate::request::{Batch, Read, Report, Request, Write};
+use crate::request::{Admin, Batch, Read, Report, Request, Write};
 use crate::security::jwt::{Bearer, JWT_NAME_PREFIX};
 use crate::service::admission::Client;
 use crate::service::authorize::Verb;
@@ -92,6 +94,7 @@ impl Permissions {
     pub(crate) fn check(&self, request: &Request, class: RequestClass) -> Result<(), Refusal> {
         match request {
             Request::Redis(commands) => self.check_commands(commands, class),
+            _ if self.is_own_invitation(request) => Ok(()),
             _ if self.is_decided_by_role(class) => self.require_role(class.verb),
             Request::Read(read) => self.check_read(read, class),
             Request::Write(write) => self.check_write(write),
@@ -105,6 +108,19 @@ impl Permissions {
         }
         let mut invocations = commands.invocations().iter();
         invocations.try_for_each(|(database, invocation)| self.check_command(database.keyspace(), invocation))
+    }
+
+    /// The certificate of an invitation allows only its claim, and then the request for its secret.
+    fn is_own_invitation(&self, request: &Request) -> bool {
+        match request {
+            Request::Admin(Admin::Command { command, .. }) => {
+                matches!(&**command, Command::ClaimInvitation { invitation, .. } if *invitation == self.client.name)
+            }
+            Request::Read(Read::Report(Report::Sites(request))) => {
+                matches!(&**request, SiteRequest::Secret { invitation, claim: Some(_) } if *invitation == self.client.name)
+            }
+            _ => false,
+        }
     }
 
     /// Whether the client needs no grants, or cannot have any.

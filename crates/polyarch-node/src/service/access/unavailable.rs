@@ -6,12 +6,35 @@ use polyarch_protocol::commit::Commit;
 use polyarch_protocol::redis::Commands;
 
 use super::permissions::Permissions;
-use crate::request::{Admin, Request, Write};
+use crate::request::{Admin, Read, Request, Write};
 use crate::service::Service;
 use crate::service::authorize::Verb;
 use crate::view::availability::Availability;
 
 impl Service {
+    /// No grant in a placement helps if the keyspace is in the root.
+    #[cold]
+    fn naming_the_root(&self, request: &Request, refusal: Refusal) -> Refusal {
+        let (Some(placement), Refusal::Forbidden { name, verb }) = (&self.scope.placement, &refusal) else {
+            return refusal;
+        };
+        let keyspace = match request {
+            Request::Read(Read::Get { keyspace, .. } | Read::FieldRules { keyspace }) => keyspace,
+            Request::Read(Read::Scan(scan) | Read::ReverseScan(scan)) => &scan.keyspace,
+            Request::Read(Read::Query(query)) => &query.keyspace,
+            Request::Read(Read::Watch(watch)) => &watch.keyspace,
+            Request::Write(Write::Batch(batch)) if let [edit, ..] = batch.edits() => &edit.keyspace,
+            _ => return refusal,
+        };
+        if self.scope.catalog.borrow().keyspace(keyspace).is_some()
+            || self.scope.root_catalog.borrow().keyspace(keyspace).is_none()
+        {
+            return refusal;
+        }
+        let verb = format!("{verb}, {} `{placement}`", Refusal::OF_THE_ROOT);
+        Refusal::Forbidden { name: name.clone(), verb }
+    }
+
     /// Authorizes a request of this class.
     pub(crate) fn authorize(
         &self,
@@ -25,7 +48,7 @@ impl Service {
             permissions.require_role(Verb::Administer)?;
         }
         self.check_available(permissions, class)?;
-        permissions.check(request, class)?;
+        permissions.check(request, class).map_err(|refusal| self.naming_the_root(request, refusal))?;
         match (request, &self.scope.placement) {
             (Request::Admin(Admin::Command { command, .. }), Some(placement)) if self.needs_root(command) => {
                 Err(Refusal::Placement(format!(

@@ -3,6 +3,7 @@
 //! **Architecture Invariant:** protocol versions end here. Only this module and the two transports name `RequestV3` and
 //! `ResponseV3`.
 
+mod relay;
 #[cfg(test)]
 mod tests;
 
@@ -50,6 +51,7 @@ pub(super) fn incoming(decoded: ClientRequest<RequestV3>, permit: RequestPermit)
         RequestV3::SizeLimit { keyspace } => Report::SizeLimit { keyspace }.into(),
         RequestV3::Sequence { keyspace } => Report::Sequence { keyspace }.into(),
         RequestV3::Schema { keyspace } => Report::Schema { keyspace }.into(),
+        RequestV3::Sites(request) => Report::Sites(Box::new(request)).into(),
         RequestV3::Required { keyspace } => Report::Required { keyspace }.into(),
         RequestV3::Indexes { keyspace } => Report::Indexes { keyspace }.into(),
         RequestV3::Survey(survey) => Report::Survey(survey).into(),
@@ -97,6 +99,8 @@ pub(super) fn response(reply: Reply) -> ResponseV3 {
         Reply::SizeLimit(bytes) => ResponseV3::SizeLimit(bytes),
         Reply::Sequence(sequence) => ResponseV3::Sequence(sequence),
         Reply::Schema(schema) => ResponseV3::Schema(schema),
+        Reply::Sites(response) => ResponseV3::Sites(response),
+        Reply::Relayed(response) => *response,
         Reply::Required(members) => ResponseV3::Required(members),
         Reply::Indexes(report) => ResponseV3::Indexes(report),
         Reply::Survey(page) => ResponseV3::Survey(page),

@@ -187,6 +187,7 @@ impl<T: Transport> Pipeline<T> {
             Report::Schema { keyspace } => {
                 Ok(Reply::Schema(KeyspaceSchema::of(&service.view.published().catalog, &keyspace).map(Box::new)))
             }
+            Report::Sites(request) => service.site_request(*request, self.permissions.current()).await,
             Report::Required { keyspace } => {
                 let found = service.resolve(&keyspace)?;
                 Ok(Reply::Required(found.declarations().required.patterns().to_vec()))
@@ -257,6 +258,8 @@ impl<T: Transport> Pipeline<T> {
             | Command::SetPolicy { .. }
             | Command::Pin { .. }
             | Command::SkipIds { .. }
+            | Command::ClaimInvitation { .. }
+            | Command::Renew(_)
             | Command::ResetTimestamps { .. }
             | Command::CreateCertified { .. }
             | Command::SetVoters { .. }

@@ -123,6 +123,11 @@ impl<S: Storage> Replica<S> {
             Command::Ensure { keyspace, wanted } => {
                 self.change_catalog(now, |editor| editor.ensure(&keyspace, &wanted)).map(Some)
             }
+            Command::ClaimInvitation { invitation, claim } => {
+                let reachable = self.peers.link_states().component(self.config.server_id);
+                self.change_catalog(now, |editor| editor.claim_invitation(&invitation, claim, &reachable)).map(Some)
+            }
+            Command::Renew(renewals) => self.change_catalog(now, |editor| editor.renew(renewals)).map(Some),
             Command::Require { keyspace, members } => {
                 self.change_catalog(now, |editor| editor.set_required(&keyspace, &members)).map(Some)
             }

@@ -105,7 +105,7 @@ impl<S: Storage> Replica<S> {
             // The node measures stalls, and calls `postpone_deadlines`.
             CallBody::Stalled(_) => {}
             // The node handles these without its driver.
-            CallBody::Sentinel(_) | CallBody::Script(_) => {}
+            CallBody::Sentinel(_) | CallBody::Script(_) | CallBody::Inquiry(..) | CallBody::Inquired(..) => {}
             // A response to an earlier process of this server, whose ids this process uses again.
             CallBody::Reached(_) | CallBody::Forwarded(_) | CallBody::ScriptMissing
                 if caller != self.config.boot_id => {}

@@ -3,6 +3,7 @@
 mod blocks;
 pub(in crate::replica) mod databases;
 mod directory;
+mod enrolment;
 mod ensure;
 mod indexes;
 pub(in crate::replica) mod ranges;

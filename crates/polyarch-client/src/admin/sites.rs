@@ -1,0 +1,67 @@
+//! Sites: their reports over the links, their invitations and their certificates.
+
+use polyarch_model::admin::Command;
+use polyarch_model::client::{ClientCodec, ClientRequest, RequestV3, ResponseV3, Written};
+use polyarch_model::enrolment::Renewal;
+use polyarch_model::sites::{SiteRequest, SiteResponse, SiteView};
+
+use crate::batch::written;
+use crate::client::Client;
+use crate::error::Error;
+
+/// # Operations: sites
+impl Client {
+    /// Lists all members with their reports, which the node collects over its links. It needs the role `operate`.
+    ///
+    /// # Errors
+    /// As [`Client::get`]. The node must run 0.8 or later.
+    pub async fn sites(&self) -> Result<Vec<SiteView>, Error> {
+        self.read(RequestV3::Sites(SiteRequest::List { is_fresh: true }), list).await
+    }
+
+    /// Like [`Client::sites`], with the reports that the node already has.
+    ///
+    /// # Errors
+    /// As [`Client::sites`].
+    pub async fn known_sites(&self) -> Result<Vec<SiteView>, Error> {
+        self.read(RequestV3::Sites(SiteRequest::List { is_fresh: false }), list).await
+    }
+
+    /// A client whose [`status`](Client::status), [`alarms`](Client::alarms), [`events`](Client::events) and similar
+    /// reports come from another member, over the links. The connected node serves all other requests itself.
+    #[must_use]
+    pub fn reporting_on(&self, server_id: u32) -> Self {
+        Self { reported: Some(server_id), ..self.clone() }
+    }
+
+    #[doc(hidden)]
+    pub async fn renew_certificates(&self, renewals: Vec<Renewal>) -> Result<Written, Error> {
+        self.administer(Command::Renew(renewals), written).await
+    }
+
+    /// With a `claim`, it first reserves the invitation. Without one, it needs the role `admin`.
+    #[doc(hidden)]
+    pub async fn invitation_secret(&self, invitation: String, claim: Option<[u8; 16]>) -> Result<[u8; 32], Error> {
+        let session = self.in_session();
+        if let Some(claim) = claim {
+            session.administer(Command::ClaimInvitation { invitation: invitation.clone(), claim }, written).await?;
+        }
+        let secret =
+            |response| if let SiteResponse::Secret(secret) = of_sites(response)? { Some(secret) } else { None };
+        session.read(RequestV3::Sites(SiteRequest::Secret { invitation, claim }), secret).await
+    }
+
+    pub(crate) fn relayed(&self, request: RequestV3) -> RequestV3 {
+        let Some(to) = self.reported.filter(|_| request.can_be_relayed()) else { return request };
+        let frame = ClientCodec::NEWEST.encode(&ClientRequest { id: 0, wait_ms: 0, token: None, request });
+        RequestV3::Sites(SiteRequest::Relay { to, frame: frame.into() })
+    }
+}
+
+fn of_sites(response: ResponseV3) -> Option<SiteResponse> {
+    if let ResponseV3::Sites(response) = response { Some(*response) } else { None }
+}
+
+fn list(response: ResponseV3) -> Option<Vec<SiteView>> {
+    if let SiteResponse::List(sites) = of_sites(response)? { Some(sites) } else { None }
+}

@@ -1,0 +1,114 @@
+//! The sites of a cluster, as a member reaches them over its links.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::api::Request;
+use crate::api::admin::Command;
+use crate::api::v3::RequestV3;
+use crate::codec;
+
+/// A request about sites. Variants are appended only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SiteRequest {
+    /// All members. If it `is_fresh`, the node first asks those that it reaches for their reports.
+    List {
+        /// Whether to ask them.
+        is_fresh: bool,
+    },
+    /// The node's own report.
+    Own,
+    /// A request that [can be relayed](RequestV3::can_be_relayed), for another member. The response is that member's.
+    Relay {
+        /// The member.
+        to: u32,
+        /// The encoded request.
+        frame: Bytes,
+    },
+    /// The secret that encrypts the keys in an invitation: for an administrator, or for the machine that has claimed it.
+    Secret {
+        /// An [`InvitationName`](crate::cluster::enrolment::InvitationName).
+        invitation: String,
+        /// As in [`Command::ClaimInvitation`].
+        claim: Option<[u8; 16]>,
+    },
+}
+
+/// The response to a [`SiteRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SiteResponse {
+    /// In order of server ids, without removed members.
+    List(#[serde(deserialize_with = "codec::large_items")] Vec<SiteView>),
+    /// The node's own report.
+    Own(SiteReport),
+    /// The secret.
+    Secret([u8; 32]),
+}
+
+/// A member, as another one knows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SiteView {
+    /// Its server id.
+    pub server_id: u32,
+    /// Its name.
+    pub name: String,
+    /// The addresses that it advertises.
+    #[serde(deserialize_with = "codec::addresses")]
+    pub addresses: Vec<String>,
+    /// Whether links lead to it now.
+    pub is_reachable: bool,
+    /// When they last did, in Unix milliseconds.
+    pub last_contact_ms: Option<u64>,
+    /// Its last report.
+    pub report: Option<SiteReport>,
+    /// Whether that report answers the last request for one.
+    pub is_current: bool,
+    /// How far its clock was ahead at that report.
+    pub clock_offset_ms: Option<i64>,
+}
+
+/// What a node reports about its root and its placements together. It has no keys, values or names of placements.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SiteReport {
+    /// Its release.
+    pub version: String,
+    /// Its clock at the end of the report, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The write sets that no other member has confirmed.
+    pub unsent: u64,
+    /// The free space of its disk.
+    pub free_bytes: Option<u64>,
+    /// When the first of its own and its gateways' certificates expires, in Unix milliseconds.
+    pub certificate_expiry_ms: u64,
+    /// The names of its active alarms.
+    #[serde(deserialize_with = "codec::changes")]
+    pub alarms: Vec<String>,
+}
+
+impl RequestV3 {
+    /// Whether a member runs the request for another member. These requests concern one node, and return no values.
+    pub fn can_be_relayed(&self) -> bool {
+        matches!(
+            self,
+            Self::Placements
+                | Self::ShortHistory
+                | Self::Indexes { keyspace: None }
+                | Self::Sites(SiteRequest::Own)
+                | Self::Frozen(
+                    Request::Status
+                        | Request::Condition
+                        | Request::Alarms
+                        | Request::Events { .. }
+                        | Request::ConflictRates
+                        | Request::Coordination
+                        | Request::Certificates
+                        | Request::Disk
+                        | Request::Administer { command: Command::ResetTimestamps { .. }, .. }
+                )
+        )
+    }
+}

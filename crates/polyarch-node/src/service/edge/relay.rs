@@ -1,0 +1,98 @@
+//! Clients' requests for the reports of another member, such as one behind NAT.
+//!
+//! The node that the client is connected to authorizes the request. It travels only over the links of its placement.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use polyarch_crdt::SessionToken;
+use polyarch_protocol::call::CallBody;
+use polyarch_protocol::client::{
+    ClientCodec, ClientRequest, ClientResponse, NodeCodec, Refusal, RequestV3, ResponseV3, Verb,
+};
+use polyarch_protocol::sites::{SiteReport, SiteRequest, SiteResponse};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use crate::request::Reply;
+use crate::service::access::permissions::Permissions;
+use crate::service::access::principal::Principal;
+use crate::service::admission::Client;
+use crate::service::local::LocalConnection;
+use crate::service::{Service, unsupported};
+
+/// The client protocol of the frames.
+const VERSION: u8 = 6;
+const TIMEOUT: Duration = Duration::from_secs(10);
+const ANSWERING_MAX: usize = 8;
+
+impl Service {
+    pub(in crate::service) async fn relay(
+        &self,
+        to: u32,
+        frame: &[u8],
+        permissions: &Permissions,
+    ) -> Result<Reply, Refusal> {
+        let request = relayable(frame)?;
+        if request.class().verb == Verb::Administer {
+            permissions.require_role(Verb::Administer)?;
+        }
+        Ok(Reply::Relayed(Box::new(self.inquire(to, request, TIMEOUT).await?)))
+    }
+
+    pub(in crate::service) async fn report_of(&self, member: u32, timeout: Duration) -> Option<SiteReport> {
+        match self.inquire(member, RequestV3::Sites(SiteRequest::Own), timeout).await {
+            Ok(ResponseV3::Sites(response)) => {
+                if let SiteResponse::Own(report) = *response {
+                    Some(report)
+                } else {
+                    None
+                }
+            }
+            _ => None,
+        }
+    }
+
+    /// A connection that is not subject to `[roles]`.
+    pub(in crate::service) fn connect_as(self: &Arc<Self>, name: &str, role: Verb) -> LocalConnection {
+        let client = Principal::trusted(Arc::new(Client::new(name, Some(role))), self);
+        LocalConnection::open(self.clone(), client, &Handle::current())
+    }
+
+    /// Runs until the task is aborted.
+    pub(crate) async fn answer_inquiries(self: Arc<Self>) {
+        let mut inquiries = self.sites.router.inquiries.listen();
+        let mut answering = JoinSet::new();
+        while let Some((member, number, frame)) = inquiries.recv().await {
+            if answering.len() >= ANSWERING_MAX {
+                answering.join_next().await;
+            }
+            let service = self.clone();
+            answering.spawn(async move {
+                let Ok(result) = tokio::time::timeout(TIMEOUT, service.answer(member, &frame)).await else { return };
+                let frame = NodeCodec::new(VERSION, true, service.server_id).encode(ClientResponse { id: 0, result });
+                service.sites.router.notify(member, CallBody::Inquired(number, frame.into()));
+            });
+        }
+    }
+
+    async fn answer(self: &Arc<Self>, member: u32, frame: &[u8]) -> Result<ResponseV3, Refusal> {
+        let request = relayable(frame)?;
+        let connection = self.connect_as(&format!("node:{member}"), request.class().verb);
+        connection.call_v3_after(request, SessionToken::default().to_bytes().into(), TIMEOUT).await
+    }
+
+    async fn inquire(&self, member: u32, request: RequestV3, timeout: Duration) -> Result<ResponseV3, Refusal> {
+        let codec = ClientCodec::new(VERSION);
+        let frame = Bytes::from(codec.encode(&ClientRequest { id: 0, wait_ms: 0, token: None, request }));
+        let response =
+            self.sites.router.inquire(member, frame, timeout).await.and_then(|frame| codec.decode(&frame).ok());
+        response.ok_or(Refusal::MembersMissing { missing: vec![member] })?.result
+    }
+}
+
+fn relayable(frame: &[u8]) -> Result<RequestV3, Refusal> {
+    let decoded = NodeCodec::new(VERSION, true, 0).decode(frame).ok();
+    decoded.map(|decoded| decoded.request).filter(RequestV3::can_be_relayed).ok_or_else(unsupported)
+}

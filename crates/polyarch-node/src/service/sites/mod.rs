@@ -1,0 +1,152 @@
+//! The table of sites: when each member was last reachable, and its last report.
+
+mod report;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use polyarch_protocol::Topology;
+use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::enrolment::InvitationName;
+use polyarch_protocol::sites::{SiteRequest, SiteResponse, SiteView};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::access::permissions::Permissions;
+use super::{Service, unsupported};
+use crate::channels::call_router::CallRouter;
+use crate::config::derived::now;
+use crate::request::Reply;
+
+/// A hub keeps the table in this file. It is only a hint.
+const FILE: &str = "sites.json";
+const CONTACT_INTERVAL: Duration = Duration::from_secs(5);
+/// A hub asks for the reports after this many of those intervals.
+const REPORT_INTERVALS: u64 = 6;
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct Sites {
+    pub(super) router: Arc<CallRouter>,
+    known: Mutex<BTreeMap<u32, SiteView>>,
+    /// When the last round of reports began. It is locked during a round.
+    asked: tokio::sync::Mutex<Instant>,
+}
+
+impl Sites {
+    pub(crate) fn new(router: Arc<CallRouter>) -> Self {
+        Self { router, known: Mutex::default(), asked: Instant::now().into() }
+    }
+}
+
+impl Service {
+    pub(super) async fn site_request(
+        self: &Arc<Self>,
+        request: SiteRequest,
+        permissions: &Permissions,
+    ) -> Result<Reply, Refusal> {
+        let response = match request {
+            SiteRequest::Relay { to, frame } => return self.relay(to, &frame, permissions).await,
+            _ if self.scope.placement.is_some() => {
+                return Err(Refusal::Placement("sites belong to the whole cluster, so use the root".to_owned()));
+            }
+            SiteRequest::List { is_fresh } => {
+                if is_fresh {
+                    self.collect_reports().await;
+                }
+                SiteResponse::List(self.site_views())
+            }
+            SiteRequest::Own => SiteResponse::Own(self.own_report().await),
+            SiteRequest::Secret { invitation, claim } => {
+                let catalog = self.view.published().catalog;
+                let name = InvitationName::parse(&invitation).ok_or_else(unsupported)?;
+                if claim.is_some() && catalog.enrolment().claims.get(&name) != claim.as_ref() {
+                    return Err(Refusal::Unauthenticated);
+                }
+                SiteResponse::Secret(name.secret(&catalog).ok_or(Refusal::NotJoined)?)
+            }
+            _ => return Err(unsupported()),
+        };
+        Ok(Reply::Sites(Box::new(response)))
+    }
+
+    /// Keeps the table of the root current, until the task is aborted.
+    pub(crate) async fn watch_sites(self: Arc<Self>) {
+        let path = self.host.data_dir.join(FILE);
+        let stored = fs::read(&path).ok().and_then(|text| serde_json::from_slice::<Vec<SiteView>>(&text).ok());
+        self.sites.known.lock().extend(stored.into_iter().flatten().map(|view| (view.server_id, view)));
+        for round in 0.. {
+            sleep(CONTACT_INTERVAL).await;
+            self.note_contacts();
+            if round % REPORT_INTERVALS == 0 && self.is_hub() {
+                self.collect_reports().await;
+                let text = serde_json::to_vec(&self.site_views()).expect("it has no maps");
+                let path = path.clone();
+                let temporary = path.with_extension("new");
+                // A full disk has its own alarm.
+                let _ = spawn_blocking(move || fs::write(&temporary, text).and_then(|()| fs::rename(temporary, path)))
+                    .await;
+            }
+        }
+    }
+
+    /// Whether this node is meant to be a hub of a star.
+    pub(crate) fn is_hub(&self) -> bool {
+        let catalog = self.view.published().catalog;
+        let Topology::Star { hubs } = catalog.topology() else { return false };
+        hubs.contains(&self.server_id) || (hubs.is_empty() && catalog.present().first() == Some(&self.server_id))
+    }
+
+    pub(crate) fn site_views(&self) -> Vec<SiteView> {
+        self.note_contacts();
+        self.sites.known.lock().values().cloned().collect()
+    }
+
+    fn note_contacts(&self) {
+        let catalog = self.view.published().catalog;
+        let reachable = self.sites.router.reachable();
+        let mut known = self.sites.known.lock();
+        let mut before = std::mem::take(&mut *known);
+        for member in catalog.members().filter(|member| member.status != MemberStatus::Removed) {
+            let mut view = before.remove(&member.server_id).unwrap_or_default();
+            view.server_id = member.server_id;
+            view.name.clone_from(&member.name);
+            view.addresses.clone_from(&member.addresses);
+            view.is_reachable = member.server_id == self.server_id || reachable.contains(&member.server_id);
+            view.is_current &= view.is_reachable;
+            if view.is_reachable {
+                view.last_contact_ms = Some(now().wall_ms);
+            }
+            known.insert(member.server_id, view);
+        }
+    }
+
+    /// Callers that wait for a running round share the next one.
+    async fn collect_reports(self: &Arc<Self>) {
+        let called = Instant::now();
+        let mut asked = self.sites.asked.lock().await;
+        if *asked <= called {
+            *asked = Instant::now();
+            join_all(self.site_views().iter().map(|view| self.collect_report(view.server_id))).await;
+        }
+    }
+
+    async fn collect_report(self: &Arc<Self>, member: u32) {
+        let report = if member == self.server_id {
+            Some(self.own_report().await)
+        } else {
+            self.report_of(member, REPORT_TIMEOUT).await
+        };
+        let mut known = self.sites.known.lock();
+        let Some(view) = known.get_mut(&member) else { return };
+        view.is_current = report.is_some();
+        if let Some(report) = report {
+            view.clock_offset_ms = report.time_ms.checked_signed_diff(now().wall_ms);
+            view.report = Some(report::bounded(report));
+        }
+    }
+}
