@@ -52,6 +52,7 @@ use crate::commands::maintenance::verify::Verify;
 use crate::commands::probe::Probe;
 use crate::commands::serve::{Initialize, Run, Serve};
 use crate::commands::shell::{Completions, Man};
+use crate::commands::site::Site;
 use crate::commands::user::User;
 use crate::connection::ConnectionArguments;
 use crate::demo::Demo;
@@ -180,6 +181,9 @@ Example:
     /// Create, list and erase placements: keyspaces that only some members store
     #[command(subcommand)]
     Placement(Placement),
+    /// Add, list and revoke the sites of a chain
+    #[command(subcommand, after_help = "Example:\n  polyarch site add shop-07")]
+    Site(Site),
     Events(Events),
     Audit(Audit),
     Quiesce(Quiesce),
@@ -219,6 +223,7 @@ impl Command {
             Self::Certs(certs) => {
                 matches!(certs, Certs::Node { .. } | Certs::Cluster(_) | Certs::Revoke(_) | Certs::Revoked(_))
             }
+            Self::Site(_) => false,
             Self::Node(node) => !matches!(node, NodeCommand::Join(_)),
             Self::Dev(_) | Self::Demo(_) | Self::Config(_) | Self::Init(_) | Self::Join(_) | Self::Serve(_) => false,
             Self::Start(_) | Self::Probe(_) | Self::Verify(_) | Self::Log(Log::Dump(_)) | Self::Placement(_) => false,
@@ -288,6 +293,7 @@ impl Arguments {
             Command::Topology(topology) => topology.run(connection),
             Command::Node(node) => node.run(connection),
             Command::Placement(placement) => placement.run(connection),
+            Command::Site(site) => site.run(connection),
             Command::Audit(audit) => audit.run(connection),
             Command::Events(events) => events.run(connection),
             Command::Quiesce(quiesce) => quiesce.run(connection),

@@ -217,6 +217,11 @@ impl Credentials {
         self.shared.certificate.permits(placement)
     }
 
+    /// The certificate.
+    pub fn certificate(&self) -> &CertificateDetails {
+        &self.shared.certificate
+    }
+
     pub(crate) fn roots(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.shared.roots)
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use rustls::sign::CertifiedKey;
@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 use crate::certificate::CertificateDetails;
+use crate::certs::Renewals;
 use crate::credentials::{CredentialsError, certified_key, check_validity, load_key, read_certificates};
 use crate::identity::ClientName;
 use crate::reloadable::{FilesVersion, ReloadableCredentials, file_version};
@@ -77,6 +78,7 @@ pub struct ServerCertificate {
     certificate: PathBuf,
     key: PathBuf,
     current: watch::Sender<Loaded>,
+    renewals: Arc<OnceLock<Renewals>>,
 }
 
 #[derive(Debug)]
@@ -143,7 +145,7 @@ impl ServerCertificate {
     /// If a file is invalid, or the key does not match the certificate.
     pub fn load_ignoring_dates(certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
         let current = watch::Sender::new(read(certificate, key)?);
-        Ok(Self { certificate: certificate.to_owned(), key: key.to_owned(), current })
+        Ok(Self { certificate: certificate.to_owned(), key: key.to_owned(), current, renewals: Arc::default() })
     }
 
     /// Loads the files again if they have changed, and returns whether it did. Blocks while it reads.
@@ -151,14 +153,27 @@ impl ServerCertificate {
     /// # Errors
     /// As [`ServerCertificate::load`]. The previous certificate stays in use.
     pub fn reload_if_changed(&self) -> Result<bool, CredentialsError> {
-        let version = version(&self.certificate, &self.key);
+        let path = self.renewals.get().map_or_else(|| self.certificate.clone(), |all| all.newest(&self.certificate));
+        let version = version(&path, &self.key);
         let has_changed = self.current.borrow().version != version;
         if has_changed {
-            let loaded = read(&self.certificate, &self.key)?;
-            check_validity(&self.certificate, &loaded.details, SystemTime::now())?;
+            let loaded = read(&path, &self.key)?;
+            check_validity(&path, &loaded.details, SystemTime::now())?;
             self.current.send_replace(loaded);
         }
         Ok(has_changed)
+    }
+
+    /// Prefers a delivered renewal to the configured file from now on.
+    pub fn follow(&self, renewals: Renewals) {
+        self.renewals.get_or_init(|| renewals);
+        // The next reload reports an error.
+        let _ = self.reload_if_changed();
+    }
+
+    /// The certificate that is in use.
+    pub fn details(&self) -> CertificateDetails {
+        self.current.borrow().details.clone()
     }
 
     /// When the certificate that is in use expires.

@@ -12,6 +12,7 @@ mod man_page;
 pub(crate) mod probe;
 pub(crate) mod serve;
 pub(crate) mod shell;
+pub(crate) mod site;
 pub(crate) mod user;
 
 use std::io::{self, IsTerminal};

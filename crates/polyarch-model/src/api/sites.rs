@@ -84,6 +84,8 @@ pub struct SiteReport {
     pub free_bytes: Option<u64>,
     /// When the first of its own and its gateways' certificates expires, in Unix milliseconds.
     pub certificate_expiry_ms: u64,
+    /// When its own certificate expires.
+    pub node_expiry_ms: u64,
     /// The names of its active alarms.
     #[serde(deserialize_with = "codec::changes")]
     pub alarms: Vec<String>,

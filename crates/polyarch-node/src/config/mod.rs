@@ -285,7 +285,11 @@ impl NodeConfig {
     }
 
     pub(crate) fn credential_files(&self) -> CredentialFiles {
-        CredentialFiles { authority: self.ca.clone(), certificate: self.cert.clone(), key: self.key.clone() }
+        CredentialFiles {
+            authority: self.ca.clone(),
+            certificate: polyarch_transport::certs::Renewals::of(&self.data_dir).newest(&self.cert),
+            key: self.key.clone(),
+        }
     }
 
     /// The replica's intervals.

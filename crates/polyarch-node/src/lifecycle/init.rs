@@ -240,12 +240,12 @@ pub(super) fn adopt(config: &NodeConfig, identity: NodeIdentity) -> Result<NodeI
 /// # Errors
 /// When they cannot be loaded or are a client's.
 pub(crate) fn credentials(config: &NodeConfig) -> Result<(Credentials, String, u32), StartError> {
-    of_node(Credentials::load(&config.ca, &config.cert, &config.key)?)
+    of_node(config.credential_files().load()?)
 }
 
 /// As [`credentials`], for a node that has data. It serves its site even while its certificate is not valid.
 pub(crate) fn credentials_of_any_date(config: &NodeConfig) -> Result<(Credentials, String, u32), StartError> {
-    of_node(Credentials::load_ignoring_dates(&config.ca, &config.cert, &config.key)?)
+    of_node(Credentials::load_ignoring_dates(&config.ca, &config.credential_files().certificate, &config.key)?)
 }
 
 fn of_node(credentials: Credentials) -> Result<(Credentials, String, u32), StartError> {

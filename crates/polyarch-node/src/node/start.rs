@@ -90,7 +90,7 @@ impl Node {
             tokio::spawn(addresses.watch(endpoint.clone(), move |alarm| events.log(alarm))),
             tokio::spawn(accept(endpoint, registry)),
             tokio::spawn(certificates.clone().watch_revocations(service.view.clone())),
-            tokio::spawn(certificates.clone().watch_files()),
+            tokio::spawn(certificates.clone().watch_files(service.view.clone())),
             tokio::spawn(service.clone().watch_sites()),
             tokio::spawn(first_voters.clone().set(service.clone())),
         ];

@@ -1,5 +1,6 @@
 //! The node's certificates while it runs: reloads, revocations and alarms.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,6 +8,7 @@ use parking_lot::Mutex;
 use polyarch_protocol::Event;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::certificates::CertificatesView;
+use polyarch_transport::certs::Renewals;
 use polyarch_transport::tcp::ServerCertificate;
 use polyarch_transport::{
     CredentialFiles, Credentials, FilesVersion, KeyFingerprint, PlacementName, ReloadableCredentials,
@@ -26,6 +28,7 @@ const DAY_SECONDS: u64 = 24 * 60 * 60;
 /// The credentials that all listeners of a node share, and their source.
 pub(crate) struct Certificates {
     credentials: ReloadableCredentials,
+    renewals: Renewals,
     driver: ToDriverSender,
     /// Locked while files are read, which can block.
     source: Mutex<Source>,
@@ -37,7 +40,9 @@ pub(crate) struct Certificates {
 }
 
 struct Source {
+    /// With the renewal of `configured`, if there is one.
     files: CredentialFiles,
+    configured: PathBuf,
     /// The version in use; `None` after a failed reload, which is then repeated.
     loaded: Option<FilesVersion>,
     /// The version at the previous check.
@@ -53,6 +58,8 @@ struct Health {
     config_failure: Option<String>,
     /// Why the last reload of the keys of JWTs failed.
     jwt_failure: Option<String>,
+    /// Why a delivered certificate is not used.
+    renewal_failure: Option<String>,
     is_jwt_key_missing: bool,
     /// The active alarms that the event log already has.
     logged: Vec<Event>,
@@ -66,10 +73,16 @@ impl Certificates {
         settings: &NodeSettings,
         driver: ToDriverSender,
     ) -> Self {
-        let source = Source { files: settings.config.credential_files(), loaded: Some(version.clone()), seen: version };
+        let source = Source {
+            files: settings.config.credential_files(),
+            configured: settings.config.cert.clone(),
+            loaded: Some(version.clone()),
+            seen: version,
+        };
         let health = Health { warning_days: settings.certificates.expiry_warning_days, ..Health::default() };
         Self {
             credentials: credentials.into(),
+            renewals: Renewals::of(&settings.config.data_dir),
             driver,
             source: Mutex::new(source),
             health: Mutex::new(health),
@@ -97,6 +110,7 @@ impl Certificates {
 
     /// Adds a gateway's certificate to the alarms and metrics.
     pub(crate) fn monitor(&self, gateway: Gateway, certificate: ServerCertificate) {
+        certificate.follow(self.renewals.clone());
         let mut gateways = self.gateways.lock();
         gateways.retain(|(other, _)| *other != gateway);
         gateways.push((gateway, certificate));
@@ -108,13 +122,14 @@ impl Certificates {
     }
 
     /// Reloads changed files and logs new alarms, until the task is aborted.
-    pub(crate) async fn watch_files(self: Arc<Self>) {
+    pub(crate) async fn watch_files(self: Arc<Self>, view: Arc<View>) {
         loop {
             self.log_alarms();
             sleep(CHECK_INTERVAL).await;
             let certificates = self.clone();
+            let catalog = view.published().catalog;
             // An error means that the runtime is shutting down.
-            let _ = spawn_blocking(move || certificates.reload_if_changed()).await;
+            let _ = spawn_blocking(move || certificates.reload_if_changed(&catalog)).await;
         }
     }
 
@@ -136,6 +151,7 @@ impl Certificates {
         let mut source = self.source.lock();
         if let Ok(settings) = settings {
             source.files = settings.config.credential_files();
+            source.configured.clone_from(&settings.config.cert);
             self.health.lock().warning_days = settings.certificates.expiry_warning_days;
         }
         self.health.lock().config_failure = settings.as_ref().err().cloned();
@@ -147,8 +163,10 @@ impl Certificates {
     }
 
     /// Files are loaded only after a whole interval without a change, so that none is read half-written.
-    fn reload_if_changed(&self) {
+    fn reload_if_changed(&self, catalog: &Catalog) {
+        self.accept_renewals(catalog);
         let mut source = self.source.lock();
+        source.files.certificate = self.renewals.newest(&source.configured);
         let version = source.files.version();
         if source.seen != version {
             source.seen = version;
@@ -156,6 +174,24 @@ impl Certificates {
             // The alarm reports a failure.
             let _ = self.load(&mut source);
         }
+    }
+
+    /// Stores the certificates that the cluster has for the keys of this node and its gateways.
+    fn accept_renewals(&self, catalog: &Catalog) {
+        let node = self.credentials.current();
+        let mut own: Vec<_> = self.gateways.lock().iter().map(|(_, certificate)| certificate.details()).collect();
+        own.push(node.certificate().clone());
+        let mut failure = None;
+        for current in own {
+            if let Some(text) = catalog.enrolment().renewals.get(&current.key.0)
+                && let Err(cause) = self.renewals.accept(&current, text, &node)
+            {
+                failure = Some(format!("the delivered certificate of {} is not used: {cause}", current.subject));
+            }
+        }
+        // The cause can contain the time, and must not be a new alarm at each check.
+        let mut health = self.health.lock();
+        health.renewal_failure = failure.map(|new| health.renewal_failure.clone().unwrap_or(new));
     }
 
     /// Credentials that are not valid now cannot be loaded again, and have their own alarm.
@@ -192,7 +228,9 @@ impl Certificates {
     pub(crate) fn alarms(&self) -> Vec<Event> {
         let (current, health) = (self.credentials.current(), self.health.lock());
         let revoked = self.credentials.is_current_revoked().then_some(Event::CertificateRevoked);
-        let failures = [&health.config_failure, &health.files_failure, &health.jwt_failure].into_iter().flatten();
+        let failures = [&health.config_failure, &health.files_failure, &health.jwt_failure, &health.renewal_failure]
+            .into_iter()
+            .flatten();
         let failures = failures.map(|reason| Event::ReloadFailed { reason: reason.clone() });
         let failures = failures.chain(health.is_jwt_key_missing.then_some(Event::JwtKeyUnknown));
         let gateways = self.gateway_expiries().into_iter();

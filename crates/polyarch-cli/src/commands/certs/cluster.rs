@@ -77,6 +77,7 @@ impl Cluster {
         if !authority.certificate.exists() {
             written(&create_ca(&self.dir, &self.cluster, &CertificateOptions::default())?)?;
         }
+        super::note_early_end(&self.dir, self.days);
         let options = CertificateOptions { validity_days: self.days, ..CertificateOptions::default() };
         for identity in self.identities() {
             if !CertificateFiles::of(&self.dir, &identity).certificate.exists() {

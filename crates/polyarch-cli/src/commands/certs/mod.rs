@@ -3,13 +3,16 @@
 mod cluster;
 mod dev;
 mod list;
-mod revoke;
+mod renew;
+pub(super) mod revoke;
 
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use polyarch_transport::certs::{CertificateFiles, CertificateOptions, create_ca, issue, issue_gateway, issue_holder};
+use polyarch_transport::certs::{
+    CertificateFiles, CertificateOptions, MEMBER_VALIDITY_DAYS, create_ca, issue, issue_gateway, issue_holder,
+};
 use polyarch_transport::{
     CertificateDetails, CertificateName, CertificateNameError, ClientName, ClusterName, Host, Identity,
     PlacementPattern, describe_all,
@@ -89,6 +92,7 @@ pub(crate) enum Certs {
         #[arg(long)]
         json: bool,
     },
+    Renew(renew::Renew),
     Revoke(revoke::Revoke),
     Revoked(revoke::Revoked),
     Dev(Dev),
@@ -116,6 +120,9 @@ impl Making {
 
 impl Certs {
     pub(crate) fn run(self, program: &str, connection: ConnectionArguments) -> Result<(), Failure> {
+        if let Self::Node { making, .. } | Self::Client { making, .. } | Self::Gateway { making, .. } = &self {
+            note_early_end(&making.dir, making.days);
+        }
         match self {
             Self::Ca { cluster, making } => {
                 written(&create_ca(&making.dir, &cluster, &making.options())?)?;
@@ -138,6 +145,7 @@ impl Certs {
             }
             Self::Cluster(cluster) => cluster.run(connection.placement_patterns()),
             Self::Show { file, json } => show(&describe_all(file)?, json),
+            Self::Renew(renew) => renew.run(connection),
             Self::Revoke(revoke) => revoke.run(connection),
             Self::Revoked(revoked) => revoked.run(connection),
             Self::Dev(dev) => dev.run(program),
@@ -174,7 +182,7 @@ fn placements_in(file: &Path) -> Result<Vec<PlacementPattern>, Failure> {
 }
 
 /// The cluster that the CA in a directory belongs to.
-fn cluster_of(directory: &Path) -> Result<ClusterName, Failure> {
+pub(super) fn cluster_of(directory: &Path) -> Result<ClusterName, Failure> {
     let file = CertificateFiles::of_authority(directory).certificate;
     if !file.exists() {
         let hint = "`polyarch certs ca --cluster NAME` creates a CA; --dir selects its directory";
@@ -185,6 +193,27 @@ fn cluster_of(directory: &Path) -> Result<ClusterName, Failure> {
         Some(name) => Ok(name.cluster().clone()),
         None => Err(Failure::usage(format_args!("{} has no CA that `polyarch certs ca` created", file.display()))
             .hint("issue the certificates of another CA with that CA's own tools")),
+    }
+}
+
+/// Checks that the cluster trusts the CA in a directory.
+pub(super) async fn check_authority(directory: &Path, client: &polyarch_client::Client) -> Result<(), Failure> {
+    cluster_of(directory)?;
+    let file = CertificateFiles::of_authority(directory).certificate;
+    let trusted = client.certificates().await?.unwrap_or_default().trusted_sha256;
+    if !describe_all(&file)?.iter().any(|authority| trusted.contains(&authority.fingerprint_sha256)) {
+        return Err(Failure::usage(format_args!("the cluster does not trust {}; nothing was changed", file.display()))
+            .hint("--dir selects the directory of its CA"));
+    }
+    Ok(())
+}
+
+/// A certificate without an explicit validity ends with its CA.
+pub(super) fn note_early_end(directory: &Path, days: Option<u32>) {
+    let authorities = describe_all(CertificateFiles::of_authority(directory).certificate).unwrap_or_default();
+    let usual = SystemTime::now() + Duration::from_hours(24) * MEMBER_VALIDITY_DAYS;
+    if let Some(end) = authorities.iter().map(|one| one.not_after).max().filter(|end| days.is_none() && *end < usual) {
+        note(&format!("new certificates expire with their CA, at {}; replace the CA before then", date_time(end)));
     }
 }
 

@@ -1,12 +1,13 @@
 //! `polyarch certs revoke` and `revoked`: revoke a certificate on all members, and list revocations.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use polyarch_client::{KeyFingerprint, Revocation};
+use polyarch_client::{Client, Error, KeyFingerprint, Refusal, Revocation, WriteConcern};
 use polyarch_transport::{CertificateName, describe_all};
 
-use crate::commands::announce;
+use crate::commands::{announce, print_written};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::certificates::RevocationObject;
@@ -18,7 +19,7 @@ use crate::terminal::{Output, note};
 The revocation is permanent, and applies to every certificate with the same key. Other certificates of the same node or \
 client stay valid. To keep a node in the cluster, install its new certificate before you revoke the old one.
 
-The command waits until every member has the revocation. If a member is unreachable, it exits with status 5, and that \
+The command waits until every member but its holder has the revocation. If one is unreachable, it exits with status 5, and that \
 member receives the revocation when it reconnects.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if the key was already revoked.
@@ -63,21 +64,25 @@ impl Revoke {
                 return Err(Failure::usage("this is the certificate of the profile in use; nothing was revoked")
                     .hint("issue another administrator certificate, and run the command with that one"));
             }
-            let (key, is_node) = (revocation.key_hex(), revocation.holder.contains("/node/"));
-            let written = session.revoke(revocation).await?;
-            announce(&session, &written, self.json).await.map_err(|failure| match is_node {
-                true => failure.hint(
-                    "a member that still uses this key is now cut off, with any writes that only it has, until it gets \
-                     a new certificate. Other members receive the revocation when they reconnect",
-                ),
-                false => failure,
-            })?;
+let key = revocation.key_hex();
+let holder = revocation.holder.split_once("/node/").and_then(|(_, id)| id.parse().ok());
+let written = session.revoke(revocation).await?;
+let mut members = "every member";
+if let Some(holder) = holder {
+if !await_all_but(&session, holder, connection.timeout).await? {
+members = "every other member";
+note(&format!("if member {holder} still uses this key, it is now cut off, with any writes that only it has"));
+}
+print_written(&written, self.json)?;
+} else {
+announce(&session, &written, self.json).await?;
+}
             if self.file.is_none() {
                 note("a hash is not checked against any certificate; it must be the `key sha256` of `polyarch certs show`");
             }
             if !self.json {
                 let state = if written.dot.is_some() { "is" } else { "was already" };
-                note(&format!("key {key} {state} revoked on every member"));
+                note(&format!("key {key} {state} revoked on {members}"));
             }
             Ok(())
         })
@@ -101,8 +106,23 @@ impl Revoked {
     }
 }
 
+/// Waits until all members have the session's writes, apart from one whose key is revoked. Returns whether that one has
+/// them too.
+pub(crate) async fn await_all_but(session: &Client, holder: u32, timeout: Duration) -> Result<bool, Failure> {
+    let begun = Instant::now();
+    let mut wait = Duration::from_secs(1);
+    loop {
+        match session.with_timeout(wait).await_replication(WriteConcern::All).await {
+            Ok(()) => return Ok(true),
+            Err(Error::Refused(Refusal::Unreplicated { missing, .. })) if missing == [holder] => return Ok(false),
+            Err(error) if begun.elapsed() + wait >= timeout => return Err(Failure::unannounced(&error)),
+            Err(_) => wait *= 2,
+        }
+    }
+}
+
 /// The revocation of a file's first certificate.
-fn of_file(file: &Path, cluster: &str) -> Result<Revocation, Failure> {
+pub(crate) fn of_file(file: &Path, cluster: &str) -> Result<Revocation, Failure> {
     let certificate = describe_all(file)?.swap_remove(0);
     let rejected = |problem: String| Failure::usage(format_args!("{} {problem}; nothing was revoked", file.display()));
     match certificate.name {

@@ -37,6 +37,7 @@ impl Service {
         let gateways = certificates.gateway_expiries().into_iter().map(|(_, until)| until);
         let expiry = gateways.fold(own.not_after().min(own.authority_not_after()), Ord::min);
         report.certificate_expiry_ms = expiry.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        report.node_expiry_ms = own.not_after().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         report.free_bytes = free.ok().and_then(Result::ok).flatten();
         env!("CARGO_PKG_VERSION").clone_into(&mut report.version);
         report.time_ms = now().wall_ms;

@@ -12,6 +12,8 @@
 //! Keys are ECDSA P-256, created with mode 0600. Nothing is overwritten unless requested. A file appears atomically: it
 //! is written under a temporary name, synced, and then linked or renamed into place.
 
+mod renewal;
+
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -24,6 +26,7 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 
+pub use self::renewal::{Renewals, renew};
 use crate::certificate::{self, CertificateName, CertificateNameError};
 use crate::credentials::{self, CredentialsError};
 use crate::host::Host;
@@ -161,20 +164,7 @@ pub fn issue_holder(
     let files = CertificateFiles::of(directory, identity);
     check_free(&files, options)?;
 
-    let common_name = match identity {
-        Identity::Node { server_id, .. } => format!("node {server_id}"),
-        Identity::Client { name, .. } => name.to_string(),
-    };
-    let mut params = params_for(&CertificateName::Member(identity.clone()), &common_name)?;
-    for placement in placements {
-        let uri = placement.uri().try_into().map_err(|cause: rcgen::Error| IssueError::Signing(cause.to_string()))?;
-        params.subject_alt_names.push(SanType::URI(uri));
-    }
-    params.extended_key_usages = match identity {
-        // A node accepts connections and opens them.
-        Identity::Node { .. } => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
-        Identity::Client { .. } => vec![ExtendedKeyUsagePurpose::ClientAuth],
-    };
+    let params = member_params(identity, placements)?;
     authority.sign(params, &files, options)?;
     Ok(files)
 }
@@ -196,15 +186,7 @@ pub fn issue_gateway(
     let files = CertificateFiles::of_gateway(directory, name);
     check_free(&files, options)?;
 
-    let mut params = params_for(&CertificateName::Authority(authority.cluster.clone()), "polyarch gateway")?;
-    let names = hosts.iter().map(|host| match host {
-        Host::Name(name) => name.as_str().try_into().map(SanType::DnsName),
-        Host::Address(address) => Ok(SanType::IpAddress(*address)),
-    });
-    // These replace the `polyarch://` name.
-    params.subject_alt_names =
-        names.collect::<Result<_, _>>().map_err(|cause| IssueError::Signing(cause.to_string()))?;
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let params = gateway_params(&authority.cluster, hosts)?;
     authority.sign(params, &files, options)?;
     Ok(files)
 }
@@ -306,21 +288,60 @@ impl Authority {
     /// Writes a new key, and a certificate for it that cannot issue others.
     fn sign(
         &self,
-        mut params: CertificateParams,
+        params: CertificateParams,
         files: &CertificateFiles,
         options: &CertificateOptions,
     ) -> Result<(), IssueError> {
+        let key = new_key()?;
+        write_pair(files, &self.certify(params, &key, options)?.pem(), &key.serialize_pem(), options)
+    }
+
+    fn certify(
+        &self,
+        mut params: CertificateParams,
+        key: &impl PublicKeyData,
+        options: &CertificateOptions,
+    ) -> Result<rcgen::Certificate, IssueError> {
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         set_validity(&mut params, options, MEMBER_VALIDITY_DAYS, Some(self.not_after))?;
 
-        let key = new_key()?;
         let issuer = Issuer::from_ca_cert_der(&self.certificate, &self.key)
             .map_err(|cause| IssueError::Signing(cause.to_string()))?;
-        let certificate = params.signed_by(&key, &issuer).map_err(|cause| IssueError::Signing(cause.to_string()))?;
-        write_pair(files, &certificate.pem(), &key.serialize_pem(), options)
+        params.signed_by(key, &issuer).map_err(|cause| IssueError::Signing(cause.to_string()))
     }
+}
+
+fn member_params(identity: &Identity, placements: &[PlacementPattern]) -> Result<CertificateParams, IssueError> {
+    let common_name = match identity {
+        Identity::Node { server_id, .. } => format!("node {server_id}"),
+        Identity::Client { name, .. } => name.to_string(),
+    };
+    let mut params = params_for(&CertificateName::Member(identity.clone()), &common_name)?;
+    for placement in placements {
+        let uri = placement.uri().try_into().map_err(|cause: rcgen::Error| IssueError::Signing(cause.to_string()))?;
+        params.subject_alt_names.push(SanType::URI(uri));
+    }
+    params.extended_key_usages = match identity {
+        // A node accepts connections and opens them.
+        Identity::Node { .. } => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+        Identity::Client { .. } => vec![ExtendedKeyUsagePurpose::ClientAuth],
+    };
+    Ok(params)
+}
+
+fn gateway_params(cluster: &ClusterName, hosts: &[Host]) -> Result<CertificateParams, IssueError> {
+    let mut params = params_for(&CertificateName::Authority(cluster.clone()), "polyarch gateway")?;
+    let names = hosts.iter().map(|host| match host {
+        Host::Name(name) => name.as_str().try_into().map(SanType::DnsName),
+        Host::Address(address) => Ok(SanType::IpAddress(*address)),
+    });
+    // These replace the `polyarch://` name.
+    params.subject_alt_names =
+        names.collect::<Result<_, _>>().map_err(|cause| IssueError::Signing(cause.to_string()))?;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    Ok(params)
 }
 
 fn new_key() -> Result<KeyPair, IssueError> {

@@ -1,0 +1,136 @@
+//! New certificates for existing keys: their signing, and their storage at the node that has the key.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use rcgen::SubjectPublicKeyInfo;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::server::ParsedCertificate;
+
+use super::{Authority, CertificateOptions, IssueError, create_directory, gateway_params, member_params, write_file};
+use crate::certificate::{self, CertificateDetails, CertificateName};
+use crate::credentials::{Credentials, describe_all, read_certificates, unix_time};
+use crate::{pem, tls};
+
+/// Replaces the certificate in a file with one for the same key and names, from the CA in the directory. Returns false,
+/// and changes nothing, if the new one would not last longer.
+///
+/// # Errors
+/// As [`issue`](super::issue), and if the file is not a certificate of this cluster or of a gateway.
+pub fn renew(directory: &Path, file: &Path, options: &CertificateOptions) -> Result<bool, IssueError> {
+    let invalid = |cause: &dyn std::fmt::Display| IssueError::Signing(format!("{}: {cause}", file.display()));
+    let authority = Authority::load(directory, options.now).map_err(IssueError::Authority)?;
+    let (old, der) = read_certificates(file.into()).map_err(|cause| invalid(&cause))?.swap_remove(0);
+    let mut params = match &old.name {
+        Ok(CertificateName::Member(identity)) if *identity.cluster() == authority.cluster => {
+            member_params(identity, &old.placements)?
+        }
+        Err(_) if !old.is_authority && !old.hosts.is_empty() => gateway_params(&authority.cluster, &old.hosts)?,
+        _ => return Err(invalid(&"it is not a certificate of this cluster")),
+    };
+    // By default it follows from the key, and browsers reject two certificates with one serial number.
+    let mut serial = tls::sha256(&[&der[..], format!("{:?}", options.now).as_bytes()].concat())[..16].to_vec();
+    serial[0] = 1;
+    params.serial_number = Some(serial.into());
+    let key = certificate::public_key_of(&der).map_err(|cause| invalid(&cause))?;
+    let key = SubjectPublicKeyInfo::from_der(&key).map_err(|cause| invalid(&cause))?;
+    let new = authority.certify(params, &key, options)?;
+    let is_longer = CertificateDetails::from_der(new.der()).is_ok_and(|new| new.not_after > old.not_after);
+    if is_longer {
+        write_file(file, &new.pem(), 0o644, true)?;
+    }
+    Ok(is_longer)
+}
+
+/// The folder in which a node keeps delivered certificates. Its configured files are often read-only.
+#[derive(Debug, Clone)]
+pub struct Renewals(PathBuf);
+
+impl Renewals {
+    /// The folder in a data directory.
+    pub fn of(data_dir: &Path) -> Self {
+        Self(data_dir.join("renewed"))
+    }
+
+    /// The file to load instead of a configured certificate: its renewal, or else that file itself.
+    pub fn newest(&self, configured: &Path) -> PathBuf {
+        let renewal = || {
+            let old = describe_all(configured).ok()?.swap_remove(0);
+            let path = self.path_of(&old);
+            let new = describe_all(&path).ok()?.swap_remove(0);
+            (is_alike(&old, &new) && new.not_after > old.not_after).then_some(path)
+        };
+        // A pipe can be read only once.
+        (self.0.is_dir() && configured.is_file()).then(renewal).flatten().unwrap_or_else(|| configured.to_owned())
+    }
+
+    /// Stores a delivered certificate if it lasts longer than the `current` one.
+    ///
+    /// # Errors
+    /// If it has another key or other names, no CA that the node trusts has signed it, or it cannot be written.
+    pub fn accept(
+        &self,
+        current: &CertificateDetails,
+        text: &str,
+        node: &Credentials,
+    ) -> Result<(), Box<dyn std::error::Error>> {
+        let [der] = &pem::certificates(text.as_bytes())?[..] else { return Err("it is not one certificate".into()) };
+        let new = CertificateDetails::from_der(der)?;
+        let path = self.path_of(current);
+        if new.not_after <= current.not_after || fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
+            return Ok(());
+        }
+        if !is_alike(current, &new) {
+            return Err("it has another key, name, host or placement".into());
+        }
+        let algorithms = tls::provider().signature_verification_algorithms.all;
+        let parsed = ParsedCertificate::try_from(der)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &node.roots(),
+            &[],
+            unix_time(SystemTime::now()),
+            algorithms,
+        )?;
+        create_directory(&self.0)?;
+        Ok(write_file(&path, text, 0o644, true)?)
+    }
+
+    fn path_of(&self, certificate: &CertificateDetails) -> PathBuf {
+        self.0.join(format!("{}.pem", certificate.key))
+    }
+}
+
+fn is_alike(old: &CertificateDetails, new: &CertificateDetails) -> bool {
+    old.key == new.key && old.name == new.name && old.hosts == new.hosts && old.placements == new.placements
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Identity;
+    use crate::certs::{create_ca, issue};
+
+    #[test]
+    fn a_node_accepts_only_a_longer_certificate_of_its_own_ca_for_its_own_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let [own, other, copy] = ["own", "other", "copy.pem"].map(|name| directory.path().join(name));
+        let days = |days| CertificateOptions { validity_days: Some(days), ..CertificateOptions::default() };
+        let [ca, _] = [&own, &other].map(|path| create_ca(path, &"shops".parse().unwrap(), &days(99)).unwrap());
+        let node = |server_id| Identity::Node { cluster: "shops".parse().unwrap(), server_id };
+        let [first, second] = [1, 2].map(|id| issue(&own, &node(id), &days(5)).unwrap());
+        let credentials = Credentials::load(&ca.certificate, &first.certificate, &first.key).unwrap();
+        let renewals = Renewals::of(directory.path());
+        let deliver = |authority: &Path, file: &Path| {
+            fs::copy(file, &copy).unwrap();
+            assert!(renew(authority, &copy, &days(50)).unwrap() && !renew(authority, &copy, &days(9)).unwrap());
+            renewals.accept(credentials.certificate(), &fs::read_to_string(&copy).unwrap(), &credentials)
+        };
+        assert!(deliver(&other, &first.certificate).is_err() && deliver(&own, &second.certificate).is_err());
+        assert_eq!(renewals.newest(&first.certificate), first.certificate);
+        deliver(&own, &first.certificate).unwrap();
+        let renewed = Credentials::load(&ca.certificate, renewals.newest(&first.certificate), &first.key).unwrap();
+        assert!(renewed.not_after() > credentials.not_after());
+    }
+}
