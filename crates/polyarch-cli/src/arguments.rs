@@ -50,7 +50,7 @@ use crate::commands::maintenance::storage::Storage;
 use crate::commands::maintenance::undo::Undo;
 use crate::commands::maintenance::verify::Verify;
 use crate::commands::probe::Probe;
-use crate::commands::serve::{Initialize, Run, Serve};
+use crate::commands::serve::{Initialize, Serve, Start};
 use crate::commands::shell::{Completions, Man};
 use crate::commands::site::Site;
 use crate::commands::user::User;
@@ -119,9 +119,10 @@ voters, but only when every peer responds and is empty too.
 Each setting has an environment variable, such as POLYARCH_DATA_DIR or POLYARCH_HTTP_LISTEN. Values can contain \
 {hostname}, {ordinal} and {server_id}. Output and signals are those of `serve`. An invalid configuration has exit status 78.
 
-Example:
+Examples:
+  polyarch start shop-07.invitation
   POLYARCH_BOOTSTRAP_FOUNDER=1 POLYARCH_BOOTSTRAP_VOTERS=1,2,3 polyarch start --config node.toml")]
-    Start(Run),
+    Start(Start),
     Probe(Probe),
     /// Create, list, change and remove keyspaces
     #[command(subcommand)]
@@ -253,7 +254,7 @@ impl Arguments {
             Command::Init(initialize) => initialize.init(),
             Command::Join(initialize) => initialize.join(),
             Command::Serve(serve) => serve.run(node),
-            Command::Start(run) => run.start(node),
+            Command::Start(start) => start.run(node),
             Command::Probe(probe) => probe.run(),
             Command::Bench(_) if connection.has_write_concern() => {
                 Err(Failure::usage("benchmarks do not support --write-concern"))

@@ -70,7 +70,7 @@ pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
 };
-pub use embedded::{Invitation, InvitationError, TestCluster};
+pub use embedded::{Invitation, InvitationDraft, InvitationError, TestCluster};
 pub use error::StartError;
 pub use lifecycle::bootstrap::bootstrap;
 pub use lifecycle::check::{Checked, check};

@@ -6,6 +6,7 @@ use std::future::Future;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -62,7 +63,20 @@ pub(crate) struct Serve {
     run: Run,
 }
 
-/// The options of `start`, which `serve` has too.
+/// The options of `start`.
+#[derive(Debug, Args)]
+pub(crate) struct Start {
+    /// Instead of --config, the file from `polyarch site add`
+    #[arg(conflicts_with = "file")]
+    invitation: Option<PathBuf>,
+    /// The directory for the invited site's node.toml, certificates and data
+    #[arg(long, requires = "invitation", default_value = "polyarch-site")]
+    dir: PathBuf,
+    #[command(flatten)]
+    run: Run,
+}
+
+/// The options that `start` and `serve` share.
 #[derive(Debug, Args)]
 pub(crate) struct Run {
     #[command(flatten)]
@@ -180,13 +194,19 @@ impl Serve {
     }
 }
 
-impl Run {
-    pub(crate) fn start(&self, node: NodeBuilder) -> Result<(), Failure> {
-        logging::start(self.log_format, self.log_level.as_deref()).map_err(Failure::misconfigured)?;
-        let settings = self.config.load_strictly().map_err(Failure::misconfigured)?;
-        self.until_stopped(node, settings, IfEmpty::Bootstrap)
+impl Start {
+    pub(crate) fn run(self, node: NodeBuilder) -> Result<(), Failure> {
+        let Self { invitation, dir, mut run } = self;
+        logging::start(run.log_format, run.log_level.as_deref()).map_err(Failure::misconfigured)?;
+        if let Some(invitation) = invitation {
+            run.config.file = Some(runtime(1)?.block_on(super::site::prepare(&invitation, &dir))?);
+        }
+        let settings = run.config.load_strictly().map_err(Failure::misconfigured)?;
+        run.until_stopped(node, settings, IfEmpty::Bootstrap)
     }
+}
 
+impl Run {
     fn until_stopped(&self, node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> Result<(), Failure> {
         let node = node.dropped_log_lines(log_queue::dropped_lines);
         let runtime = runtime(settings.config.runtime.worker_threads)?;
@@ -291,7 +311,7 @@ async fn start(node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> 
 
 /// Separates the errors that only an operator can correct from those that can pass, such as a wrong clock, a full disk or
 /// an address that does not exist yet.
-fn start_failure(error: StartError) -> Failure {
+pub(super) fn start_failure(error: StartError) -> Failure {
     match error {
         StartError::Credentials(
             CredentialsError::Expired { .. }

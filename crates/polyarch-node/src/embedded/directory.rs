@@ -9,7 +9,7 @@ use polyarch_client::Profile;
 use polyarch_store::files::{Directory, Files, is_system_entry};
 use polyarch_store::{DirectoryLock, OpenError};
 use polyarch_transport::certs::{CertificateOptions, create_ca, issue};
-use polyarch_transport::{ClusterName, Identity};
+use polyarch_transport::{ClusterName, Identity, describe_all};
 use toml::de::DeTable;
 
 use super::{Invitation, setup_error};
@@ -20,9 +20,11 @@ use crate::lifecycle::init::NodeIdentity;
 
 pub(super) const PROFILE: &str = "client.toml";
 const PROFILE_HEADER: &str = "# The node updates this file at each start, unless you remove this line.\n";
-const CONFIG: &str = "node.toml";
+pub(super) const CONFIG: &str = "node.toml";
 const CERTS: &str = "certs";
 const DATA: &str = "data";
+/// The random number with which this machine claims its invitation.
+const CLAIM: &str = "claim";
 /// One of these exists until the data is initialized. Otherwise missing data is an error, not a new cluster.
 const CREATING: &str = "creating";
 const JOINING: &str = "joining";
@@ -66,7 +68,7 @@ impl NodeDirectory {
         removed.map_err(|error| file_error(&self.path, &error))
     }
 
-    /// Writes the certificates and the configuration: of a new cluster, or from an invitation.
+    /// Writes the configuration, and the certificates of a new cluster.
     pub(super) fn create(
         &self,
         listen: SocketAddr,
@@ -76,11 +78,7 @@ impl NodeDirectory {
         let certs = self.path.join(CERTS);
         let server_id = invitation.map_or(1, Invitation::server_id);
         match invitation {
-            Some(Invitation(contents)) => {
-                write(&certs, "ca.pem", &contents.ca)?;
-                write(&certs, &format!("node-{server_id}.pem"), &contents.cert)?;
-                write(&certs, &format!("node-{server_id}.key"), &contents.key)?;
-            }
+            Some(_) => {}
             None if marker(&self.path) == Some(JOINING) => {
                 return Err(setup_error("this node has not joined its cluster yet; call `Node::join` again"));
             }
@@ -88,9 +86,11 @@ impl NodeDirectory {
         }
         let peers = toml::Value::from(invitation.map_or(Vec::new(), |invitation| invitation.0.peers.clone()));
         let advertise = toml::Value::from(advertise.to_vec());
+        let name = invitation.and_then(|invitation| invitation.0.sealed.as_ref()?.name.clone());
+        let name = name.map(|name| format!("name = {}\n", toml::Value::from(name))).unwrap_or_default();
         let config = format!(
-            "# The settings of an embedded node. Paths are relative to this file.\n\
-             data_dir = \"{DATA}\"\n\
+            "# The settings of this node. Paths are relative to this file.\n\
+             {name}data_dir = \"{DATA}\"\n\
              listen = \"{listen}\"\n\
              advertise = {advertise}\n\
              peers = {peers}\n\
@@ -99,6 +99,39 @@ impl NodeDirectory {
              key = \"{CERTS}/node-{server_id}.key\"\n"
         );
         write(&self.path, CONFIG, &config)
+    }
+
+    /// Obtains the invited member's keys and stores them, unless an interrupted call has done so.
+    pub(super) async fn redeem(&self, invitation: &Invitation) -> Result<(), StartError> {
+        let certs = self.path.join(CERTS);
+        let stem = format!("node-{}", invitation.server_id());
+        let stored = describe_all(certs.join(format!("{stem}.pem"))).ok().map(|chain| chain[0].key.to_string());
+        if stored.is_some() && stored.as_ref() == invitation.0.sealed.as_ref().map(|sealed| &sealed.key_sha256) {
+            return Ok(());
+        }
+        let claim = fs::read_to_string(certs.join(CLAIM)).ok().and_then(|text| text.parse().ok());
+        let claim: u128 = claim.unwrap_or_else(crate::random_u128);
+        write(&certs, CLAIM, &claim.to_string())?;
+        let keys = invitation.redeem(claim.to_be_bytes()).await?;
+        write(&certs, "ca.pem", &invitation.0.ca)?;
+        for (stem, [cert, key]) in keys.gateway.map(|pair| ("gateway", pair)).into_iter().chain([(&*stem, keys.node)]) {
+            write(&certs, &format!("{stem}.key"), &key)?;
+            write(&certs, &format!("{stem}.pem"), &cert)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the HTTP API to the configuration: with TLS for the network if it has a certificate, and else for this host.
+    pub(super) fn add_http(&self, port: u16) -> Result<(), StartError> {
+        let http = if self.path.join(CERTS).join("gateway.pem").exists() {
+            format!(
+                "listen = \"0.0.0.0:{port}\"\ntls = true\ncert = \"{CERTS}/gateway.pem\"\nkey = \"{CERTS}/gateway.key\""
+            )
+        } else {
+            format!("listen = \"127.0.0.1:{port}\"")
+        };
+        let text = settings::read(&self.path.join(CONFIG)).map_err(setup_error)?;
+        write(&self.path, CONFIG, &format!("{text}\n[http]\n{http}\n"))
     }
 
     pub(super) fn settings(&self) -> Result<NodeSettings, StartError> {

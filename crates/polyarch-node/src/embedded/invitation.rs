@@ -1,38 +1,60 @@
 //! Invitations: all that a new member needs, as one line of text.
+//!
+//! The member's keys are encrypted, and the cluster gives the secret only to the first machine that asks. That machine
+//! logs in with a short-lived client certificate, so an invitation that was used or has expired has nothing of value.
 
-use std::path::Path;
+use std::fmt;
 use std::str::FromStr;
-use std::{fmt, fs};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use parking_lot::Mutex;
-use polyarch_transport::certs::{CertificateFiles, issue};
-use polyarch_transport::{Credentials, Identity};
+use polyarch_client::Client;
+use polyarch_transport::{Credentials, CredentialsError};
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
-use super::directory::{file_error, lasting_certificate};
 use super::setup_error;
 use crate::config::NodeConfig;
 use crate::error::StartError;
-use crate::node::Node;
 
-/// It has the version of the format.
-const PREFIX: &str = "polyarch-invitation-1:";
+/// The version of the format follows it.
+const PREFIX: &str = "polyarch-invitation-";
 
-/// The certificate and the private key of a new member, and an address of its cluster. From [`Node::invite`].
+/// The permission for one machine to become a member, with the addresses of its cluster. From
+/// [`Node::invite`](crate::Node::invite) or `polyarch site add`.
 ///
-/// `to_string` and `parse` carry it to another machine. **Keep it secret:** it gives access to all data.
+/// `to_string` and `parse` carry it to that machine. **Keep it secret** until it is used or has expired.
 #[derive(Clone)]
 pub struct Invitation(pub(super) Contents);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Contents {
-    server_id: u32,
+    pub(super) server_id: u32,
     pub(super) peers: Vec<String>,
     pub(super) ca: String,
+    /// The client certificate of the invitation. In version 1, the member's own.
     pub(super) cert: String,
     pub(super) key: String,
+    /// Since version 2.
+    pub(super) sealed: Option<Sealed>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Sealed {
+    /// The node's display name.
+    pub(super) name: Option<String>,
+    pub(super) authority_sha256: String,
+    /// The hash of the member's public key.
+    pub(super) key_sha256: String,
+    /// The encrypted [`Keys`], in base64.
+    pub(super) keys: String,
+}
+
+/// Certificates, each with its private key.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Keys {
+    pub(super) node: [String; 2],
+    pub(super) gateway: Option<[String; 2]>,
 }
 
 /// The text is not an [`Invitation`].
@@ -41,54 +63,39 @@ pub(super) struct Contents {
 #[non_exhaustive]
 pub struct InvitationError;
 
-impl Node {
-    /// Returns the invitation with which another node [joins](Node::join) as the member `server_id`. Each node needs its
-    /// own id, and the first one has 1.
-    ///
-    /// # Errors
-    /// If this node has not created its cluster with [`Node::open`], or the id is not valid for another member.
-    pub fn invite(&self, server_id: u32) -> Result<Invitation, StartError> {
-        /// Two calls must not each write one file of a pair.
-        static ISSUING: Mutex<()> = Mutex::new(());
-
-        let config = &self.process.settings.config;
-        let directory = config.ca.parent().unwrap_or(Path::new(""));
-        if self.lock.is_none() || !CertificateFiles::of_authority(directory).key.exists() {
-            return Err(setup_error("only the node that has created the cluster with `Node::open` can invite others"));
-        }
-        if server_id == 0 || server_id == self.server_id() {
-            return Err(setup_error(format!("cannot invite the server id {server_id}; use an unused one above 1")));
-        }
-        let identity = Identity::Node { cluster: self.process.endpoint.identity().cluster().clone(), server_id };
-        let files = CertificateFiles::of(directory, &identity);
-        let _issuing = ISSUING.lock();
-        let issued = Credentials::load(&config.ca, &files.certificate, &files.key);
-        if !issued.is_ok_and(|issued| !self.process.endpoint.credentials().is_revoked(issued.key_fingerprint())) {
-            issue(directory, &identity, &lasting_certificate()).map_err(setup_error)?;
-        }
-        let read = |path: &Path| fs::read_to_string(path).map_err(|error| file_error(path, &error));
-        Ok(Invitation(Contents {
-            server_id,
-            peers: config.advertised(),
-            ca: read(&config.ca)?,
-            cert: read(&files.certificate)?,
-            key: read(&files.key)?,
-        }))
-    }
-}
-
 impl Invitation {
     /// The server id of the new member.
     pub fn server_id(&self) -> u32 {
         self.0.server_id
     }
 
+    /// Reserves the invitation for the machine that has chosen `claim`, and returns the member's keys.
+    pub(super) async fn redeem(&self, claim: [u8; 16]) -> Result<Keys, StartError> {
+        let Contents { peers, ca, cert, key, sealed, .. } = &self.0;
+        let Some(sealed) = sealed else { return Ok(Keys { node: [cert.clone(), key.clone()], gateway: None }) };
+        let credentials = Credentials::from_pem(ca, cert, key).map_err(|error| match error {
+            CredentialsError::Expired { .. } => setup_error("the invitation has expired; ask for a new one"),
+            error => error.into(),
+        })?;
+        let name = credentials.identity().client_name().map(ToString::to_string).unwrap_or_default();
+        let client = Client::connect_with(peers.iter().filter_map(|peer| peer.parse().ok()), credentials)
+            .map_err(setup_error)?;
+        let secret = client.invitation_secret(name, Some(claim)).await.map_err(|error| match error.refusal() {
+            Some(refusal) if refusal.retry_advice() == polyarch_client::RetryAdvice::Never => setup_error(error),
+            _ => StartError::NoMemberAnswers { tried: error.to_string() },
+        })?;
+        Keys::open(&sealed.keys, &secret).ok_or_else(|| setup_error("the invitation is damaged, or of another cluster"))
+    }
+
     /// Checks that an existing node is the invited one. Another would start, and never replicate.
     pub(super) fn check(&self, config: &NodeConfig) -> Result<(), StartError> {
         let found = Credentials::load_ignoring_dates(&config.ca, &config.cert, &config.key)?;
-        let wanted = Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?;
-        let is_trusted = found.trusted_sha256().iter().any(|authority| authority == wanted.authority_sha256());
-        if is_trusted && found.identity() == wanted.identity() {
+        let authority = match &self.0.sealed {
+            Some(sealed) => sealed.authority_sha256.clone(),
+            None => Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?.authority_sha256().to_owned(),
+        };
+        let is_trusted = found.authority_sha256() == authority || found.trusted_sha256().contains(&authority);
+        if is_trusted && found.identity().server_id() == Some(self.0.server_id) {
             return Ok(());
         }
         let holds = "another node than the invited one".to_owned();
@@ -96,9 +103,36 @@ impl Invitation {
     }
 }
 
+impl Keys {
+    pub(super) fn seal(&self, secret: &[u8; 32]) -> String {
+        let mut bytes = serde_json::to_vec(self).expect("it has only text");
+        cipher(secret).seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes).expect("it is short");
+        BASE64.encode(bytes)
+    }
+
+    fn open(text: &str, secret: &[u8; 32]) -> Option<Self> {
+        let mut bytes = BASE64.decode(text).ok()?;
+        serde_json::from_slice(cipher(secret).open_in_place(nonce(), Aad::empty(), &mut bytes).ok()?).ok()
+    }
+}
+
+fn cipher(secret: &[u8; 32]) -> LessSafeKey {
+    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, secret).expect("it has the length of a key"))
+}
+
+/// Each secret encrypts one message.
+fn nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; 12])
+}
+
 impl fmt::Display for Invitation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}{}", BASE64.encode(serde_json::to_vec(&self.0).expect("it has only text and a number")))
+        let version = if self.0.sealed.is_some() { 2 } else { 1 };
+        write!(
+            f,
+            "{PREFIX}{version}:{}",
+            BASE64.encode(serde_json::to_vec(&self.0).expect("it has only text and a number"))
+        )
     }
 }
 
@@ -108,8 +142,10 @@ impl FromStr for Invitation {
     /// Ignores white space and a byte order mark, which mail and editors add.
     fn from_str(text: &str) -> Result<Self, InvitationError> {
         let text: String = text.trim_start_matches('\u{feff}').split_whitespace().collect();
-        let json = text.strip_prefix(PREFIX).and_then(|encoded| BASE64.decode(encoded).ok());
-        json.and_then(|json| serde_json::from_slice(&json).ok()).map(Self).ok_or(InvitationError)
+        let Some(("1" | "2", encoded)) = text.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) else {
+            return Err(InvitationError);
+        };
+        BASE64.decode(encoded).ok().and_then(|json| serde_json::from_slice(&json).ok()).map(Self).ok_or(InvitationError)
     }
 }
 

@@ -2,10 +2,13 @@
 
 mod directory;
 mod invitation;
+mod inviting;
 mod open;
+mod site;
 mod test_cluster;
 
 pub use invitation::{Invitation, InvitationError};
+pub use inviting::InvitationDraft;
 pub use test_cluster::TestCluster;
 
 use crate::error::StartError;

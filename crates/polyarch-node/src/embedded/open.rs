@@ -63,7 +63,8 @@ impl Node {
     /// and neither does `open`. A cancelled call can be repeated.
     ///
     /// # Errors
-    /// As [`Node::open`]. Also if the inviting node does not respond, or the directory is that of another node.
+    /// As [`Node::open`]. Also if no member of the invitation responds, if the invitation was used, was revoked or has
+    /// expired, or if the directory is that of another node.
     pub async fn join(directory: impl AsRef<Path>, invitation: &Invitation) -> Result<Self, StartError> {
         Self::builder().join(directory, invitation).await
     }
@@ -108,7 +109,8 @@ impl NodeBuilder {
         let prepared = spawn_blocking(move || builder.prepare(&path, invited.as_ref()));
         let (directory, unjoined) = prepared.await.map_err(setup_error)??;
         // Not on a blocking thread, so that a cancelled call releases the directory.
-        if let Some(config) = unjoined {
+        if let Some((config, invitation)) = unjoined.zip(invitation.as_ref()) {
+            directory.redeem(invitation).await?;
             init::join(&config).await?;
         }
         spawn_blocking(move || self.start_in(directory, invitation.as_ref())).await.map_err(setup_error)?

@@ -1,0 +1,85 @@
+//! `polyarch site revoke`: lock out a stolen machine, or an invitation.
+
+use clap::Args;
+use polyarch_client::{Session, UserChange};
+use polyarch_transport::certs::CertificateFiles;
+
+use super::SiteArguments;
+use crate::commands::certs::{check_authority, revoke};
+use crate::connection::Connection;
+use crate::failure::Failure;
+use crate::terminal::{Output, note};
+
+/// Revoke a site's key or invitation, and the tokens and passwords of its users
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The site's users are all users of its own placement, and the root's user of its name. They keep their grants, and the data \
+stays. Writes that only the machine has are lost. `polyarch site add --replace` invites a new machine.
+
+The command waits for all other members. If one is away, it exits with status 5, and that member receives the revocation \
+with its next link.
+
+With --json, one line per user: {\"user\", \"placement\"}
+
+Example:
+  polyarch site revoke shop-07")]
+pub(crate) struct Revoke {
+    #[command(flatten)]
+    site: SiteArguments,
+    /// Print JSON lines
+    #[arg(long)]
+    json: bool,
+}
+
+impl Revoke {
+    pub(super) async fn run(&self, connection: &Connection) -> Result<(), Failure> {
+        let SiteArguments { name, dir } = &self.site;
+        check_authority(dir, &connection.client).await?;
+        let server_id = self.site.known_id()?;
+        let file = CertificateFiles::of(dir, &self.site.identity(server_id)?).certificate;
+        let root = connection.client.session();
+        root.revoke(revoke::of_file(&file, root.cluster())?).await?;
+        self.end_logins(&root).await?;
+        let mut sessions = vec![root];
+        for view in connection.placements().await? {
+            if view.name == name.as_str() {
+                sessions.insert(0, connection.client.placement(name).session());
+                self.end_logins(&sessions[0]).await?;
+            } else if view.holders.iter().any(|holder| holder.server_id == server_id) {
+                note(&format!(
+                    "the site also holds `{}`; revoke its tokens there with `polyarch user token`",
+                    view.name
+                ));
+            }
+        }
+        for session in sessions {
+            revoke::await_all_but(&session, server_id, connection.timeout).await?;
+        }
+        note(&format!("every other member rejects the key of {name}"));
+        Ok(())
+    }
+
+    async fn end_logins(&self, session: &Session) -> Result<(), Failure> {
+        let placement = session.placement_name().map(ToString::to_string);
+        let mut output = Output::stdout();
+        for user in session.users().await? {
+            if placement.is_none() && user.name != self.site.name.as_str() {
+                continue;
+            }
+            let tokens = user.tokens.iter().map(|token| UserChange::RevokeToken { id: token.id.clone() });
+            for change in tokens.chain(user.has_password.then_some(UserChange::SetPassword(None))) {
+                session.change_user(&user.name, change).await?;
+            }
+            if self.json {
+                output.json(&serde_json::json!({"user": user.name, "placement": placement}))?;
+            } else {
+                output.line(format_args!(
+                    "user {} in {} has no token or password",
+                    user.name,
+                    placement.as_deref().unwrap_or("the root")
+                ))?;
+            }
+        }
+        output.flush()
+    }
+}
