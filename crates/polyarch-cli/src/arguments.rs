@@ -57,6 +57,7 @@ use crate::commands::user::User;
 use crate::connection::ConnectionArguments;
 use crate::demo::Demo;
 use crate::failure::Failure;
+use crate::placements::each::{self, Input};
 use crate::version::VERSION;
 use crate::{help, logging};
 
@@ -218,6 +219,18 @@ Examples:
 }
 
 impl Command {
+    /// The input of a command that runs once for each of several placements. `None` for the other commands.
+    fn input_for_each(&self) -> Result<Option<Input>, Failure> {
+        Ok(Some(match self {
+            Self::Schema(SchemaCommand::Apply { file, .. }) if file.as_os_str() == "-" => Input::File,
+            Self::User(user) if user.reads_password() => Input::Password,
+            Self::Schema(SchemaCommand::Apply { .. }) | Self::User(_) => Input::Nothing,
+            Self::Export(export) => export.create_directory().map(|()| Input::Nothing)?,
+            Self::Undo(undo) => undo.check_several().map(|()| Input::Nothing)?,
+            _ => return Ok(None),
+        }))
+    }
+
     /// Ignoring `--placement` would make a command act on the root.
     fn takes_placement(&self) -> bool {
         match self {
@@ -234,7 +247,7 @@ impl Command {
 }
 
 impl Arguments {
-    pub(crate) fn run(self, program: &str, node: NodeBuilder) -> Result<(), Failure> {
+    pub(crate) fn run(self, program: &str, args: &[OsString], node: NodeBuilder) -> Result<(), Failure> {
         if !matches!(self.command, Command::Serve(_) | Command::Start(_)) {
             logging::start_if_asked()?;
         }
@@ -244,6 +257,11 @@ impl Arguments {
         if !connection.placement_patterns().is_empty() && !self.command.takes_placement() {
             let hint = "a node holds the placements that its certificate permits, each in DATA_DIR/placements/NAME";
             return Err(Failure::usage("this command does not take --placement").hint(hint));
+        }
+        if connection.selects_several()
+            && let Some(input) = self.command.input_for_each()?
+        {
+            return each::run(connection, &args[1..], &input, wants_json(args));
         }
         match self.command {
             Command::Dev(dev) => dev.run(program),

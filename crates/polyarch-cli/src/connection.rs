@@ -38,9 +38,13 @@ pub(crate) struct ConnectionArguments {
     /// Connect only to this node
     #[arg(long, global = true, value_name = "ADDR")]
     node: Option<NodeAddress>,
-    /// Use this placement instead of the root [default: the profile's]. For `certs`: the placements that a node may hold
+    /// Use this placement instead of the root [default: the profile's]. `schema apply`, `user`, `export`, `undo` and the
+    /// totals of `find` take several, or a pattern such as 'shop-*'. For `certs`: the placements that a node may hold
     #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     placement: Vec<PlacementPattern>,
+    /// The one of several placements for which this process runs
+    #[arg(long, hide = true)]
+    pub(crate) part: Option<PlacementName>,
     /// Total time for each request, such as 500ms, 5s or 2m; for bulk commands, time without progress [default: the
     /// profile's, else 15s without progress]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
@@ -134,10 +138,26 @@ impl ConnectionArguments {
         &self.placement
     }
 
+    /// Whether `--placement` has a pattern or several names.
+    pub(crate) fn selects_several(&self) -> bool {
+        self.placement().is_err()
+    }
+
+    /// Removes the values of `--placement`, for a command that begins at the root.
+    pub(crate) fn take_patterns(&mut self) -> Vec<PlacementPattern> {
+        std::mem::take(&mut self.placement)
+    }
+
     /// The one placement that `--placement` names.
     pub(crate) fn placement(&self) -> Result<Option<PlacementName>, Failure> {
-        let invalid = || Failure::usage("--placement takes one name here; only `certs` takes several, or a pattern");
+        let invalid = || {
+            Failure::usage(
+                "--placement takes one name here; only `schema apply`, `user`, `export`, `undo`, `certs` and the totals of \
+                 `find` take several, or a pattern",
+            )
+        };
         match &self.placement[..] {
+            _ if self.part.is_some() => Ok(self.part.clone()),
             [] => Ok(None),
             [one] => one.to_string().parse().map(Some).map_err(|_| invalid()),
             _ => Err(invalid()),

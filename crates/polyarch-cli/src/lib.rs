@@ -55,6 +55,7 @@ mod log_queue;
 mod logging;
 mod node_config;
 mod permission;
+mod placements;
 mod signals;
 mod summary;
 mod systemd;
@@ -129,7 +130,7 @@ fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> Exit
             return explain(&with_synonym(error), &args);
         }
     };
-    let result = arguments.run(&program, node);
+    let result = arguments.run(&program, &args, node);
     log_queue::flush();
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -45,6 +45,13 @@ impl Period {
     }
 }
 
+/// The runs of one command in several placements get its start in this variable, so that `now` is the same for all.
+pub(crate) const START_VARIABLE: &str = "POLYARCH_COMMAND_START";
+
+fn start() -> Timestamp {
+    std::env::var(START_VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or_else(Timestamp::now)
+}
+
 /// `now` is no limit, because every entry precedes it, also one to which a wrong clock gave a later time.
 fn parse_end(text: &str) -> Result<u64, String> {
     if text.trim().eq_ignore_ascii_case("now") { Ok(u64::MAX) } else { parse_time(text) }
@@ -64,7 +71,7 @@ pub(crate) fn parse_stop_time(text: &str) -> Result<u64, String> {
 
 fn parse(text: &str, needs_zone: bool) -> Result<u64, String> {
     let local = TimeZone::system();
-    let point = point_at(text, Timestamp::now(), &local).ok_or_else(|| EXPECTED.to_owned())?;
+    let point = point_at(text, start(), &local).ok_or_else(|| EXPECTED.to_owned())?;
     let unix_ms = u64::try_from(point.time.as_millisecond()).unwrap_or(0);
     if point.assumes_utc && local.to_offset(point.time).seconds() != 0 {
         let here = point.time.to_zoned_datetime(local);

@@ -1,7 +1,7 @@
 //! `polyarch user`: manage users, their permissions and their credentials.
 
 mod logins;
-mod password;
+pub(crate) mod password;
 mod permissions;
 
 use clap::{ArgGroup, Args, Subcommand};
@@ -134,8 +134,17 @@ Example:
 }
 
 impl User {
+    pub(crate) fn reads_password(&self) -> bool {
+        matches!(self.action, Action::Password { remove: false, .. })
+    }
+
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        let is_repeatable = connection.part.is_some();
         connection.run(async |connection| {
+if is_repeatable && self.action.is_done(&connection.client.users().await?) {
+note("nothing was changed: what the command adds exists, or what it removes does not");
+return Ok(());
+}
             if matches!(self.action, Action::Remove { .. }) {
                 note_if_root_only("a placement has its own users, so the removal covers", &connection.client).await;
             }
@@ -150,6 +159,23 @@ impl User {
 }
 
 impl Action {
+    /// Whether an earlier run for several placements has made the change.
+    fn is_done(&self, users: &[UserView]) -> bool {
+        let user = |name: &String| users.iter().find(|user| user.name == *name);
+        match self {
+            Self::Add { name, permissions } => user(name).is_some_and(|user| {
+                user.role == permissions.role
+                    && permissions.clone().grants().iter().all(|grant| user.grants.contains(grant))
+            }),
+            Self::Remove { name } => user(name).is_none(),
+            Self::Revoke { name, permissions } => user(name).is_some_and(|user| {
+                (permissions.role.is_none() || user.role != permissions.role)
+                    && !permissions.clone().grants().iter().any(|grant| user.grants.contains(grant))
+            }),
+            _ => false,
+        }
+    }
+
     async fn run(self, session: &Session, json: bool) -> Result<(), Failure> {
         let (name, change) = match self {
             Self::Top(top) => return top.run(session, json).await,

@@ -7,7 +7,7 @@ use polyarch_client::Secret;
 use crate::failure::Failure;
 use crate::terminal::{answer, unreadable};
 
-pub(super) async fn read() -> Result<Secret, Failure> {
+pub(crate) async fn read() -> Result<Secret, Failure> {
     if !io::stdin().is_terminal() {
         return line().await;
     }

@@ -70,7 +70,7 @@ Examples:
 pub(crate) struct Export {
     /// The keyspace's name or id
     keyspace: String,
-    /// The file to write, or `-` for standard output
+    /// The file to write, or `-` for standard output. For several placements, the directory for each NAME.jsonl
     #[arg(default_value = "-")]
     file: OsString,
     /// Read this backup instead of a node: a directory, a tar archive, or - for standard input. Repeat it for each
@@ -90,7 +90,20 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    pub(crate) fn run(self, connection: ConnectionArguments, node: NodeBuilder) -> Result<(), Failure> {
+    /// For several placements, the destination is a directory with one file for each.
+    pub(crate) fn create_directory(&self) -> Result<(), Failure> {
+        if self.file == "-" || !self.from_backup.is_empty() {
+            return Err(Failure::usage(
+                "an export of several placements needs a directory as FILE, and cannot read a backup",
+            ));
+        }
+        std::fs::create_dir_all(&self.file).map_err(|error| Failure::file(self.file.as_ref(), &error))
+    }
+
+    pub(crate) fn run(mut self, connection: ConnectionArguments, node: NodeBuilder) -> Result<(), Failure> {
+        if let Some(placement) = &connection.part {
+            self.file.push(format!("/{placement}.jsonl"));
+        }
         let place = PathOrStdio::from(self.file.as_os_str());
         for backup in &self.from_backup {
             check_outside(&place, backup)?;

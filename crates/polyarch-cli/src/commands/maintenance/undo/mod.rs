@@ -100,7 +100,24 @@ struct Planned {
 }
 
 impl Undo {
-    pub(crate) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+    /// Checks the options of a run in several placements.
+    pub(crate) fn check_several(&self) -> Result<(), Failure> {
+        let selection = self.selection.parse()?;
+        if selection.period.is_none() {
+            return Err(Failure::usage("a GTID belongs to one placement; for several, use --since and --until"));
+        }
+        if !self.yes && !self.dry_run {
+            return Err(Failure::usage("an undo in several placements does not ask; nothing was changed")
+                .hint("check it with --dry-run, and then pass --yes"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn run(mut self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+        if let Some((directory, placement)) = self.old_values.as_mut().zip(connection.part.as_ref()) {
+            std::fs::create_dir_all(&directory).map_err(|error| Failure::file(directory, &error))?;
+            directory.push(placement.as_str());
+        }
         let selection = self.selection.parse()?;
         // Each round ends when every member has its writes.
         connection.take_write_concern();

@@ -1,5 +1,7 @@
 //! `polyarch find`: list or add up the documents that match conditions.
 
+mod several;
+
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -13,6 +15,7 @@ use super::expression::{OrderArguments, Paths, Term, filter_of};
 use super::filter::{Condition, parse_path};
 use super::scan::{note_conflicts, print_key, print_record};
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
+use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
 use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word, warn};
 
@@ -43,6 +46,9 @@ Prints documents as `polyarch scan` does, also with --json. A query is not a sna
 --count and --sum print their numbers. --by prints GROUP<TAB>COUNT for each group, and then any sum; GROUP is JSON, or \
 `absent`. With --json, one line per group: {\"group\", \"count\", \"sum\"}, without the keys that do not apply.
 --explain with --json: {\"index\": [PATH..]|null, \"examined\", \"results\"}
+
+With --placement 'shop-*', the totals cover all those placements. If one is missing or a holder is away, a warning \
+names it, and the exit status is 6.
 
 Examples:
   polyarch find orders /customer=ada '/total>=100' --sort /created --reverse --limit 20
@@ -89,6 +95,8 @@ pub(crate) struct FindCommand {
     #[arg(long)]
     explain: bool,
     #[command(flatten)]
+    coverage: CoverageArguments,
+    #[command(flatten)]
     read: ReadArguments,
     /// Print JSON lines
     #[arg(long)]
@@ -109,12 +117,16 @@ struct PlanObject<'a> {
 
 impl FindCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        let has_totals = self.count || self.sum.is_some() || self.by.is_some();
+        if connection.selects_several() && has_totals && !self.explain {
+            return self.run_in_several(connection);
+        }
         connection.run(async |connection| {
             let session = self.session.session(&self.read.client(&connection.client))?;
             let mut output = Output::stdout();
             let find = self.order.apply(self.query(&session, &self.conditions)?);
             let mut find = find.skip(self.skip.unwrap_or(0)).fields(&Paths::all(&self.fields));
-            let (results, has_matches) = if self.count || self.sum.is_some() || self.by.is_some() {
+            let (results, has_matches) = if has_totals {
                 let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
                 self.print_totals(&totals, &mut output)?;
                 (totals.len() as u64, totals.iter().any(|total| total.count > 0))
@@ -128,6 +140,9 @@ impl FindCommand {
             output.flush()?;
             for warning in &find.plan().warnings {
                 warn(&warning.message(&self.keyspace));
+            }
+            if has_totals {
+                several::warn_of_absences(&connection.client).await;
             }
             if !has_matches && self.order.limit != Some(0) && self.skip.is_none() {
                 // The result is complete, so an error here must not fail the command.

@@ -1,0 +1,132 @@
+//! The totals of several placements.
+
+use std::collections::BTreeMap;
+
+use polyarch_client::{Client, GroupTotal, PeerView, PlacementName, ValueType};
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::document;
+use polyarch_crdt::query::typed_key;
+use polyarch_crdt::totals::Amount;
+
+use super::FindCommand;
+use crate::commands::data::declarations::declarations_of;
+use crate::connection::ConnectionArguments;
+use crate::coverage::Coverage;
+use crate::failure::Failure;
+use crate::placements::{Absences, for_each, selected};
+use crate::terminal::{Output, warn};
+
+/// The most groups of all placements together.
+const GROUPS_MAX: usize = 1_000_000;
+
+/// The result in one placement.
+struct Part {
+    totals: Vec<GroupTotal>,
+    group_type: Option<ValueType>,
+    warnings: Vec<String>,
+    away: Vec<PeerView>,
+}
+
+/// The groups by their order keys.
+#[derive(Default)]
+struct Sum {
+    groups: BTreeMap<Option<Vec<u8>>, GroupTotal>,
+    /// The first placement, with the type of its groups.
+    first: Option<(PlacementName, Option<ValueType>)>,
+}
+
+impl FindCommand {
+    pub(super) fn run_in_several(&self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+        let patterns = connection.take_patterns();
+        connection.run(async |connection| {
+            let names = selected(connection, &patterns).await?;
+            let mut sum = Sum::default();
+            let mut coverage = Coverage::default();
+            let mut absences = Absences::default();
+            let mut failures = Vec::new();
+            let work = async |name: &PlacementName| self.part(&connection.client.placement(name)).await;
+            let take = |name: &PlacementName, part: Result<Part, Failure>| {
+                let Ok(part) = part.map_err(|failure| failures.push((name.clone(), failure))) else { return Ok(()) };
+                part.warnings.iter().for_each(|warning| warn(&format!("{name}: {warning}")));
+                absences.add(name, part.away);
+                sum.add(name, part.group_type, part.totals)
+            };
+            for_each(&names, work, take).await?;
+            if sum.first.is_none() {
+                return Err(failures.swap_remove(0).1);
+            }
+            for (name, failure) in failures {
+                coverage.keep::<()>(name, Err(failure))?;
+            }
+            let mut output = Output::stdout();
+            self.print_totals(&Vec::from_iter(sum.groups.into_values()), &mut output)?;
+            output.flush()?;
+            let away = absences.described(&connection.client).await;
+            away.iter().for_each(|line| warn(line));
+            coverage.finish(self.coverage)?;
+            if !away.is_empty() && !self.coverage.allow_partial {
+                return Err(Failure::incomplete("the totals may be incomplete").hint("--allow-partial accepts that"));
+            }
+            Ok(())
+        })
+    }
+
+    async fn part(&self, client: &Client) -> Result<Part, Failure> {
+        let session = self.session.session(&self.read.client(client))?;
+        // First, so that a holder which returns meanwhile is still named.
+        let away = Absences::of(client).await?;
+        let mut find = self.query(&session, &self.conditions)?;
+        let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
+        let warnings = find.plan().warnings.iter().map(|warning| warning.message(&self.keyspace)).collect();
+        let mut group_type = None;
+        if let Some(by) = &self.by {
+            group_type = declarations_of(client, &self.keyspace).await?.type_of(by);
+        }
+        Ok(Part { totals, group_type, warnings, away })
+    }
+}
+
+impl Sum {
+    fn add(
+        &mut self,
+        name: &PlacementName,
+        group_type: Option<ValueType>,
+        totals: Vec<GroupTotal>,
+    ) -> Result<(), Failure> {
+        let (first, first_type) = self.first.get_or_insert_with(|| (name.clone(), group_type));
+        if *first_type != group_type {
+            return Err(Failure::refused(format_args!(
+                "the path of --by has different types in `{first}` and `{name}`"
+            ))
+            .hint("apply one schema to all placements"));
+        }
+        for mut total in totals {
+            let key = total.group.as_ref().map(|text| typed_key(group_type, &document::read(text)));
+            if let Some(earlier) = self.groups.remove(&key) {
+                total.count += earlier.count;
+                total.group = total.group.min(earlier.group);
+                total.sum = total.sum.zip(earlier.sum).map(|(one, other)| plus(&one, &other)).transpose()?;
+            }
+            self.groups.insert(key, total);
+        }
+        if self.groups.len() > GROUPS_MAX {
+            return Err(Failure::refused(format_args!(
+                "the placements have more than {GROUPS_MAX} groups; add a condition"
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn plus(one: &str, other: &str) -> Result<String, Failure> {
+    let both = Decimal::parse(one.as_bytes()).zip(Decimal::parse(other.as_bytes()));
+    both.map(|(one, other)| one.plus(&other).to_string()).ok_or_else(|| Failure::refused("a sum has too many digits"))
+}
+
+/// For the totals of one placement. They are printed already, so an error is ignored.
+pub(super) async fn warn_of_absences(client: &Client) {
+    let Some(name) = client.placement_name() else { return };
+    let mut absences = Absences::default();
+    absences.add(name, Absences::of(client).await.unwrap_or_default());
+    absences.described(client).await.iter().for_each(|line| warn(line));
+}
