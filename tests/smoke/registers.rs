@@ -26,10 +26,13 @@ async fn the_edits_of_several_clients_of_a_node_all_count_and_keep_the_deadline(
     let clients = [cluster.client(1), Client::connect(cluster.profile()).unwrap()];
     for keyspace in ["lww", "mv", "strict"] {
         let add = |client: &Client| client.registers::<u32>(keyspace).edit("n", |n| *n += 1).or_default();
-        add(&clients[0]).ttl(Duration::from_secs(3_600)).await.unwrap();
+        // A certified keyspace has no deadlines.
+        let expires = keyspace != "strict";
+        let first = add(&clients[0]);
+        if expires { first.ttl(Duration::from_secs(3_600)) } else { first }.await.unwrap();
         try_join_all(clients.iter().cycle().take(10).map(|client| add(client).into_future())).await.unwrap();
         assert_eq!(clients[0].registers(keyspace).get("n").await.unwrap(), Some(11));
-        assert_ne!(clients[0].ttl(keyspace, "n").await.unwrap(), Lifetime::Unlimited, "{keyspace}");
+        assert_eq!(clients[0].ttl(keyspace, "n").await.unwrap() != Lifetime::Unlimited, expires, "{keyspace}");
     }
 }
 
