@@ -36,6 +36,7 @@ pub(super) struct Contents {
     pub(super) cert: String,
     pub(super) key: String,
     /// Since version 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sealed: Option<Sealed>,
 }
 

@@ -123,7 +123,7 @@ impl NodeBuilder {
 pub struct Node {
     pub(crate) process: Arc<Process>,
     address: SocketAddr,
-    root: Instance,
+    pub(crate) root: Instance,
     placements: Placements,
     tasks: Vec<JoinHandle<()>>,
     runtime: Handle,

@@ -6,7 +6,7 @@ use polyarch_client::{Access, Grant, Role};
 
 use crate::terminal::{escaped, unescaped};
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct Permissions {
     /// `operate` inspects nodes and manages links; `admin` may do everything
     #[arg(long, value_parser = role())]

@@ -112,7 +112,7 @@ pub enum Refusal {
     #[error("invalid session token; start a new session")]
     Token,
     /// The client does not have the required role or grant.
-    #[error("`{name}` is not permitted to {verb}; see `polyarch user grant`, or [roles] in the node's configuration")]
+    #[error("`{name}` is not permitted to {verb}; {}", Self::advice_on(verb))]
     Forbidden {
         /// The client's name.
         name: String,

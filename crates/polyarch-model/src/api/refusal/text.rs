@@ -7,6 +7,18 @@ use super::Refusal;
 use crate::cluster::catalog::MemberStatus;
 
 impl Refusal {
+    /// In the verb of [`Refusal::Forbidden`], before the placement of a login that asks for a keyspace of the root.
+    #[doc(hidden)]
+    pub const OF_THE_ROOT: &str = "which is in the root, with a login of the placement";
+
+    pub(super) fn advice_on(verb: &str) -> &'static str {
+        if verb.contains(Self::OF_THE_ROOT) {
+            "use a second login, from `polyarch user add` without --placement"
+        } else {
+            "see `polyarch user grant`, or [roles] in the node's configuration"
+        }
+    }
+
     /// The message for a client of the HTTP API. It names the request's fields instead of command-line flags.
     #[doc(hidden)]
     pub fn http_message(&self) -> String {
