@@ -127,6 +127,14 @@ export function adminScenarios(scenario, cluster) {
         await eventually(async () => await samples('Disk') > first, true);
     });
 
+    scenario('lists the sites with their reports, and filters them', async (open) => {
+        const page = await open(1, 'cluster/sites');
+        await eventually(() => page.getByText(/^\d+ days left$/).count(), cluster.ids.length);
+        await look(page, 'sites');
+        await page.getByRole('searchbox').fill('no such site');
+        await see(page, 'No site matches');
+    });
+
     scenario('names the role that a view requires', async (open) => {
         const page = await open(3, 'data', 'writer');
         for (const [view, role] of [['Rules', 'admin'], ['Load', 'operate'], ['Users', 'admin']]) {

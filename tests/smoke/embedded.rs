@@ -10,14 +10,14 @@ use polyarch_transport::Identity;
 use polyarch_transport::certs::{CertificateOptions, issue_holder};
 use tempfile::tempdir;
 
-async fn visit(client: &Client) -> i128 {
+pub(crate) async fn visit(client: &Client) -> i128 {
     client.ensure_keyspace("visits", KeyspaceKind::Counter).await.unwrap();
     client.increment("visits", "home", 1).await.unwrap();
     client.counter("visits", "home").await.unwrap().unwrap()
 }
 
 #[track_caller]
-fn assert_fails<T>(result: Result<T, StartError>, cause: &str) {
+pub(crate) fn assert_fails<T>(result: Result<T, StartError>, cause: &str) {
     let error = result.err().expect("it fails").to_string();
     assert!(error.contains(cause), "{error}");
 }

@@ -8,6 +8,7 @@ mod data;
 mod embedded;
 mod examples;
 mod gateways;
+mod invitations;
 mod models;
 mod operations;
 mod registers;

@@ -1,6 +1,7 @@
 //! Placements with real processes. See `docs/deployment/placements.md`.
 
 mod capacity;
+mod desk;
 mod gateways;
 mod lifecycle;
 mod maintenance;

@@ -1,0 +1,188 @@
+#!/usr/bin/env bash
+# Follows docs/deployment/chain.md with two hubs and five shops, through bad days to exact takings. .ci/chain runs it.
+set -euo pipefail
+# shellcheck source=tests/deployment/chain/machines.sh
+. tests/deployment/chain/machines.sh
+prepare_desk "$1"
+
+shops=(shop-{1..5})
+sales=${POLYARCH_SALES:-20}
+sold=0
+faketime=$(dpkg --listfiles libfaketime | grep '/libfaketime\.so\.1$')
+
+start_hub() {
+    run_on "hub-$1" "ID=$1; $(block 'Set up' 2)"
+}
+
+# start_shop SHOP [SCRIPT]
+start_shop() {
+    cp "$1.invitation" certs/ca.pem "$work/$1"
+    run_on "$1" "${2:-true}; $(block 'Add a shop' 2 "$1")"
+}
+
+# till SHOP TOKEN PATH [OPTION...]
+till() {
+    on "$1" curl --silent --show-error --fail-with-body --fail-early --noproxy '*' --max-time 60 --cacert ca.pem \
+        --oauth2-bearer "$(cat "$2.token")" "https://192.168.1.10:7405/v1/keyspaces/$3" "${@:4}"
+}
+
+sell() {
+    local shop
+    for shop in "$@"; do
+        eventually till "$shop" "$shop.orders" orders/keys
+        till "$shop" "$shop.orders" "orders/keys/[$((sold + 1))-$((sold + sales))]?ttl=86400" --request PUT \
+            --json "{\"total\": \"1.01\", \"note\": \"sold-in-$shop\"}" > "$work/till.log"
+        sold=$((sold + sales))
+    done
+}
+
+# site_has SHOP JQ_CONDITION
+site_has() {
+    polyarch site list --json | jq --exit-status "select(.name == \"$1\") | $2"
+}
+
+has_takings() {
+    polyarch find orders --count --sum /total --placement 'shop-*' --json "$@" | tee /dev/stderr |
+        jq --exit-status ".count == $sold and (.sum | tonumber) == $((sold * 101))e-2"
+}
+
+add_shops() {
+    local shop
+    for shop in "${shops[@]}"; do
+        add_shop_machine "${shop#shop-}"
+        if [ "$shop" = shop-5 ]; then
+            on router-5 nft add rule ip router through meta l4proto udp drop
+            at_desk 'A site that blocks UDP' 1 "$shop"
+            cp -r tunnel "$work/hub-1"
+            cp -r tunnel "$work/$shop"
+            run_on hub-1 "$(block 'A site that blocks UDP' 2)" tunnel-server
+            run_on "$shop" "$(block 'A site that blocks UDP' 3)" tunnel-client
+        else
+            at_desk 'Add a shop' 1 "$shop"
+        fi
+        start_shop "$shop"
+        at_desk 'Add a shop' 3 "$shop"
+    done
+    sell "${shops[@]}"
+    polyarch put catalogue tea '{"price": "1.01"}'
+    eventually till shop-5 shop-5.catalogue catalogue/keys/tea
+    expect 22 'second login' till shop-5 shop-5.orders catalogue/keys/tea
+    eventually polyarch status --all
+    at_desk Monitor 1 > "$work/monitor.log"
+    polyarch doctor
+    eventually expect 0 'polyarch_site_unsent_write_sets\{.*member="7"' on hub-2 curl -s --noproxy '*' 127.0.0.1:7400/metrics
+}
+
+misuse_invitations() {
+    add_public_machine stranger 200
+    local start=(timeout 60 polyarch start)
+    expect 78 'another machine has used it' on stranger "${start[@]}" "$PWD/shop-1.invitation"
+    polyarch site add kiosk --no-placement
+    expect 78 'has expired' on stranger faketime '+8 days' "${start[@]}" "$PWD/kiosk.invitation"
+    polyarch site revoke kiosk
+    expect 78 'was revoked' on stranger "${start[@]}" "$PWD/kiosk.invitation"
+    expect 0 '^7$' sh -c 'polyarch site list --json | wc -l'
+}
+
+lose_line_and_clock() {
+    ip link set router-1 down
+    sell shop-1
+    stop shop-1
+    start_shop shop-1 "export LD_PRELOAD=$faketime FAKETIME='@1970-01-02 00:00:00' FAKETIME_DONT_FAKE_MONOTONIC=1"
+    sell shop-1
+    eventually expect 6 'shop-1 .* away since' polyarch find orders --sum /total --placement 'shop-*'
+    polyarch site list
+    stop shop-1
+    ip -n shop-1 address flush dev lan
+    start_shop shop-1
+    eventually on shop-1 curl --insecure --noproxy '*' https://127.0.0.1:7405
+    ip -n shop-1 address add 192.168.1.10/24 dev lan
+    ip -n shop-1 route add default via 192.168.1.1
+    ip link set router-1 up
+}
+
+lose_hub() {
+    ! cat /dev/zero > "$work/hub-1/filler" || fail 'the disk is not full'
+    sell "${shops[@]::4}"
+    eventually has_takings --node 192.0.2.2:7400 --allow-partial
+    polyarch put catalogue milk '{}' --node 192.0.2.2:7400
+    eventually till shop-2 shop-2.catalogue catalogue/keys/milk
+    stop hub-1
+    sell "${shops[@]::4}"
+    eventually has_takings --allow-partial
+    sell shop-5
+    rm "$work/hub-1/filler"
+    start_hub 1
+}
+
+miss_renewal() {
+    stop shop-2
+    # The same key, with a certificate that expires now.
+    openssl x509 -in certs/node-4.pem -CA certs/ca.pem -CAkey certs/ca.key -days 0 -out "$work/shop-2/polyarch-site/certs/node-4.pem"
+    sleep 2
+    start_shop shop-2
+    sell shop-2
+    eventually site_has shop-2 '.reachable | not'
+    local before
+    before=$(polyarch site list --json | jq --slurp 'map(.certificate_expiry_ms) | max')
+    expect 6 'shop-2 .* away since' at_desk Renew 1
+    cp certs/node-4.pem "$work/shop-2/polyarch-site/certs"
+    local site
+    for site in hub-{1,2} "${shops[@]}"; do
+        eventually site_has "$site" ".reachable and .certificate_expiry_ms > $before"
+    done
+}
+
+replace_box() {
+    stop "$1"
+    rm -r "$work/$1/polyarch-site"
+    eventually site_has "$1" '.reachable | not'
+    at_desk 'Replace a box' 1 "$1"
+    start_shop "$1"
+}
+
+lose_boxes() {
+    replace_box shop-3
+    sell shop-3
+    eventually polyarch status --all
+    at_desk 'A stolen box' 1 shop-4
+    eventually site_has shop-4 '.reachable | not'
+    replace_box shop-4
+    mv shop-4.orders.token stolen.token
+    at_desk 'Add a shop' 3 shop-4
+    sell shop-4
+    expect 22 401 till shop-4 stolen orders/keys
+    expect 22 401 till shop-4 shop-3.orders orders/keys
+}
+
+undo_mistake() {
+    local shop since
+    sleep 2
+    since=$(date --utc +%FT%TZ)
+    for shop in "${shops[@]}"; do polyarch put orders mistake '{"total": 99}' --placement "$shop"; done
+    polyarch undo --since "$since" --until now --keyspace orders --placement 'shop-*' --yes
+}
+
+at_desk 'Set up' 1
+add_public_machine hub-1 1
+add_public_machine hub-2 2
+mount -t tmpfs -o size=1g none "$work/hub-1"
+for id in 1 2; do
+    cp certs/{ca.pem,"node-$id".*} "$work/hub-$id"
+    start_hub $id
+done
+eventually expect 0 'all 2 members' polyarch status --all
+at_desk 'Set up' 3
+for day in add_shops misuse_invitations lose_line_and_clock lose_hub miss_renewal lose_boxes undo_mistake; do
+    echo "=== $SECONDS s: $day"
+    $day
+    eventually polyarch status --all
+    eventually has_takings
+done
+at_desk Report 1
+expect 0 "^ *$sold total" wc -l exports/*
+for shop in "${shops[@]}"; do
+    found=$(grep -rhoa 'sold-in-shop-[1-5]' "$work/$shop" | sort -u)
+    [ "$found" = "sold-in-$shop" ] || fail "$shop has $found"
+done
+echo "$sold sales, and exact takings"

@@ -1,0 +1,57 @@
+//! The commands for many sites. `.ci/chain` runs them behind NAT.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::support::{Cluster, EQUAL_MAX, eventually};
+
+fn sites(cluster: &Cluster) -> Vec<Value> {
+    cluster.at(1, "site list --json").ok().json_lines()
+}
+
+#[test]
+fn a_pattern_totals_exactly_and_names_the_shop_that_is_away() {
+    let mut cluster = Cluster::start_holding(&["shop-*", "shop-b"], "");
+    cluster.create_placement("shop-a", &[1]);
+    cluster.create_placement("shop-b", &[1, 2]);
+    let schema = cluster.directory().join("shop.toml");
+    fs::write(&schema, "keyspaces.orders.kind = 'doc'").unwrap();
+    for _ in 0..2 {
+        cluster.at(1, &format!("schema apply {} --placement shop-*", schema.display())).ok().says("2 placements");
+        cluster.at(1, "user add till --write orders --placement shop-*").ok();
+    }
+    cluster.at(1, r#"put orders 1 {"total":0.1} --placement shop-a"#).ok();
+    cluster.at(1, r#"put orders 1 {"total":0.2} --placement shop-b"#).ok();
+    let sum = "find orders --sum /total --placement shop-*";
+    assert_eq!(cluster.at(1, sum).ok().text(), "0.3\n");
+    cluster.at(1, "find orders --count --placement kiosk-*").exits(2).says("no placement matches");
+
+    sites(&cluster);
+    cluster.node(2).kill();
+    eventually("the absence", EQUAL_MAX, || {
+        let is_away = cluster.status_in("shop-b", 1)?["peers"][0]["reachable"] == false;
+        (is_away && sites(&cluster)[1]["reachable"] == false).then_some(())
+    });
+    cluster.at(1, sum).exits(6).says("(member 2) has been away since");
+}
+
+#[test]
+fn a_renewal_reaches_a_member_without_its_files_and_outlasts_a_restart() {
+    let mut cluster = Cluster::start_holding(&["shop-*", "shop-b"], "");
+    cluster.create_placement("shop-b", &[1, 2]);
+    let desk = tempfile::tempdir().unwrap();
+    for name in ["ca.pem", "ca.key", "node-1.pem", "node-2.pem"] {
+        fs::copy(cluster.directory().join(name), desk.path().join(name)).unwrap();
+    }
+    let expiry = |cluster: &Cluster| sites(cluster)[1]["certificate_expiry_ms"].as_u64().unwrap();
+    let before = expiry(&cluster);
+    cluster.at(1, &format!("certs renew --days 2000 --timeout 60s --dir {}", desk.path().display())).ok();
+    let renewed = expiry(&cluster);
+    assert!(renewed > before + 1_000 * 86_400_000);
+    cluster.node(2).kill();
+    cluster.node(2).serve();
+    cluster.wait_until_linked(EQUAL_MAX);
+    cluster.wait_until_equal_in("shop-b", &[1, 2]);
+    assert_eq!(expiry(&cluster), renewed);
+}
