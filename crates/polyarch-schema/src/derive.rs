@@ -3,6 +3,7 @@
 //! The aim is that two valid edits never merge into a document that the model cannot read, or into a variant that
 //! neither wrote.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::document::{ArrayForm, FIELD_BYTES_MAX, Form, ValueType, member_path};
@@ -18,9 +19,7 @@ use crate::{KeyspaceSchema, Schema, SchemaError};
 /// The levels of a recursive type that merge by fields. Deeper values are whole.
 const RECURSION_LEVELS: usize = 3;
 const DEPTH_MAX: usize = 64;
-/// The most schemas that are read. References can multiply them.
-const STEPS_MAX: usize = 50_000;
-const ADVICE: &str = "give large or recursive parts `x-merge: whole`";
+pub(crate) const ADVICE: &str = "give large or recursive parts `x-merge: whole`";
 
 /// What contains a value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +37,7 @@ struct Deriving<'a> {
     keyspace: KeyspaceSchema,
     /// The schemas of the values above the current one.
     outer: Vec<Vec<&'a Value>>,
-    steps: usize,
+    steps: Cell<usize>,
 }
 
 impl Schema {
@@ -50,11 +49,11 @@ impl Schema {
         if !is_keyspace_name(keyspace) {
             return Err(error_at("", Refusal::KeyspaceName(keyspace.to_owned()).to_string()));
         }
-        if !Shape::of(model, vec![model]).map_err(|cause| error_at("", cause))?.is_object() {
+        if !Shape::of(model, vec![model], &Cell::new(0)).map_err(|cause| error_at("", cause))?.is_object() {
             return Err(error_at("", "expected the JSON Schema of an object, with `type` or `properties`".to_owned()));
         }
         let bare = KeyspaceSchema::new(Some(KeyspaceKind::Doc));
-        let mut deriving = Deriving { root: model, keyspace: bare.clone(), outer: Vec::new(), steps: 0 };
+        let mut deriving = Deriving { root: model, keyspace: bare.clone(), outer: Vec::new(), steps: Cell::new(0) };
         deriving.value("", vec![model], Container::Merged)?;
         let mut derived = deriving.keyspace;
         derived.required.clone_from(&derived.model.required);
@@ -65,7 +64,7 @@ impl Schema {
 
 impl<'a> Deriving<'a> {
     fn value(&mut self, path: &str, schemas: Vec<&'a Value>, container: Container) -> Result<(), SchemaError> {
-        let shape = Shape::of(self.root, schemas).map_err(|cause| error_at(path, cause))?;
+        let shape = Shape::of(self.root, schemas, &self.steps).map_err(|cause| error_at(path, cause))?;
         let Some(inside) = self.declare(path, &shape, container).map_err(|cause| error_at(path, cause))? else {
             return Ok(());
         };
@@ -95,11 +94,8 @@ impl<'a> Deriving<'a> {
 
     /// Declares one value. Returns the container of its parts, unless they get no declarations.
     fn declare(&mut self, path: &str, shape: &Shape<'a>, container: Container) -> Result<Option<Container>, String> {
-        self.steps += shape.parts.len() + shape.properties().count() + shape.all("required").flat_map(elements).count();
-        if self.steps > STEPS_MAX || self.outer.len() > DEPTH_MAX || path.len() > FIELD_BYTES_MAX {
-            return Err(format!(
-                "it exceeds {STEPS_MAX} parts, {DEPTH_MAX} levels or paths of {FIELD_BYTES_MAX} bytes; {ADVICE}"
-            ));
+        if self.outer.len() > DEPTH_MAX || path.len() > FIELD_BYTES_MAX {
+            return Err(format!("it exceeds {DEPTH_MAX} levels or paths of {FIELD_BYTES_MAX} bytes; {ADVICE}"));
         }
         let level = self.level(shape);
         let declared = self.declare_type(path, shape, container)?;
@@ -193,7 +189,8 @@ impl<'a> Deriving<'a> {
     fn implied_form(&self, shape: &Shape<'a>) -> Result<Option<Form>, String> {
         if shape.is_object() {
             // No pattern tells the entries of a map from the named fields beside them.
-            let is_mixed = shape.properties().next().is_some() && Shape::of(self.root, shape.entries())?.is_object();
+            let is_mixed =
+                shape.properties().next().is_some() && Shape::of(self.root, shape.entries(), &self.steps)?.is_object();
             return Ok((is_mixed || shape.has_dependent_fields()).then_some(Form::Whole));
         }
         // Concurrent additions and removals can cross any bound.
@@ -203,7 +200,7 @@ impl<'a> Deriving<'a> {
     }
 
     fn check_id(&self, list: &Shape<'a>, id: &str) -> Result<(), String> {
-        let element = Shape::of(self.root, list.all("items").collect())?;
+        let element = Shape::of(self.root, list.all("items").collect(), &self.steps)?;
         let is_open = element.may_have_fields() && element.get("properties").is_none();
         if !is_open && element.properties().all(|(name, _)| name != id) {
             return Err(format!("the elements of the list have no field {id:?}"));
@@ -257,4 +254,22 @@ fn annotation<'a>(shape: &Shape<'a>, keyword: &'static str) -> Result<Option<&'a
 
 fn error_at(path: &str, cause: String) -> SchemaError {
     SchemaError::Model { path: path.chars().take(200).collect(), cause }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn references_do_not_multiply_a_large_definition() {
+        let properties: Value = (0..2_000).map(|name| (name.to_string(), json!({"$ref": "#/$defs/a"}))).collect();
+        for large in
+            [json!({"properties": {}, "required": ["x".repeat(100_000)]}), json!({"type": vec!["null"; 9_000]})]
+        {
+            let error = Schema::from_json_schema("k", &json!({"properties": properties, "$defs": {"a": large}}));
+            assert!(error.unwrap_err().to_string().contains("exceeds 100000 parts"));
+        }
+    }
 }

@@ -1,11 +1,18 @@
 //! What a JSON Schema states about one value, through its references, `allOf` and optional forms.
 
+use std::cell::Cell;
+
 use percent_encoding::percent_decode_str;
 use polyarch_crdt::document::ValueType;
 use serde_json::Value;
 
 /// The most references, parts and variants that describe one value.
 const PARTS_MAX: usize = 4_096;
+/// The most work for a model, by [`weight`]. References can multiply it.
+const STEPS_MAX: usize = 100_000;
+/// The keywords that are read in full at each use of their schema.
+const WEIGHED: [&str; 9] =
+    ["$ref", "type", "allOf", "anyOf", "oneOf", "properties", "patternProperties", "required", "x-index"];
 /// The starts of the patterns that schemars and Pydantic give to decimals.
 const DECIMAL_PATTERNS: [&str; 3] = [r"^-?\d+(\.\d+)?$", r"^-?\d+(\.\d+)?([eE]", r"^(?!^[-+.]*$)"];
 /// Rust's durations and times, whose two fields are one number.
@@ -18,11 +25,15 @@ pub(crate) struct Shape<'a> {
 }
 
 impl<'a> Shape<'a> {
-    pub(crate) fn of(root: &'a Value, schemas: Vec<&'a Value>) -> Result<Self, String> {
+    pub(crate) fn of(root: &'a Value, schemas: Vec<&'a Value>, steps: &Cell<usize>) -> Result<Self, String> {
         let mut shape = Self { parts: schemas, is_union: false };
         let mut next = 0;
         while let Some(part) = shape.parts.get(next).copied() {
             next += 1;
+            steps.update(|steps| steps + 1 + WEIGHED.iter().map(|keyword| weight(&part[keyword])).sum::<usize>());
+            if steps.get() > STEPS_MAX {
+                return Err(format!("it exceeds {STEPS_MAX} parts; {}", crate::derive::ADVICE));
+            }
             if shape.parts.len() > PARTS_MAX {
                 return Err(format!("it has more than {PARTS_MAX} references and variants"));
             }
@@ -125,6 +136,15 @@ impl<'a> Shape<'a> {
             [only] | [only @ ValueType::Number, ValueType::Integer] => Some(only),
             _ => None,
         }
+    }
+}
+
+fn weight(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len() / 64,
+        Value::Array(items) => items.iter().map(|item| 1 + weight(item)).sum(),
+        Value::Object(members) => members.len(),
+        _ => 0,
     }
 }
 
