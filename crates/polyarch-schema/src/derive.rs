@@ -179,6 +179,10 @@ impl<'a> Deriving<'a> {
         let is_described = shape.get("properties").is_some() || !shape.entries().is_empty();
         if is_merged && is_described {
             model.objects.insert(path.to_owned());
+            let allows_any = |extra: &Value| *extra == true || extra.as_object().is_some_and(serde_json::Map::is_empty);
+            if shape.all("additionalProperties").any(allows_any) {
+                model.objects.insert(format!("{path}/*/**"));
+            }
             let names = shape.all("required").flat_map(elements).filter_map(Value::as_str);
             model.required.extend(names.map(|name| member_path(path, name)));
         } else if shape.may_have_fields() || (shape.allows("array") && !is_merged) {

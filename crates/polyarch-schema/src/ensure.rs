@@ -172,6 +172,15 @@ impl Addition<'_> {
                 ));
             }
         }
+        let is_written = |field: &&String| wanted.model.objects.contains(field.rsplit_once('/').unwrap_or_default().0);
+        let omitted: Vec<String> = held.required.difference(&wanted.required).filter(is_written).cloned().collect();
+        if !omitted.is_empty() {
+            ensured.warnings.push(format!(
+                "`{name}` requires {}, and this program does not. A new document without them is rejected, until \
+                 `polyarch keyspace require` makes them optional",
+                listed(&omitted)
+            ));
+        }
         let unrequired: Vec<String> = wanted.required.difference(&target.required).cloned().collect();
         if !unrequired.is_empty() {
             ensured.warnings.push(format!(

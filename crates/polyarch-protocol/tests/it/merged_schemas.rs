@@ -144,3 +144,16 @@ fn a_field_that_an_operator_has_released_stays_optional_also_after_a_truncation(
     new_program(&mut node);
     assert_eq!(required(&node), "/name");
 }
+
+#[test]
+fn a_truncation_does_not_make_the_fields_of_a_model_binding_for_another() {
+    let mut cluster = Cluster::upgraded(2);
+    cluster.part(&[0]);
+    old_program(&mut cluster.nodes[0]);
+    new_program(&mut cluster.nodes[1]);
+    for node in &mut cluster.nodes {
+        node.command(Command::Truncate { keyspace: "d".to_owned() }).unwrap();
+    }
+    cluster.heal();
+    assert_eq!(required(&cluster.nodes[0]), "/name /ship/city");
+}

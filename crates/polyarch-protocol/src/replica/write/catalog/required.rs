@@ -7,6 +7,7 @@ use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
 use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord, model_key, required_key};
 use crate::cluster::level::Feature;
+use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
 use crate::storage::Storage;
 
@@ -47,7 +48,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         if required == self.view.catalog.declarations(id).required {
             return Ok(Decision::Nothing);
         }
-        let mut records = vec![(required_key(id), SystemRecord::Required(required.patterns().to_vec()))];
+        let mut records = vec![(required_key(id), SystemRecord::Required(self.required_by_operator(id, &required)))];
         if let Some(held) = self.view.catalog.model(id) {
             let mut model = held.clone();
             model.required.retain(|field| members.contains(field));
@@ -56,6 +57,13 @@ impl<S: Storage> CatalogEditor<'_, S> {
             }
         }
         self.puts(records).map(Decision::write)
+    }
+
+    /// A model's fields stay out of the operator's list, where a concurrent model could not make them optional.
+    pub(super) fn required_by_operator(&self, id: KeyspaceId, all: &Required) -> Vec<String> {
+        let model = self.view.catalog.model(id);
+        let is_own = |field: &&String| model.is_none_or(|model| !model.required.contains(*field));
+        all.patterns().iter().filter(is_own).cloned().collect()
     }
 }
 

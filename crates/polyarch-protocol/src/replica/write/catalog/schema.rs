@@ -170,7 +170,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             let rules = SystemRecord::FieldRules(FieldRules { rules });
             changes.push(system_change(catalog::field_rules_key(new), Vec::new(), &rules));
         }
-        let required = self.view.catalog.declarations(old).required.patterns().to_vec();
+        let required = self.required_by_operator(old, &self.view.catalog.declarations(old).required);
         if !required.is_empty() {
             changes.push(system_change(catalog::required_key(new), Vec::new(), &SystemRecord::Required(required)));
         }
