@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_crdt::document::{Form, Required, ValueType};
-use polyarch_crdt::merge::PathPattern;
+use polyarch_crdt::document::Required;
 use serde::{Deserialize, Serialize};
 
 use crate::api::Refusal;
 use crate::api::query::{INDEXES_MAX, index_paths};
 use crate::api::redis::DatabaseId;
-use crate::cluster::catalog::{Aspect, Catalog, FieldSetting, FieldSettings, KeyspaceKind, ModelFields, Setting};
+use crate::cluster::catalog::field_changes::{disables, satisfies};
+use crate::cluster::catalog::{Aspect, Catalog, FieldSetting, FieldSettings, KeyspaceKind, ModelFields};
 use crate::model::sequence::Sequence;
 
 /// The most objects, maps and arrays of a model.
@@ -109,12 +109,22 @@ impl KeyspaceSchema {
             }
             // A general rule is only the fallback for the fields that have none.
             let replaced = applying.filter(|own| own.pattern == new.pattern || own.aspect() != Aspect::Rule);
-            let nested = || self.fields.all().iter().find(|own| disables(own, new) || disables(new, own));
+            let is_exception = |own: &FieldSetting| {
+                own.aspect() != Aspect::Rule && wanted.fields.covering(own) == Some(new) && !satisfies(own, new)
+            };
+            let nested =
+                || self.fields.all().iter().find(|own| disables(own, new) || disables(new, own) || is_exception(own));
             if let Some(own) = replaced.or_else(nested) {
                 let quoted = |one: &FieldSetting| format!("`{}`", one.to_string().escape_debug());
                 return Err(differs(quoted(own), quoted(new)));
             }
             result.fields.assign(new.clone());
+        }
+        // An added pattern can hide the general one that satisfied a setting.
+        for new in wanted.fields.effective().all().iter().rev() {
+            if !result.fields.covering(new).is_some_and(|own| satisfies(own, new)) {
+                result.fields.assign(new.clone());
+            }
         }
         result.max_bytes = self.max_bytes.or(wanted.max_bytes);
         result.indexes.extend(wanted.indexes.iter().cloned());
@@ -173,22 +183,4 @@ impl KeyspaceSchema {
             (self.max_bytes.is_some() && !is_redis).then_some("`max_bytes` needs the kind redis")
         }
     }
-}
-
-/// An old program still starts after an operator has allowed fractions for a new one.
-fn satisfies(own: &FieldSetting, wanted: &FieldSetting) -> bool {
-    let is_widened =
-        own.setting == Setting::Type(ValueType::Number) && wanted.setting == Setting::Type(ValueType::Integer);
-    own.agrees_with(wanted) || is_widened
-}
-
-/// Whether `outer` makes one value of what contains the fields of `inner`, so that `inner` cannot work.
-fn disables(outer: &FieldSetting, inner: &FieldSetting) -> bool {
-    let is_excluded = match (&outer.setting, &inner.setting) {
-        (Setting::Type(_), _) => inner.aspect() != Aspect::Rule,
-        (Setting::Form(Form::Whole), Setting::Form(form)) => *form != Form::Whole,
-        _ => false,
-    };
-    is_excluded
-        && format!("{}/*/**", outer.pattern).parse().is_ok_and(|below: PathPattern| below.covers(&inner.pattern))
 }

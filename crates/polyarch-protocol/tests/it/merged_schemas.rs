@@ -55,6 +55,7 @@ fn concurrent_changes_of_different_settings_all_stay() {
         ("add /b=min", "set /c=lww", "/c=lww /b=min"),
         ("set /a=max /b=min", "set /c=lww /a=max", "/c=lww /a=max /b=min"),
         ("add /b=@set", "set **=lww /a=max", "**=lww /a=max /b=@set"),
+        ("add /b=@number", "add /b=@integer", "/a=max /b=@number"),
         ("add /b=min", "add /b=min", "/a=max /b=min"),
     ] {
         let node = &mut after(earlier, later).nodes[0];
@@ -68,6 +69,7 @@ fn a_lost_change_is_reported_until_an_operator_decides() {
     for (earlier, later, decision, alarm) in [
         ("add /a=min", "add /a=lww", "add /a=lww", "`/a=lww` applies, and `/a=min` by"),
         ("add /a=min", "remove /a", "remove /a", "a removal applies, and `/a=min` by"),
+        ("add /o/n=@sum", "add /o=@whole", "remove /o", "`/o=@whole` applies, and `/o/n=@sum` by"),
         ("add /b=@sum", "add /b=@text", "add /b=@sum", "`/b=@sum` applies, and `/b=@text` by"),
     ] {
         let node = &mut after(earlier, later).nodes[0];
@@ -156,4 +158,12 @@ fn a_truncation_does_not_make_the_fields_of_a_model_binding_for_another() {
     }
     cluster.heal();
     assert_eq!(required(&cluster.nodes[0]), "/name /ship/city");
+}
+
+#[test]
+fn an_added_pattern_does_not_hide_a_wanted_rule() {
+    let mut node = Node::upgraded();
+    ensure(&mut node, &[], &[], "**=lww");
+    ensure(&mut node, &[], &[], "/a/x=lww /a/*=max");
+    assert_eq!(FieldRules::from(schema(&node).fields), rules("/a/x=lww /a/*=max **=lww"));
 }

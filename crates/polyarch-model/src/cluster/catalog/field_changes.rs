@@ -4,11 +4,12 @@
 //! list gives the order, and the latest record of each setting overrides it.
 
 use bytes::Bytes;
+use polyarch_crdt::document::{Form, ValueType};
 use polyarch_crdt::merge::PathPattern;
 use polyarch_crdt::{Dot, Sibling, lww};
 use serde::{Deserialize, Serialize};
 
-use super::{Aspect, FieldSetting, FieldSettings, SystemRecord};
+use super::{Aspect, FieldSetting, FieldSettings, Setting, SystemRecord};
 use crate::model::keyspace::KeyspaceId;
 
 pub(super) const KEY_PREFIX: &str = "field-setting/";
@@ -65,8 +66,8 @@ impl FieldChange {
         format!("{KEY_PREFIX}{id}/{hash:032x}").into()
     }
 
-    fn agrees_with(&self, other: &Self) -> bool {
-        if let (Self::Set(one), Self::Set(other)) = (self, other) { one.agrees_with(other) } else { self == other }
+    fn satisfies(&self, other: &Self) -> bool {
+        if let (Self::Set(one), Self::Set(other)) = (self, other) { satisfies(one, other) } else { self == other }
     }
 
     fn apply(&self, settings: &mut FieldSettings) {
@@ -131,14 +132,33 @@ impl MergedFields {
     }
 
     pub(super) fn read_change(&mut self, dot: Dot, latest: FieldChange, siblings: &[Sibling]) {
-        for sibling in siblings.iter().filter(|sibling| sibling.dot != dot) {
-            if let Ok(SystemRecord::FieldChange(lost)) = SystemRecord::decode(&sibling.value)
-                && !lost.agrees_with(&latest)
+        let decoded = |sibling: &Sibling| match SystemRecord::decode(&sibling.value) {
+            Ok(SystemRecord::FieldChange(change)) => Some((sibling.dot, change)),
+            _ => None,
+        };
+        let all: Vec<_> = siblings.iter().filter_map(decoded).collect();
+        let wider = all.iter().find(|(_, one)| one.satisfies(&latest) && !latest.satisfies(one));
+        let (dot, kept) = wider.cloned().unwrap_or((dot, latest));
+        for (dot, lost) in all.into_iter().filter(|(_, one)| !kept.satisfies(one)) {
+            self.lost.push(LostChange { dot, lost, kept: kept.clone() });
+        }
+        self.changes.push((dot, kept));
+    }
+
+    /// Reports the forms that have no effect, because another node has made their object whole.
+    fn report_disabled(&mut self) {
+        let forms = self.changes.iter().filter_map(|(dot, change)| match change {
+            FieldChange::Set(one) if one.aspect() == Aspect::Form => Some((*dot, one)),
+            _ => None,
+        });
+        for (dot, inner) in forms.clone() {
+            if let Some((_, outer)) =
+                forms.clone().find(|(by, outer)| by.origin != dot.origin && disables(outer, inner))
             {
-                self.lost.push(LostChange { dot: sibling.dot, lost, kept: latest.clone() });
+                let [lost, kept] = [inner, outer].map(|one| FieldChange::Set(one.clone()));
+                self.lost.push(LostChange { dot, lost, kept });
             }
         }
-        self.changes.push((dot, latest));
     }
 
     /// Applies the changes to the lists, after all records are read. `version` is the write set of the latest list.
@@ -149,6 +169,7 @@ impl MergedFields {
         for list in self.other_lists.iter_mut().map(|(_, list)| list).chain([&mut self.settings]) {
             self.changes.iter().for_each(|(_, change)| change.apply(list));
         }
+        self.report_disabled();
         let kept = self.settings.effective();
         self.other_lists.retain(|(_, list)| {
             let list = list.effective();
@@ -163,4 +184,22 @@ impl MergedFields {
             self.settings.remove(&pattern, Aspect::Type);
         }
     }
+}
+
+/// An old program still starts after an operator has allowed fractions for a new one.
+pub(crate) fn satisfies(own: &FieldSetting, wanted: &FieldSetting) -> bool {
+    let is_widened =
+        own.setting == Setting::Type(ValueType::Number) && wanted.setting == Setting::Type(ValueType::Integer);
+    own.agrees_with(wanted) || is_widened
+}
+
+/// Whether `outer` makes one value of what contains the fields of `inner`, so that `inner` cannot work.
+pub(crate) fn disables(outer: &FieldSetting, inner: &FieldSetting) -> bool {
+    let is_excluded = match (&outer.setting, &inner.setting) {
+        (Setting::Type(_), _) => inner.aspect() != Aspect::Rule,
+        (Setting::Form(Form::Whole), Setting::Form(form)) => *form != Form::Whole,
+        _ => false,
+    };
+    is_excluded
+        && format!("{}/*/**", outer.pattern).parse().is_ok_and(|below: PathPattern| below.covers(&inner.pattern))
 }

@@ -4,7 +4,7 @@
 //! Each is one record under a key that names it, and is read as `lww`. A member's record combines what the member wrote
 //! with what others wrote. [`Catalog`] is the parsed form of all records.
 
-mod field_changes;
+pub(crate) mod field_changes;
 mod fields;
 mod keyspace;
 mod load;

@@ -131,8 +131,10 @@ fn of_command(command: &Command) -> Option<Action> {
         Command::Ensure { keyspace, wanted } => {
             action!(
                 "schema-ensure",
-                "{keyspace:?}{}",
-                each(wanted.fields.all(), |one, f| write!(f, " {:?}", one.to_string()))
+                "{keyspace:?}{} requiring {:?} indexes {:?}",
+                each(wanted.fields.all(), |one, f| write!(f, " {:?}", one.to_string())),
+                wanted.model.required,
+                wanted.indexes
             )
         }
         Command::ClaimInvitation { invitation, .. } => action!("invitation-claim", "{invitation:?}"),
