@@ -59,3 +59,17 @@ async fn siblings_are_followed_and_merged_by_the_rules_of_their_type() {
     assert_eq!(plain(1).get("a").await.unwrap(), expected);
     assert!(!live.next().await.unwrap().get("a").unwrap().is_conflict());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resolution_keeps_the_unknown_fields_of_every_sibling() {
+    let cluster = start(2).await;
+    let plain = |site| cluster.client(site).registers::<Value>("mv");
+    cluster.cut(2).await.unwrap();
+    plain(1).put("a", &json!({"items": [1], "tip": "0", "coupon": 1})).await.unwrap();
+    plain(2).put("a", &json!({"items": [2], "tip": "0", "gift": 2})).await.unwrap();
+    cluster.heal(2).await.unwrap();
+    let carts = cluster.client(1).registers::<Cart>("mv");
+    let read = carts.siblings("a").await.unwrap().unwrap();
+    carts.resolve(&read, &Cart { items: [3].into(), tip: "1".to_owned() }).await.unwrap();
+    assert_eq!(plain(1).get("a").await.unwrap(), Some(json!({"items": [3], "tip": "1", "coupon": 1, "gift": 2})));
+}

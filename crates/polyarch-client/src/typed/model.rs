@@ -43,6 +43,40 @@ impl Model {
         object.keys().find(is_alias).cloned()
     }
 
+    /// The stored form of each element of `read`, which the type may have renamed and sorted. `stored` is an array in
+    /// `document`.
+    pub(super) fn originals<'a>(self, document: &Value, stored: &'a [Value], read: &[Value]) -> Option<Vec<&'a Value>> {
+        let is_it = |one: &Value| one.as_array().is_some_and(|items| std::ptr::eq(&items[..], stored));
+        let (pointer, _) = values_in(String::new(), document).find(|(_, one)| is_it(one))?;
+        let mut probe = document.clone();
+        let mut by_form: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
+        for item in stored.iter().rev() {
+            *probe.pointer_mut(&pointer)? = vec![item.clone()].into();
+            let form = (self.round_trip)(probe.clone()).ok()?.pointer(&pointer)?[0].to_string();
+            by_form.entry(form).or_default().push(item);
+        }
+        read.iter().map(|item| by_form.get_mut(&item.to_string())?.pop()).collect()
+    }
+
+    /// `base` with the members of a concurrent value that neither it nor the type has.
+    pub(super) fn with_unknown_members(self, base: Value, other: &Value) -> Value {
+        fn add(base: &mut Value, other: &Value, read: &Value) {
+            let (Value::Object(base), Value::Object(other)) = (base, other) else { return };
+            for (name, one) in other {
+                match (base.get_mut(name), read.get(name)) {
+                    (Some(base), Some(read)) => add(base, one, read),
+                    (None, None) => drop(base.insert(name.clone(), one.clone())),
+                    _ => {}
+                }
+            }
+        }
+        let Ok(read) = (self.round_trip)(other.clone()) else { return base };
+        let mut result = base.clone();
+        add(&mut result, other, &read);
+        // The alias of a field that `base` has only looks unknown.
+        if (self.round_trip)(result.clone()).is_ok() { result } else { base }
+    }
+
     /// `after` with the sums that the type omits because they have reached 0. Their removal would reset them instead.
     pub(super) fn with_zeros(self, declared: &Declarations, before: &Value, after: &Value) -> Value {
         let mut places = Vec::new();

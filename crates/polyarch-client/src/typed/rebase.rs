@@ -129,7 +129,17 @@ impl Rebase<'_> {
     /// Pairs elements by their ids, or else by their equal JSON.
     fn array(&mut self, path: &str, stored: &[Value], before: &[Value], after: &[Value]) -> Result<Value, String> {
         let form = self.form_of(path, [stored, before, after]);
-        let Some(originals) = originals(&form, stored, before) else {
+        // With several substitutes, the positions do not show which word each one stands for.
+        let is_ambiguous = form == ArrayForm::Set
+            && stored.len() == before.len()
+            && unknown_words(&before.into(), &stored.into()).len() > 1
+            && unknown_words(&stored.into(), &before.into()).len() > 1;
+        let originals = if is_ambiguous {
+            self.model.originals(self.document, stored, before)
+        } else {
+            originals(&form, stored, before)
+        };
+        let Some(originals) = originals else {
             if after.is_empty() {
                 return Ok(Value::Array(Vec::new()));
             }
@@ -371,6 +381,22 @@ mod tests {
         for (stored, after) in cases {
             assert!(without_notes(&stored, &after).is_err_and(|path| path.starts_with("/a")), "{stored}");
         }
+    }
+
+    #[test]
+    fn a_sorted_set_of_renamed_variants_loses_only_the_removed_one() {
+        #[derive(PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+        enum Tag {
+            #[serde(alias = "a_old")]
+            A,
+            #[serde(alias = "b_old")]
+            B,
+        }
+        let [stored, before, after] = [json!(["b_old", "a_old"]), json!(["A", "B"]), json!(["B"])];
+        assert_eq!(
+            rebase(Model::of::<BTreeSet<Tag>>(), &Declarations::NONE, &stored, &before, &after),
+            Ok(json!(["b_old"]))
+        );
     }
 
     #[test]

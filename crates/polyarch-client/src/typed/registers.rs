@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use polyarch_crdt::document::Declarations;
+use polyarch_crdt::merge::Candidate;
 use polyarch_model::client::{StateRequest, Supersede, Written};
 use polyarch_model::commit::Check;
 use serde::Serialize;
@@ -169,7 +170,8 @@ impl<T: Serialize + DeserializeOwned> Registers<T> {
     /// # Errors
     /// As [`Documents::put`].
     pub async fn resolve(&self, read: &Siblings<T>, value: &T) -> Result<Written, Error> {
-        let json = self.rebased(&read.key, &read.latest_json(), value)?;
+        let json =
+            self.rebased(&read.key, &Self::with_unknown_members(read.latest_json(), read.candidates()), value)?;
         self.documents.keyspace.put_with(&read.key, json.to_string(), read.record.shown()).await
     }
 
@@ -187,7 +189,11 @@ impl<T: Serialize + DeserializeOwned> Registers<T> {
         let shown = read.as_ref().map_or(Supersede::Nothing, |read| read.record.shown());
         let has_one_value = read.as_ref().is_some_and(|read| !read.is_conflict());
         let (mut value, stored) = match read {
-            Some(read) => self.merge(read)?,
+            Some(read) => {
+                let all = read.candidates();
+                let (value, json) = self.merge(read)?;
+                (value, Self::with_unknown_members(json, all))
+            }
             None => (default()?, Value::Null),
         };
         let before = to_json(name, key, &value)?;
@@ -200,6 +206,12 @@ impl<T: Serialize + DeserializeOwned> Registers<T> {
             batch = batch.put_with(name, key, self.rebased(key, &stored, &value)?.to_string(), shown);
         }
         Ok((outcome, Some(batch)))
+    }
+
+    fn with_unknown_members(base: Value, mut siblings: Vec<Candidate>) -> Value {
+        siblings.retain(|one| one.value != base);
+        siblings.sort_by_key(|one| (one.hlc, one.dot));
+        siblings.iter().rfold(base, |base, one| Model::of::<T>().with_unknown_members(base, &one.value))
     }
 
     /// The JSON of a value, with the parts of `stored` that `T` does not have.
