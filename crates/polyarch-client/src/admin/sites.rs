@@ -41,14 +41,19 @@ impl Client {
 
     /// With a `claim`, it first reserves the invitation. Without one, it needs the role `admin`.
     #[doc(hidden)]
-    pub async fn invitation_secret(&self, invitation: String, claim: Option<[u8; 16]>) -> Result<[u8; 32], Error> {
+    pub async fn invitation_secret(
+        &self,
+        invitation: String,
+        placement: Option<String>,
+        claim: Option<[u8; 16]>,
+    ) -> Result<[u8; 32], Error> {
         let session = self.in_session();
         if let Some(claim) = claim {
             session.administer(Command::ClaimInvitation { invitation: invitation.clone(), claim }, written).await?;
         }
         let secret =
             |response| if let SiteResponse::Secret(secret) = of_sites(response)? { Some(secret) } else { None };
-        session.read(RequestV3::Sites(SiteRequest::Secret { invitation, claim }), secret).await
+        session.read(RequestV3::Sites(SiteRequest::Secret { invitation, claim, placement }), secret).await
     }
 
     pub(crate) fn relayed(&self, request: RequestV3) -> RequestV3 {

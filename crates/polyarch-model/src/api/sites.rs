@@ -32,6 +32,8 @@ pub enum SiteRequest {
         invitation: String,
         /// As in [`Command::ClaimInvitation`].
         claim: Option<[u8; 16]>,
+        /// The site's placement. The secret then follows from that placement's key, which no other site has.
+        placement: Option<String>,
     },
 }
 

@@ -67,7 +67,7 @@ impl InvitationName {
         catalog.schema().revoked().keys().any(|key| start_of(key) == self.key)
     }
 
-    /// The secret that encrypts the invitation's keys. Every member derives it, so an invitation needs no record.
+    /// The secret that encrypts the invitation's keys. Every member of that catalog derives it, so an invitation needs no record.
     pub fn secret(&self, catalog: &Catalog) -> Option<[u8; 32]> {
         let key = blake3::derive_key("polyarch invitation 2", &catalog.cluster_keys().sealing()?.secret);
         Some(blake3::keyed_hash(&key, self.to_string().as_bytes()).into())

@@ -1,7 +1,7 @@
 //! Invitations: all that a new member needs, as one line of text.
 //!
 //! The member's keys are encrypted, and the cluster gives the secret only to the first machine that asks. That machine
-//! logs in with a short-lived client certificate, so an invitation that was used or has expired has nothing of value.
+//! logs in with a short-lived client certificate, so an invitation that was used or has expired admits nobody.
 
 use std::fmt;
 use std::str::FromStr;
@@ -44,6 +44,8 @@ pub(super) struct Contents {
 pub(super) struct Sealed {
     /// The node's display name.
     pub(super) name: Option<String>,
+    /// The placement whose holders know the secret. Without one, all members do.
+    pub(super) placement: Option<String>,
     pub(super) authority_sha256: String,
     /// The hash of the member's public key.
     pub(super) key_sha256: String,
@@ -75,22 +77,30 @@ impl Invitation {
         let Contents { peers, ca, cert, key, sealed, .. } = &self.0;
         let Some(sealed) = sealed else { return Ok(Keys { node: [cert.clone(), key.clone()], gateway: None }) };
         let credentials = Credentials::from_pem(ca, cert, key).map_err(|error| match error {
-            CredentialsError::Expired { .. } => setup_error("the invitation has expired; ask for a new one"),
+            CredentialsError::Expired { .. } => {
+                setup_error("the invitation has expired by this machine's clock; ask for a new one")
+            }
             error => error.into(),
         })?;
         let name = credentials.identity().client_name().map(ToString::to_string).unwrap_or_default();
         let client = Client::connect_with(peers.iter().filter_map(|peer| peer.parse().ok()), credentials)
             .map_err(setup_error)?;
-        let secret = client.invitation_secret(name, Some(claim)).await.map_err(|error| match error.refusal() {
-            Some(refusal) if refusal.retry_advice() == polyarch_client::RetryAdvice::Never => setup_error(error),
-            _ => StartError::NoMemberAnswers { tried: error.to_string() },
-        })?;
+        let secret =
+            client.invitation_secret(name, sealed.placement.clone(), Some(claim)).await.map_err(|error| match error
+                .refusal()
+            {
+                Some(polyarch_client::Refusal::UpgradeNotFinished { .. }) => {
+                    StartError::NoMemberAnswers { tried: error.to_string() }
+                }
+                Some(refusal) if refusal.retry_advice() == polyarch_client::RetryAdvice::Never => setup_error(error),
+                _ => StartError::NoMemberAnswers { tried: error.to_string() },
+            })?;
         Keys::open(&sealed.keys, &secret).ok_or_else(|| setup_error("the invitation is damaged, or of another cluster"))
     }
 
     /// Checks that an existing node is the invited one. Another would start, and never replicate.
     pub(super) fn check(&self, config: &NodeConfig) -> Result<(), StartError> {
-        let found = Credentials::load_ignoring_dates(&config.ca, &config.cert, &config.key)?;
+        let found = Credentials::load_ignoring_dates(&config.ca, config.credential_files().certificate, &config.key)?;
         let authority = match &self.0.sealed {
             Some(sealed) => sealed.authority_sha256.clone(),
             None => Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?.authority_sha256().to_owned(),

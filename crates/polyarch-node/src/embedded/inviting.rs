@@ -25,6 +25,7 @@ pub struct InvitationDraft {
     /// The name for which a member derives the secret.
     pub name: InvitationName,
     pub site: Option<String>,
+    pub placement: Option<String>,
     pub peers: Vec<String>,
     directory: PathBuf,
     credentials: Credentials,
@@ -59,7 +60,15 @@ impl InvitationDraft {
         let server_id = credentials.identity().server_id().unwrap_or_default();
         let name = InvitationName::new(server_id, replaces, &credentials.key_fingerprint().0, crate::random_u64());
         let keys = Keys { node: read_pair(node)?, gateway: gateway.map(read_pair).transpose()? };
-        Ok(Self { name, site: None, peers: Vec::new(), directory: directory.to_owned(), credentials, keys })
+        Ok(Self {
+            name,
+            site: None,
+            placement: None,
+            peers: Vec::new(),
+            directory: directory.to_owned(),
+            credentials,
+            keys,
+        })
     }
 
     /// `options` gives the invitation its period of validity.
@@ -74,6 +83,7 @@ impl InvitationDraft {
         self.peers.truncate(PEERS_MAX);
         let sealed = Sealed {
             name: self.site,
+            placement: self.placement,
             authority_sha256: self.credentials.authority_sha256().to_owned(),
             key_sha256: self.credentials.key_fingerprint().to_string(),
             keys: self.keys.seal(secret),

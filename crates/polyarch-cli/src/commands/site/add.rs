@@ -74,6 +74,9 @@ impl Add {
         let (_, status) = connection.member_status().await?;
         let server_id = if self.replace { self.replaced_id(&status)? } else { self.new_id(&status, &out)? };
         let peers = self.peers(client, &status, server_id).await?;
+        if !matches!(status.topology, Topology::Star { .. }) {
+            note("only the hubs of a star keep the sites' reports; see `polyarch topology set star --hubs`");
+        }
         note_early_end(dir, None);
         let invitation = self.invite(client, server_id, peers).await?;
         let id_file = self.site.id_file();
@@ -134,7 +137,9 @@ impl Add {
         let mut patterns: Vec<PlacementPattern> = Vec::new();
         let mut hosts = self.hosts.clone();
         for placement in (!self.no_placement && !self.replace).then_some(name).into_iter().chain(&self.also) {
-            client.create_placement(placement).await?;
+            if !client.create_placement(placement).await? {
+                note(&format!("the placement `{placement}` exists, and the site gets its data"));
+            }
             patterns.push(placement.as_str().parse().expect("a name is a pattern"));
         }
         if self.replace {
@@ -156,7 +161,8 @@ impl Add {
         }
         draft.site = Some(name.to_string());
         draft.peers = peers;
-        let secret = client.invitation_secret(draft.name.to_string(), None).await?;
+        draft.placement = patterns.iter().any(|pattern| pattern.matches(name)).then(|| name.to_string());
+        let secret = client.invitation_secret(draft.name.to_string(), draft.placement.clone(), None).await?;
         Ok(draft.seal(&secret, &CertificateOptions { validity_days: Some(self.days), ..options })?)
     }
 

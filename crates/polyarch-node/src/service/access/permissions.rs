@@ -117,7 +117,7 @@ impl Permissions {
                 matches!(&**command, Command::ClaimInvitation { invitation, .. } if *invitation == self.client.name)
             }
             Request::Read(Read::Report(Report::Sites(request))) => {
-                matches!(&**request, SiteRequest::Secret { invitation, claim: Some(_) } if *invitation == self.client.name)
+                matches!(&**request, SiteRequest::Secret { invitation, claim: Some(_), .. } if *invitation == self.client.name)
             }
             _ => false,
         }

@@ -61,13 +61,16 @@ impl Service {
                 SiteResponse::List(self.site_views())
             }
             SiteRequest::Own => SiteResponse::Own(self.own_report().await),
-            SiteRequest::Secret { invitation, claim } => {
+            SiteRequest::Secret { invitation, claim, placement } => {
                 let catalog = self.view.published().catalog;
                 let name = InvitationName::parse(&invitation).ok_or_else(unsupported)?;
                 if claim.is_some() && catalog.enrolment().claims.get(&name) != claim.as_ref() {
                     return Err(Refusal::Unauthenticated);
                 }
-                SiteResponse::Secret(name.secret(&catalog).ok_or(Refusal::NotJoined)?)
+                let mut scopes = self.placements.open().into_iter().chain([self.scope.clone()]);
+                let scope = scopes.find(|scope| scope.placement.as_ref().map(ToString::to_string) == placement);
+                let secret = scope.and_then(|scope| name.secret(&scope.catalog.borrow()));
+                SiteResponse::Secret(secret.ok_or(Refusal::NotJoined)?)
             }
             _ => return Err(unsupported()),
         };
