@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Request;
 use crate::api::admin::Command;
+use crate::api::codecs::NodeCodec;
 use crate::api::v3::RequestV3;
 use crate::codec;
 
@@ -91,6 +92,17 @@ pub struct SiteReport {
     /// The names of its active alarms.
     #[serde(deserialize_with = "codec::changes")]
     pub alarms: Vec<String>,
+}
+
+impl SiteRequest {
+    /// The member and the command, if the request relays one.
+    pub fn relayed_command(&self) -> Option<(u32, Command)> {
+        let Self::Relay { to, frame } = self else { return None };
+        match NodeCodec::new(6, true, 0).decode(frame).ok()?.request {
+            RequestV3::Frozen(Request::Administer { command, .. }) => Some((*to, command)),
+            _ => None,
+        }
+    }
 }
 
 impl RequestV3 {

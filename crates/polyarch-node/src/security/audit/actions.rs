@@ -15,7 +15,7 @@ use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_protocol::users::{Grant, Role, UserChange};
 
 use super::Category;
-use crate::request::{Admin, Request, Write};
+use crate::request::{Admin, Read, Report, Request, Write};
 
 /// A longer description is truncated.
 const DETAIL_BYTES_MAX: usize = 1_000;
@@ -39,6 +39,10 @@ impl Action {
     #[inline]
     pub(crate) fn of(request: &Request) -> Option<Self> {
         match request {
+            Request::Read(Read::Report(Report::Sites(request))) => {
+                let (member, command) = request.relayed_command()?;
+                of_command(&command).map(|action| action!(action.name, "member {member} {}", action.detail))
+            }
             Request::Read(_) | Request::Write(Write::Review(_) | Write::NextIds(_)) => None,
             Request::Write(Write::Batch(batch)) => batch.audit_note.as_ref().map(|note| action!("write", "{note:?}")),
             Request::Redis(commands) => of_commands(commands),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::SessionToken;
+use polyarch_protocol::Topology;
 use polyarch_protocol::call::CallBody;
 use polyarch_protocol::client::{
     ClientCodec, ClientRequest, ClientResponse, NodeCodec, Refusal, RequestV3, ResponseV3, Verb,
@@ -79,6 +80,14 @@ impl Service {
 
     async fn answer(self: &Arc<Self>, member: u32, frame: &[u8]) -> Result<ResponseV3, Refusal> {
         let request = relayable(frame)?;
+        if let Topology::Star { hubs } = self.view.published().catalog.topology()
+            && !hubs.is_empty()
+            && !hubs.contains(&member)
+        {
+            return Err(Refusal::Placement(
+                "in a star, only a hub can ask for the reports of other members".to_owned(),
+            ));
+        }
         let connection = self.connect_as(&format!("node:{member}"), request.class().verb);
         connection.call_v3_after(request, SessionToken::default().to_bytes().into(), TIMEOUT).await
     }
