@@ -75,6 +75,7 @@ impl NodeSettings {
         settings.may_leave_sled &= self.placement_storage.state_backend.is_none();
         let config = &mut settings.config;
         config.data_dir = self.config.data_dir.join(PLACEMENTS_DIRECTORY).join(placement.as_str());
+        config.cert = self.config.credential_files().certificate;
         config.peers.clear();
         config.storage = self.placement_storage.over(&self.config.storage);
         if self.placement_storage.state_backend.is_none()

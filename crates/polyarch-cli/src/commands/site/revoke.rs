@@ -1,8 +1,9 @@
 //! `polyarch site revoke`: lock out a stolen machine, or an invitation.
 
 use clap::Args;
-use polyarch_client::{Session, UserChange};
+use polyarch_client::{Revocation, Session, UserChange};
 use polyarch_transport::certs::CertificateFiles;
+use polyarch_transport::describe_all;
 
 use super::SiteArguments;
 use crate::commands::certs::{check_authority, revoke};
@@ -38,7 +39,14 @@ impl Revoke {
         let server_id = self.site.known_id()?;
         let file = CertificateFiles::of(dir, &self.site.identity(server_id)?).certificate;
         let root = connection.client.session();
-        root.revoke(revoke::of_file(&file, root.cluster())?).await?;
+        let revocation = revoke::of_file(&file, root.cluster())?;
+        root.revoke(revocation.clone()).await?;
+        // This keeps `certs renew` from extending the gateway's certificate.
+        let gateway =
+            CertificateFiles::of_gateway(dir, Some(&name.as_str().parse().map_err(Failure::usage)?)).certificate;
+        if gateway.exists() {
+            root.revoke(Revocation { key_sha256: describe_all(gateway)?[0].key.0, ..revocation }).await?;
+        }
         self.end_logins(&root).await?;
         let mut sessions = vec![root];
         for view in connection.placements().await? {
