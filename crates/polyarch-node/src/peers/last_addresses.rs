@@ -24,9 +24,9 @@ pub(crate) struct LastAddresses {
 }
 
 impl LastAddresses {
-    /// Returns `None` if this node advertises no name. The others then find it, whatever their own addresses are.
+    /// Returns `None` if this node advertises only IP addresses. The others then find it, whatever their own addresses are.
     pub(crate) fn open(data_dir: &Path, advertised: &[String]) -> Option<Arc<Self>> {
-        if advertised.iter().all(|address| address.parse::<SocketAddr>().is_ok()) {
+        if !advertised.is_empty() && advertised.iter().all(|address| address.parse::<SocketAddr>().is_ok()) {
             return None;
         }
         let path = data_dir.join(FILE);
