@@ -262,7 +262,7 @@ impl Failure {
         failure.hint(hint)
     }
 
-    fn new(status: Status, message: impl Display) -> Self {
+    pub(crate) fn new(status: Status, message: impl Display) -> Self {
         Self::Reported { status, message: one_line(&message.to_string()), hint: None, object: None, refusal: None }
     }
 }

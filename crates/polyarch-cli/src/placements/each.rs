@@ -12,7 +12,7 @@ use tokio::process::Command;
 
 use super::{Absences, for_each, selected};
 use crate::connection::ConnectionArguments;
-use crate::failure::Failure;
+use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, counted, note, printable_line, read_bounded, unreadable, warn};
 use crate::times;
@@ -39,14 +39,20 @@ pub(crate) fn run(
         let mut signals = StopSignals::listen()?.and_hang_up()?;
         let mut absences = Absences::default();
         let mut failed = Vec::new();
+        let mut pending = 0;
         let work = async |name: &PlacementName| {
             let client = connection.client.placement(name);
-            tokio::join!(run_in(name, args, &start, &input), Absences::of(&client))
+            let away = Absences::of(&client).await;
+(run_in(name, args, &start, &input).await, away)
         };
         let all = for_each(&names, work, |name, (result, away)| {
             let result = result.map_err(|error| Failure::system("run the command", &error))?;
             absences.add(name, away.unwrap_or_default());
-            failed.extend((!result.status.success()).then(|| name.to_string()));
+            if result.status.code() == Some(Status::Unreplicated as i32) {
+                pending += 1;
+            } else if !result.status.success() {
+                failed.push(name.to_string());
+            }
             print(name, &result, json)
         });
         tokio::select! {
@@ -60,6 +66,10 @@ pub(crate) fn run(
             return Err(Failure::incomplete(format_args!("the command did not complete in {} of {total}", failed.len()))
                 .hint(format_args!("their errors are above; `--placement {}` selects them", failed.join(","))));
         }
+        if pending > 0 {
+            let message = format!("done in {total}; in {pending} of them, a holder gets the change with its next link");
+            return Err(Failure::new(Status::Unreplicated, message));
+        }
         note(&format!("done in {total}"));
         Ok(())
     })
@@ -70,6 +80,7 @@ impl Input {
         match self {
             Self::Nothing => Ok(Vec::new()),
             Self::Password => {
+                warn("one password opens all these placements; `user token` gives each a secret of its own");
                 // Without a handler, Ctrl-C would leave the terminal's echo off.
                 let mut signals = StopSignals::listen()?;
                 tokio::select! {

@@ -3,6 +3,7 @@
 pub(crate) mod each;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -16,6 +17,7 @@ use crate::fan_out::should_run;
 use crate::terminal::counted;
 
 const CONCURRENT_MAX: usize = 16;
+const BACKLOG_WAIT: Duration = Duration::from_secs(3);
 
 /// The placements that match. Each pattern must match one.
 pub(crate) async fn selected(
@@ -52,7 +54,7 @@ pub(crate) async fn for_each<T>(
     Ok(())
 }
 
-/// The holders that the responding nodes do not reach, each with its name and its placements.
+/// The holders that the responding nodes do not reach or lag behind, each with its name and its placements.
 #[derive(Default)]
 pub(crate) struct Absences(BTreeMap<u32, (String, Vec<PlacementName>)>);
 
@@ -60,7 +62,15 @@ impl Absences {
     /// Those of the client's placement.
     pub(crate) async fn of(client: &Client) -> Result<Vec<PeerView>, Error> {
         let mut peers = client.status().await?.peers;
-        peers.retain(|peer| should_run(peer) && !peer.reachable);
+        // A holder that has just returned is still sending its writes.
+        let is_late = |peer: &PeerView| peer.reachable && peer.behind > 0;
+        if peers.iter().any(is_late) {
+            if client.with_timeout(BACKLOG_WAIT).synchronize().await.is_ok() {
+                return Ok(Vec::new());
+            }
+            peers = client.status().await?.peers;
+        }
+        peers.retain(|peer| should_run(peer) && (!peer.reachable || is_late(peer)));
         Ok(peers)
     }
 
@@ -75,11 +85,7 @@ impl Absences {
         let sites = if self.0.is_empty() { Vec::new() } else { client.root().known_sites().await.unwrap_or_default() };
         let mut lines = Vec::new();
         for (server_id, (name, placements)) in self.0 {
-            let mut site = sites
-                .iter()
-                .find(|site| site.server_id == server_id && !site.is_reachable)
-                .cloned()
-                .unwrap_or_default();
+            let mut site = sites.iter().find(|site| site.server_id == server_id).cloned().unwrap_or_default();
             site.server_id = server_id;
             site.name = name;
             let place = if let [only] = &placements[..] {

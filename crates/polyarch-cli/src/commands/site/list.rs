@@ -76,9 +76,12 @@ fn row(site: &SiteView) -> [String; 9] {
     cells.map(|cell| printable_line(cell.as_deref().unwrap_or("?")))
 }
 
-/// The sentence for a member that is not reachable.
+/// The sentence for a member whose writes can be missing.
 pub(crate) fn absence(site: &SiteView) -> String {
-    let state =
-        site.last_contact_ms.map_or_else(|| "is away".to_owned(), |ms| format!("has been away since {}", moment(ms)));
+    let state = match site.last_contact_ms {
+        _ if site.is_reachable => "has not caught up".to_owned(),
+        Some(time_ms) => format!("has been away since {}", moment(time_ms)),
+        None => "is away".to_owned(),
+    };
     format!("{} (member {}) {state}", printable_line(&site.name), site.server_id)
 }

@@ -168,6 +168,10 @@ impl Action {
                     && permissions.clone().grants().iter().all(|grant| user.grants.contains(grant))
             }),
             Self::Remove { name } => user(name).is_none(),
+            Self::Token { name, label, revoke: None } => {
+                let label = label.as_deref().unwrap_or_default();
+                user(name).is_some_and(|user| user.tokens.iter().any(|token| token.label == label))
+            }
             Self::Revoke { name, permissions } => user(name).is_some_and(|user| {
                 (permissions.role.is_none() || user.role != permissions.role)
                     && !permissions.clone().grants().iter().any(|grant| user.grants.contains(grant))

@@ -99,6 +99,9 @@ struct Planned {
     omissions: Vec<String>,
 }
 
+/// In one of several placements, this is no failure.
+const NO_MATCH: &str = "no write of data matches";
+
 impl Undo {
     /// Checks the options of a run in several placements.
     pub(crate) fn check_several(&self) -> Result<(), Failure> {
@@ -110,13 +113,21 @@ impl Undo {
             return Err(Failure::usage("an undo in several placements does not ask; nothing was changed")
                 .hint("check it with --dry-run, and then pass --yes"));
         }
+        if !self.dry_run {
+            note(&format!("if the undo stops early: {}", arguments::repetition(&selection)));
+        }
         Ok(())
     }
 
     pub(crate) fn run(mut self, mut connection: ConnectionArguments) -> Result<(), Failure> {
-        if let Some((directory, placement)) = self.old_values.as_mut().zip(connection.part.as_ref()) {
-            std::fs::create_dir_all(&directory).map_err(|error| Failure::file(directory, &error))?;
-            directory.push(placement.as_str());
+        let is_part = connection.part.is_some();
+        if let Some(placement) = &connection.part {
+            if let Some(directory) = &mut self.old_values {
+                std::fs::create_dir_all(&directory).map_err(|error| Failure::file(directory, &error))?;
+                directory.push(placement.as_str());
+            } else {
+                self.old_values = Some(format!("undo-{}-{placement}", now_ms() / 1_000).into());
+            }
         }
         let selection = self.selection.parse()?;
         // Each round ends when every member has its writes.
@@ -127,7 +138,13 @@ impl Undo {
             let unchanged =
                 |signal: StopSignal| Failure::stopped(signal, format_args!("nothing was changed: {}", signal.name()));
             let mut planned = tokio::select! {
-                planned = self.plan(connection, selection, chain) => planned?,
+                planned = self.plan(connection, selection, chain) => match planned {
+                    Err(failure) if is_part && failure.mentions(NO_MATCH) => {
+                        note(&failure.into_message());
+                        return Ok(());
+                    }
+                    planned => planned?,
+                },
                 signal = signals.next() => return Err(unchanged(signal)),
             };
             let repetition = arguments::repetition(&planned.replay.selection);
@@ -199,10 +216,7 @@ impl Undo {
         }
         omissions.iter().for_each(|omission| note(omission));
         note(&survey.summary().ok_or_else(|| {
-            Failure::not_found(format_args!(
-                "no write of data matches {}; nothing was changed",
-                description(&replay.selection)
-            ))
+            Failure::not_found(format_args!("{NO_MATCH} {}; nothing was changed", description(&replay.selection)))
         })?);
         report::print_plan(&outcomes, &mut replay);
         Ok(Planned { history, replay, outcomes, server_id: status.server_id, is_member_missing, omissions })
