@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use clap::Args;
-use polyarch_client::{Client, Error, HolderView, PlacementName};
+use polyarch_client::{Client, Error, HolderView, PlacementName, Refusal};
 
 use crate::failure::Failure;
 use crate::terminal::note;
@@ -49,6 +49,17 @@ impl Coverage {
                 Ok(None)
             }
             Err(failure) => Err(failure),
+        }
+    }
+
+    /// The result of one member's part of a command. A member that has just lost its link is left out.
+    pub(crate) fn keep_member<T>(&mut self, part: Result<T, impl Into<Failure>>) -> Result<Option<T>, Failure> {
+        match part.map_err(Into::<Failure>::into) {
+            Err(failure) if matches!(failure.refusal(), Some(Refusal::MembersMissing { .. })) => {
+                self.left_out.push(failure.into_message());
+                Ok(None)
+            }
+            part => part.map(Some),
         }
     }
 

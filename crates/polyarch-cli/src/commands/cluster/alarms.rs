@@ -79,10 +79,12 @@ impl Alarms {
                     return self.print(&FanOut::default(), &alarms);
                 }
             };
+            let mut coverage = Coverage::default();
             let mut alarms = found(&fan_out);
             let reports = join_bounded(fan_out.answered.values().map(|answered| answered.client.alarms())).await;
             for ((server_id, answered), reported) in fan_out.answered.iter().zip(reports) {
-                match reported? {
+                let Some(reported) = coverage.keep_member(reported)? else { continue };
+                match reported {
                     Some(reported) => alarms.extend(reported.into_iter().map(|alarm| (*server_id, alarm))),
                     None => note(&format!(
                         "node {server_id} runs version {}, which does not report alarms; use `polyarch status`",
@@ -93,7 +95,6 @@ impl Alarms {
             let selected = connection.client.placement_name();
             let mut alarms: Vec<Found> =
                 alarms.into_iter().map(|(server_id, alarm)| (server_id, selected.cloned(), alarm)).collect();
-            let mut coverage = Coverage::default();
             alarms.extend(of_placements(&fan_out, &mut coverage).await?);
             alarms.sort_by_key(|(server_id, _, alarm)| (!alarm.holds, *server_id));
             match self.print(&fan_out, &alarms) {
@@ -195,7 +196,7 @@ async fn during_slow_script(connection: &Connection) -> Vec<Found> {
 async fn of_placements(fan_out: &FanOut, coverage: &mut Coverage) -> Result<Vec<Found>, Failure> {
     let mut alarms = Vec::new();
     let mut statuses: BTreeMap<PlacementName, Vec<StatusView>> = BTreeMap::new();
-    let requests = open_placements(fan_out).await?.into_iter().map(async |(server_id, placement, client)| {
+    let requests = open_placements(fan_out, coverage).await?.into_iter().map(async |(server_id, placement, client)| {
         (server_id, placement, tokio::try_join!(client.status(), client.alarms()))
     });
     for (server_id, placement, result) in join_bounded(requests).await {

@@ -68,7 +68,7 @@ impl Events {
         for part in
             join_bounded(fan_out.answered.iter().map(|(id, answered)| self.of_node(*id, &answered.client))).await
         {
-            let (found, covered) = part?;
+            let Some((found, covered)) = coverage.keep_member(part)? else { continue };
             events.extend(found);
             coverage.merge(covered);
         }

@@ -1,9 +1,10 @@
 //! `polyarch placement`: create, list and erase placements.
 
 use clap::Subcommand;
-use polyarch_client::{Client, Error, PlacementName};
+use polyarch_client::{Client, PlacementName};
 
 use crate::connection::{Connection, ConnectionArguments};
+use crate::coverage::Coverage;
 use crate::failure::Failure;
 use crate::fan_out::{FanOut, join_bounded};
 use crate::json::placements::{CreatedObject, PlacementObject};
@@ -105,12 +106,15 @@ async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
 
 /// A client for each placement that is open on a node that responded, with the node's server id. There are none if the
 /// fan-out was for a placement.
-pub(crate) async fn open_placements(fan_out: &FanOut) -> Result<Vec<(u32, PlacementName, Client)>, Error> {
+pub(crate) async fn open_placements(
+    fan_out: &FanOut,
+    coverage: &mut Coverage,
+) -> Result<Vec<(u32, PlacementName, Client)>, Failure> {
     let mut clients = Vec::new();
     let nodes = fan_out.answered.iter().filter(|(_, node)| node.client.placement_name().is_none());
     let lists = join_bounded(nodes.clone().map(|(_, node)| node.client.placements())).await;
     for ((server_id, node), views) in nodes.zip(lists) {
-        let open = views?.into_iter().filter(|view| view.is_open);
+        let open = coverage.keep_member(views)?.into_iter().flatten().filter(|view| view.is_open);
         for placement in open.filter_map(|view| view.name.parse().ok()) {
             let client = node.client.placement(&placement);
             clients.push((*server_id, placement, client));

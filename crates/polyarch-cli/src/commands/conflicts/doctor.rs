@@ -70,7 +70,7 @@ impl Doctor {
             let mut warnings: BTreeSet<String> = BTreeSet::new();
             let mut coverage = Coverage::default();
             for findings in join_bounded(fan_out.answered.values().map(Findings::of)).await {
-                let findings = findings?;
+                let Some(findings) = coverage.keep_member(findings)? else { continue };
                 rates.extend(findings.rates);
                 missing_indexes.merge(findings.missing_indexes);
                 warnings.extend(findings.warnings);
