@@ -11,10 +11,11 @@ const LIMIT_MIN: usize = 256;
 const RESERVED: usize = LIMIT_MIN - 32;
 /// The most connections to the metrics port.
 const METRICS_MAX: usize = 256;
-/// What the store of each placement may use.
-const PER_PLACEMENT: usize = 192;
+/// What the store of each placement may use, by its backend.
+pub(crate) const PLACEMENT_IN_SLED: usize = 192;
+pub(crate) const PLACEMENT_IN_FJALL: usize = 72;
 /// The table files that fjall keeps open for a placement, which has two state stores during a snapshot merge.
-pub(crate) const PLACEMENT_TABLES: usize = PER_PLACEMENT / 3;
+pub(crate) const PLACEMENT_TABLES: usize = PLACEMENT_IN_FJALL / 3;
 
 /// Raises the process's soft limit, and fails if it is still too low.
 pub(crate) fn ensure_enough() -> Result<(), StartError> {
@@ -24,10 +25,10 @@ pub(crate) fn ensure_enough() -> Result<(), StartError> {
     }
 }
 
-/// Like [`ensure_enough`], for a process with this many placements whose gateways may use `of_gateways` descriptors.
-pub(crate) fn ensure_for_placements(placements: usize, of_gateways: usize) -> Result<(), StartError> {
-    let limit = raise_descriptor_limit_by(placements * PER_PLACEMENT);
-    let needed = LIMIT_MIN + METRICS_MAX + placements * PER_PLACEMENT + of_gateways;
+/// Like [`ensure_enough`], for a process whose placements and gateways may use this many descriptors.
+pub(crate) fn ensure_for_placements(of_placements: usize, of_gateways: usize) -> Result<(), StartError> {
+    let limit = raise_descriptor_limit_by(of_placements);
+    let needed = LIMIT_MIN + METRICS_MAX + of_placements + of_gateways;
     if limit < needed { Err(StartError::Descriptors { limit, needed }) } else { Ok(()) }
 }
 
@@ -37,8 +38,8 @@ pub(crate) fn for_metrics() -> usize {
 }
 
 /// How many descriptors all gateways together may use: what the placements, the metrics port and fjall's quarter leave.
-pub(crate) fn for_gateways(placements: usize) -> usize {
+pub(crate) fn for_gateways(of_placements: usize) -> usize {
     let limit = descriptor_limit();
-    let left = limit.saturating_sub(placements * PER_PLACEMENT);
+    let left = limit.saturating_sub(of_placements);
     left.saturating_sub(RESERVED + left / 4 + for_metrics())
 }

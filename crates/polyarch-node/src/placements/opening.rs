@@ -8,6 +8,7 @@ use polyarch_store::OpenError;
 use polyarch_transport::PlacementName;
 use tracing::info;
 
+use crate::config::StateBackend;
 use crate::error::StartError;
 use crate::host::descriptors;
 use crate::instance::data::Data;
@@ -50,14 +51,14 @@ impl Opening {
         if self.others >= PLACEMENTS_MAX {
             return Err(StartError::Placement { problem: format!("a node holds at most {PLACEMENTS_MAX} placements") });
         }
-        let of_gateways = self.process.placements.gateway_descriptors.load(Ordering::Relaxed);
-        descriptors::ensure_for_placements(self.others + 1, of_gateways)?;
-        match self.beginning {
-            Some(beginning) => {
-                begin(&self.process.settings.for_placement(&self.placement).config, self.cluster_id, beginning)
-            }
-            None => Ok(()),
-        }
+        let config = self.process.settings.for_placement(&self.placement).config;
+        let is_fjall = config.storage.state_backend == StateBackend::Fjall;
+        let own = if is_fjall { descriptors::PLACEMENT_IN_FJALL } else { descriptors::PLACEMENT_IN_SLED };
+        let registry = &self.process.placements;
+        registry.store_descriptors.write().insert(self.placement.clone(), own);
+        let of_gateways = registry.gateway_descriptors.load(Ordering::Relaxed);
+        descriptors::ensure_for_placements(registry.descriptors() + own, of_gateways)?;
+        self.beginning.map_or(Ok(()), |beginning| begin(&config, self.cluster_id, beginning))
     }
 
     fn start(self) -> Result<Instance, StartError> {

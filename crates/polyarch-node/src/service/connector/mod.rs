@@ -392,7 +392,7 @@ impl Connector {
     pub fn descriptors_max(&self) -> usize {
         let configs = Gateway::ALL.iter().map(|gateway| gateway.config(self.settings()));
         let enabled: Vec<_> = configs.filter(|config| config.listen.is_some()).collect();
-        let share = descriptors::for_gateways(self.shared.placements.open().len()) / enabled.len().max(1);
+        let share = descriptors::for_gateways(self.shared.placements.descriptors()) / enabled.len().max(1);
         // A listener also keeps an eighth as many connections open that it is rejecting.
         let used = enabled.iter().map(|config| share.min(config.connections_max + config.connections_max / 8)).sum();
         self.shared.placements.gateway_descriptors.fetch_max(used, Ordering::Relaxed);

@@ -42,6 +42,8 @@ pub(crate) struct Registry {
     was_complete: AtomicBool,
     /// The descriptors that the gateways may use, once they run.
     pub(crate) gateway_descriptors: AtomicUsize,
+    /// The descriptors that each placement may use while it is open.
+    pub(crate) store_descriptors: RwLock<BTreeMap<PlacementName, usize>>,
 }
 
 impl Registry {
@@ -54,6 +56,7 @@ impl Registry {
             changes,
             was_complete: AtomicBool::new(false),
             gateway_descriptors: AtomicUsize::new(0),
+            store_descriptors: RwLock::default(),
         };
         (registry, receiver)
     }
@@ -90,6 +93,13 @@ impl Registry {
     /// The open placements, in order of names.
     pub(crate) fn open(&self) -> Vec<Arc<Scope>> {
         self.states.read().values().filter_map(State::scope).cloned().collect()
+    }
+
+    /// The descriptors that the open placements may use.
+    pub(crate) fn descriptors(&self) -> usize {
+        let open = self.open();
+        let budgets = self.store_descriptors.read();
+        open.iter().filter_map(|scope| budgets.get(scope.placement.as_ref()?)).sum()
     }
 
     /// Whether this node's certificate permits any placement.
