@@ -30,7 +30,12 @@ export function jsonSchemaOf(model: object): object {
     if (!standard.jsonSchema) {
         throw new TypeError("convert this model first, as with `z.toJSONSchema(model, { io: 'input' })`");
     }
-    return standard.jsonSchema.input({ target: 'draft-2020-12' });
+    try {
+        return standard.jsonSchema.input({ target: 'draft-2020-12' });
+    } catch (cause) {
+        const advice = 'use `z.iso.datetime()` for a time, and an array with `x-merge: set` for a set';
+        throw new TypeError(`the model does not describe JSON (${String(cause)}); ${advice}`, { cause });
+    }
 }
 
 export async function ensure(transport: Transport, body: object): Promise<Ensured> {

@@ -3,10 +3,10 @@
 from datetime import UTC, datetime
 from decimal import Decimal
 from enum import Enum
-from typing import Literal
+from typing import Annotated, Literal
 
 import pytest
-from pydantic import BaseModel, Field, NaiveDatetime
+from pydantic import AliasChoices, BaseModel, Field, NaiveDatetime, PlainSerializer, create_model
 
 import polyarch
 
@@ -93,3 +93,26 @@ def test_a_schema_file_adds_warns_and_never_replaces(admin):
     assert admin.ensure_schema(text).added == ()
     with pytest.raises(polyarch.Rejected, match=r"`/tags=@set`.*`/tags=@sum`"):
         admin.ensure_schema(text.replace("set", "sum"))
+
+
+def test_the_declarations_follow_what_a_model_writes(admin):
+    class Visit(BaseModel):
+        count: int = Field(validation_alias=AliasChoices("old", "count"))
+        at: Annotated[datetime, PlainSerializer(lambda time: int(time.timestamp()))]
+
+    admin.ensure("written", Visit).put("a", Visit(count=1, at=datetime(2026, 3, 1, tzinfo=UTC)))
+    assert admin.types("written") == {"/count": "integer"}
+
+
+def test_a_version_learns_where_the_keyspace_or_its_documents_contradict_it(admin):
+    def ensure(**fields):
+        admin.ensure("versions", create_model("Version", **{name: (kind, ...) for name, kind in fields.items()}))
+
+    ensure(a=int, b=str)
+    admin.documents("versions").put("k", {"a": 1, "b": "soon"})
+    with pytest.warns(polyarch.SchemaWarning, match="requires `/b`"):
+        ensure(a=int)
+    with pytest.warns(polyarch.SchemaWarning, match="has a type for `/a`"):
+        ensure(a=int | str, b=str)
+    with pytest.raises(polyarch.Rejected, match="do not fit one of `/b=@integer`"):
+        ensure(a=int, b=int)

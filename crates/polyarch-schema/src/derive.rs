@@ -19,7 +19,7 @@ use crate::{KeyspaceSchema, Schema, SchemaError};
 /// The levels of a recursive type that merge by fields. Deeper values are whole.
 const RECURSION_LEVELS: usize = 3;
 const DEPTH_MAX: usize = 64;
-pub(crate) const ADVICE: &str = "give large or recursive parts `x-merge: whole`";
+pub(crate) const ADVICE: &str = "give large or recursive parts `x-merge: whole`, or fields `x-type: any`";
 
 /// What contains a value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +38,7 @@ struct Deriving<'a> {
     /// The schemas of the values above the current one.
     outer: Vec<Vec<&'a Value>>,
     steps: Cell<usize>,
+    untyped: Vec<String>,
 }
 
 impl Schema {
@@ -53,12 +54,23 @@ impl Schema {
             return Err(error_at("", "expected the JSON Schema of an object, with `type` or `properties`".to_owned()));
         }
         let bare = KeyspaceSchema::new(Some(KeyspaceKind::Doc));
-        let mut deriving = Deriving { root: model, keyspace: bare.clone(), outer: Vec::new(), steps: Cell::new(0) };
+        let mut deriving = Deriving {
+            root: model,
+            keyspace: bare.clone(),
+            outer: Vec::new(),
+            steps: Cell::new(0),
+            untyped: Vec::new(),
+        };
         deriving.value("", vec![model], Container::Merged)?;
         let mut derived = deriving.keyspace;
         derived.required.clone_from(&derived.model.required);
         derived.check(keyspace, &bare).map_err(|cause| error_at("", cause))?;
-        Ok(Self { keyspaces: [(keyspace.to_owned(), derived)].into(), is_of_model: true, ..Self::default() })
+        Ok(Self {
+            keyspaces: [(keyspace.to_owned(), derived)].into(),
+            is_of_model: true,
+            untyped: deriving.untyped,
+            ..Self::default()
+        })
     }
 }
 
@@ -154,7 +166,9 @@ impl<'a> Deriving<'a> {
             }
             self.assign(path, Setting::Type(declared))?;
         }
-        Ok(declared.or_else(|| shape.value_type()))
+        let found = declared.or_else(|| shape.value_type());
+        self.untyped.extend(found.is_none().then(|| path.to_owned()));
+        Ok(found)
     }
 
     fn declare_indexes(&mut self, path: &str, shape: &Shape<'a>) -> Result<(), String> {
@@ -233,10 +247,18 @@ fn stated_form(shape: &Shape<'_>, declared: Option<ValueType>) -> Result<Option<
         Form::Sum if bounds.any(|least| least >= 0.0) => {
             "a sum becomes negative if two sites both take the last unit; use a signed type without a minimum"
         }
+        Form::Sum if has_small_bound(shape) => "two valid additions to a sum can exceed its bounds; use a wider type",
         Form::Array(_) if !shape.allows("array") => "a set or a list must be an array",
         _ => return Ok(Some(form)),
     };
     Err(cause.to_owned())
+}
+
+/// The range of an integer with 32 bits or more does not count.
+fn has_small_bound(shape: &Shape<'_>) -> bool {
+    let bounds =
+        ["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"].into_iter().flat_map(|one| shape.all(one));
+    bounds.filter_map(Value::as_f64).any(|bound| bound.abs() < i32::MAX.into())
 }
 
 /// Inside one value, two equal changes of a sum would count once.

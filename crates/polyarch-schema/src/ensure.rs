@@ -1,8 +1,8 @@
 //! The requests with which a program adds its schema to a cluster.
 
-use polyarch_crdt::document::Form;
+use polyarch_crdt::document::{Form, ValueType};
 use polyarch_model::admin::Command;
-use polyarch_model::catalog::{Aspect, ModelFields, RuleDefinition, Setting};
+use polyarch_model::catalog::{Aspect, FieldSettings, ModelFields, RuleDefinition, Setting};
 use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
 use polyarch_model::redis::DatabaseId;
 use polyarch_model::rules::{RuleQuery, RuleReport};
@@ -63,6 +63,7 @@ impl Schema {
         for addition in additions {
             addition.write(cluster).await?;
             addition.report(cluster, &mut ensured).await?;
+            ensured.warnings.extend(addition.stricter_types(&self.untyped));
         }
         Ok(ensured)
     }
@@ -92,6 +93,19 @@ impl Schema {
                 "the program requires {}, and stored documents are incomplete ({found}, such as {:?}). Give new fields \
                  a default",
                 listed(&new),
+                String::from_utf8_lossy(&key)
+            )));
+        }
+        let added = held.iter().flat_map(|held| target.fields.missing_from(&held.fields));
+        let types: FieldSettings = added.filter(|one| one.aspect() == Aspect::Type).cloned().collect();
+        if !types.all().is_empty()
+            && let SurveyPage { first: Some(key), found, .. } =
+                survey(cluster, name, SurveySubject::Mistyped(types.clone())).await?
+        {
+            return Err(refused(format!(
+                "stored documents do not fit one of {} ({found}, such as {:?}). Correct them, or give that field \
+                 `x-type: any`",
+                listed(&Vec::from_iter(types.all().iter().map(ToString::to_string))),
                 String::from_utf8_lossy(&key)
             )));
         }
@@ -125,6 +139,21 @@ impl Schema {
 }
 
 impl Addition<'_> {
+    /// The warning for stored types that reject some values of the model.
+    fn stricter_types(&self, untyped: &[String]) -> Option<String> {
+        let types = self.target.fields.declarations().types;
+        let is_strict = |path: &&String| !matches!(types.at(path), None | Some(ValueType::Text | ValueType::String));
+        let paths: Vec<String> = untyped.iter().filter(is_strict).cloned().collect();
+        (!paths.is_empty()).then(|| {
+            format!(
+                "`{}` has a type for {}, where this program allows other values. Those are rejected; see `polyarch \
+                 keyspace type`",
+                self.name,
+                listed(&paths)
+            )
+        })
+    }
+
     async fn write<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {
         let Self { held, wanted, target, .. } = self;
         if held.as_ref() == Some(target) {
@@ -172,7 +201,11 @@ impl Addition<'_> {
                 ));
             }
         }
-        let is_written = |field: &&String| wanted.model.objects.contains(field.rsplit_once('/').unwrap_or_default().0);
+        let is_written = |field: &&String| {
+            let parent = field.rsplit_once('/').unwrap_or_default().0;
+            wanted.model.objects.contains(parent)
+                || (!parent.is_empty() && wanted.model.objects.contains(&format!("{parent}/**")))
+        };
         let omitted: Vec<String> = held.required.difference(&wanted.required).filter(is_written).cloned().collect();
         if !omitted.is_empty() {
             ensured.warnings.push(format!(

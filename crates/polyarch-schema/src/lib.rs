@@ -40,6 +40,8 @@ pub struct Schema {
     pub rules: BTreeMap<String, RuleDefinition>,
     /// A model does not determine whether its keyspace is certified, or its id settings.
     is_of_model: bool,
+    /// The fields of a model that allow more than any one type.
+    untyped: Vec<String>,
 }
 
 /// Why a schema is invalid.

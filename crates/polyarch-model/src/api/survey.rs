@@ -35,6 +35,8 @@ pub enum SurveySubject {
     Unconverted,
     /// The same documents, with the writes that convert them.
     Conversions,
+    /// Those with a value that would not fit the types among these settings. Since client protocol 6.
+    Mistyped(crate::catalog::FieldSettings),
 }
 
 /// The result of a part of a [`Survey`], or the sum of several.

@@ -1,8 +1,8 @@
 //! Surveys of a keyspace's documents, one page per request.
 
 use polyarch_crdt::Record;
-use polyarch_crdt::document::{self, Directive, Required};
-use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_crdt::document::{self, Declarations, Directive, Required};
+use polyarch_protocol::catalog::{FieldSettings, KeyspaceKind};
 use polyarch_protocol::client::{Refusal, Supersede};
 use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
 use polyarch_protocol::edit::Action;
@@ -33,6 +33,11 @@ impl Service {
             _ => Ok(Required::NONE),
         };
         let proposed = proposed.map_err(|error| Refusal::FieldRules(error.to_string()))?;
+        let mut types = Declarations::NONE;
+        if let SurveySubject::Mistyped(fields) = &survey.subject {
+            fields.check(&FieldSettings::default()).map_err(Refusal::FieldRules)?;
+            types = fields.declarations();
+        }
         let range = ScanRange::prefix_after(found.keyspace, &survey.prefix, survey.after.as_deref());
         let read = self.view.records.scan(&range, PAGE).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let mut page = SurveyPage::default();
@@ -44,6 +49,8 @@ impl Service {
             let is_found = match survey.subject {
                 SurveySubject::Remnants => !split.remnants.is_empty(),
                 SurveySubject::Incomplete(_) => !proposed.split(&split.kept).remnants.is_empty(),
+                SurveySubject::Mistyped(_) => document::show(&split.kept, |_, siblings| document::latest(siblings))
+                    .is_some_and(|shown| types.types.check("", &shown).is_err()),
                 _ => is_unconverted(&found, &record, &split.kept),
             };
             page.examined += 1;

@@ -27,6 +27,18 @@ def json_schema(model: Any) -> dict[str, Any]:
     from pydantic.json_schema import GenerateJsonSchema
 
     class Generator(GenerateJsonSchema):
+        def _get_alias_name(self, field: Any, name: str) -> str:
+            # Documents have the name under which a field is written.
+            return str(field.get("serialization_alias", name))
+
+        def generate_inner(self, schema: Any) -> dict[str, Any]:
+            result = super().generate_inner(schema)
+            has_serializer = schema.get("serialization", {}).get("type") in ("function-plain", "function-wrap")
+            # Its own serializer can write a scalar in any form.
+            if has_serializer and schema.get("type") in ("datetime", "date", "int", "float", "bool"):
+                return {"x-type": "any", **result}
+            return result
+
         def decimal_schema(self, schema: Any) -> dict[str, Any]:
             # Older versions of Pydantic describe a decimal like `float | str`.
             return dict(super().decimal_schema(schema)["anyOf"][0])
