@@ -20,7 +20,8 @@ let network = fetch;
 const store = await openStore(connect(url, { token, fetch: (...request) => network(...request) }), { user: 'ada' });
 const local = store.documents('shop', { prefix: 'device/' });
 await eventually(() => store.status.isLoading, false);
-await local.edit('device/held', (pump) => delete pump.name);
+// The store checks the schema at an edit, but only a node rejects a number of this length.
+await local.edit('device/held', (pump) => (pump.name = 2n ** 70n + 1n));
 await store.flushed();
 
 // The node applies the next write, but the device goes offline before the response.

@@ -3,26 +3,29 @@
 import { type DBSchema, type IDBPDatabase, type IDBPTransaction, openDB } from 'idb';
 import { v4 as uuid } from 'uuid';
 import { errorFrom, PolyarchError } from '../errors.js';
+import { warnOnce } from '../options.js';
 import { StoreError } from './problems.js';
-import { type Draft, type Hold, type Place, type Read, sessionOf, type State } from './records.js';
+import { covers, type Draft, type Hold, isAhead, type Place, type Read, sessionOf, type State } from './records.js';
+import { FORMAT_VERSION, upgrade } from './upgrade.js';
 
-const FORMAT_VERSION = 1;
 const STORES = ['state', 'buckets', 'drafts', 'held'] as const;
 /** A browser loads a few large records much faster than one record for each document. Part of the format. */
 const BUCKETS = 512;
+/** Of the documents outside a selection, each bucket keeps the latest. */
+const OUTSIDE_READS_MAX = 4;
 const JOURNAL_ENTRIES_MAX = 256;
 
-interface Schema extends DBSchema {
+export interface Layout extends DBSchema {
     state: { key: 0; value: State };
     buckets: { key: [copy: string, bucket: number]; value: Map<string, Read> };
     drafts: { key: [keyspace: string, key: string]; value: Draft; indexes: { queued: number; finished: number } };
-    held: { key: number; value: Place & Hold };
+    held: { key: number; value: Place & Hold; indexes: { batch: number } };
 }
 
-type Native = IDBPTransaction<Schema, typeof STORES, 'readwrite'>;
+type Native = IDBPTransaction<Layout, typeof STORES, 'readwrite'>;
 
 export class Database {
-    #connection?: Promise<IDBPDatabase<Schema>>;
+    #connection?: Promise<IDBPDatabase<Layout>>;
     #isClosed = false;
 
     constructor(
@@ -70,12 +73,17 @@ export class Database {
     async #begin(mode: IDBTransactionMode): Promise<Native> {
         if (this.#isClosed) throw closedError();
         try {
-            this.#connection ??= openDB(this.name, FORMAT_VERSION, { upgrade, blocking: () => this.#disconnect() });
+            this.#connection ??= this.#open();
             return (await this.#connection).transaction(STORES, mode, { durability: 'strict' }) as Native;
         } catch (error) {
             this.#disconnect();
             throw error;
         }
+    }
+
+    #open(): Promise<IDBPDatabase<Layout>> {
+        const blocked = () => warnOnce('blocked', 'the offline store waits for a tab of an earlier release; close it');
+        return openDB<Layout>(this.name, FORMAT_VERSION, { upgrade, blocked, blocking: () => this.#disconnect() });
     }
 
     #disconnect(): void {
@@ -121,8 +129,12 @@ export class Transaction {
         const buckets = new Map(numbers.map((number, index) => [number, stored[index] ?? new Map<string, Read>()]));
         for (const [key, read] of reads) {
             const bucket = buckets.get(bucketOf(key))!;
-            if (read.text === undefined) bucket.delete(key);
-            else bucket.set(key, read);
+            // A stream can report a key as gone again.
+            if (read.text === undefined && !read.isOutside && bucket.get(key)?.isOutside) continue;
+            bucket.delete(key);
+            if (read.text !== undefined) bucket.set(key, read);
+            const outside = read.isOutside ? [...bucket.keys()].filter((one) => bucket.get(one)!.isOutside) : [];
+            if (outside.length > OUTSIDE_READS_MAX) bucket.delete(outside[0]);
         }
         await Promise.all([...buckets].map(([number, bucket]) => this.#buckets.put(bucket, [copy, number])));
     }
@@ -130,6 +142,33 @@ export class Transaction {
     async clearCopy(copy: string): Promise<void> {
         await this.#buckets.delete(rangeOf(copy));
         this.state.journalStart = this.state.revision;
+    }
+
+    /** Stores a part of a download. No page shows it until the download is complete. */
+    async putPart(copy: string, reads: Map<string, Read>): Promise<void> {
+        await this.#buckets.put(reads, [partsOf(copy), this.state.revision]);
+    }
+
+    /** Removes the stored parts, and returns them in their order. */
+    async takeParts(copy: string): Promise<Map<string, Read>[]> {
+        const parts = await this.readAll(partsOf(copy));
+        if (parts.length > 0) await this.#buckets.delete(rangeOf(partsOf(copy)));
+        return parts;
+    }
+
+    async eraseCopy(id: string): Promise<void> {
+        const copy = this.state.copies.get(id);
+        if (!copy) return;
+        this.state.copies.delete(id);
+        await Promise.all([this.clearCopy(id), this.takeParts(id)]);
+        await this.pruneDrafts((await this.drafts.index('finished').getAll()).filter((draft) => covers(copy, draft)));
+    }
+
+    /** Deletes those of the finished drafts that no copy needs. */
+    async pruneDrafts(drafts: Draft[]): Promise<void> {
+        const copies = [...this.state.copies.values()];
+        const unneeded = drafts.filter((draft) => !copies.some((copy) => covers(copy, draft) && isAhead(draft, copy)));
+        await Promise.all(unneeded.map(({ keyspace, key }) => this.drafts.delete([keyspace, key])));
     }
 
     async clear(): Promise<void> {
@@ -140,6 +179,7 @@ export class Transaction {
     /** Makes all tabs load a document again. */
     touch({ keyspace, key }: Place): void {
         const { journal, revision } = this.state;
+        if (this.state.journalStart === revision) return;
         const earlier = journal.findIndex((entry) => entry.key === key && entry.keyspace === keyspace);
         if (earlier >= 0) journal.splice(earlier, 1);
         journal.push({ keyspace, key, revision });
@@ -157,13 +197,8 @@ export function closedError(): StoreError {
     return new StoreError('storage', 'the store or its handle is closed; open it again');
 }
 
-function upgrade(database: IDBPDatabase<Schema>): void {
-    database.createObjectStore('state');
-    database.createObjectStore('buckets');
-    database.createObjectStore('held', { autoIncrement: true });
-    const drafts = database.createObjectStore('drafts', { keyPath: ['keyspace', 'key'] });
-    drafts.createIndex('queued', 'queued');
-    drafts.createIndex('finished', 'finished');
+function partsOf(copy: string): string {
+    return `parts ${copy}`;
 }
 
 function newState(): State {
@@ -177,6 +212,8 @@ function newState(): State {
         step: uuid(),
         finished: new Map(),
         copies: new Map(),
+        position: 0,
+        schemas: new Map(),
     };
 }
 

@@ -4,6 +4,7 @@ import { elementPath, matches } from '../elements.js';
 import { isObject, parse, stringify } from '../json.js';
 
 const FORM = /^@(sum$|set$|whole$|list:)/;
+const TYPE = /^@(number|integer|time|text|string|boolean)$/;
 const DECIMAL = /^([+-]?(?=\.?\d)\d*)\.?(\d*)(?:e([+-]?\d{1,3}))?$/i;
 
 export interface Assignment {
@@ -13,10 +14,12 @@ export interface Assignment {
 
 export class Declarations {
     readonly #forms: Assignment[];
+    readonly #types: Assignment[];
     readonly #rules: Assignment[];
 
     constructor(assignments: Assignment[]) {
         this.#forms = assignments.filter(({ rule }) => FORM.test(rule));
+        this.#types = assignments.filter(({ rule }) => TYPE.test(rule));
         this.#rules = assignments.filter(({ rule }) => !rule.startsWith('@'));
     }
 
@@ -27,6 +30,10 @@ export class Declarations {
 
     form(path: string): string | undefined {
         return this.#forms.find(({ fields }) => matches(fields, path))?.rule;
+    }
+
+    type(path: string): string | undefined {
+        return this.#types.find(({ fields }) => matches(fields, path))?.rule.slice(1);
     }
 
     rule(path: string): string | undefined {

@@ -2,34 +2,38 @@
 
 import { isEqual } from '../difference.js';
 import { type Types, withNumbers } from '../numbers.js';
-import { type Database, rangeOf, type Transaction } from './database.js';
+import { rangeOf, type Transaction } from './database.js';
 import type { LocalDocument } from './documents.js';
+import { draftOf } from './drafts.js';
 import { Listeners } from './listeners.js';
+import { matcher } from './matching.js';
 import { covers, type Draft, isAhead, parsed, type Read, type Scope } from './records.js';
-
-/** The part of a draft that an edit changes. */
-export type Outcome = Pick<Draft, 'value' | 'default'> & Partial<Pick<Draft, 'resolved'>>;
-
-interface Edit {
-    key: string;
-    apply(draft: Draft): Draft;
-    resolve(): void;
-    reject(error: unknown): void;
-}
+import { Schema } from './schema.js';
 
 interface Stored {
     read?: Read;
     draft?: Draft;
+    /** Whether the document is not in the selection. An edit still starts from it. */
+    isHidden?: boolean;
+}
+
+const sources = new WeakMap<object, Stored & { keyspace: string }>();
+
+/** The version that a shown document was made from. */
+export function sourceOf(document: LocalDocument<unknown>): Draft | undefined {
+    const source = sources.get(document);
+    return source && (source.draft ?? draftOf({ keyspace: source.keyspace, key: document.key }, source.read));
 }
 
 export class Mirror {
     readonly listeners = new Listeners();
     isComplete = false;
+    syncedAt?: number;
+    schema = new Schema();
     #loaded?: { id: string; revision: number };
     readonly #stored = new Map<string, Stored>();
     /** The documents with edits that are not stored yet, before and after those edits. */
-    readonly #unsaved = new Map<string, { before: Draft; after: Draft }>();
-    #edits: Edit[] = [];
+    readonly #unsaved = new Map<string, { before: Draft; after: Draft; edits: number }>();
     readonly #shown = new Map<string, { text?: string; types?: Types; document: LocalDocument<unknown> }>();
     #list?: LocalDocument<unknown>[];
     #isListShared = false;
@@ -59,37 +63,25 @@ export class Mirror {
         return Object.freeze(this.#list);
     }
 
-    /** Shows an edit, and resolves when `save` has stored it. `change` runs again only if the stored value differs. */
-    edit(key: string, change: (draft: Draft) => Outcome): Promise<void> {
-        const unsaved = this.#unsaved.get(key);
-        const seen = unsaved?.after ?? this.#draftOf(key);
-        const outcome = change(seen);
-        const apply = (draft: Draft) => this.#edited(draft, draft.value === seen.value ? outcome : change(draft));
-        this.#unsaved.set(key, { before: unsaved?.before ?? seen, after: apply(seen) });
-        this.#show(key);
-        return new Promise((resolve, reject) => this.#edits.push({ key, apply, resolve, reject }));
+    /** The version from which the next edit starts. */
+    draft(key: string): Draft {
+        const { read, draft } = this.#stored.get(key) ?? {};
+        return this.#unsaved.get(key)?.after ?? draft ?? draftOf({ keyspace: this.scope.keyspace, key }, read);
     }
 
-    /** Stores the waiting edits in one transaction. Returns a function that ends them, for after the next `load`. */
-    async save(database: Database): Promise<() => void> {
-        const edits = this.#edits.splice(0);
-        const failures = new Map<Edit, unknown>();
-        try {
-            const drafts = edits.length > 0 ? await database.write((tx) => this.#write(tx, edits, failures)) : [];
-            for (const draft of drafts) {
-                this.#unsaved.get(draft.key)!.before = draft;
-            }
-        } catch (error) {
-            for (const edit of edits) failures.set(edit, error);
-        }
-        return () => {
-            const waiting = new Set(this.#edits.map(({ key }) => key));
-            for (const edit of edits) {
-                if (!waiting.has(edit.key) && this.#unsaved.delete(edit.key)) this.#show(edit.key);
-                if (failures.has(edit)) edit.reject(failures.get(edit));
-                else edit.resolve();
-            }
-        };
+    showUnsaved(seen: Draft, after: Draft): void {
+        const { before = seen, edits = 0 } = this.#unsaved.get(seen.key) ?? {};
+        this.#unsaved.set(seen.key, { before, after, edits: edits + 1 });
+        this.#show(seen.key);
+    }
+
+    /** Ends one `showUnsaved`, with the stored draft unless the edit has failed. */
+    endUnsaved(key: string, stored?: Draft): void {
+        const unsaved = this.#unsaved.get(key)!;
+        unsaved.before = stored ?? unsaved.before;
+        if (--unsaved.edits > 0) return;
+        this.#unsaved.delete(key);
+        this.#show(key);
     }
 
     /** Reads the changes since the last load. Returns a function that shows them. */
@@ -98,20 +90,23 @@ export class Mirror {
         const since = this.#loaded?.id === id ? this.#loaded.revision : -1;
         const entries = since < journalStart ? await this.#readAll(tx) : await this.#readSince(tx, since);
         const copy = copies.get(this.scope.id);
+        const matches = matcher(this.scope, tx.state);
         return () => {
             if (since < journalStart) {
                 this.#list = undefined;
                 this.#hasNews = true;
             }
-            for (const [key, entry] of entries) {
-                const { read, draft } = entry;
-                const isSelected = !this.scope.where || read || draft?.copies.includes(this.scope.id);
-                if (draft && !(isSelected && isAhead(draft, copy))) entry.draft = undefined;
-                this.#stored.set(key, entry);
+            for (const [key, { read, draft: latest }] of entries) {
+                const draft = latest && isAhead(latest, copy) ? latest : undefined;
+                const isInCopy = !this.scope.where || (read && !read.isOutside);
+                const isSelected = isInCopy || draft?.copies.includes(this.scope.id) || matches(draft?.value);
+                this.#stored.set(key, { read, draft, isHidden: !isSelected });
                 this.#show(key);
             }
             this.#loaded = { id, revision };
             this.isComplete = Boolean(copy?.synced);
+            this.syncedAt = copy?.syncedAt;
+            this.schema = new Schema(tx.state.schemas.get(this.scope.keyspace));
         };
     }
 
@@ -122,48 +117,12 @@ export class Mirror {
         this.listeners.notify();
     }
 
-    async #write(tx: Transaction, edits: Edit[], failures: Map<Edit, unknown>): Promise<Draft[]> {
-        const drafts = new Map<string, Draft>();
-        for (const edit of edits) {
-            const draft = drafts.get(edit.key) ?? (await this.#startOf(tx, edit.key));
-            try {
-                const edited = edit.apply(draft);
-                if (edited === draft) continue;
-                drafts.set(edit.key, { ...edited, queued: draft.queued ?? tx.state.revision, finished: undefined });
-            } catch (error) {
-                failures.set(edit, error);
-            }
-        }
-        await Promise.all([...drafts.values()].map((draft) => tx.putDraft(draft)));
-        return [...drafts.values()];
-    }
-
     /** A new draft starts from what this tab has shown. The stored copy can have values that the user has not seen. */
-    async #startOf(tx: Transaction, key: string): Promise<Draft> {
+    async startOf(tx: Transaction, key: string): Promise<Draft> {
         const { before } = this.#unsaved.get(key)!;
         const stored = await tx.draft(before);
         if (stored && isAhead(stored, tx.state.copies.get(this.scope.id))) return stored;
-        return { ...before, sent: before.value, resolved: [], holds: [], queued: undefined };
-    }
-
-    #draftOf(key: string): Draft {
-        const { read: origin = {}, draft } = this.#stored.get(key) ?? {};
-        const { text, conflicts = {} } = origin;
-        const place = { keyspace: this.scope.keyspace, key };
-        const empty = { resolved: [], copies: [], holds: [], rejections: 0 };
-        return draft ?? { ...place, ...empty, origin, sent: text, value: text, conflicts };
-    }
-
-    #edited(draft: Draft, { resolved = [], ...changed }: Outcome): Draft {
-        if (changed.value === draft.value && resolved.length === 0) return draft;
-        const isOpen = (path: string) => changed.value !== undefined && !resolved.includes(path);
-        return {
-            ...draft,
-            ...changed,
-            conflicts: Object.fromEntries(Object.entries(draft.conflicts).filter(([path]) => isOpen(path))),
-            resolved: [...draft.resolved, ...resolved],
-            copies: [...new Set([...draft.copies, this.scope.id])],
-        };
+        return { ...before, sent: before.value, steps: [], holds: [], isBlind: false, queued: undefined };
     }
 
     async #readAll(tx: Transaction): Promise<Map<string, Stored>> {
@@ -190,7 +149,8 @@ export class Mirror {
 
     /** Replaces the object of a document only if it has changed, so that a page can compare by identity. */
     #show(key: string): void {
-        const stored = this.#stored.get(key);
+        const entry = this.#stored.get(key);
+        const stored = entry?.isHidden ? undefined : entry;
         const draft = this.#unsaved.get(key)?.after ?? stored?.draft;
         const text = draft ? draft.value : stored?.read?.text;
         const conflicts = (draft ?? stored?.read)?.conflicts ?? {};
@@ -202,6 +162,7 @@ export class Mirror {
         const value = same?.value ?? withNumbers(parsed(text), types);
         const document = { key, value, exists: text !== undefined, conflicts, isPending };
         freezeAll(document);
+        sources.set(document, { keyspace: this.scope.keyspace, draft, read: stored?.read });
         this.#shown.set(key, { text, types, document });
         this.#hasNews = true;
         if (!this.#list || (!document.exists && !shown?.document.exists)) return;

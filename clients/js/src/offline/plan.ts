@@ -9,7 +9,8 @@ import { parentOf, setAt, valueAt } from '../elements.js';
 import { isObject, type JsonObject, pointer } from '../json.js';
 import type { EditInput, FieldInput } from '../wire.js';
 import { type Declarations, isAmount, mergedOrder, shifted } from './forms.js';
-import { type Draft, type Hold, parsed, type Read, textOf, type Upload } from './records.js';
+import { type Draft, type Hold, parsed, type Pending, type Read, textOf, type Upload } from './records.js';
+import { newMisfit } from './schema.js';
 
 /** After this many rejections, the origin's context is the likely cause, as after a conversion. */
 const ORIGIN_REJECTIONS_MAX = 2;
@@ -23,10 +24,14 @@ export interface Plan {
     edits: EditInput[];
     upload: Upload;
     usesOrigin: boolean;
+    read?: Read;
 }
 
-export function plan(draft: Draft, read: Read, declarations: Declarations): Plan {
-    const { keyspace, key, value, resolved } = draft;
+export function plan(draft: Pending, read: Read, declarations: Declarations): Plan {
+    const { keyspace, key, value, step } = draft;
+    if (draft.isBlind && draft.sent === undefined && read.text !== undefined) {
+        return holdAll(draft, 'contested', 'the document exists, but the device did not have it at the edit', read);
+    }
     const comparison = new Comparison(draft, read, declarations);
     const remote = parsed(read.text);
     // If another writer has also created the document, only the changes from the default count.
@@ -50,18 +55,35 @@ export function plan(draft: Draft, read: Read, declarations: Declarations): Plan
     const origin = comparison.isUnchanged('', parsed(draft.sent), remote) ? read : comparison.origin;
     let result = parsed(textOf(merged), true);
     for (const field of contested) result = setAt(result, field.path, parsed(field.value));
-    const upload = { keyspace, key, value, resolved, origin, holds, forms: declarations.text, result: textOf(result) };
-    return { edits, usesOrigin, upload };
+    const upload: Upload = { ...stepsOf(draft), holds, result: textOf(result) };
+    // The draft's own origin is later than that of a form, but would replace a value that the form has contested.
+    if (!step.form || usesOrigin) Object.assign(upload, { origin, forms: declarations.text });
+    return { edits, usesOrigin, upload, read };
 }
 
-/** All changes from `sent` to `value` as held changes. */
-export function holdAll(draft: Draft, reason: Hold['reason'], message: string): Hold[] {
+/** Holds all changes from `sent` to `value`: by fields, or for a batch as one change. */
+export function holdAll(draft: Pending, reason: Hold['reason'], message: string, read?: Read): Plan {
     const before = parsed(draft.sent);
     const after = parsed(draft.value);
-    const paths = new Set([...difference(before, after).map(({ path }) => path), ...draft.resolved]);
-    return [...paths].map((path) => {
-        return { path, before: valueAt(before, path), after: valueAt(after, path), reason, message };
+    const batch = draft.step.isBatch ? draft.step.position : undefined;
+    const isWhole = batch !== undefined || (draft.isBlind && before === undefined);
+    const paths = new Set(isWhole ? [''] : [...difference(before, after).map(({ path }) => path), ...draft.resolved]);
+    const common = { reason, message, batch, default: draft.default };
+    const holds = [...paths].map((path) => {
+        return { path, before: valueAt(before, path), after: valueAt(after, path), ...common };
     });
+    const upload = { ...stepsOf(draft), holds, result: read ? read.text : draft.reverted };
+    return { edits: [], usesOrigin: false, upload, read };
+}
+
+/** `shown` with the change from `before` to `after`, which wins wherever the two cannot be merged. */
+export function rebased(declarations: Declarations, path: string, before: unknown, after: unknown, shown: unknown) {
+    const start = { origin: {}, rejections: 0, resolved: [], holds: [] };
+    return new Comparison(start, {}, declarations, true).merge(path, before, after, shown);
+}
+
+function stepsOf({ keyspace, key, step, resolved }: Pending): Omit<Upload, 'holds'> {
+    return { keyspace, key, position: step.position, value: step.value, resolved };
 }
 
 class Comparison {
@@ -73,9 +95,10 @@ class Comparison {
     readonly #newConflicts: string[] = [];
 
     constructor(
-        private readonly draft: Draft,
+        private readonly draft: Pick<Pending, 'origin' | 'forms' | 'rejections' | 'resolved' | 'holds'>,
         private readonly read: Read,
         private readonly declarations: Declarations,
+        private readonly localWins = false,
     ) {
         const { origin, forms = declarations.text, rejections } = draft;
         // A context in which a number was a sum would add the uploaded changes again.
@@ -100,12 +123,18 @@ class Comparison {
         const isInBoth = local !== undefined && remote !== undefined;
         if (base === undefined && isInBoth) base = heldRemoval(this.draft, path)?.before;
         if (isEqual(base, local) && !resolved.some((one) => isWithin(one, path))) return remote;
+        const merged = this.#newConflicts.includes(path) ? undefined : this.#mergeParts(path, base, local, remote);
+        if (merged !== undefined) return merged;
+        // The node would reject the document's other changes too.
+        const message = this.localWins ? undefined : newMisfit(this.declarations, path, base, local);
+        if (message) {
+            this.holds.push({ path, before: base, after: local, reason: 'rejected', message });
+            return remote;
+        }
         const isSum = this.declarations.form(path) === '@sum';
         if (isSum && (local ?? '') !== '' && [base, local, remote].every(isAmount)) return shifted(remote, base, local);
 
-        const merged = this.#newConflicts.includes(path) ? undefined : this.#mergeParts(path, base, local, remote);
-        if (merged !== undefined) return merged;
-        if (this.isUnchanged(path, base, remote)) return local;
+        if (this.localWins || this.isUnchanged(path, base, remote)) return local;
         if (isEqual(local, remote) && !this.declarations.hasSum(path, local)) return remote;
         if (remote === undefined) {
             const hasParts = this.#hasMembers(path, base) || this.declarations.elements(path, base);
@@ -182,7 +211,7 @@ class Comparison {
     }
 }
 
-function heldRemoval({ holds }: Draft, path: string): Hold | undefined {
+function heldRemoval({ holds }: Pick<Draft, 'holds'>, path: string): Hold | undefined {
     return holds.filter((hold) => hold.path === path && hold.after === undefined).at(-1);
 }
 
@@ -190,7 +219,7 @@ function namesOf(...objects: JsonObject[]): string[] {
     return [...new Set(objects.flatMap(Object.keys))];
 }
 
-function withDefaults(value: unknown, defaults: unknown): unknown {
+export function withDefaults(value: unknown, defaults: unknown): unknown {
     if (!isObject(value) || !isObject(defaults)) return value === undefined ? defaults : value;
     const filled = (name: string) => [name, withDefaults(member(value, name), member(defaults, name))];
     return Object.fromEntries(namesOf(value, defaults).map(filled));

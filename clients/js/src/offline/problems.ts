@@ -1,6 +1,7 @@
 // Why an upload or a download is waiting.
 
 import { errorFrom, needsOthers, PolyarchError, RejectedError, UnavailableError } from '../errors.js';
+import { isTokenFailure } from '../transport.js';
 
 /** `setup` needs an operator, and `reset` needs `Store.reset`. The store keeps trying in every case. */
 export type WaitingFor = 'network' | 'node' | 'member' | 'login' | 'share' | 'storage' | 'setup' | 'reset';
@@ -36,7 +37,8 @@ const TEMPORARY: Record<string, WaitingFor> = {
 
 export function problemOf(error: unknown): StoreError {
     if (error instanceof StoreError) return error;
-    return new StoreError(causeOf(error), errorFrom(error).message, { cause: error });
+    const cause = isTokenFailure(error) ? (error.cause ?? error) : error;
+    return new StoreError(causeOf(error), errorFrom(error).message, { cause });
 }
 
 /** Whether the same request would be rejected again. */

@@ -5,6 +5,7 @@ import { parse, stringify } from '../json.js';
 import type { Types } from '../numbers.js';
 import { Session } from '../session.js';
 import type { ListedKey } from '../wire.js';
+import type { StoredSchema } from './schema.js';
 
 export interface Place {
     keyspace: string;
@@ -17,6 +18,23 @@ export interface Read {
     types?: Types;
     context?: string;
     conflicts?: Record<string, Candidate[]>;
+    /** The device's last version of a document that is not in the selection. It is the base of a further edit. */
+    isOutside?: boolean;
+}
+
+/** The edits of a document that have one place in the outbox. */
+export interface Step {
+    /** The number of the first edit. The steps of a batch share it. */
+    position: number;
+    /** The number of the last edit. */
+    latest: number;
+    isBatch: boolean;
+    /** The document that the page shows after the step. */
+    value?: string;
+    /** The paths of the resolutions to upload. */
+    resolved: string[];
+    /** The change to upload, if it does not start from the previous step, but from an earlier read. */
+    form?: Pick<Draft, 'sent' | 'value' | 'origin' | 'forms' | 'default' | 'isBlind'>;
 }
 
 /** A document with local edits. It hides the copy's version until that has the edits. */
@@ -30,17 +48,19 @@ export interface Draft extends Place {
     default?: string;
     /** The conflicts that the page still shows. */
     conflicts: Record<string, Candidate[]>;
-    /** The paths of the resolutions to upload. */
-    resolved: string[];
+    /** Whether the draft creates or deletes a document that can exist without the device knowing it. */
+    isBlind?: boolean;
+    /** The pending edits, which lead from `sent` to `value`. */
+    steps: Step[];
     /** The copies through which the document was edited. They show it even if it does not match their `where`. */
     copies: string[];
-    /** The position in the outbox, as a revision. */
+    /** The position of the first step. */
     queued?: number;
     /** The revision at which the draft left the outbox. */
     finished?: number;
     /** The declarations at the last upload. */
     forms?: string;
-    /** The changes that were not applied. They are reported when the draft leaves the outbox. */
+    /** The changes that were not applied. Except for a batch, they are reported when the draft leaves the outbox. */
     holds: Hold[];
     /** The document at the node after the last upload. It is kept only with `holds`. */
     result?: string;
@@ -54,13 +74,27 @@ export interface Hold {
     after: unknown;
     reason: 'deleted' | 'contested' | 'rejected' | 'unknown';
     message: string;
+    /** The position of its batch. */
+    batch?: number;
+    default?: string;
 }
 
-/** What changes in the database when a write is known to be applied. */
-export type Upload = Place & Pick<Draft, 'origin' | 'value' | 'resolved' | 'forms' | 'holds' | 'result'>;
+/** The change from `sent` to `value` that a draft's steps up to `step` make. */
+export interface Pending extends Draft {
+    step: Step;
+    /** The document without that change. */
+    reverted?: string;
+    resolved: string[];
+}
+
+/** What changes in a draft when its steps up to `position` are known to be applied. */
+export type Upload = Place &
+    Pick<Step, 'position' | 'value' | 'resolved'> &
+    Pick<Draft, 'forms' | 'holds' | 'result'> & { origin?: Read };
 
 /** The one write whose outcome is not stored yet. */
-export interface Flight extends Upload {
+export interface Flight {
+    uploads: Upload[];
     /** The value of the mark if the write is applied. */
     mark: string;
     member: number;
@@ -75,7 +109,13 @@ export interface Scope {
 }
 
 export interface CopyState extends Scope {
+    /** Where the stream resumes, after the stored parts. */
     cursor?: string;
+    /** Whether the stored parts are a listing, which replaces the copy. */
+    isListing?: boolean;
+    /** The revision and the device's time at which the copy was last complete. */
+    written?: number;
+    syncedAt?: number;
     /** Changes with each write of the copy, so that only one stream can continue it. */
     version: string;
     /** The copy has all drafts that were finished at this revision. 0 until its first download is complete. */
@@ -100,6 +140,14 @@ export interface State {
     /** By keyspace, the last revision at which a draft was finished. */
     finished: Map<string, number>;
     copies: Map<string, CopyState>;
+    /** The number of the last edit. */
+    position: number;
+    /** By keyspace. */
+    schemas: Map<string, StoredSchema>;
+}
+
+export function idOf({ keyspace, key }: Place): string {
+    return JSON.stringify([keyspace, key]);
 }
 
 export function readOf({ document, types, context, conflicts }: ListedKey): Read {

@@ -11,13 +11,18 @@ import { type Connection, type Request, Transport } from '../transport.js';
 import type { BatchInput, Caller, Keyspace, ListedKey } from '../wire.js';
 import { hasCode } from '../writes.js';
 import { type Assignment, Declarations } from './forms.js';
-import { StoreError, UnsupportedKeyspace, WRONG_LOGIN } from './problems.js';
-import { type Place, sessionOf } from './records.js';
+import { problemOf, StoreError, UnsupportedKeyspace, WRONG_LOGIN } from './problems.js';
+import { type Place, type Scope, sessionOf } from './records.js';
+import type { StoredSchema } from './schema.js';
+
+const PROBE_TIMEOUT_MS = 5_000;
 
 interface Login extends Caller {
     name: string;
     anonymous: boolean;
     placement?: string;
+    role: string;
+    grants: { keyspace: string; prefix?: string }[];
 }
 
 export class Remote {
@@ -65,10 +70,30 @@ export class Remote {
         throw failure;
     }
 
+    /** Lets the next request call the token function, whose token can have new claims. False without a function. */
+    renewToken(): boolean {
+        const { credentials } = this.#connection;
+        if (credentials.isRenewable) credentials.discard(credentials.current);
+        return credentials.isRenewable;
+    }
+
+    /** Like `problemOf`. A token function also fails without a network, which a request without a token shows. */
+    async diagnose(error: unknown): Promise<StoreError> {
+        const problem = problemOf(error);
+        if (problem.code !== 'login' || error instanceof RejectedError) return problem;
+        const { nodes, http } = this.client.connection;
+        const probes = [];
+        for await (const { node } of nodes.turns(0)) {
+            probes.push(http.exchange(node.url, '/v1/me', { method: 'GET', headers: {} }, PROBE_TIMEOUT_MS));
+        }
+        const offline = new StoreError('network', `no node is reachable; ${problem.message}`, { cause: problem.cause });
+        return Promise.any(probes).then(() => problem, () => offline);
+    }
+
     /** Returns the response that replaces a request, unless the request has the user's login. */
     async #verify(url: string, { Authorization }: Record<string, string>, silenceMs: number) {
         if (Authorization && Authorization === this.#verified) return undefined;
-        const { http, credentials, headers: common } = this.client.connection;
+        const { http, headers: common } = this.client.connection;
         const headers = { ...common, ...(Authorization && { Authorization }) };
         const reply = await http.exchange(url, '/v1/me', { method: 'GET', headers }, silenceMs);
         if (reply.status !== 200) return reply;
@@ -78,7 +103,7 @@ export class Remote {
             this.#verified = Authorization;
             return undefined;
         }
-        if (credentials.isRenewable) credentials.discard(credentials.current);
+        this.renewToken();
         const detail = `the store belongs to \`${this.user}\`, but the login is \`${name}\`, so nothing is transferred`;
         const problem = { type: `urn:polyarch:problem:${WRONG_LOGIN}`, code: WRONG_LOGIN, status: 403, detail };
         return { ...reply, status: 403, text: stringify(problem) } satisfies Reply;
@@ -100,10 +125,27 @@ export class Requests {
         return this.#send({ method: 'GET', path: '/v1/me', isSessionless: true });
     }
 
-    async read({ keyspace, key }: Place): Promise<ListedKey> {
-        const body = stringify({ keys: [{ keyspace, key }] });
+    async read(places: Place[]): Promise<ListedKey[]> {
+        const body = stringify({ keys: places.map(({ keyspace, key }) => ({ keyspace, key })) });
         const request: Request = { method: 'POST', path: '/v1/read', body, headers: JSON_HEADERS.lean };
-        return (await this.#send<{ items: ListedKey[] }>(request)).items[0];
+        return (await this.#send<{ items: ListedKey[] }>(request)).items;
+    }
+
+    /** Also checks that the store can keep the selection. Without a grant, a node would list it as empty. */
+    async schema({ keyspace, prefix }: Scope): Promise<StoredSchema> {
+        const [name, login, { rules }, { members }] = await allFinished([
+            this.checkKeyspace(keyspace, 'doc'),
+            this.login(),
+            this.#describe<{ rules: Assignment[] }>(keyspace, '/rules'),
+            this.#describe<{ members: string[] }>(keyspace, '/required'),
+        ]);
+        const isGranted = login.grants.some(({ keyspace: pattern, prefix: granted = '' }) => {
+            const isNamed = pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : pattern === name;
+            return isNamed && (prefix.startsWith(granted) || granted.startsWith(prefix));
+        });
+        if (isGranted || login.role === 'admin') return { rules, required: members, limits: login.limits };
+        const detail = `\`${login.name}\` has no grant for \`${keyspace}:${prefix}\`; add one, or select other keys`;
+        throw new RejectedError({ code: 'forbidden', status: 403, detail });
     }
 
     async declarations(keyspace: string): Promise<Declarations> {
@@ -123,17 +165,17 @@ export class Requests {
         if (!written?.gtid) throw new LostAttempt('unreachable', `${this.turn.node.url} did not acknowledge a write`);
     }
 
-    /** A leader or an owner would decide a write instead of the member that decides its fence. */
-    async checkKeyspace(name: string, kind: string): Promise<void> {
+    /** A leader or an owner would decide a write instead of the member that decides its fence. Returns the name. */
+    async checkKeyspace(name: string, kind: string): Promise<string> {
         const [{ ranges }, keyspace] = await allFinished([
             this.#describe<{ ranges: { server_id: number | null }[] }>(name, '/ranges'),
-            this.#describe<Keyspace>(name, ''),
+            this.#describe<Keyspace & { name: string }>(name, ''),
         ]);
         let cause;
         if (keyspace.kind !== kind) cause = `has the kind \`${keyspace.kind}\``;
         else if (keyspace.certified) cause = 'is certified';
         else if (ranges.some((range) => range.server_id !== null)) cause = 'has key owners';
-        else return;
+        else return keyspace.name;
         const remedy = `the offline store needs a \`${kind}\` keyspace that is not certified and has no owners`;
         throw new UnsupportedKeyspace('setup', `keyspace \`${name}\` ${cause}; ${remedy}`);
     }

@@ -5,25 +5,30 @@ import { Client } from '../client.js';
 import { conditionsOf } from '../conditions.js';
 import { isEqual } from '../difference.js';
 import { NoEffectError } from '../errors.js';
-import { type Json, type JsonObject, stringify } from '../json.js';
-import { checkOptions, OPTIONS, warnOnce } from '../options.js';
+import { type Json, type JsonObject, parse, stringify } from '../json.js';
+import { checkLimit, checkOptions, OPTIONS } from '../options.js';
 import type { Session } from '../session.js';
 import type { Transport } from '../transport.js';
+import { LocalBatch } from './batch.js';
+import { Connections } from './connections.js';
+import { Copy, type Host } from './copy.js';
 import { closedError, Database, type Transaction } from './database.js';
-import { LocalDocuments, type Selection } from './documents.js';
-import { Download } from './download.js';
+import type { LocalDocuments, Selection } from './documents.js';
+import { Edits } from './edits.js';
+import { dismiss, retry } from './held.js';
 import { Listeners } from './listeners.js';
-import { Mirror } from './mirror.js';
-import { Outbox, reset } from './outbox.js';
+import { Outbox } from './outbox.js';
+import { reset } from './outcomes.js';
 import { problemOf, StoreError, type WaitingFor } from './problems.js';
 import type { Scope, State } from './records.js';
 import { Remote } from './remote.js';
 import { Tabs } from './tabs.js';
+import { FORMAT_VERSION } from './upgrade.js';
 
 const UPLOAD = 'upload';
 /** A tab can crash between a transaction and its announcement. */
 const POLL_INTERVAL_MS = 5_000;
-const STREAMS_MAX = 4;
+const STORE_OPTIONS = { known: [...OPTIONS.store.known, 'streamsMax'] };
 
 export interface StoreOptions {
     /** The `sub` of the JWT, or the name of the user. Each user has a separate database. */
@@ -32,6 +37,8 @@ export interface StoreOptions {
     marks?: string;
     /** Separates the stores of one user and origin, as for two clusters. */
     name?: string;
+    /** The selections that keep a connection; further ones poll. Raise it only with HTTP/2. Default: 4. */
+    streamsMax?: number;
 }
 
 export interface Status {
@@ -40,12 +47,14 @@ export interface Status {
     readonly held: number;
     /** Whether a handle is still reading its copy, or has never downloaded it. */
     readonly isLoading: boolean;
+    /** When the oldest copy of the open handles was last complete and current, as `Date.now()` of the device. */
+    readonly syncedAt?: number;
     /** Why an upload or a download is waiting. It is the code of `error`. */
     readonly waitingFor?: WaitingFor;
     readonly error?: StoreError;
 }
 
-/** A change that the store could not apply. It stays on the device until it is dismissed. */
+/** A change that the store could not apply. It stays on the device until it is retried or dismissed. */
 export interface HeldChange {
     readonly id: number;
     readonly keyspace: string;
@@ -56,20 +65,31 @@ export interface HeldChange {
     readonly after: Json | undefined;
     readonly reason: 'deleted' | 'contested' | 'rejected' | 'unknown';
     readonly message: string;
+    /** Equal for the changes of one batch, which are retried or dismissed together. */
+    readonly batch?: number;
+    /** Makes the change pending again. If it was `deleted` or `contested`, it overrules the device's version. */
+    retry(): Promise<void>;
     dismiss(): Promise<void>;
 }
 
-interface OpenCopy {
-    mirror: Mirror;
-    download: Download;
-    handle: LocalDocuments<unknown>;
-    closing: AbortController;
+/** The copy of a selection on the device. */
+export interface StoredCopy {
+    readonly keyspace: string;
+    readonly prefix: string;
+    /** The conditions, as in the HTTP API. */
+    readonly where: readonly Json[];
+    /** As in `Status`. */
+    readonly syncedAt?: number;
+    /** Whether this tab has a handle for it. */
+    readonly isOpen: boolean;
+    /** Removes the copy, but no pending edits. An open handle downloads it again. */
+    erase(): Promise<void>;
 }
 
 /** Opens the user's database on this device, and starts to upload its edits. It needs no node. */
 export async function openStore(db: Client, options: StoreOptions): Promise<Store> {
     if (!(db instanceof Client)) throw new TypeError('the first argument of `openStore` is the result of `connect`');
-    const { user, marks = 'marks', name = '' } = checkOptions({ ...options }, OPTIONS.store);
+    const { user, marks = 'marks', name = '', streamsMax = 4 } = checkOptions({ ...options }, STORE_OPTIONS);
     if (typeof user !== 'string' || user === '') throw new TypeError('`user` must be the name or `sub` of the login');
     checkKeyspaceName(marks);
     const transport = Client.transportOf(db);
@@ -77,7 +97,7 @@ export async function openStore(db: Client, options: StoreOptions): Promise<Stor
         throw new TypeError('the offline store has no write concern; pass `db.withOptions({ writeConcern: 1 })`');
     }
     if (typeof indexedDB === 'undefined') throw new StoreError('storage', 'the offline store needs IndexedDB');
-    const store = new Store(transport, user, name);
+    const store = new Store(transport, user, name, checkLimit(streamsMax, 'streamsMax'));
     await store.start(user, marks);
     return store;
 }
@@ -87,7 +107,8 @@ export class Store {
     readonly #remote: Remote;
     readonly #tabs: Tabs;
     readonly #clientSession: Session;
-    readonly #copies = new Set<OpenCopy>();
+    readonly #host: Host;
+    readonly #copies = new Set<Copy>();
     readonly #closing = new AbortController();
     readonly #listeners = new Listeners();
     readonly #refreshed = new Listeners();
@@ -99,17 +120,31 @@ export class Store {
     #nextRefresh?: Promise<void>;
 
     /** @internal */
-    constructor(transport: Transport, user: string, name: string) {
+    constructor(transport: Transport, user: string, name: string, streamsMax: number) {
         const placement = transport.connection.headers['Polyarch-Placement'] ?? '';
         const fullName = `polyarch ${stringify([name, placement, user])}`;
         this.#database = new Database(fullName, () => this.#tabs.announce('changed'));
         this.#remote = new Remote(transport, user);
         this.#clientSession = transport.session;
-        this.#tabs = new Tabs(fullName, {
+        const listener = {
             changed: () => void this.#refresh(),
             erased: () => void this.close(),
             reported: () => this.#publish(),
-        });
+        };
+        // A tab of an earlier format can no longer work, but keeps its locks.
+        this.#tabs = new Tabs(`${fullName} ${FORMAT_VERSION}`, listener, (error) => this.#remote.diagnose(error));
+        const refresh = () => this.#refresh();
+        this.#host = {
+            database: this.#database,
+            remote: this.#remote,
+            tabs: this.#tabs,
+            edits: new Edits(this.#database, { refresh, publish: () => this.#publish() }),
+            connections: new Connections(fullName, streamsMax),
+            closed: this.#closing.signal,
+            refresh,
+            attach: (copy) => this.#attach(copy),
+            detach: (copy) => this.#detach(copy),
+        };
     }
 
     /** @internal */
@@ -143,9 +178,33 @@ export class Store {
 
     /** Keeps a copy of the selected documents on the device. Equal arguments return the same handle. */
     documents<T = JsonObject>(keyspace: string, selection: Selection = {}): LocalDocuments<T> {
-        const scope = scopeOf(keyspace, selection);
-        const copy = [...this.#copies].find((one) => one.mirror.scope.id === scope.id && !one.closing.signal.aborted);
-        return (copy ?? this.#open(scope)).handle as LocalDocuments<T>;
+        if (this.#closing.signal.aborted) throw closedError();
+        return this.retain(scopeOf(keyspace, selection)).handle as LocalDocuments<T>;
+    }
+
+    /** @internal */
+    readonly scopeOf = scopeOf;
+
+    /** @internal */
+    retain(scope: Scope, owner?: object): Copy {
+        const copy = [...this.#copies].find((one) => one.scope.id === scope.id) ?? new Copy(scope, this.#host);
+        copy.retain(owner ?? copy.handle);
+        return copy;
+    }
+
+    /** Starts edits of several documents that are applied together or held together. */
+    batch(): LocalBatch {
+        return new LocalBatch(this.#host.edits);
+    }
+
+    /** All copies on the device, including those of earlier visits. */
+    async copies(): Promise<StoredCopy[]> {
+        await this.#refresh();
+        return Array.from(this.#loaded.state!.copies.values(), ({ id, keyspace, prefix, where = '[]', syncedAt }) => {
+            const isOpen = [...this.#copies].some((copy) => copy.scope.id === id && copy.isOpen);
+            const erase = () => this.#write((tx) => tx.eraseCopy(id));
+            return { keyspace, prefix, where: parse(where) as Json[], syncedAt, isOpen, erase };
+        });
     }
 
     /**
@@ -199,51 +258,24 @@ export class Store {
     /** Stores the waiting edits, and ends this tab's work. The next `openStore` continues the uploads. */
     async close(): Promise<void> {
         this.#closing.abort();
-        for (const { closing } of this.#copies) closing.abort();
+        for (const copy of this.#copies) copy.stop();
         await this.#drain();
         this.#tabs.close();
         this.#database.close();
     }
 
-    #open(scope: Scope): OpenCopy {
-        if (this.#closing.signal.aborted) throw closedError();
-        if (this.#copies.size >= STREAMS_MAX) {
-            warnOnce('streams', 'each selection occupies a connection; without HTTP/2, six of them block all uploads');
-        }
-        const closing = new AbortController();
-        const mirror = new Mirror(scope);
-        const download = new Download(this.#database, this.#remote, scope);
-        const handle = new LocalDocuments<unknown>(mirror, {
-            check: () => {
-                const problem = this.#tabs.problems.get(scope.id);
-                if (closing.signal.aborted) throw closedError();
-                if (problem?.code === 'setup') throw problem;
-            },
-            refresh: () => this.#refresh(),
-            publish: () => this.#publish(),
-            close: (erase) => this.#closeCopy(copy, erase),
-        });
-        const copy: OpenCopy = { mirror, download, handle, closing };
+    #attach(copy: Copy): void {
         this.#copies.add(copy);
         // React can call this while it renders, when no listener may run.
         this.#status = { ...this.#status, isLoading: true };
         queueMicrotask(() => this.#listeners.notify());
         void this.#refresh();
-        void this.#tabs.share(scope.id, closing.signal, (signal, report) => download.follow(signal, report));
-        return copy;
     }
 
-    async #closeCopy(copy: OpenCopy, erase: boolean): Promise<void> {
-        const { id } = copy.mirror.scope;
-        copy.closing.abort();
+    async #detach(copy: Copy): Promise<void> {
         await this.#drain();
-        this.#copies.delete(copy);
+        if (!copy.isOpen) this.#copies.delete(copy);
         this.#publish();
-        if (!erase) return;
-        await this.#database.write(async (tx) => {
-            tx.state.copies.delete(id);
-            await tx.clearCopy(id);
-        });
     }
 
     /** Waits until the accepted edits are stored. An edit before the first load needs one run to load, and another. */
@@ -265,7 +297,7 @@ export class Store {
     async #synchronize(): Promise<void> {
         this.#nextRefresh = undefined;
         const mirrors = [...this.#copies].map(({ mirror }) => mirror);
-        const endings = await Promise.all(mirrors.map((mirror) => mirror.save(this.#database)));
+        const endEdits = await this.#host.edits.save();
         try {
             const updates = await this.#database.read((tx) => {
                 return Promise.all([this.#load(tx), ...mirrors.map((mirror) => mirror.load(tx))]);
@@ -276,7 +308,7 @@ export class Store {
             this.#storageFailure = problemOf(error);
             throw error;
         } finally {
-            for (const end of endings) end();
+            endEdits();
             this.#publish();
             this.#refreshed.notify();
         }
@@ -289,7 +321,13 @@ export class Store {
         let { held } = before;
         if (!isEqual(ids, held.map(({ id }) => id))) {
             held = (await tx.held.getAll()).map((change, index) => {
-                return { ...change, id: ids[index], dismiss: () => this.#dismiss(ids[index]) } as HeldChange;
+                const id = ids[index];
+                return {
+                    ...change,
+                    id,
+                    retry: () => this.#write((writing) => retry(writing, id)),
+                    dismiss: () => this.#write((writing) => dismiss(writing, id)),
+                } as HeldChange;
             });
         }
         return () => {
@@ -304,8 +342,8 @@ export class Store {
         };
     }
 
-    async #dismiss(id: number): Promise<void> {
-        await this.#database.write((tx) => tx.held.delete(id));
+    async #write(body: (tx: Transaction) => Promise<unknown>): Promise<void> {
+        await this.#database.write(body);
         await this.#refresh();
     }
 
@@ -313,10 +351,12 @@ export class Store {
         const mirrors = [...this.#copies].map(({ mirror }) => mirror);
         const problems = [UPLOAD, ...mirrors.map(({ scope }) => scope.id)].map((task) => this.#tabs.problems.get(task));
         const error = this.#storageFailure ?? this.#eviction ?? problems.find(Boolean);
+        const syncedAt = Math.min(...mirrors.map((mirror) => mirror.syncedAt ?? NaN));
         const status = {
             pending: mirrors.reduce((sum, mirror) => sum + mirror.unqueued, this.#loaded.queued),
             held: this.#loaded.held.length,
             isLoading: mirrors.some((mirror) => !mirror.isComplete),
+            ...(Number.isFinite(syncedAt) && { syncedAt }),
             ...(error && { waitingFor: error.code, error }),
         };
         const hasChanged = !isEqual(status, this.#status);

@@ -1,14 +1,15 @@
 // The division of work among the tabs of one store. A lock only saves connections: transactions keep the data right.
 
+import { errorFrom } from '../errors.js';
 import { retryDelayMs } from '../limits.js';
 import { backoffMs, sleep } from '../nodes.js';
 import { warnOnce } from '../options.js';
-import { problemOf, StoreError, type WaitingFor } from './problems.js';
+import { StoreError, type WaitingFor } from './problems.js';
 
 /** Spreads the attempts in an outage to at most three seconds. */
 const BACKOFF_FACTOR = 3;
 
-type Message = 'changed' | 'erased' | { task: string; code?: WaitingFor; text?: string };
+type Message = 'changed' | 'erased' | { task: string; code?: WaitingFor; text?: string; cause?: unknown };
 type Step = (signal: AbortSignal, report: (error?: unknown) => void) => Promise<void>;
 
 export class Tabs {
@@ -19,6 +20,7 @@ export class Tabs {
     constructor(
         private readonly name: string,
         private readonly listener: Record<'changed' | 'erased' | 'reported', () => void>,
+        private readonly diagnose: (error: unknown) => Promise<StoreError>,
     ) {
         this.#channel = new BroadcastChannel(name);
         this.#channel.onmessage = ({ data }) => this.#receive(data);
@@ -26,7 +28,8 @@ export class Tabs {
 
     /** Sends a message to all tabs, including this one. */
     announce(message: Message): void {
-        this.#channel?.postMessage(message);
+        const hasCause = typeof message !== 'string' && message.cause !== undefined;
+        this.#channel?.postMessage(hasCause ? { ...message, cause: cloneable(message.cause) } : message);
         this.#receive(message);
     }
 
@@ -71,10 +74,18 @@ export class Tabs {
 
     async #repeat(task: string, signal: AbortSignal, step: Step): Promise<void> {
         let failures = 0;
+        let reports = 0;
+        let announced = 0;
         const report = (error?: unknown) => {
-            const problem = error === undefined ? undefined : problemOf(error);
-            if (!problem) failures = 0;
-            if (!signal.aborted) this.announce({ task, code: problem?.code, text: problem?.message });
+            const number = ++reports;
+            const announce = (problem?: StoreError) => {
+                if (signal.aborted || number < announced) return;
+                announced = number;
+                this.announce({ task, code: problem?.code, text: problem?.message, cause: problem?.cause });
+            };
+            if (error !== undefined) return void this.diagnose(error).then(announce);
+            failures = 0;
+            announce();
         };
         while (!signal.aborted) {
             try {
@@ -88,10 +99,18 @@ export class Tabs {
 
     #receive(message: Message): void {
         if (typeof message === 'string') return this.listener[message]();
-        const { task, code, text = '' } = message;
+        const { task, code, text = '', cause } = message;
+        const isNew = this.problems.get(task)?.message !== text;
         if (code === undefined) this.problems.delete(task);
-        else if (this.problems.get(task)?.message !== text) this.problems.set(task, new StoreError(code, text));
+        else if (isNew) this.problems.set(task, new StoreError(code, text, { cause }));
         if (code === 'setup' || code === 'reset') warnOnce(text, text);
         this.listener.reported();
     }
+}
+
+/** A channel drops the members of an error, such as `status`, and rejects functions. */
+function cloneable(cause: unknown): object {
+    const { name, message } = errorFrom(cause);
+    const members = Object.entries(errorFrom(cause)).filter(([, value]) => ['string', 'number'].includes(typeof value));
+    return { name, message, ...Object.fromEntries(members) };
 }

@@ -1,7 +1,7 @@
 // A cluster with JWT logins and the keyspaces of schema.toml. Node.js gets an IndexedDB in memory.
 
 import 'fake-indexeddb/auto';
-import { createHmac, randomBytes } from 'node:crypto';
+import { createHash, createHmac, randomBytes } from 'node:crypto';
 import { appendFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -12,7 +12,8 @@ const SETTINGS = `
 issuer = "login"
 audience = "tests"
 secret = "jwt.secret"
-write = ["jobs", "doc", "marks:{sub}/", "later:{sub}/"]
+read = ["orders"]
+write = ["jobs", "doc", "orders:{team}/", "private:{team}/", "marks:{sub}/", "later:{sub}/"]
 `;
 
 export async function startWithSchema(cluster) {
@@ -26,8 +27,8 @@ export async function startWithSchema(cluster) {
     await cluster.separate();
 }
 
-export function jwtOf(sub, seconds = 3600) {
-    const claims = { iss: 'login', aud: 'tests', sub, exp: Math.floor(Date.now() / 1000) + seconds };
+export function jwtOf(sub, seconds = 3600, team = undefined) {
+    const claims = { iss: 'login', aud: 'tests', sub, team, exp: Math.floor(Date.now() / 1000) + seconds };
     const parts = [{ alg: 'HS256' }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'));
     return [...parts, createHmac('sha256', SECRET).update(parts.join('.')).digest('base64url')].join('.');
 }
@@ -40,4 +41,9 @@ export function isWrite(init) {
 /** The values of a field: those of its conflict, or else its only one. */
 export function valuesOf({ value, conflicts }, name) {
     return conflicts[`/${name}`]?.map((candidate) => candidate.value).sort() ?? [value[name]];
+}
+
+/** Reproducible base64, which compresses as badly as a photo. */
+export function noise(seed, length) {
+    return createHash('shake256', { outputLength: length }).update(String(seed)).digest('base64').slice(0, length);
 }

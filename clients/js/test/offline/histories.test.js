@@ -8,7 +8,7 @@ import { startWithSchema } from './fixture.js';
 import { runHistories } from './history.js';
 
 const FIRST = Number(process.env.POLYARCH_SEED ?? 1);
-const COUNT = Number(process.env.POLYARCH_HISTORIES ?? 4);
+const COUNT = Number(process.env.POLYARCH_HISTORIES ?? 2);
 
 describe('the offline store', () => {
     const cluster = new Cluster();

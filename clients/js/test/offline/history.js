@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from 'polyarch';
 import { DEADLINE_MS, eventually, IDS } from '../cluster.js';
 import { isWrite, jwtOf, valuesOf } from './fixture.js';
+import { Workflows } from './workflows.js';
 
 const STEPS = 40;
 const USERS = ['ada', 'bob'];
@@ -22,7 +23,7 @@ function generator(seed) {
 export async function runHistories(library, cluster, seeds, counts = {}) {
     const count = (name) => (counts[name] = (counts[name] ?? 0) + 1);
     const admin = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS, writeConcern: 'all' });
-    const histories = seeds.map((seed) => new History(library, cluster.urls, admin.documents('jobs'), seed, count));
+    const histories = seeds.map((seed) => new History(library, cluster.urls, admin, seed, count));
     const play = (steps) => all(histories.map((history) => history.play(steps)));
     try {
         await all(histories.map((history) => history.start()));
@@ -74,7 +75,7 @@ class Tab {
         this.life = life;
         const first = random(urls.length);
         const db = library.connect([...urls.slice(first), ...urls.slice(0, first)], {
-            token: () => jwtOf(this.user),
+            token: () => jwtOf(this.user, undefined, this.history.workflows.claim),
             // A node that is behind must fail before the cut ends.
             timeoutMs: urls.length > 1 ? 1_500 : DEADLINE_MS,
             fetch: async (url, init) => {
@@ -88,6 +89,7 @@ class Tab {
         store.subscribe(() => (this.hasStopped ||= store.status.waitingFor === 'reset'));
         this.jobs = this.store.documents('jobs', { prefix });
         this.selected = this.store.documents('jobs', { prefix, where: { isOpen: true } });
+        this.history.workflows.select(this);
     }
 
     async crash() {
@@ -108,23 +110,26 @@ class History {
     /** The members that were added to a document after its delete. */
     #orphans = [];
 
-    constructor(library, urls, remote, seed, count) {
-        Object.assign(this, { library, urls, remote, seed, count });
+    constructor(library, urls, admin, seed, count) {
+        Object.assign(this, { library, urls, admin, remote: admin.documents('jobs'), seed, count });
         this.random = generator(`edits ${seed}`);
         this.network = generator(`network ${seed}`);
         this.prefix = `${randomUUID()}/`;
         this.key = `${this.prefix}job`;
         this.deleted = `${this.prefix}deleted`;
+        this.workflows = new Workflows(this, generator(`workflows ${seed}`));
     }
 
     async start() {
         await this.remote.putMany([[this.key, INITIAL], [this.deleted, { title: 'Valve' }]]);
+        await this.workflows.create();
         for (const tab of this.tabs) await tab.open();
         await eventually(() => this.tabs.some(({ store }) => store.status.isLoading), false);
         // A draft hides the delete from Ada's device.
         this.#offline.add('ada');
         await this.#editDeleted(this.tabs[0], 'first');
         await this.remote.delete(this.deleted);
+        await this.workflows.deleteChanged(this.tabs[0]);
         this.#offline.clear();
     }
 
@@ -152,8 +157,8 @@ class History {
             const tab = this.tabs[random(4)];
             const action = random(20);
             const { value } = await tab.jobs.get(this.key);
-            this.#expect(value[tab.user], this.#expected[tab.user], 'a page shows its own edits');
-            this.#expect(tab.hasStopped, false, 'no store stops');
+            this.expect(value[tab.user], this.#expected[tab.user], 'a page shows its own edits');
+            this.expect(tab.hasStopped, false, 'no store stops');
             if (action < 2) {
                 await tab.crash();
                 await tab.open();
@@ -169,6 +174,7 @@ class History {
             } else {
                 await this.#edit(tab, step);
             }
+            await this.workflows.play(tab, step);
             await sleep(random(12) === 0 ? 500 : random(30));
         }
     }
@@ -207,49 +213,57 @@ class History {
     }
 
     async #editDeleted({ jobs }, name) {
-        await jobs.edit(this.deleted, (job) => (job[name] = true));
+        // Once the page shows the delete, the edit throws.
+        const error = await jobs.edit(this.deleted, (job) => (job[name] = true)).catch((thrown) => thrown);
+        if (error) return assert.match(error.message, /required field/);
         this.#orphans.push(name);
     }
 
-    async check() {
+    /** Ends the faults, waits until all nodes have all uploads, and returns the held changes. */
+    async settle() {
         this.#isFaulty = false;
         this.#offline.clear();
         await Promise.all(this.#delayed);
         const states = () => this.tabs.map(({ store }) => store.status);
         await eventually(() => states().filter((one) => one.pending > 0 && one.waitingFor !== 'reset'), []);
-        this.#expect(this.tabs.some((tab) => tab.hasStopped), false, 'no store stops');
+        this.expect(this.tabs.some((tab) => tab.hasStopped), false, 'no store stops');
         const held = (await Promise.all(this.tabs.slice(0, 2).map(({ store }) => store.flushed()))).flat();
         for (const { reason } of held) this.count(`held as ${reason}`);
         // A write that all members have applied implies all earlier writes of its node.
         for (const url of this.urls) {
             await connect(url, { writeConcern: 'all', timeoutMs: DEADLINE_MS }).counters('counter').add('barrier', 1);
         }
+        return held;
+    }
+
+    async check() {
+        const held = await this.workflows.check();
         const read = await this.remote.get(this.key);
         const { value, conflicts } = read;
         const expected = this.#expected;
-        this.#expect(value.hours, expected.cents / 100, 'a sum is exact');
-        this.#expect(Object.fromEntries(value.parts.map(({ id, qty }) => [id, qty])), expected.parts, 'quantities');
-        this.#expect([value.score, new Set(value.tags)], [expected.score, expected.tags], 'a rule and a set');
+        this.expect(value.hours, expected.cents / 100, 'a sum is exact');
+        this.expect(Object.fromEntries(value.parts.map(({ id, qty }) => [id, qty])), expected.parts, 'quantities');
+        this.expect([value.score, new Set(value.tags)], [expected.score, expected.tags], 'a rule and a set');
         for (const user of USERS) {
-            this.#expect(valuesOf(read, user), [expected[user]], 'a device does not conflict with itself');
+            this.expect(valuesOf(read, user), [expected[user]], 'a device does not conflict with itself');
             const steps = value.steps.map(({ id }) => id).filter((id) => id.startsWith(user));
-            this.#expect(steps, expected.steps[user], 'the order of a list');
+            this.expect(steps, expected.steps[user], 'the order of a list');
         }
         const kept = valuesOf(read, 'note');
-        this.#expect([...this.#notes].filter((note) => !kept.includes(note)), [], 'an unseen value survives');
-        this.#expect(held.filter(({ key }) => key !== this.deleted), [], 'nothing else is held');
+        this.expect([...this.#notes].filter((note) => !kept.includes(note)), [], 'an unseen value survives');
+        this.expect(held.filter(({ key }) => key !== this.deleted), [], 'nothing else is held');
         const isLost = (name) => !held.some(({ after }) => after[name]);
-        this.#expect(this.#orphans.filter(isLost), [], 'the edit of a deleted document is held');
+        this.expect(this.#orphans.filter(isLost), [], 'the edit of a deleted document is held');
         const shown = (handle) => handle.snapshot().map((one) => [one.value, one.conflicts]);
         for (const { jobs, selected } of this.tabs) {
             const views = () => [shown(jobs), shown(selected)];
             const wanted = [[[value, conflicts]], value.isOpen ? [[value, conflicts]] : []];
-            await eventually(views, wanted).catch(() => this.#expect(views(), wanted, 'a page catches up'));
+            await eventually(views, wanted).catch(() => this.expect(views(), wanted, 'a page catches up'));
         }
         this.count('histories');
     }
 
-    #expect(actual, expected, promise) {
+    expect(actual, expected, promise) {
         try {
             assert.deepEqual(actual, expected);
         } catch (cause) {

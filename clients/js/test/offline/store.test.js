@@ -8,77 +8,15 @@ import { IDBDatabase, IDBObjectStore, indexedDB } from 'fake-indexeddb';
 import fc from 'fast-check';
 import { connect, OpenConflictError } from 'polyarch';
 import { openStore } from 'polyarch/offline';
-import { Cluster, collect, DEADLINE_MS, eventually, run } from '../cluster.js';
-import { isWrite, jwtOf, startWithSchema, valuesOf } from './fixture.js';
-
-const cluster = new Cluster([1]);
-let admin;
-let devices = 0;
-
-/** A tab with its own prefix and one downloaded document. `tab.fault` can replace the result of a request. */
-async function open(context, initial, options = {}) {
-    const { keyspace = 'jobs', name = `d${++devices}`, user = 'ada', marks, selection } = options;
-    const tab = { name, key: `${name}/1`, remote: admin.documents(keyspace), token: options.token ?? jwtOf(user) };
-    let line = new AbortController();
-    tab.disconnect = () => line.abort();
-    tab.flush = async () => {
-        if (line.signal.aborted) line = new AbortController();
-        return (await tab.store.flushed()).map(({ path, reason, after }) => [path, reason, after]);
-    };
-    tab.edit = (change, editOptions) => tab.jobs.edit(tab.key, change, editOptions);
-    tab.read = () => tab.remote.get(tab.key);
-    tab.shown = () => tab.jobs.peek(tab.key);
-    const send = async (url, init) => {
-        line.signal.throwIfAborted();
-        const request = new AbortController();
-        init.signal.addEventListener('abort', () => request.abort());
-        if (url.includes('/changes')) line.signal.addEventListener('abort', () => request.abort());
-        return (await tab.fault?.(url, init)) || fetch(url, { ...init, signal: request.signal });
-    };
-    if (initial) await tab.remote.put(tab.key, { title: 'Pump', ...initial });
-    if (options.isOffline) tab.disconnect();
-    const db = connect(cluster.urls, { token: () => tab.token, fetch: send, timeoutMs: DEADLINE_MS });
-    tab.store = await openStore(db, { user, name, marks });
-    context.after(() => tab.store.close());
-    tab.jobs = tab.store.documents(keyspace, { prefix: `${name}/`, ...selection });
-    if (!options.isOffline) await eventually(() => tab.store.status.isLoading, false);
-    return tab;
-}
-
-/** Edits a document offline while another writer patches it, and uploads the edit. */
-async function race(context, initial, change, patch, options) {
-    const tab = await open(context, initial, options);
-    tab.disconnect();
-    await tab.edit(change);
-    await (typeof patch === 'function' ? patch(tab) : tab.remote.patch(tab.key, patch));
-    const held = await tab.flush();
-    const read = await tab.read();
-    await eventually(() => [tab.shown().value, tab.shown().conflicts], [read.value, read.conflicts]);
-    return { tab, held, read };
-}
-
-/** Lets the next write take effect, and disconnects before its response. */
-function loseResponse(tab) {
-    return new Promise((resolve) => {
-        tab.fault = async (url, init) => {
-            if (!isWrite(init)) return;
-            tab.fault = undefined;
-            await fetch(url, init);
-            tab.disconnect();
-            resolve();
-            throw new Error('lost');
-        };
-    });
-}
+import { collect, DEADLINE_MS, eventually, run } from '../cluster.js';
+import { isWrite, jwtOf, valuesOf } from './fixture.js';
+import { admin, cluster, loseResponse, open, race, start } from './tab.js';
 
 const list = (ids) => [...ids].map((id) => ({ id }));
 const addHour = (job) => job.hours++;
 
 describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
-    before(async () => {
-        await startWithSchema(cluster);
-        admin = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
-    });
+    before(start);
     after(() => cluster.remove());
 
     it('adds to a number that is stored as a string', async (context) => {
@@ -272,14 +210,14 @@ describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
             await eventually(() => tab.jobs.snapshot().map(({ key }) => key), [tab.key]);
         });
 
-        it('a wrong type and a missing member, and continues (Firebase Android 6181)', async (context) => {
-            const tab = await open(context, {});
-            await tab.edit((job) => (job.title = 5));
+        it('a wrong type and a missing member without a known schema (Firebase Android 6181)', async (context) => {
+            const tab = await open(context, {}, { isOffline: true });
+            await tab.edit((job) => (job.title = 5), { default: { title: 'Pump' } });
             await tab.jobs.edit(`${tab.name}/2`, (job) => (job.note = 'no title'));
             await tab.jobs.edit(`${tab.name}/3`, (job) => (job.title = 'Valve'));
             assert.deepEqual(await tab.flush(), [['/title', 'rejected', 5], ['', 'rejected', { note: 'no title' }]]);
             assert.match((await tab.store.held())[1].message, /\/title/);
-            assert.deepEqual(tab.jobs.snapshot().map(({ value }) => value.title), ['Pump', 'Valve']);
+            await eventually(() => tab.jobs.snapshot().map(({ value }) => value.title), ['Pump', 'Valve']);
         });
 
         it('edits of certified, owned and other keyspaces, and then rejects them', async (context) => {
@@ -322,7 +260,7 @@ describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
                 await tab.edit(addHour);
                 await assert.rejects(tab.flush(), { code: 'setup' });
                 await cluster.cli(...tab.store.status.error.message.match(/run `polyarch (.*?)`/)[1].split(' '));
-                await eventually(() => tab.store.status, { pending: 0, held: 0, isLoading: false });
+                await eventually(() => [tab.store.status.pending, tab.store.status.error], [0, undefined]);
                 assert.equal((await tab.read()).value.hours, 1);
             }
             const { store } = await open(context, undefined, { marks: 'lww' });

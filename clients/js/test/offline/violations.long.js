@@ -21,9 +21,13 @@ const VIOLATIONS = {
     ],
     'overwrites sums': ['plan', 'shifted(remote, base, local)', 'local'],
     'uses a new context for contested values': ['plan', 'context: draft.origin.context', 'context: read.context'],
-    'takes its own values for those of others': ['plan', 'if (this.isUnchanged(path, base, remote))', 'if (!remote)'],
+    'takes its own values for those of others': ['plan', '|| this.isUnchanged(path, base, remote)', '|| !remote'],
     'drops the edit of a deleted object': ['plan', "this.#hold(path, base, local, 'deleted');", ''],
     'hides a draft before the copy has it': ['records', 'draft.finished > (copy?.synced ?? 0)', 'false'],
+    'forgets a document that leaves': ['download', 'tx.putReads(copy.id, outside)', 'undefined'],
+    'saves a form over later changes': ['batch', '{ value: textOf(shown), form }', '{ value: form.value }'],
+    'lets a delete replace earlier edits': ['drafts', 'continues(draft, step, declarations)', '!value || $&'],
+    'holds a part of a batch': ['outcomes', 'pendingOf([entry])', 'pendingOf([entry.slice(-1)])'],
     'sends no stored session token': ['remote', 'sessionOf(token)', 'sessionOf()', IDS],
 };
 

@@ -1,0 +1,160 @@
+// The kinds of edit. A single edit is a batch of one.
+
+import { checkConflicts, checkEditedInPlace, resolutions, type Resolvers } from '../documents.js';
+import { setAt } from '../elements.js';
+import { parse, stringify } from '../json.js';
+import { type Types, withNumbers, withSpelling } from '../numbers.js';
+import { checkOptions, checkSurplus, OPTIONS } from '../options.js';
+import type { LocalDocument, LocalDocuments } from './documents.js';
+import type { Change, Edits } from './edits.js';
+import { sourceOf } from './mirror.js';
+import { rebased } from './plan.js';
+import { type Draft, idOf, parsed, textOf } from './records.js';
+
+const savedDocuments = new WeakSet<object>();
+
+/** Edits of several documents, which are applied together or held together. The methods are those of a handle. */
+export class LocalBatch {
+    readonly #edits: Edits;
+    readonly #changes: Change[] = [];
+    /** The documents of the saves, by keyspace and key. */
+    readonly #forms = new Map<string, object>();
+    #isCommitted = false;
+
+    /** @internal */
+    constructor(edits: Edits) {
+        this.#edits = edits;
+    }
+
+    edit<T>(handle: LocalDocuments<T>, key: string, change: (draft: T) => unknown, options?: { default?: T }): this {
+        return this.#modify(handle, key, options, (text = '{}', types) => {
+            const document = withNumbers(parse(text, true), types) as T;
+            checkEditedInPlace(synchronous(change(document)), document, text, types);
+            return document;
+        });
+    }
+
+    update<T>(
+        handle: LocalDocuments<T>,
+        key: string,
+        change: (current: T | undefined) => T,
+        options?: { default?: T },
+    ): this {
+        return this.#modify(handle, key, options, (text, types) => {
+            return synchronous(change(withNumbers(parsed(text), types) as T | undefined));
+        });
+    }
+
+    save<T>(handle: LocalDocuments<T>, document: LocalDocument<T | undefined>, value: T): this {
+        checkSurplus(arguments[3], OPTIONS.localEdit);
+        const source = sourceOf(document);
+        if (!source || source.keyspace !== handle.copy?.scope.keyspace) {
+            throw new TypeError('`save` needs the object that `get`, `peek` or a hook has returned for this keyspace');
+        }
+        const { key, value: sent, origin, forms } = source;
+        const form = { sent, origin, forms, value: storedText(value, sent, origin.types) };
+        if (form.value === sent) return this;
+        checkConflicts(key, source.conflicts, parsed(sent), parse(form.value));
+        this.#add(handle, key, (draft) => {
+            const hasNewConflict = Object.keys(draft.conflicts).some((path) => !(path in source.conflicts));
+            if (draft.value === sent && !hasNewConflict) {
+                if (sent !== undefined) return { value: form.value };
+                return { value: form.value, default: undefined, isBlind: mayBeOutside(handle, draft) };
+            }
+            const { declarations } = handle.copy.mirror.schema;
+            const shown = rebased(declarations, '', parsed(sent), parse(form.value), parsed(draft.value));
+            return { value: textOf(shown), form };
+        });
+        this.#forms.set(idOf(source), document);
+        return this;
+    }
+
+    delete<T>(handle: LocalDocuments<T>, key: string): this {
+        return this.#add(handle, key, (draft) => {
+            const { scope, isComplete } = handle.copy.mirror;
+            const isBlind = isUnknown(draft) && (scope.where !== undefined || !isComplete);
+            return { value: undefined, ...(isBlind && { isBlind }) };
+        });
+    }
+
+    /** @internal */
+    resolve<T>(handle: LocalDocuments<T>, key: string, resolvers: Resolvers): this {
+        return this.#add(handle, key, (draft) => {
+            const fields = resolutions(draft.conflicts, resolvers, draft.origin.types);
+            let document = parsed(draft.value, true);
+            for (const { path, value } of fields) document = setAt(document, path, parsed(value, true));
+            return { value: textOf(document), resolved: fields.map(({ path }) => path) };
+        });
+    }
+
+    /** Runs the edits, shows all or none, and resolves when they are stored on the device. */
+    async commit(): Promise<void> {
+        this.#checkOpen();
+        this.#isCommitted = true;
+        if (this.#changes.filter((change) => this.#forms.has(idOf(change))).length > this.#forms.size) {
+            throw new TypeError('a `save` must be the only edit of its document in a batch, so nothing was stored');
+        }
+        const documents = [...this.#forms.values()];
+        // A second difference from the same read would add to a sum again.
+        if (documents.some((document) => savedDocuments.has(document))) {
+            throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
+        }
+        for (const document of documents) savedDocuments.add(document);
+        try {
+            await this.#edits.apply(this.#changes);
+        } catch (error) {
+            for (const document of documents) savedDocuments.delete(document);
+            throw error;
+        }
+    }
+
+    #modify<T>(
+        handle: LocalDocuments<T>,
+        key: string,
+        options: { default?: T } = {},
+        change: (text?: string, types?: Types) => T,
+    ): this {
+        checkOptions(options, OPTIONS.localEdit);
+        return this.#add(handle, key, (draft) => {
+            const initial = draft.value ?? textOf(options.default);
+            const { types } = draft.origin;
+            const value = storedText(change(initial, types), initial, types);
+            if (initial === undefined && value === '{}') return { value: undefined };
+            if (draft.value === undefined) {
+                return { value, default: initial, isBlind: initial === undefined && mayBeOutside(handle, draft) };
+            }
+            checkConflicts(key, draft.conflicts, parse(draft.value), parse(value));
+            return { value };
+        });
+    }
+
+    #add<T>({ copy }: LocalDocuments<T>, key: string, run: Change['run']): this {
+        this.#checkOpen();
+        if (copy?.host.edits !== this.#edits) throw new TypeError('expected a handle of the same offline store');
+        copy.checkKey(key);
+        this.#changes.push({ copy, keyspace: copy.scope.keyspace, key, run });
+        return this;
+    }
+
+    #checkOpen(): void {
+        if (this.#isCommitted) throw new TypeError('the batch was already committed; start a new one');
+    }
+}
+
+function isUnknown({ sent, value }: Draft): boolean {
+    return sent === undefined && value === undefined;
+}
+
+function mayBeOutside<T>({ copy }: LocalDocuments<T>, draft: Draft): boolean {
+    return copy.scope.where !== undefined && isUnknown(draft);
+}
+
+function storedText(value: unknown, initial: string | undefined, types: Types | undefined): string {
+    const text = stringify(value);
+    return types ? stringify(withSpelling(parse(text), parsed(initial), types)) : text;
+}
+
+function synchronous<R>(result: R): R {
+    if (result instanceof Promise) throw new TypeError('the function must be synchronous, so nothing was stored');
+    return result;
+}

@@ -1,0 +1,74 @@
+// What the end of an upload changes in the database.
+
+import { v4 as uuid } from 'uuid';
+import { isEqual } from '../difference.js';
+import type { Transaction } from './database.js';
+import { holdAll } from './plan.js';
+import { type Entry, pendingOf } from './queue.js';
+import { type Draft, type Hold, sessionOf, type Step, type Upload } from './records.js';
+
+export async function complete(tx: Transaction, uploads: Upload[]): Promise<void> {
+    await Promise.all(uploads.map((upload) => completeOne(tx, upload)));
+}
+
+export function hold(tx: Transaction, entry: Entry, reason: Hold['reason'], message: string): Promise<void> {
+    return complete(tx, pendingOf([entry]).map((pending) => holdAll(pending, reason, message).upload));
+}
+
+/** Holds the flight, and continues without anything that depends on the cluster's history. */
+export async function reset(tx: Transaction): Promise<void> {
+    const { flight, copies, schemas } = tx.state;
+    const message = 'the store was reset during the upload, so the change may have been applied';
+    for (const upload of flight?.uploads ?? []) {
+        for (const step of (await tx.draft(upload))!.steps.filter((one) => one.position <= upload.position)) {
+            const { value } = step.position === upload.position ? upload : step;
+            await hold(tx, [{ draft: (await tx.draft(upload))!, step: { ...step, value } }], 'unknown', message);
+        }
+    }
+    for (const draft of await tx.drafts.getAll()) {
+        for (const { origin } of [draft, ...draft.steps.flatMap(({ form }) => form ?? [])]) origin.context = undefined;
+        await tx.putDraft(draft);
+    }
+    for (const copy of copies.values()) {
+        copy.cursor = undefined;
+        copy.version = uuid();
+    }
+    schemas.clear();
+    const { token } = sessionOf();
+    tx.state = { ...tx.state, token, device: uuid(), step: uuid(), mark: undefined, flight: undefined };
+}
+
+async function completeOne(tx: Transaction, upload: Upload): Promise<void> {
+    const stored = (await tx.draft(upload))!;
+    const { keyspace, key, value, origin = stored.origin, forms = stored.forms } = upload;
+    const steps = remainingSteps(stored, upload);
+    const draft = { ...stored, sent: value, origin, forms, steps, queued: steps.at(0)?.position, rejections: 0 };
+    draft.isBlind &&= steps.length > 0;
+    for (const change of upload.holds) {
+        const { path, reason, before, after, batch } = change;
+        const earlier = draft.holds.find((one) => {
+            return isEqual([one.path, one.reason, one.after, one.batch], [path, reason, before, batch]);
+        });
+        // A held removal must not replace the held edits before it.
+        if (earlier && after !== undefined) earlier.after = after;
+        else draft.holds.push(change);
+        // A retry must find all changes of a batch, also while one of its documents has further steps.
+        if (batch !== undefined) await tx.held.add({ keyspace, key, ...change });
+    }
+    draft.result = draft.holds.length > 0 ? upload.result : undefined;
+    if (steps.length > 0) return tx.putDraft(draft);
+    const { revision, finished } = tx.state;
+    finished.set(keyspace, revision);
+    for (const change of draft.holds) if (change.batch === undefined) await tx.held.add({ keyspace, key, ...change });
+    // If the page still showed a held change, an edit that repeats it would change nothing.
+    const shown = draft.holds.length > 0 ? draft.result : value;
+    await tx.putDraft({ ...draft, sent: shown, value: shown, holds: [], finished: revision });
+}
+
+/** The last uploaded step can have received further edits meanwhile. */
+function remainingSteps({ steps }: Draft, upload: Upload): Step[] {
+    const [last, ...later] = steps.filter(({ position }) => position >= upload.position);
+    const resolved = last.resolved.filter((path) => !upload.resolved.includes(path));
+    if (last.value === upload.value && resolved.length === 0) return later;
+    return [{ ...last, position: last.latest, resolved }, ...later];
+}
