@@ -1,50 +1,58 @@
 // The status, the held changes and the list of jobs.
 
 import type { HeldChange, LocalDocuments, Store } from 'polyarch/offline';
-import { useHeld, useList, useStatus } from 'polyarch/react';
+import { useDocuments, useHeld, useList, useStatus } from 'polyarch/react';
 import { useState } from 'react';
 import { type Job, JobCard } from './job';
 
 const PAGE_JOBS = 10;
+const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'short' });
 
 interface Props {
     store: Store;
-    jobs: LocalDocuments<Job>;
     user: string;
     team: string;
     setOffline(isOffline: boolean): void;
 }
 
-export function Board({ store, jobs, user, team, setOffline }: Props) {
-    const { pending, isLoading, waitingFor, error } = useStatus(store);
+export function Board({ store, user, team, setOffline }: Props) {
+    const jobs = useDocuments<Job>(store, 'jobs', { prefix: `${team}/` });
+    const { pending, isLoading, syncedAt, waitingFor, error } = useStatus(store);
     const held = useHeld(store);
     const all = useList(jobs);
     const [limit, setLimit] = useState(PAGE_JOBS);
-    // Without a network, the page cannot fetch its token either.
-    const isOffline = waitingFor === 'network' || waitingFor === 'login';
+    if (!jobs) return null;
+    const isOffline = waitingFor === 'network';
     const done = held.length > 0 ? `${held.length} held` : 'All changes saved';
     const progress = pending > 0 ? `${pending} to upload` : done;
     const badge = error || pending || held.length ? 'badge amber' : 'badge';
     const add = (form: FormData) => {
         return jobs.update(`${team}/${crypto.randomUUID()}`, () => ({ title: String(form.get('title')) }));
     };
+    const logOut = async () => {
+        const force = pending + held.length > 0;
+        if (force && !confirm('Some changes are only on this device. Discard them, and log out?')) return;
+        await store.erase({ force });
+        location.assign('/');
+    };
     return (
         <>
             <header className="row">
                 <h1>Field jobs</h1>
                 <span id="status" className={badge} title={error?.message}>
-                    {isOffline && 'Offline · '}{isLoading ? 'Loading' : progress}
+                    {isOffline && 'Offline · '}{waitingFor === 'login' && 'Not logged in · '}
+                    {isLoading ? 'Loading' : progress}
                 </span>
-                <span className="grow" />
+                <small className="updated">{syncedAt && `Updated ${TIME.format(syncedAt)}`}</small>
                 <label className="row">
                     <input type="checkbox" onChange={(event) => setOffline(event.target.checked)} />Work offline
                 </label>
-                <a href="/">Log out {user}</a>
+                <button className="link" onClick={() => void logOut()}>Log out {user}</button>
             </header>
             <main>
                 {error && !isOffline && <p className="notice red" role="alert">{error.message}</p>}
                 {held.map((change) => <Held key={change.id} change={change} jobs={jobs} />)}
-                {all.slice(0, limit).map(({ key }) => <JobCard key={key} id={key} jobs={jobs} />)}
+                {all.slice(0, limit).map(({ key }) => <JobCard key={key} id={key} store={store} jobs={jobs} />)}
                 {all.length > limit && (
                     <button onClick={() => setLimit(limit + PAGE_JOBS)}>More of {all.length}</button>
                 )}
@@ -58,20 +66,17 @@ export function Board({ store, jobs, user, team, setOffline }: Props) {
 }
 
 function Held({ change, jobs }: { change: HeldChange; jobs: LocalDocuments<Job> }) {
-    const { key, path, before, after, message } = change;
+    const { key, path, before, after, reason, message } = change;
     const job = path === '' ? ((after ?? before) as unknown as Job) : jobs.peek(key).value;
-    const restore = async () => {
-        // With the default, two devices that restore one job do not both add its quantities.
-        await jobs.update(key, () => job!, { default: before as unknown as Job });
-        await change.dismiss();
-    };
+    const contested = after === undefined ? 'Delete anyway' : 'Use mine';
+    const action = { deleted: 'Restore', contested, rejected: 'Retry', unknown: 'Repeat' }[reason];
     return (
         <div className="notice red row" role="alert">
             <p className="grow">
                 <b>Your change of “{job?.title ?? key}” is held:</b> {message}.
                 {path !== '' && `\n${path}: ${JSON.stringify(after)}`}
             </p>
-            {job && !jobs.peek(key).exists && <button onClick={() => void restore()}>Restore</button>}
+            <button onClick={() => void change.retry()}>{action}</button>
             <button onClick={() => void change.dismiss()}>Dismiss</button>
         </div>
     );

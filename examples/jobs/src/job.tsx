@@ -1,21 +1,32 @@
 // One job. Each control edits the plain document, and schema.toml declares how edits merge.
 
-import type { LocalDocuments } from 'polyarch/offline';
+import type { LocalDocuments, Store } from 'polyarch/offline';
 import { useDocument } from 'polyarch/react';
 import { memo } from 'react';
+import { Details } from './details';
 
 const STEPS = ['Isolate the supply', 'Clean the filter', 'Test for leaks'];
 const PARTS = ['Gasket', 'Valve'];
 
 export interface Job {
     title: string;
+    phone?: string;
+    due?: string;
+    /** The key of the next visit. */
+    followUp?: string;
     note?: string;
     /** The steps that are done. */
     checklist?: string[];
     parts?: Record<string, number>;
 }
 
-export const JobCard = memo(function JobCard({ id, jobs }: { id: string; jobs: LocalDocuments<Job> }) {
+interface Props {
+    id: string;
+    store: Store;
+    jobs: LocalDocuments<Job>;
+}
+
+export const JobCard = memo(function JobCard({ id, store, jobs }: Props) {
     const { value, conflicts, isPending } = useDocument(jobs, id);
     if (!value) return null;
     const { title, note = '', checklist = [], parts = {} } = value;
@@ -29,6 +40,15 @@ export const JobCard = memo(function JobCard({ id, jobs }: { id: string; jobs: L
         job.parts[part] = (job.parts[part] ?? 0) + amount;
     });
     const write = (text: string) => edit((job) => (job.note = text));
+    // With a batch, no site has the link without the job.
+    const planFollowUp = () => {
+        const key = `${id}/follow-up`;
+        return store
+            .batch()
+            .update(jobs, key, () => ({ title: `Follow-up: ${title}`, phone: value.phone }))
+            .edit(jobs, id, (job) => (job.followUp = key))
+            .commit();
+    };
     return (
         <article aria-label={title}>
             <div className="row">
@@ -36,6 +56,7 @@ export const JobCard = memo(function JobCard({ id, jobs }: { id: string; jobs: L
                 {isPending && <span className="badge amber">Pending</span>}
                 <button onClick={() => void jobs.delete(id)}>Delete</button>
             </div>
+            <Details id={id} jobs={jobs} />
             <h3>Checklist</h3>
             {STEPS.map((step) => (
                 <label key={step} className="row">
@@ -59,19 +80,21 @@ export const JobCard = memo(function JobCard({ id, jobs }: { id: string; jobs: L
                 </div>
             ))}
             <h3>Note</h3>
-            {conflicts['/note'] ? (
-                <div className="notice amber">
-                    <b>These notes conflict. Which one should stay?</b>
-                    {conflicts['/note'].map((one) => (
+            {!conflicts['/note'] && (
+                <textarea aria-label="Note" rows={3} value={note} onChange={(event) => write(event.target.value)} />
+            )}
+            {Object.entries(conflicts).map(([path, candidates]) => (
+                <div key={path} className="notice amber">
+                    <b>Which value of “{path.slice(1)}” should stay?</b>
+                    {candidates.map((one) => (
                         <div key={one.gtid} className="row">
                             <p className="grow">{String(one.value)}</p>
-                            <button onClick={() => void jobs.resolve(id, { '/note': () => one.value })}>Keep</button>
+                            <button onClick={() => void jobs.resolve(id, { [path]: () => one.value })}>Keep</button>
                         </div>
                     ))}
                 </div>
-            ) : (
-                <textarea aria-label="Note" rows={3} value={note} onChange={(event) => write(event.target.value)} />
-            )}
+            ))}
+            <button disabled={Boolean(value.followUp)} onClick={() => void planFollowUp()}>Plan a follow-up</button>
         </article>
     );
 });

@@ -2,9 +2,9 @@
 
 import { connect } from 'polyarch';
 import { openStore } from 'polyarch/offline';
+import { StrictMode } from 'react';
 import { createRoot } from 'react-dom/client';
 import { Board } from './board';
-import type { Job } from './job';
 
 declare const CLUSTER: { name: string; urls: string[]; teams: [user: string, team: string][] };
 
@@ -50,11 +50,10 @@ function Login() {
 async function start() {
     if (!team || !url) return page.render(<Login />);
     const store = await openStore(connect(url, { token, fetch: switchedFetch }), { user, name: CLUSTER.name });
-    const jobs = store.documents<Job>('jobs', { prefix: `${team}/` });
-    page.render(<Board store={store} jobs={jobs} user={user} team={team} setOffline={setOffline} />);
+    page.render(<StrictMode><Board store={store} user={user} team={team} setOffline={setOffline} /></StrictMode>);
 }
 
-// An edit fails only if the device cannot store it.
+// An edit fails if the schema forbids it, or the device cannot store it.
 addEventListener('unhandledrejection', (event) => alert(event.reason.message));
 navigator.serviceWorker?.register('/worker.js').catch(console.warn);
 void start();

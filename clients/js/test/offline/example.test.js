@@ -75,6 +75,17 @@ describe('the example of jobs', () => {
         assert.equal(await card(ada).getByLabel('Note').inputValue(), 'Valve drips');
     });
 
+    it('keeps the changes of a colleague when a form is saved', async () => {
+        const [ours, theirs] = [card(pages.ada), card(pages.bob)];
+        for (const job of [ours, theirs]) await press(job, 'Edit');
+        await theirs.getByLabel('Phone').fill('555 0100');
+        await press(theirs, 'Save');
+        await expectStatus(pages.bob, SAVED);
+        await ours.getByLabel('Due').fill('2027-03-01');
+        await press(ours, 'Save');
+        for (const job of [ours, theirs]) await job.getByText('555 0100 · due 2027-03-01').waitFor();
+    });
+
     it('keeps the text and the caret of an input with 150 ms of latency (RxDB 6439, Apollo 3338)', async () => {
         const { ada, bob } = pages;
         const session = await ada.context().newCDPSession(ada);
@@ -94,7 +105,7 @@ describe('the example of jobs', () => {
     it('shows and uploads nothing of another login', async () => {
         const page = pages.ada;
         const logIn = async (user) => {
-            await page.getByRole('link', { name: 'Log out' }).click();
+            await page.goto(example.url);
             await page.getByLabel('User').selectOption(user);
             await press(page, 'Log in');
             await expectStatus(page, SAVED);
@@ -108,6 +119,22 @@ describe('the example of jobs', () => {
         assert.equal(await example.jobsAt(1).count({ title: 'Private' }), 0);
         assert.equal(await logIn('ada'), 3);
         assert.equal(await example.jobsAt(1).count({ title: 'Private' }), 1);
+    });
+
+    it('shows a failed login as such, and erases the database at the logout', async () => {
+        const page = await example.visit('eve');
+        await press(page, 'Plan a follow-up');
+        await eventually(async () => (await example.jobsAt(1).get('blue/1/follow-up')).exists, true);
+        await expectStatus(page, SAVED);
+        await page.context().route('**/token/*', (route) => route.fulfill({ status: 401 }));
+        await page.reload();
+        await expectStatus(page, `Not logged in · ${SAVED}`);
+        await press(page, 'Log out');
+        await page.getByLabel('User').selectOption('eve');
+        await press(page, 'Log in');
+        await expectStatus(page, 'Not logged in · Loading');
+        assert.equal(await page.locator('h2').count(), 0);
+        await page.close();
     });
 
     it('works in ten tabs over HTTP/1.1, and after the leading tab closes (Firebase 5890)', async () => {
