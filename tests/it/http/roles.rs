@@ -139,6 +139,7 @@ fn the_anonymous_role_applies_only_without_a_token() {
     sites.admin(1).put(path, "v").ok();
     assert_eq!(guest.values(path), ["v"]);
     assert_eq!(guest.get("/me").ok()["role"], "read");
+    assert_eq!(guest.get("/me").ok()["limits"]["value_bytes_max"], 1 << 20);
     guest.put(path, "w").fails(403, "forbidden");
     guest.bearer("wrong").get(path).fails(401, "unauthenticated");
 }

@@ -34,6 +34,16 @@ struct Caller {
     /// The placements that the member serves; omitted if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     placements: Option<Vec<String>>,
+    limits: WriteLimits,
+}
+
+/// The member's settings under `[limits]`, for clients that check a write before they can send it.
+#[derive(Serialize, ToSchema)]
+struct WriteLimits {
+    key_bytes_max: usize,
+    value_bytes_max: usize,
+    changes_max: usize,
+    write_set_bytes_max: usize,
 }
 
 impl Caller {
@@ -43,7 +53,15 @@ impl Caller {
         let global = grants.iter().filter(|grant| grant.keyspace == "*" && grant.prefix.is_empty());
         let access = global.map(|grant| grant.access).max().map_or("none", |access| access.as_str());
         let placements: Vec<String> = call.connector().open_placements().iter().map(ToString::to_string).collect();
+        let connector = call.connector();
+        let limits = &connector.settings().config.limits;
         Self {
+            limits: WriteLimits {
+                key_bytes_max: limits.key_bytes_max,
+                value_bytes_max: limits.value_bytes_max,
+                changes_max: limits.changes_max,
+                write_set_bytes_max: limits.write_set_bytes_max,
+            },
             placement: principal.placement().map(ToString::to_string),
             placements: Some(placements).filter(|placements| !placements.is_empty()),
             name: principal.name().to_owned(),
