@@ -5,4 +5,4 @@ mod listener;
 
 pub use handshake::Connection;
 pub use listener::{BindError, ConnectionCount, Listener, Shutdown};
-pub use polyarch_transport::tcp::{ServerCertificate, Stream};
+pub use polyarch_transport::tcp::{ServerCertificate, Stream, limit_unsent};

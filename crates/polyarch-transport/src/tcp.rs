@@ -111,6 +111,16 @@ pub fn configure(socket: &TcpStream) -> io::Result<()> {
     SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))
 }
 
+/// Lets writes follow the progress of the line. Otherwise Linux accepts megabytes, and then no write until a third of them
+/// has left, which on a slow line looks like a peer that has stopped reading.
+pub fn limit_unsent(socket: &TcpStream) {
+    // A sandbox can lack the option.
+    #[cfg(target_os = "linux")]
+    let _ = SockRef::from(socket).set_tcp_notsent_lowat(32 << 10);
+    #[cfg(not(target_os = "linux"))]
+    let _ = socket;
+}
+
 impl TlsAcceptor {
     /// Performs a handshake with the current certificates. The caller limits its duration.
     ///

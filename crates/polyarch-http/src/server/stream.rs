@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use polyarch_gateway::{ConnectionCount, Stream};
+use polyarch_gateway::{ConnectionCount, Stream, limit_unsent};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Sleep, sleep, timeout};
 
@@ -24,6 +24,7 @@ pub(super) struct TimedStream {
 
 impl TimedStream {
     pub(super) fn new(stream: Stream, client: Arc<Client>) -> Self {
+        limit_unsent(stream.socket());
         Self { stream, client, stall: None }
     }
 
