@@ -170,7 +170,7 @@ pub use polyarch_model::client::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, OpenConflict,
     PeerView, RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
 };
-pub use polyarch_model::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
+pub use polyarch_model::client::{Cursor, KeyChange, Operation, StateCursor, StatePosition, WriteEvent};
 pub use polyarch_model::client::{RefusalKind, RefusalOutcome, RetryAdvice};
 pub use polyarch_model::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
 pub use polyarch_model::condition::{

@@ -9,7 +9,9 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FusedStream, Stream};
-use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StatePage, StateProgress, StateRequest};
+use polyarch_model::client::{
+    RequestV3, ResponseV3, StateCursor, StatePage, StatePosition, StateProgress, StateRequest,
+};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -21,23 +23,27 @@ use crate::watch::{WAIT, Watch};
 /// An item of a [`StateWatch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::large_enum_variant, reason = "most events are updates, and the variant is released")]
 pub enum StateEvent {
     /// Discard the copy and its cursor. A listing of all keys follows.
     Reset,
     /// Keys to store in the copy or to remove from it.
     Keys(StateUpdate),
-    /// The copy is complete and current. It follows each listing, and the differences after a cursor.
+    /// The copy is complete and current. It follows the updates without a cursor, and the differences after a cursor.
     Synced(StateCursor),
 }
 
-/// Keys that are listed or have changed. After [`StateEvent::Synced`], the keys of a batch are in one update.
+/// Keys that are listed or have changed. An update with a cursor has all keys of its batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StateUpdate {
     /// The keys in order, each as [`Client::get`] returns it.
     pub keys: Vec<(Bytes, Option<Record>)>,
-    /// The position of the copy after this update. `None` during a listing.
+    /// The position of the copy after this update. `None` while the copy is incomplete.
     pub cursor: Option<StateCursor>,
+    /// The position for [`Client::watch_in_parts`], also of an incomplete copy. `None` within the listing of a view with a
+    /// limit, or of a node before 0.8.
+    pub position: Option<StatePosition>,
     /// A session token for reads that must include this update.
     pub token: Bytes,
     /// In a view with a limit: all its keys in their order, if that has changed.
@@ -97,7 +103,7 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`]. The node must run 0.5 or later.
     pub async fn watch_state(&self, keyspace: &str, prefix: impl AsRef<[u8]>) -> Result<StateWatch, Error> {
-        StateWatch::start(self, keyspace, prefix.as_ref(), Filter::new(), None).await
+        StateWatch::of(self, of_prefix(keyspace, prefix.as_ref(), Filter::new(), None)).await
     }
 
     /// Resumes live state for the copy at a cursor, which may come from another node or process. The stream begins with the
@@ -111,7 +117,7 @@ impl Client {
         prefix: impl AsRef<[u8]>,
         cursor: StateCursor,
     ) -> Result<StateWatch, Error> {
-        StateWatch::start(self, keyspace, prefix.as_ref(), Filter::new(), Some(cursor)).await
+        StateWatch::of(self, of_prefix(keyspace, prefix.as_ref(), Filter::new(), Some(cursor))).await
     }
 
     /// Live state of one key. If it is absent, the listing is empty.
@@ -136,26 +142,33 @@ impl Client {
         filter: Filter,
         cursor: Option<StateCursor>,
     ) -> Result<StateWatch, Error> {
-        StateWatch::start(self, keyspace, prefix.as_ref(), filter, cursor).await
+        StateWatch::of(self, of_prefix(keyspace, prefix.as_ref(), filter, cursor)).await
+    }
+
+    /// Like [`Client::watch_matching`], but large differences arrive in several updates instead of a reset. Such updates
+    /// have no cursor, and can have a part of a batch: the copy is incomplete until the next [`StateEvent::Synced`].
+    ///
+    /// `after` is the [position](StateUpdate::position) of the last update that the copy has, or a converted cursor.
+    ///
+    /// # Errors
+    /// As for [`Client::watch_matching`].
+    pub async fn watch_in_parts(
+        &self,
+        keyspace: &str,
+        prefix: impl AsRef<[u8]>,
+        filter: Filter,
+        after: Option<StatePosition>,
+    ) -> Result<StateWatch, Error> {
+        let mut request = of_prefix(keyspace, prefix.as_ref(), filter, None);
+        request.is_in_parts = true;
+        if let Some(position) = after {
+            request.resume_at(position);
+        }
+        StateWatch::of(self, request).await
     }
 }
 
 impl StateWatch {
-    async fn start(
-        client: &Client,
-        keyspace: &str,
-        prefix: &[u8],
-        filter: Filter,
-        after: Option<StateCursor>,
-    ) -> Result<Self, Error> {
-        let mut request = StateRequest::default();
-        request.keyspace = keyspace.to_owned();
-        request.prefix = Bytes::copy_from_slice(prefix);
-        request.after = after;
-        request.conditions = filter.conditions;
-        Self::of(client, request).await
-    }
-
     pub(crate) async fn of(client: &Client, mut request: StateRequest) -> Result<Self, Error> {
         let token = client.seen.as_ref().and_then(|seen| seen.token());
         let seen = token.map(|token| Arc::new(Seen::resumed(&token).expect("a session's token is well-formed")));
@@ -166,8 +179,8 @@ impl StateWatch {
         let mut watch = Self {
             client: own.with_idle_timeout(WAIT + own.timeout.duration()),
             session: client.seen.clone(),
+            progress: StateProgress::of(&request),
             request,
-            progress: StateProgress::default(),
             events: VecDeque::new(),
             fetching: None,
             has_ended: false,
@@ -190,8 +203,15 @@ impl StateWatch {
             session.join(&page.token).expect("`fetch` has checked the token");
         }
         if !page.keys.is_empty() {
+            let position = page.end();
             let keys = page.keys.into_iter().map(|(key, read)| (key, Record::of(read))).collect();
-            self.events.push_back(StateEvent::Keys(StateUpdate { keys, cursor, token: page.token, order: page.order }));
+            self.events.push_back(StateEvent::Keys(StateUpdate {
+                keys,
+                cursor,
+                position,
+                token: page.token,
+                order: page.order,
+            }));
         }
         self.events.extend(synced.map(StateEvent::Synced));
     }
@@ -234,10 +254,17 @@ impl fmt::Debug for StateWatch {
     }
 }
 
-pub(crate) fn of_one_key(keyspace: &str, key: &[u8]) -> StateRequest {
+fn of_prefix(keyspace: &str, prefix: &[u8], filter: Filter, after: Option<StateCursor>) -> StateRequest {
     let mut request = StateRequest::default();
     request.keyspace = keyspace.to_owned();
-    request.prefix = Bytes::copy_from_slice(key);
+    request.prefix = Bytes::copy_from_slice(prefix);
+    request.after = after;
+    request.conditions = filter.conditions;
+    request
+}
+
+pub(crate) fn of_one_key(keyspace: &str, key: &[u8]) -> StateRequest {
+    let mut request = of_prefix(keyspace, key, Filter::new(), None);
     request.options.is_one_key = true;
     request
 }

@@ -4,6 +4,7 @@
 
 mod call;
 mod console;
+mod gzip;
 // Public only for the `--json` output of polyarch-cli.
 #[doc(hidden)]
 pub mod json;

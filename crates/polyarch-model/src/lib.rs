@@ -92,7 +92,9 @@ pub mod client {
 
     pub use crate::api::codecs::{ClientCodec, NodeCodec};
     pub use crate::api::documents::{OpenConflict, PageRead, RecordRead};
-    pub use crate::api::state::{StateCursor, StateOptions, StatePage, StateProgress, StateRequest};
+    pub use crate::api::state::{
+        PassPosition, StateCursor, StateOptions, StatePage, StatePosition, StateProgress, StateRequest,
+    };
     pub use crate::api::v3::{RequestV3, ResponseV3};
     pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use crate::api::{

@@ -98,6 +98,11 @@ impl Watcher {
         self.next
     }
 
+    /// The write sets that were delivered or skipped.
+    pub fn passed(&self) -> &AppliedSet {
+        &self.passed
+    }
+
     /// Whether the watcher has passed these write sets.
     pub fn has_passed(&self, applied: &AppliedSet) -> bool {
         self.passed.includes_all(applied)
@@ -161,15 +166,29 @@ impl Watcher {
         kind: KeyspaceKind,
         applied: &AppliedSet,
     ) -> Result<KeyStep, Refusal> {
+        self.poll_keys_within(log, kind, applied, applied)
+    }
+
+    /// Like [`poll_keys`](Self::poll_keys), for only the write sets in `wanted`, which is a part of `applied`.
+    ///
+    /// # Errors
+    /// As for [`poll_keys`](Self::poll_keys).
+    pub fn poll_keys_within(
+        &mut self,
+        log: &impl LogSource,
+        kind: KeyspaceKind,
+        applied: &AppliedSet,
+        wanted: &AppliedSet,
+    ) -> Result<KeyStep, Refusal> {
         let mut write_sets = Vec::new();
         let has_more = self.advance(log, applied, &mut |watcher, write_set| {
             let keys = watcher.keys(&write_set.changes, kind);
-            if !keys.is_empty() {
+            if !keys.is_empty() && wanted.includes(write_set.dot) {
                 write_sets.push(keys);
             }
             ControlFlow::Continue(())
         })?;
-        Ok(KeyStep { write_sets, has_more: has_more && !self.passed.includes_all(applied) })
+        Ok(KeyStep { write_sets, has_more: has_more && !self.passed.includes_all(wanted) })
     }
 
     /// The position after the write sets that were read.

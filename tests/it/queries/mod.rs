@@ -15,6 +15,7 @@ mod limits;
 mod listeners;
 mod million;
 mod paging;
+mod parts;
 mod restarts;
 mod results;
 mod sites;

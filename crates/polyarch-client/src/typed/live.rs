@@ -6,7 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use polyarch_model::catalog::MemberStatus;
-use polyarch_model::client::{Refusal, RetryAdvice, StateRequest};
+use polyarch_model::client::{Refusal, RetryAdvice, StatePosition, StateRequest};
 use polyarch_transport::Obstacle;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
@@ -55,6 +55,8 @@ pub(super) struct Changes {
     pub(super) is_reset: bool,
     pub(super) keys: BTreeMap<Bytes, Option<Record>>,
     pub(super) order: Option<Vec<Bytes>>,
+    /// The position of the view with these changes.
+    pub(super) position: Option<StatePosition>,
 }
 
 impl<T> Find<T> {
@@ -80,7 +82,8 @@ impl<T: DeserializeOwned> Documents<T> {
 }
 
 impl<T> LiveView<T> {
-    pub(super) fn new(client: Client, request: StateRequest, convert: Convert<T>) -> Self {
+    pub(super) fn new(client: Client, mut request: StateRequest, convert: Convert<T>) -> Self {
+        request.is_in_parts = true;
         let view = View::new(request.keyspace.clone(), convert);
         let source = open(client.clone(), request.clone(), 0);
         Self { client, request, source, failures: 0, pending: Changes::default(), view }
@@ -132,6 +135,7 @@ impl<T> LiveView<T> {
             }
             StateEvent::Keys(update) => {
                 self.pending.keys.extend(update.keys);
+                self.pending.position = update.position;
                 self.pending.order = update.order.or(self.pending.order.take());
                 update.cursor.filter(|_| self.view.is_synced)
             }
@@ -146,11 +150,15 @@ impl<T> LiveView<T> {
         true
     }
 
-    /// Resumes from the last complete view. Returns whether the outage is new.
+    /// Resumes after the pending changes, or else from the last complete view. Returns whether the outage is new.
     fn reopen(&mut self, error: Error) -> Result<bool, Error> {
         self.failures = self.failures.saturating_add(1);
-        self.pending = Changes::default();
-        self.source = open(self.client.clone(), self.request.clone(), self.failures);
+        let mut request = self.request.clone();
+        match self.pending.position.clone() {
+            Some(position) => request.resume_at(position),
+            None => self.pending = Changes::default(),
+        }
+        self.source = open(self.client.clone(), request, self.failures);
         let was_synced = std::mem::take(&mut self.view.is_synced);
         if !may_pass(&error) || self.client.nodes.dialler().has_ended() {
             return Err(error);

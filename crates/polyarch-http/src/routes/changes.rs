@@ -18,6 +18,7 @@ use utoipa_axum::routes;
 use super::state::{StateObject, StateStream};
 use super::{Reply, fetch};
 use crate::call::{Call, invalid};
+use crate::gzip;
 use crate::json::{WatchObject, cursor_text, parse_cursor};
 use crate::problem::Problem;
 use crate::shares::Interruption;
@@ -30,7 +31,7 @@ const COMMENT: Bytes = Bytes::from_static(b":\n\n");
 /// How long a stream that has reserved memory waits for a change.
 const RESERVED_WAIT_MAX: Duration = Duration::from_millis(200);
 /// The parameters that only live state has.
-const OF_STATE: [&str; 7] = ["where", "defaults", "key", "limit", "sort", "order", "reverse"];
+const OF_STATE: [&str; 8] = ["where", "defaults", "key", "limit", "sort", "order", "reverse", "parts"];
 
 /// The schemas of events, which no response names.
 #[derive(OpenApi)]
@@ -52,6 +53,9 @@ pub(super) fn router() -> OpenApiRouter {
 /// listing or the differences after a cursor. From then on, a key is sent again when a read of it has changed, and the keys
 /// of a batch are in one event. No `id` between `reset` and `synced` is a cursor, and an old cursor causes a `reset`
 /// instead of 410. `Accept: text/event-stream; form=lean` requests the lean form of a listing.
+///
+/// With `parts`, a listing and large differences arrive as events `part`, whose data is a `StateObject` and whose `id`
+/// resumes after them. The copy is incomplete from a `part` until `synced`.
 #[utoipa::path(
     get, path = "/v1/changes", tag = "changes",
     params(
@@ -65,6 +69,7 @@ pub(super) fn router() -> OpenApiRouter {
         ("sort" = Option<String>, Query, description = "With `limit`: a path, as in a query."),
         ("order" = Option<String>, Query, description = "With `limit`: a JSON array of paths, as in a query."),
         ("reverse" = Option<bool>, Query, description = "With `limit`: reverse the order."),
+        ("parts" = Option<bool>, Query, description = "With `state`: send events `part`. `parts=true` in `Accept` does the same."),
         ("after" = Option<String>, Query, description = "The cursor to resume after. Default: the present, or with `state` a listing."),
         ("seconds" = Option<u32>, Query, description = "End the stream after this time."),
         ("Last-Event-ID" = Option<String>, Header, nullable = false, description = "Replaces `after`."),
@@ -84,6 +89,7 @@ async fn watch_changes(mut call: Call) -> Reply {
     check_login(&call).await?;
     let first = call.reservation()?.finish_page(first);
     let probes = probes(&call);
+    let is_compressed = gzip::is_accepted(call.headers());
     let mut watch = Watch { call, source, until, next_bytes: 0, _slot: slot };
     watch.expect_after(&first);
     let rest = stream::unfold(Some(watch), |watch| async {
@@ -96,8 +102,12 @@ async fn watch_changes(mut call: Call) -> Reply {
     // `None` marks the last event, after which no probe is awaited.
     let rest = stream::select(rest.map(Some).chain(stream::iter([None])), probes.map(Some));
     let rest = rest.scan((), |(), text| ready(text));
-    let body = Body::from_stream(stream::iter([first]).chain(rest).map(Ok::<_, Infallible>));
-    Ok(([("content-type", "text/event-stream"), ("x-accel-buffering", "no")], body).into_response())
+    let events = stream::iter([first]).chain(rest);
+    let headers = [("content-type", "text/event-stream"), ("x-accel-buffering", "no")];
+    if is_compressed {
+        return Ok((headers, [("content-encoding", "gzip")], Body::from_stream(gzip::compress(events))).into_response());
+    }
+    Ok((headers, Body::from_stream(events.map(Ok::<_, Infallible>))).into_response())
 }
 
 /// Comments for a client that has closed its sending side. If it is gone, the first causes a reset, and the next one fails.
@@ -124,7 +134,7 @@ impl Watch {
         self.until.map_or(HEARTBEAT, |until| until.saturating_duration_since(Instant::now()).min(HEARTBEAT))
     }
 
-    /// An interruption would restart a listing, so its pages are reserved beforehand.
+    /// An interruption would discard the follower, so the pages of a listing are reserved beforehand.
     fn expect_after(&mut self, page: &[u8]) {
         let is_partial = matches!(&self.source, Source::State(state) if state.is_partial);
         self.next_bytes = if is_partial { self.next_bytes.max(4 * page.len()) } else { 0 };
@@ -176,7 +186,7 @@ async fn check_login(call: &Call) -> Result<(), Problem> {
 #[derive(Clone)]
 enum Source {
     Changes(WatchRequest),
-    State(StateStream),
+    State(Box<StateStream>),
 }
 
 impl Source {
@@ -186,7 +196,7 @@ impl Source {
         let after: Option<String> = call.query("after")?;
         let cursor = call.header("Last-Event-ID")?.into_iter().chain(after.as_deref()).find(|text| !text.is_empty());
         if call.flag("state")? {
-            StateStream::new(call, keyspace, prefix, cursor).map(Self::State)
+            StateStream::new(call, keyspace, prefix, cursor).map(Box::new).map(Self::State)
         } else if let Some(name) = OF_STATE.into_iter().find(|name| call.query_bytes(name).is_some()) {
             Err(invalid(name, "it needs `state`, because a write has only the fields that it changes"))
         } else {

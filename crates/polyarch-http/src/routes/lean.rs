@@ -29,7 +29,7 @@ impl Form {
     }
 
     fn of_accept(accept: &str) -> Self {
-        let has = |parameter: &str| accept.split([',', ';']).any(|part| part.trim().eq_ignore_ascii_case(parameter));
+        let has = |parameter| has_parameter(accept, parameter);
         let is_lean = has("form=lean");
         Self { is_lean, has_contexts: !(is_lean && has("context=false")) }
     }
@@ -38,6 +38,10 @@ impl Form {
     pub(super) fn applies_to(self, read: &RecordRead) -> bool {
         self.is_lean && read.conflicts.is_some()
     }
+}
+
+pub(super) fn has_parameter(accept: &str, parameter: &str) -> bool {
+    accept.split([',', ';']).any(|part| part.trim().eq_ignore_ascii_case(parameter))
 }
 
 /// The text of an array of keys, without its brackets. (Rejected: `RawValue`, which would parse each document again.)

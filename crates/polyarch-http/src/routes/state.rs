@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StateProgress, StateRequest};
+use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StatePosition, StateProgress, StateRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::lean::{Form, Items};
+use super::lean::{Form, Items, has_parameter};
 use super::queries;
 use super::scans::ListedKey;
 use crate::call::{Call, invalid};
@@ -68,11 +68,18 @@ impl StateStream {
             request.options.is_one_key = true;
         }
         let not_a_cursor = || invalid("cursor", "pass the `id` of an event of a stream with `state`");
-        let after = cursor.filter(|text| *text != NO_CURSOR);
-        request.after = after.map(|text| parse_state_cursor(text).ok_or_else(not_a_cursor)).transpose()?;
+        request.is_in_parts =
+            call.flag("parts")? || has_parameter(call.header("Accept")?.unwrap_or_default(), "parts=true");
+        if let Some(text) = cursor.filter(|text| *text != NO_CURSOR) {
+            match parse_position(text) {
+                Some(position) if request.is_in_parts => request.resume_at(position),
+                Some(_) => return Err(invalid("cursor", "the `id` of a `part` needs `parts`")),
+                None => request.after = Some(parse_state_cursor(text).ok_or_else(not_a_cursor)?),
+            }
+        }
         let has_cursor_in_url = call.query_bytes("after").is_some_and(|after| !after.is_empty());
         let reset_id = cursor.map(|_| if has_cursor_in_url { NO_CURSOR } else { "" });
-        Ok(Self { is_partial: false, request, form: Form::of(call)?, progress: StateProgress::default(), reset_id })
+        Ok(Self { is_partial: false, progress: StateProgress::of(&request), request, form: Form::of(call)?, reset_id })
     }
 
     /// The text of the next page. JSON and cursors contain no line break.
@@ -88,11 +95,21 @@ impl StateStream {
         if page.is_reset {
             text += &format!("event: reset\n{}data: {{}}\n\n", self.reset_id.map(id_line).unwrap_or_default());
         }
-        let id = cursor.as_ref().map(|cursor| id_line(&state_cursor_text(cursor))).unwrap_or_default();
-        if !page.keys.is_empty() {
+        let mut id = cursor.as_ref().map(|cursor| id_line(&state_cursor_text(cursor))).unwrap_or_default();
+        // A part without keys saves the progress of a search for few matches.
+        let has_data = !page.keys.is_empty() || (self.request.is_in_parts && page.position.is_some());
+        if has_data {
+            if self.request.is_in_parts
+                && cursor.is_none()
+                && let Some(position) = page.end()
+            {
+                self.reset_id.get_or_insert("");
+                text += "event: part\n";
+                id = id_line(&URL_SAFE_NO_PAD.encode(position.to_bytes()));
+            }
             let mut items = Items::default();
             // The id outlasts a rename.
-            let followed = self.request.after.as_ref().map(|cursor| cursor.keyspace().to_string());
+            let followed = self.request.followed().map(|keyspace| keyspace.to_string());
             items.set_keyspace(call, followed.as_ref().unwrap_or(&self.request.keyspace));
             let order = page.order.as_ref().map(|keys| keys.iter().map(|key| KeyText::of(key)).collect());
             let mut rest = StateEnd { gone: Vec::new(), order, token: BASE64.encode(&page.token) };
@@ -115,6 +132,10 @@ impl StateStream {
         }
         Ok(text)
     }
+}
+
+fn parse_position(text: &str) -> Option<StatePosition> {
+    StatePosition::from_bytes(&URL_SAFE_NO_PAD.decode(text.trim()).ok()?)
 }
 
 fn id_line(id: &str) -> String {

@@ -2,6 +2,7 @@
 
 use crate::api::adapter::KnownErrors;
 use crate::api::query::WarningCause;
+use crate::api::state::StateRequest;
 use crate::api::v3::{self, RequestV3, ResponseV3};
 use crate::api::{ClientRequest, ClientResponse, Refusal, Request, Response};
 use crate::codec::CodecError;
@@ -51,6 +52,13 @@ impl NodeCodec {
                 page.warnings.retain(|warning| self.version == 5 && warning.cause <= WarningCause::Mistyped);
                 return v3::encode_response(response.id, ResponseV3::Query(page));
             }
+            Ok(ResponseV3::State(mut page)) if (V3..6).contains(&self.version) => {
+                page.position = None;
+                return v3::encode_response(response.id, ResponseV3::State(page));
+            }
+            Ok(page @ (ResponseV3::State(_) | ResponseV3::Frozen(Response::Changes(_)))) if self.version >= 6 => {
+                return v3::encode_compressed(response.id, page);
+            }
             Ok(result) if self.version >= V3 => return v3::encode_response(response.id, result),
             Ok(result) => Ok(result.into_frozen()),
             Err(refusal) => Err(self.errors.adapt(refusal, self.server_id)),
@@ -97,6 +105,11 @@ impl ClientCodec {
             && let Some(frozen) = request.request.clone().into_frozen()
         {
             request.clone().map(|_| frozen).encode()
+        } else if self.version < 6
+            && let RequestV3::State(state) = &request.request
+        {
+            let state = StateRequest { position: None, is_in_parts: false, ..StateRequest::clone(state) };
+            v3::encode_request(&request.clone().map(|_| RequestV3::State(Box::new(state))))
         } else {
             v3::encode_request(request)
         }

@@ -11,6 +11,7 @@ use crate::model::keyspace::KeyspaceId;
 
 /// It differs from the version of a [`Cursor`], so that neither is taken for the other.
 const CURSOR_VERSION: u8 = 2;
+const POSITION_VERSION: u8 = 3;
 
 /// A request for the next page of live state. The node responds as soon as it has one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +34,12 @@ pub struct StateRequest {
     /// These need client protocol 5, which encodes them separately.
     #[serde(skip)]
     pub options: StateOptions,
+    /// The position of an incomplete copy, which replaces `after`. Client protocols before 6 omit it.
+    #[serde(skip)]
+    pub position: Option<StatePosition>,
+    /// Whether large differences may arrive in several pages, as a listing does. Client protocols before 6 omit it.
+    #[serde(skip)]
+    pub is_in_parts: bool,
 }
 
 /// Further parts of a [`StateRequest`].
@@ -68,7 +75,23 @@ impl StateRequest {
         self.previous = Some(page.id);
         if page.is_reset || page.cursor.is_some() {
             self.after.clone_from(&page.cursor);
+            self.position = None;
         }
+        if let Some(position) = &page.position {
+            self.resume_at(position.clone());
+        }
+    }
+
+    /// Continues the copy at a position. If no cursor describes that copy, an older node lists all keys again.
+    pub fn resume_at(&mut self, position: StatePosition) {
+        let is_cursor = position.pass.is_none() && position.known_at_ms == position.cursor.clock_ms;
+        self.after = is_cursor.then(|| position.cursor.clone());
+        self.position = Some(position);
+    }
+
+    /// The keyspace of the client's copy, which may have been renamed.
+    pub fn followed(&self) -> Option<KeyspaceId> {
+        self.position.as_ref().map(|position| &position.cursor).or(self.after.as_ref()).map(StateCursor::keyspace)
     }
 }
 
@@ -90,6 +113,16 @@ pub struct StatePage {
     /// With a limit: all keys of the copy in their order, if that has changed. It is encoded separately.
     #[serde(skip)]
     pub order: Option<Vec<Bytes>>,
+    /// The position of the copy after this page, if the copy is incomplete. Client protocol 6 encodes it separately.
+    #[serde(skip)]
+    pub position: Option<StatePosition>,
+}
+
+impl StatePage {
+    /// The position after this page, whether the copy is complete or not.
+    pub fn end(&self) -> Option<StatePosition> {
+        self.position.clone().or_else(|| self.cursor.clone().map(StatePosition::from))
+    }
 }
 
 /// Where a client's stream of pages is, for the events that it derives from them.
@@ -100,10 +133,15 @@ pub struct StateProgress {
 }
 
 impl StateProgress {
-    /// Returns the cursor of the page's keys, which a listing does not have, and that of the event `synced` if it follows.
+    /// The progress of a stream that begins with this request.
+    pub fn of(request: &StateRequest) -> Self {
+        Self { is_listing: request.position.is_some(), is_synced: false }
+    }
+
+    /// Returns the cursor of the page's keys, which parts do not have, and that of the event `synced` if it follows.
     pub fn advance(&mut self, page: &StatePage) -> (Option<StateCursor>, Option<StateCursor>) {
-        self.is_listing |= page.is_reset;
-        self.is_synced &= !page.is_reset;
+        self.is_listing |= page.is_reset || page.position.is_some();
+        self.is_synced &= !self.is_listing;
         let of_keys = page.cursor.clone().filter(|_| !self.is_listing);
         let synced = page.cursor.clone().filter(|_| !self.is_synced);
         if synced.is_some() {
@@ -174,6 +212,49 @@ impl StateCursor {
     }
 }
 
+/// The position of a copy of live state that may be incomplete. It is valid on every node of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StatePosition {
+    /// The cursor of the copy, apart from the rest of `pass` and from deadlines.
+    #[doc(hidden)]
+    pub cursor: StateCursor,
+    /// The copy may not reflect the deadlines after this time, in Unix milliseconds.
+    #[doc(hidden)]
+    pub known_at_ms: u64,
+    #[doc(hidden)]
+    pub pass: Option<PassPosition>,
+}
+
+/// How far a client has received the keys that differ between two positions of the log.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PassPosition {
+    /// The earlier position, or `None` in a listing.
+    pub from: Option<Cursor>,
+    /// The client has the keys up to this one.
+    pub after: Option<Bytes>,
+}
+
+impl StatePosition {
+    /// The position as opaque bytes.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        encode_cursor(POSITION_VERSION, self)
+    }
+
+    /// Reads the result of [`StatePosition::to_bytes`]. Returns `None` for any other bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        decode_cursor(POSITION_VERSION, bytes)
+    }
+}
+
+impl From<StateCursor> for StatePosition {
+    fn from(cursor: StateCursor) -> Self {
+        Self { known_at_ms: cursor.clock_ms, cursor, pass: None }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{Dot, Origin};
@@ -217,6 +298,15 @@ mod tests {
         assert_eq!(advance(true, false), (false, false));
         assert_eq!(advance(false, true), (false, true));
         assert_eq!(advance(true, true), (false, true));
+    }
+
+    #[test]
+    fn after_a_part_an_older_node_receives_no_cursor() {
+        let position = StatePosition { pass: Some(PassPosition::default()), ..cursor().into() };
+        assert_eq!(StateCursor::from_bytes(&position.to_bytes()), None);
+        let mut request = StateRequest { after: Some(cursor()), ..StateRequest::default() };
+        request.advance(&StatePage { position: Some(position.clone()), ..StatePage::default() });
+        assert_eq!((request.after, request.position), (None, Some(position)));
     }
 
     #[test]

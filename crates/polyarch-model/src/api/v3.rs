@@ -22,11 +22,13 @@ use crate::api::ranges::IdRequest;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::sites::{SiteRequest, SiteResponse};
-use crate::api::state::{StateOptions, StatePage, StateRequest};
+use crate::api::state::{StateOptions, StatePage, StatePosition, StateRequest};
 use crate::api::survey::{Survey, SurveyPage};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
 use crate::cluster::catalog::KeyspaceSchema;
 use crate::codec::{self, CodecError, Kind};
+use crate::compression::{compress, decompress};
+use crate::limits::wire;
 use crate::model::chain::ChainHeads;
 use crate::model::sequence::Sequence;
 
@@ -169,6 +171,14 @@ enum EncodedRequest<'a> {
     IdsOrRandom(IdRequest),
     Schema(String),
     Sites(SiteRequest),
+    StateInParts {
+        state: Box<StateRequest>,
+        #[serde(deserialize_with = "codec::changes")]
+        conditions: Vec<Condition>,
+        options: StateOptions,
+        position: Option<Box<StatePosition>>,
+        is_in_parts: bool,
+    },
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -207,6 +217,9 @@ enum EncodedResponse {
     Schema(Option<Box<KeyspaceSchema>>),
     /// To [`RequestV3::Sites`].
     Sites(Box<SiteResponse>),
+    PartialState(Box<StatePage>, Box<StatePosition>),
+    /// The whole frame of another response.
+    Compressed(Bytes),
 }
 
 impl RequestV3 {
@@ -300,6 +313,16 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         RequestV3::Query(query) if query.options != QueryOptions::default() => {
             frame(Kind::RequestV3, request, &EncodedRequest::ExtendedQuery(query.clone(), query.options.clone()))
         }
+        RequestV3::State(state) if state.is_in_parts || state.position.is_some() => {
+            let encoded = EncodedRequest::StateInParts {
+                state: state.clone(),
+                conditions: state.conditions.clone(),
+                options: state.options.clone(),
+                position: state.position.clone().map(Box::new),
+                is_in_parts: state.is_in_parts,
+            };
+            frame(Kind::RequestV3, request, &encoded)
+        }
         RequestV3::State(state) if state.options != StateOptions::default() => {
             let encoded = EncodedRequest::ExtendedState(state.clone(), state.conditions.clone(), state.options.clone());
             frame(Kind::RequestV3, request, &encoded)
@@ -380,6 +403,10 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::ExtendedState(state, conditions, options) => {
             RequestV3::State(Box::new(StateRequest { conditions, options, ..*state }))
         }
+        EncodedRequest::StateInParts { state, conditions, options, position, is_in_parts } => {
+            let position = position.map(|position| *position);
+            RequestV3::State(Box::new(StateRequest { conditions, options, position, is_in_parts, ..*state }))
+        }
         EncodedRequest::FilteredState(state, conditions) => {
             RequestV3::State(Box::new(StateRequest { conditions, ..*state }))
         }
@@ -394,9 +421,10 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::Placements(views) => EncodedResponse::Placements(views),
         ResponseV3::SizeLimit(bytes) => EncodedResponse::SizeLimit(bytes),
         ResponseV3::Rules(report) => EncodedResponse::Rules(report),
-        ResponseV3::State(mut page) => match page.order.take() {
-            Some(order) => EncodedResponse::OrderedState(page, order),
-            None => EncodedResponse::State(page),
+        ResponseV3::State(mut page) => match (page.order.take(), page.position.take()) {
+            (Some(order), _) => EncodedResponse::OrderedState(page, order),
+            (None, Some(position)) => EncodedResponse::PartialState(page, Box::new(position)),
+            (None, None) => EncodedResponse::State(page),
         },
         ResponseV3::FoundWrites(page) => EncodedResponse::FoundWrites(page),
         ResponseV3::Audit(page) => EncodedResponse::Audit(page),
@@ -432,7 +460,23 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
     codec::encode(Kind::ResponseV3, &(id, encoded))
 }
 
+/// Like [`encode_response`], for client protocol 6.
+pub(super) fn encode_compressed(id: u64, response: ResponseV3) -> Vec<u8> {
+    const PLAIN_BYTES_MAX: usize = 1 << 10;
+    let frame = encode_response(id, response);
+    if (PLAIN_BYTES_MAX..=wire::FRAME_BYTES_MAX).contains(&frame.len())
+        && let Some(compressed) = compress(&[], &frame, &mut Vec::new())
+    {
+        return codec::encode(Kind::ResponseV3, &(id, EncodedResponse::Compressed(Bytes::copy_from_slice(compressed))));
+    }
+    frame
+}
+
 pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>, CodecError> {
+    decode_expanding(frame, wire::FRAME_BYTES_MAX)
+}
+
+fn decode_expanding(frame: &[u8], expanded_bytes_max: usize) -> Result<ClientResponse<ResponseV3>, CodecError> {
     if frame.first() != Some(&(Kind::ResponseV3 as u8)) {
         return Ok(ClientResponse::decode(frame)?.map(ResponseV3::Frozen));
     }
@@ -455,6 +499,13 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::Sequence(sequence) => ResponseV3::Sequence(sequence),
         EncodedResponse::OrderedState(page, order) => {
             ResponseV3::State(Box::new(StatePage { order: Some(order), ..*page }))
+        }
+        EncodedResponse::PartialState(page, position) => {
+            ResponseV3::State(Box::new(StatePage { position: Some(*position), ..*page }))
+        }
+        // Damaged or nested compression gives the error of an empty frame.
+        EncodedResponse::Compressed(bytes) => {
+            return decode_expanding(&decompress(&bytes, expanded_bytes_max).unwrap_or_default(), 0);
         }
         EncodedResponse::WarnedQuery(page, warnings) => ResponseV3::Query(Box::new(QueryPage { warnings, ..*page })),
         EncodedResponse::Query(page) => ResponseV3::Query(page),

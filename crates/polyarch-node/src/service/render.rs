@@ -222,20 +222,31 @@ impl Renderer<'_> {
     }
 }
 
-/// Hashes the parts of the catalog with which a keyspace's records are rendered.
+/// Hashes the parts of the catalog with which a keyspace's records are rendered, except for its types.
 pub(super) fn hash_rendering(catalog: &Catalog, keyspace: KeyspaceId, hasher: &mut DefaultHasher) {
     // Both determine the contexts.
     catalog.schema().level().number().hash(hasher);
     catalog.cluster_keys().sealing().map(|key| key.id).hash(hasher);
-    hash_values(catalog, keyspace, hasher);
+    hash_untyped(catalog, keyspace, hasher);
 }
 
-/// Hashes the required members and the merge rules of a keyspace.
+/// Hashes the required members, the merge rules and the types of a keyspace.
 pub(super) fn hash_values(catalog: &Catalog, keyspace: KeyspaceId, hasher: &mut DefaultHasher) {
+    hash_untyped(catalog, keyspace, hasher);
+    declared_types(catalog, keyspace).for_each(|declared| declared.hash(hasher));
+}
+
+/// The patterns that have a type, each with that type. A new one is last, unless an earlier pattern would hide it.
+pub(super) fn declared_types(catalog: &Catalog, keyspace: KeyspaceId) -> impl Iterator<Item = (&str, &str)> {
+    let typed = catalog.field_rules(keyspace).iter().filter(|assignment| assignment.value_type().is_some());
+    typed.map(|assignment| (assignment.pattern.as_str(), assignment.rule.as_str()))
+}
+
+fn hash_untyped(catalog: &Catalog, keyspace: KeyspaceId, hasher: &mut DefaultHasher) {
     for member in catalog.declarations(keyspace).required.patterns() {
         member.hash(hasher);
     }
-    for assignment in catalog.field_rules(keyspace) {
+    for assignment in catalog.field_rules(keyspace).iter().filter(|assignment| assignment.value_type().is_none()) {
         let rule = assignment.rule.as_str();
         let version = catalog.present().into_iter().filter_map(|member| catalog.member_rule(member, rule)).max();
         let definition = catalog.stored_rule(rule).map(|stored| stored.version);

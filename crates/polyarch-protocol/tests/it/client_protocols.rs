@@ -296,6 +296,23 @@ fn only_protocol_3_carries_live_state() {
 }
 
 #[test]
+fn live_state_has_parts_and_is_compressed_since_client_protocol_6() {
+    let mut state = Box::<StateRequest>::default();
+    let released = numbered(RequestV3::State(state.clone()));
+    state.is_in_parts = true;
+    let request = numbered(RequestV3::State(state));
+    assert_eq!(ClientCodec::new(5).encode(&request), ClientCodec::new(5).encode(&released));
+    assert_eq!(node(6).decode(&ClientCodec::new(6).encode(&request)), Ok(request));
+
+    let mut page = Box::<StatePage>::default();
+    page.keys = vec![("orders/17".into(), RecordRead::default()); 1_000];
+    let page = response(Ok(ResponseV3::State(page)));
+    let frame = node(6).encode(page.clone());
+    assert!(10 * frame.len() < node(5).encode(page.clone()).len());
+    assert_eq!(ClientCodec::new(6).decode(&frame), Ok(page));
+}
+
+#[test]
 fn requests_since_client_protocol_4() {
     let scan = ScanRequest { keyspace: "k".into(), prefix: "p".into(), after: Some("q".into()), limit: 7 };
     let audited = AuditedCommit::new(Commit::default(), "n".into());

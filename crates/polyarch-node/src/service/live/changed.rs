@@ -38,6 +38,14 @@ impl ChangedKeys {
         self.bytes > KEYS_BYTES_MAX
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn contains(&self, key: &Bytes) -> bool {
+        self.keys.contains_key(key)
+    }
+
     pub(super) fn insert(&mut self, key: Bytes, cause: Cause) {
         let bytes = memory_bytes(&key);
         let held = self.keys.entry(key).or_insert_with(|| {

@@ -6,8 +6,11 @@
 mod changed;
 mod follower;
 mod leaders;
+mod new_types;
 mod page;
+mod pass;
 mod reader;
+mod scan;
 mod schedule;
 mod selection;
 mod sent;
@@ -15,7 +18,7 @@ mod sent;
 use std::sync::Arc;
 use std::time::Duration;
 
-use polyarch_protocol::client::{Refusal, StateCursor, StatePage, StateRequest};
+use polyarch_protocol::client::{Refusal, StatePage, StatePosition, StateRequest};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -42,10 +45,9 @@ impl Service {
     ) -> Result<StatePage, Refusal> {
         let _counted = Counted::new(&self.meters.waiting_watches);
         let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
-        let follower = match (kept.take(), &request.after) {
-            (Some(follower), _) if follower.last_page == request.previous => Some(follower),
-            (_, Some(cursor)) => self.resume_follower(request, cursor, permissions).await?,
-            (_, None) => None,
+        let follower = match kept.take().filter(|follower| follower.last_page == request.previous) {
+            Some(follower) => Some(follower),
+            None => self.resume_follower(request, permissions).await?,
         };
         let (mut follower, mut page) = self.next_state_page(request, follower, permissions, until).await?;
         page.id = (self.server_id, self.streams.take_number());
@@ -55,13 +57,16 @@ impl Service {
         Ok(page)
     }
 
-    /// Returns `None` if this node cannot bring the copy at `cursor` up to date.
+    /// Returns `None` if the client has no copy that this node can bring up to date.
     async fn resume_follower(
         &self,
         request: &StateRequest,
-        cursor: &StateCursor,
         permissions: &mut CachedPermissions,
     ) -> Result<Option<Box<Follower>>, Refusal> {
+        let Some(position) = request.position.clone().or_else(|| request.after.clone().map(StatePosition::from)) else {
+            return Ok(None);
+        };
+        let cursor = &position.cursor;
         let until = Instant::now() + CATCH_UP_MAX;
         let mut advanced = self.view.advanced();
         loop {
@@ -69,7 +74,7 @@ impl Service {
             let is_behind = !cursor.is_included_in(&selection.applied)
                 || (selection.is_expiring() && selection.now_ms < cursor.clock_ms());
             if !is_behind {
-                return Ok(Follower::resume(self, &selection, cursor).map(Box::new));
+                return Ok(Follower::resume(self, &selection, &position, request.position.is_none()).map(Box::new));
             }
             if Instant::now() >= until {
                 return Ok(None);
@@ -88,14 +93,13 @@ impl Service {
         until: Instant,
     ) -> Result<(Box<Follower>, StatePage), Refusal> {
         let mut advanced = self.view.advanced();
-        let of_cursor = request.after.as_ref().map(StateCursor::keyspace);
-        let mut followed = current.as_deref().map(Follower::keyspace).or(of_cursor);
+        let mut followed = current.as_deref().map(Follower::keyspace).or(request.followed());
         loop {
             // Other users' changes must not keep the thread busy.
             consume_budget().await;
             let selection = Selection::of(self, request, followed, permissions)?;
             followed = Some(selection.found.keyspace);
-            let mut follower = match current.take().filter(|follower| follower.fits(&selection)) {
+            let mut follower = match current.take().take_if(|follower| follower.adapt_to(&selection)) {
                 Some(follower) => follower,
                 None => Box::new(Follower::start(self, &selection)?),
             };
@@ -116,7 +120,7 @@ impl Service {
                     read => read?,
                 };
                 // Access may have been revoked during the read.
-                if !follower.fits(&Selection::of(self, request, followed, permissions)?) {
+                if !follower.adapt_to(&Selection::of(self, request, followed, permissions)?) {
                     continue;
                 }
             } else {

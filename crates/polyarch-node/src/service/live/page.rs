@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use bytes::Bytes;
-use polyarch_protocol::client::{Refusal, StatePage};
+use polyarch_protocol::client::{Refusal, StatePage, StatePosition};
 
 use super::changed::{Cause, memory_bytes};
 use super::reader::{Fetched, KeyReader};
@@ -12,7 +12,7 @@ use super::sent::SentKeys;
 use crate::service::lua_rules::RuleBudget;
 
 /// The size of a page without the key that crosses it.
-const PAGE_BYTES_MAX: usize = 4 << 20;
+pub(super) const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// A page that is not sent yet.
 #[derive(Default)]
@@ -20,6 +20,8 @@ pub(super) struct Draft {
     pub(super) page: StatePage,
     /// Whether the client's copy is incomplete, so that the keys need not arrive together.
     pub(super) is_listing: bool,
+    /// The position for the keys that are sent before the others are rendered. A resumption repeats them.
+    pub(super) start: Option<StatePosition>,
     /// The latest read of each key that is not rendered yet.
     keys: BTreeMap<Bytes, (Fetched, Cause)>,
     bytes: usize,
@@ -28,6 +30,10 @@ pub(super) struct Draft {
 impl Draft {
     pub(super) fn is_full(&self) -> bool {
         self.bytes > PAGE_BYTES_MAX
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn contains(&self, key: &Bytes) -> bool {
@@ -71,6 +77,7 @@ impl Draft {
         if self.is_listing {
             partial.is_reset = take(&mut self.page.is_reset);
             partial.keys = take(&mut self.page.keys);
+            partial.position.clone_from(&self.start);
         }
         partial
     }

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
 use polyarch_crdt::query::Filter;
-use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::{Refusal, StateOptions, StateRequest};
+use polyarch_protocol::client::{Cursor, Refusal, StateOptions, StateRequest, WatchRequest};
 use polyarch_protocol::query::{Query, QueryFault};
 use polyarch_protocol::users::Access;
+use polyarch_protocol::{KeyspaceId, Watcher};
 use polyarch_query::within;
 
 use crate::service::Service;
 use crate::service::access::principal::CachedPermissions;
 use crate::service::query;
 use crate::service::reads::Found;
-use crate::service::render::hash_rendering;
+use crate::service::render::{declared_types, hash_rendering};
 use crate::view::Published;
 
 /// What a request selects at one moment.
@@ -36,6 +36,10 @@ pub(super) struct Selection {
     /// It changes if any read may have changed without a write to its key or a deadline. Releases can compute different
     /// hashes, which costs a reset.
     pub(super) hash: u64,
+    /// The state of that hash before the types, which come last.
+    untyped: DefaultHasher,
+    /// Whether large differences may arrive in several pages.
+    pub(super) is_in_parts: bool,
     pub(super) applied: Arc<AppliedSet>,
     /// The time by which values are hidden as expired.
     pub(super) now_ms: u64,
@@ -76,6 +80,8 @@ impl Selection {
         if *options != StateOptions::default() {
             options.hash(&mut hasher);
         }
+        let untyped = hasher.clone();
+        declared_types(&found.catalog, keyspace).for_each(|declared| declared.hash(&mut hasher));
         let query = query_of(request)?;
         let check = |query| query::select(&found, query, granted.clone());
         Ok(Self {
@@ -86,9 +92,30 @@ impl Selection {
             prefix: request.prefix.clone(),
             granted,
             hash: hasher.finish(),
+            untyped,
+            is_in_parts: request.is_in_parts,
             applied,
             now_ms: service.view.expiry_clock(),
         })
+    }
+
+    /// The patterns whose types were declared since the selection had this hash. `None` if anything else has changed.
+    pub(super) fn typed_since(&self, hash: u64) -> Option<Vec<&str>> {
+        let mut hasher = self.untyped.clone();
+        let mut types = declared_types(&self.found.catalog, self.found.keyspace);
+        while hasher.finish() != hash {
+            types.next()?.hash(&mut hasher);
+        }
+        Some(types.map(|(pattern, _)| pattern).collect())
+    }
+
+    /// A watcher of the prefix, from a cursor or from now on.
+    pub(super) fn watcher(&self, service: &Service, after: Option<Cursor>) -> Result<Watcher, Refusal> {
+        let mut request = WatchRequest::default();
+        request.keyspace = self.found.keyspace.to_string();
+        request.prefix = self.prefix.clone();
+        request.after = after;
+        Watcher::new(&request, service.cluster_id, &self.found.catalog, &self.applied)
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {

@@ -71,7 +71,7 @@ impl Follower {
         view: &mut Limited,
         draft: &mut Draft,
     ) -> Result<(), Refusal> {
-        if !self.update_leaders(reader, view)? || self.scan.is_some() || self.is_behind {
+        if !self.update_leaders(reader, view)? || self.deadlines.is_some() || self.is_behind {
             return Ok(());
         }
         let mut keys = view.leaders.keys();

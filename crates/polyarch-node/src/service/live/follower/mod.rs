@@ -2,16 +2,20 @@
 
 mod limited;
 
+use std::mem::{replace, take};
 use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
-use polyarch_protocol::client::{Cursor, Refusal, StateCursor, StatePage, WatchRequest};
+use polyarch_protocol::client::{Cursor, PassPosition, Refusal, StateCursor, StatePage, StatePosition};
 use polyarch_protocol::{KeyStep, KeyspaceId, Watcher};
 
 use super::changed::{Cause, ChangedKeys};
-use super::page::Draft;
+use super::new_types::NewTypes;
+use super::page::{Draft, PAGE_BYTES_MAX};
+use super::pass::Pass;
 use super::reader::KeyReader;
+use super::scan::Scan;
 use super::schedule::Schedule;
 use super::selection::Selection;
 use super::sent::SentKeys;
@@ -23,11 +27,13 @@ use limited::Limited;
 /// How often the keys of one page are read again while batches change them. Without a limit, a client would receive
 /// nothing while a large set changes faster than it can be read.
 const ROUNDS_MAX: usize = 64;
+/// The size of the first parts. Later ones have a quarter of what was sent, which is the most that a lost connection wastes.
+const PART_BYTES_MIN: usize = 64 << 10;
 
 /// The differences between a client's copy and this node.
 ///
-/// **Architecture Invariant:** a key that differs is in `draft` or `changed`, in the log after `watcher`, ahead of
-/// `scan`, or has a deadline after `clock_ms`.
+/// **Architecture Invariant:** a key that differs is in `draft`, `pass` or `changed`, in the log after `watcher`, ahead of
+/// `deadlines`, or has a deadline after `clock_ms`.
 pub(in crate::service) struct Follower {
     /// The id of the last page that was sent.
     pub(super) last_page: Option<(u32, u64)>,
@@ -44,7 +50,16 @@ pub(in crate::service) struct Follower {
     changed: ChangedKeys,
     /// A page whose rendering is interrupted.
     draft: Option<Draft>,
-    scan: Option<Scan>,
+    pass: Pass,
+    /// The position in the log that the copy reaches with `pass`.
+    pass_end: Cursor,
+    /// The size of all drafts so far.
+    drafted_bytes: usize,
+    new_types: NewTypes,
+    /// A search for the deadlines after `known_at_ms`.
+    deadlines: Option<Scan>,
+    /// The time up to which the copy reflects all deadlines.
+    known_at_ms: u64,
     schedule: Schedule,
     /// The time at which keys are read.
     clock_ms: u64,
@@ -56,26 +71,10 @@ enum Phase {
     Reset,
     /// The copy is incomplete, so a page may have any part of the differences.
     Listing,
-    /// The copy is complete, so the next page with keys must have all differences.
+    /// The copy is complete, so the next page with keys has all differences, unless the client accepts parts.
     Updating,
     /// The last page had a cursor.
     Synced,
-}
-
-/// A pass over the selected keys.
-#[derive(Default)]
-struct Scan {
-    /// The index in [`Selection::granted`].
-    prefix: usize,
-    after: Option<Bytes>,
-    /// If the client has the keys as of this time, the pass only looks for their later deadlines.
-    known_at_ms: Option<u64>,
-}
-
-impl Scan {
-    fn of_deadlines(known_at_ms: u64) -> Self {
-        Self { known_at_ms: Some(known_at_ms), ..Self::default() }
-    }
 }
 
 impl Follower {
@@ -83,29 +82,39 @@ impl Follower {
     pub(super) fn start(service: &Service, selection: &Selection) -> Result<Self, Refusal> {
         if let Some(limited) = Limited::of(selection) {
             // The expiry of one value can move any document among the first.
-            let scan = selection.is_expiring().then(|| Scan::of_deadlines(selection.now_ms));
-            return Ok(Self { limited: Some(limited), scan, ..Self::new(service, selection, None)? });
+            let deadlines = selection.is_expiring().then(Scan::default);
+            return Ok(Self { limited: Some(limited), deadlines, ..Self::new(service, selection, None)? });
         }
         let sent = if selection.filter().is_some() { SentKeys::none() } else { SentKeys::default() };
-        Ok(Self { sent, ..Self::new(service, selection, None)? })
+        Ok(Self { sent, pass: Pass::listing(), ..Self::new(service, selection, None)? })
     }
 
-    /// Continues the copy at a cursor that this node has reached. Returns `None` if the copy is of another selection.
-    pub(super) fn resume(service: &Service, selection: &Selection, cursor: &StateCursor) -> Option<Self> {
+    /// Continues the copy at a position that this node has reached. Returns `None` if the copy is of another selection.
+    pub(super) fn resume(
+        service: &Service,
+        selection: &Selection,
+        position: &StatePosition,
+        is_complete: bool,
+    ) -> Option<Self> {
         // The cursor does not name the documents that were within a limit.
         if selection.limited.is_some() {
             return None;
         }
-        let follower = Self::new(service, selection, Some(cursor.log().clone())).ok()?;
-        let scan = selection.is_expiring().then(|| Scan::of_deadlines(cursor.clock_ms()));
-        (cursor.selection() == selection.hash).then_some(Self { phase: Phase::Updating, scan, ..follower })
+        let mut follower = Self {
+            selection: position.cursor.selection(),
+            phase: if is_complete { Phase::Updating } else { Phase::Listing },
+            deadlines: selection.is_expiring().then(Scan::default),
+            known_at_ms: position.known_at_ms,
+            ..Self::new(service, selection, Some(position.cursor.log().clone())).ok()?
+        };
+        if let Some(pass) = &position.pass {
+            follower.pass = Pass::resume(service, selection, pass, follower.watcher.passed()).ok()?;
+        }
+        follower.adapt_to(selection).then_some(follower)
     }
 
     fn new(service: &Service, selection: &Selection, after: Option<Cursor>) -> Result<Self, Refusal> {
-        let mut request = WatchRequest::default();
-        request.keyspace = selection.found.keyspace.to_string();
-        request.prefix = selection.prefix.clone();
-        request.after = after;
+        let watcher = selection.watcher(service, after)?;
         let implied = selection.filter().map(|filter| filter.implied().0);
         let interest = if selection.is_one_key {
             Interest::Key
@@ -117,7 +126,8 @@ impl Follower {
             keyspace: selection.found.keyspace,
             selection: selection.hash,
             phase: Phase::Reset,
-            watcher: Watcher::new(&request, service.cluster_id, &selection.found.catalog, &selection.applied)?,
+            pass_end: watcher.cursor(),
+            watcher,
             subscription: service.view.listeners.subscribe(
                 selection.found.keyspace,
                 selection.found.kind,
@@ -129,7 +139,11 @@ impl Follower {
             is_behind: false,
             changed: ChangedKeys::default(),
             draft: None,
-            scan: Some(Scan::default()),
+            pass: Pass::default(),
+            drafted_bytes: 0,
+            new_types: NewTypes::default(),
+            deadlines: None,
+            known_at_ms: selection.now_ms,
             schedule: Schedule::new(),
             clock_ms: selection.now_ms,
         })
@@ -139,9 +153,11 @@ impl Follower {
         self.keyspace
     }
 
-    /// Whether the copy can continue. After a correction of the clock, expired values may be visible again.
-    pub(super) fn fits(&self, selection: &Selection) -> bool {
-        self.selection == selection.hash && (self.clock_ms <= selection.now_ms || !selection.is_expiring())
+    /// Returns whether the copy can continue. After a correction of the clock, expired values may be visible again.
+    pub(super) fn adapt_to(&mut self, selection: &Selection) -> bool {
+        let Some(typed) = selection.typed_since(replace(&mut self.selection, selection.hash)) else { return false };
+        typed.into_iter().all(|pattern| self.new_types.add(pattern, selection))
+            && (self.clock_ms <= selection.now_ms || !selection.is_expiring())
     }
 
     /// Whether the log must be polled again before the next page.
@@ -161,7 +177,7 @@ impl Follower {
 
     /// How long the copy stays current if nothing is written.
     pub(super) fn idle_time(&self, now_ms: u64) -> Duration {
-        if self.is_synced() && self.changed.is_empty() {
+        if self.is_synced() && self.changed.is_empty() && self.new_types.is_empty() {
             Duration::from_millis(self.schedule.next_ms().saturating_sub(now_ms))
         } else {
             Duration::ZERO
@@ -203,18 +219,43 @@ impl Follower {
     /// Does a limited amount of work on the next page, and returns an empty page if nothing can be sent yet. It may block.
     ///
     /// # Errors
-    /// [`Refusal::WatchGap`] if the log is missing a write set, or the differences of a complete copy do not fit in a
-    /// page. The follower is then unusable.
+    /// [`Refusal::WatchGap`] if the log is missing a write set, a new type affects the copy, or differences that must
+    /// fit in a page do not. The follower is then unusable.
     pub(super) fn next_page(&mut self, service: &Service, selection: &Selection) -> Result<StatePage, Refusal> {
         let reader = KeyReader::new(service, selection);
         let mut draft = match self.draft.take() {
             Some(draft) => draft,
-            None => self.draft_page(&reader)?,
+            None if self.prepare(&reader)? => self.draft_page(&reader)?,
+            None => return Ok(StatePage::default()),
         };
         if draft.render(&reader, &mut self.sent, self.clock_ms)? {
+            if draft.page.cursor.is_some() {
+                self.known_at_ms = self.clock_ms;
+            }
             return Ok(draft.page);
         }
         Ok(self.draft.insert(draft).take_partial_page())
+    }
+
+    /// Runs one step of the work that must precede any page. Returns whether none remains.
+    fn prepare(&mut self, reader: &KeyReader<'_>) -> Result<bool, Refusal> {
+        if let Some(from) = self.pass.replay(reader)? {
+            *self = Self {
+                phase: self.phase,
+                new_types: take(&mut self.new_types),
+                deadlines: self.deadlines.take(),
+                known_at_ms: self.known_at_ms,
+                ..Self::new(reader.service, reader.selection, Some(from))?
+            };
+            return Ok(false);
+        }
+        if self.pass.is_replaying() {
+            return Ok(false);
+        }
+        if !self.new_types.is_empty() {
+            self.new_types.step(reader, |key| self.changed.contains(key) || self.pass.contains(key))?;
+        }
+        Ok(self.new_types.is_empty())
     }
 
     fn draft_page(&mut self, reader: &KeyReader<'_>) -> Result<Draft, Refusal> {
@@ -225,23 +266,42 @@ impl Follower {
         self.advance_clock(reader.selection.now_ms);
         self.phase = if is_listing { Phase::Listing } else { Phase::Updating };
         if !self.changed.is_full() {
-            self.scan_keys(reader)?;
+            self.scan_deadlines(reader)?;
         }
         if let Some(mut limited) = self.limited.take() {
             self.draft_limited(reader, &mut limited, &mut draft)?;
             self.limited = Some(limited);
             return Ok(draft);
         }
-        if !is_listing && self.scan.is_some() {
-            return if self.changed.is_full() { Err(Refusal::WatchGap) } else { Ok(draft) };
+        if self.deadlines.is_some() && self.pass.is_done() && !self.changed.is_full() {
+            return Ok(draft);
         }
-        draft.page.cursor = self.fetch_changed(reader, &mut draft)?;
+        let may_split = is_listing || reader.selection.is_in_parts;
+        let part_bytes = (self.drafted_bytes / 4).clamp(PART_BYTES_MIN, PAGE_BYTES_MAX);
+        let start = is_listing.then(|| (self.pass_end.clone(), self.pass.position()));
+        self.pass.list(reader)?;
+        draft.page.cursor =
+            self.fetch_changed(reader, &mut draft, if may_split { part_bytes } else { PAGE_BYTES_MAX })?;
+        self.drafted_bytes = self.drafted_bytes.saturating_add(draft.bytes());
+        draft.start = start.map(|(end, pass)| self.position(reader, end, pass));
         if draft.page.cursor.is_some() {
             self.phase = Phase::Synced;
-        } else if !is_listing {
+        } else if may_split {
+            self.phase = Phase::Listing;
+            draft.page.position = Some(self.position(reader, self.pass_end.clone(), self.pass.position()));
+        } else {
             return Err(Refusal::WatchGap);
         }
         Ok(draft)
+    }
+
+    /// Call it after the reads, because it names the write sets that they may have seen.
+    fn position(&self, reader: &KeyReader<'_>, end: Cursor, pass: Option<PassPosition>) -> StatePosition {
+        let applied = reader.service.view.published().applied;
+        let mut position = StatePosition::from(StateCursor::new(end, &applied, self.selection, self.clock_ms));
+        position.known_at_ms = self.known_at_ms;
+        position.pass = pass;
+        position
     }
 
     /// Beyond the schedule, a scan must find the deadlines. The clock waits for the page of each such scan, so that the
@@ -253,27 +313,22 @@ impl Follower {
                 self.changed.insert(key, Cause::Changed);
             }
         } else if self.phase == Phase::Synced {
-            self.scan = Some(Scan::of_deadlines(self.clock_ms));
+            self.deadlines = Some(Scan::default());
             self.schedule = Schedule::new();
             self.clock_ms = now_ms;
         }
     }
 
-    /// Runs one step of the scan.
-    fn scan_keys(&mut self, reader: &KeyReader<'_>) -> Result<(), Refusal> {
-        let granted = &reader.selection.granted;
-        let Some(mut scan) = self.scan.take().filter(|scan| scan.prefix < granted.len()) else { return Ok(()) };
-        let (keys, has_more) = reader.keys(&granted[scan.prefix], scan.after.as_deref())?;
-        scan.after = keys.last().filter(|_| has_more).cloned();
-        scan.prefix += usize::from(scan.after.is_none());
-        for key in keys {
-            match scan.known_at_ms.map(|known_at_ms| reader.next_deadline(&key, known_at_ms)).transpose()? {
-                None => self.changed.insert(key, Cause::Listed),
-                Some(deadline_ms) if deadline_ms <= self.clock_ms => self.changed.insert(key, Cause::Changed),
-                Some(deadline_ms) => self.schedule.set(&key, deadline_ms),
+    /// Runs one step of the search for deadlines.
+    fn scan_deadlines(&mut self, reader: &KeyReader<'_>) -> Result<(), Refusal> {
+        let Some(scan) = &mut self.deadlines else { return Ok(()) };
+        for key in scan.step(reader)? {
+            match reader.next_deadline(&key, self.known_at_ms)? {
+                deadline_ms if deadline_ms <= self.clock_ms => self.changed.insert(key, Cause::Changed),
+                deadline_ms => self.schedule.set(&key, deadline_ms),
             }
         }
-        self.scan = (scan.prefix < granted.len()).then_some(scan);
+        self.deadlines.take_if(|scan| scan.is_done(reader.selection));
         Ok(())
     }
 
@@ -281,25 +336,37 @@ impl Follower {
     ///
     /// The store has no snapshots, so the reads can see a part of a batch that is published meanwhile. The log shows such
     /// a batch afterwards, and all its keys are then read again.
-    fn fetch_changed(&mut self, reader: &KeyReader<'_>, draft: &mut Draft) -> Result<Option<StateCursor>, Refusal> {
+    fn fetch_changed(
+        &mut self,
+        reader: &KeyReader<'_>,
+        draft: &mut Draft,
+        bytes_max: usize,
+    ) -> Result<Option<StateCursor>, Refusal> {
         for round in 1..=ROUNDS_MAX {
-            while !draft.is_full()
-                && let Some((key, cause)) = self.changed.pop()
+            if self.pass.is_done() {
+                let from = replace(&mut self.pass_end, self.watcher.cursor());
+                self.pass = Pass::of_changes(from, take(&mut self.changed));
+            }
+            while draft.bytes() <= bytes_max
+                && let Some((key, cause)) = self.pass.pop()
             {
                 let (fetched, deadline_ms) = reader.fetch(&key, self.clock_ms)?;
                 self.schedule.set(&key, deadline_ms);
                 draft.insert(key, fetched, cause);
             }
-            if !self.changed.is_empty() || self.scan.is_some() {
+            if !self.pass.is_done() || self.deadlines.is_some() {
                 break;
             }
-            let position = self.watcher.cursor();
+            if !self.changed.is_empty() {
+                continue;
+            }
+            self.pass_end = self.watcher.cursor();
             let was_behind = self.is_behind;
             let applied = reader.service.view.published().applied;
             let batched = self.poll_log(reader.service, reader.selection, &applied)?;
             let is_atomic = !batched.iter().any(|key| draft.contains(key));
             if !was_behind && !self.is_behind && (is_atomic || round == ROUNDS_MAX || draft.is_full()) {
-                return Ok(Some(StateCursor::new(position, &applied, self.selection, self.clock_ms)));
+                return Ok(Some(StateCursor::new(self.pass_end.clone(), &applied, self.selection, self.clock_ms)));
             }
         }
         Ok(None)
