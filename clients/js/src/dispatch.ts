@@ -3,12 +3,13 @@
 import { gunzipSync } from 'node:zlib';
 import type { Dispatcher } from 'undici';
 import { networkError, type Outgoing, type Reply, Watchdog } from './http.js';
+import type { Upload } from './uploads.js';
 
 export function dispatch(
     dispatcher: Dispatcher,
     url: string,
     path: string,
-    { method, headers, body }: Outgoing,
+    { method, headers, body, upload }: Outgoing,
     silenceMs: number,
 ): Promise<Reply> {
     const slash = url.indexOf('/', 'https://'.length);
@@ -20,7 +21,7 @@ export function dispatch(
     headers['Accept-Encoding'] = 'gzip';
     return new Promise((resolve, reject) => {
         const options = { origin, path: target, method, headers, body, headersTimeout: 0, bodyTimeout: 0 };
-        dispatcher.dispatch(options, new Receiver(url, silenceMs, resolve, reject));
+        dispatcher.dispatch(options, new Receiver(url, silenceMs, upload, resolve, reject));
     });
 }
 
@@ -37,14 +38,16 @@ class Receiver implements Dispatcher.DispatchHandlers {
     constructor(
         private readonly url: string,
         silenceMs: number,
+        upload: Upload | undefined,
         private readonly resolve: (reply: Reply) => void,
         private readonly reject: (error: Error) => void,
     ) {
-        this.#watchdog = new Watchdog(silenceMs, (error) => {
+        const expire = (error: Error) => {
             this.#expiry = error;
             this.onError(error);
             this.#abort?.(error);
-        });
+        };
+        this.#watchdog = new Watchdog(silenceMs, expire, upload);
     }
 
     onConnect(abort: (error: Error) => void): void {

@@ -1,6 +1,7 @@
 // One HTTP request, and the limit on its silence.
 
 import { UnavailableError } from './errors.js';
+import type { Upload } from './uploads.js';
 
 /** A timer that is this late shows that the program was blocked or suspended, and has not read its sockets. */
 const STALL_MS = 250;
@@ -10,6 +11,8 @@ export interface Outgoing {
     method: 'GET' | 'POST' | 'PUT' | 'DELETE';
     headers: Record<string, string>;
     body?: string;
+    /** The progress of a large body. */
+    upload?: Upload;
 }
 
 export interface Reply {
@@ -34,11 +37,13 @@ export class LostAttempt extends UnavailableError {}
 export class Watchdog {
     readonly #limitMs: number;
     readonly #expire: (error: Error) => void;
+    readonly #upload?: Upload;
     #timer?: ReturnType<typeof setTimeout>;
     #progressMs = performance.now();
     #hasStalled = false;
 
-    constructor(limitMs: number, expire: (error: Error) => void) {
+    constructor(limitMs: number, expire: (error: Error) => void, upload?: Upload) {
+        this.#upload = upload;
         this.#limitMs = limitMs;
         this.#expire = expire;
         this.#wait(limitMs);
@@ -59,7 +64,7 @@ export class Watchdog {
 
     #check(dueMs: number): void {
         const nowMs = performance.now();
-        const leftMs = this.#progressMs + this.#limitMs - nowMs;
+        const leftMs = Math.max(this.#progressMs, this.#upload?.progressMs ?? 0) + this.#limitMs - nowMs;
         if (leftMs > 0) return this.#wait(leftMs);
         if (this.#hasStalled || nowMs - dueMs < STALL_MS) return this.#expire(new Error('no response in time'));
         this.#hasStalled = true;
@@ -70,9 +75,9 @@ export class Watchdog {
 /** Sends all requests with a `fetch`. */
 export function fetching(fetch: typeof globalThis.fetch, cache?: 'no-store'): Http {
     const send: Http['fetch'] = (url, init) => fetch(url, { ...init, ...(cache && { cache }), redirect: 'manual' });
-    const exchange: Http['exchange'] = async (url, path, outgoing, silenceMs) => {
+    const exchange: Http['exchange'] = async (url, path, { upload, ...outgoing }, silenceMs) => {
         const controller = new AbortController();
-        const watchdog = new Watchdog(silenceMs, (error) => controller.abort(error));
+        const watchdog = new Watchdog(silenceMs, (error) => controller.abort(error), upload);
         try {
             const response = await send(url + path, { ...outgoing, signal: controller.signal });
             watchdog.progress();

@@ -7,7 +7,13 @@ import type { ListedKey, SiblingObject } from './wire.js';
 export type Form = 'full' | 'lean' | 'lean-without-context';
 
 export const JSON_HEADERS = headersByForm('application/json');
-export const EVENT_HEADERS = headersByForm('text/event-stream');
+const EVENT_HEADERS = headersByForm('text/event-stream');
+
+/** A node before release 0.8 ignores the request for parts. */
+export function eventHeaders(form: Form, inParts = false): Record<string, string> | undefined {
+    const headers = EVENT_HEADERS[form];
+    return inParts ? { Accept: `${headers?.Accept ?? 'text/event-stream'}; parts=true` } : headers;
+}
 
 export function isPresent(item: ListedKey): boolean {
     return item.document !== undefined || Boolean(item.siblings?.length);

@@ -6,6 +6,7 @@ import { conditionsOf, type Defaults, defaultsOf, type Filter, sortOf, type Wher
 import { Copy, type Difference, loadView, type Source, type StoredView, type View } from './copy.js';
 import type { Form } from './items.js';
 import { parse, stringify } from './json.js';
+import { sleep } from './nodes.js';
 import { closable, Stream, type StreamOptions } from './streams.js';
 import type { Transport } from './transport.js';
 import type { ListedKey, StateObject } from './wire.js';
@@ -57,7 +58,7 @@ export function live<R>(
     const part = JSON.stringify({ key: key && toBase64(key), ...order });
     const source: Source = { keyspace, prefix_base64: toBase64(prefix), ...(where && { where }) };
     if (part !== '{}') source.part = part;
-    const stream = new Stream(transport, keyspace, options, { form, parameters }, undefined);
+    const stream = new Stream(transport, keyspace, options, { form, parameters, inParts: true }, undefined);
     return closable(stream, views(transport, source, options, decode, stream));
 }
 
@@ -94,9 +95,11 @@ class Inbox {
     #changes: Difference['changes'] = new Map();
     #order?: string[];
     #isReset = false;
+    #isPartial = false;
     #hasSynced = false;
     #hasNews = false;
     #events = 0;
+    #takenMs = Infinity;
     #hasEnded = false;
     #failure?: { error: unknown };
     #wake = () => {};
@@ -110,16 +113,20 @@ class Inbox {
 
     /** Waits for a complete state that is newer than the last one. Returns `undefined` when the stream is closed. */
     async take(): Promise<News | undefined> {
+        // Another thread decompresses the events that a slow iteration has left in the socket.
+        const decodingMs = Math.min((performance.now() - this.#takenMs) / 4, CATCH_UP_MS_MAX);
+        if (decodingMs >= 1) await sleep(decodingMs);
         for (;;) {
             await this.#catchUp();
             const { cursor } = this.stream;
             if (this.stream.isClosed && !this.#failure) return undefined;
-            if (this.#hasNews && cursor !== undefined) {
+            if (this.#hasNews && cursor !== undefined && !this.#isPartial) {
                 const news = { changes: this.#changes, isReset: this.#isReset, hasSynced: this.#hasSynced, cursor };
                 this.#changes = new Map();
                 this.#isReset = false;
                 this.#hasSynced = false;
                 this.#hasNews = false;
+                this.#takenMs = performance.now();
                 return { ...news, order: this.#order };
             }
             if (this.#failure) throw this.#failure.error;
@@ -157,14 +164,15 @@ class Inbox {
             this.#isReset = true;
         } else if (event === 'synced') {
             this.#hasSynced = true;
-        } else if (event === undefined && data) {
+        } else if ((event === undefined || event === 'part') && data) {
             const state = parse(data) as StateObject;
             this.transport.session.join(state.token);
             this.#order = state.order?.map(identity) ?? this.#order;
             for (const item of state.items) this.#changes.set(identity(item), item);
             for (const key of state.gone) this.#changes.set(identity(key), key);
         }
-        // Only a complete copy has a cursor. A connection that ends between two of them must begin with a listing.
+        this.#isPartial = event === 'part';
+        // After keys without an id, the next connection must begin with a listing.
         this.stream.cursor = event === 'reset' ? undefined : id;
         this.#events++;
         this.#hasNews ||= data !== '';

@@ -1,5 +1,6 @@
 // The limits on concurrent calls, and so on connections.
 
+import { UPLOADS_MAX } from '#runtime';
 import type { EditInput } from './wire.js';
 
 const CALLS_SHARED = 32;
@@ -12,6 +13,8 @@ export interface Queuing {
     lane: string;
     /** How long the call has waited for other calls. */
     waitedMs?: number;
+    /** Whether the call has a large body. */
+    isUpload?: boolean;
 }
 
 export function readLane(keyspace: string, isStale: boolean | undefined): string {
@@ -61,11 +64,16 @@ class Line {
 export class Queue {
     readonly #lanes = new Map<string, Line>();
     readonly #slots = new Line();
+    readonly #uploads = new Line();
     /** The calls that have passed their lanes. */
     #total = 0;
 
     /** Takes a slot. Returns a promise if the caller must wait for it. */
-    enter(lane: string): Promise<void> | undefined {
+    enter(lane: string, isUpload = false): Promise<void> | undefined {
+        if (isUpload) {
+            if (this.#uploads.running >= UPLOADS_MAX) return this.#uploads.wait().then(() => this.enter(lane));
+            this.#uploads.running++;
+        }
         const line = this.#lanes.get(lane) ?? new Line();
         this.#lanes.set(lane, line);
         if (line.hasWaiters || !this.#hasRoom(line)) return line.wait().then(() => this.#takeSlot());
@@ -74,7 +82,11 @@ export class Queue {
         return this.#takeSlot();
     }
 
-    leave(lane: string): void {
+    leave(lane: string, isUpload = false): void {
+        if (isUpload) {
+            this.#uploads.running--;
+            if (this.#uploads.hasWaiters) this.#uploads.startFirst();
+        }
         this.#slots.running--;
         if (this.#slots.hasWaiters) this.#slots.startFirst();
         const line = this.#lanes.get(lane)!;

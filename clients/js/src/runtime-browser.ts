@@ -5,6 +5,9 @@ import { fetching, type Http } from './http.js';
 /** A browser silently repeats a request whose kept-alive connection closes without a response. */
 export const REPEATS_REQUESTS = true;
 
+/** The probes of uploads need one of the browser's six connections. */
+export const UPLOADS_MAX = 2;
+
 /** With `no-store`, a browser sends a CORS preflight for every request. A node's responses forbid caching anyway. */
 export const FETCH_CACHE = undefined;
 

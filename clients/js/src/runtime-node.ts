@@ -13,6 +13,9 @@ const BUILT_IN_FETCH = /undici/i.test(String(globalThis.fetch)) ? globalThis.fet
 /** Whether `fetch` can send a POST twice. */
 export const REPEATS_REQUESTS: boolean = false;
 
+/** The calls with a large body that run concurrently. */
+export const UPLOADS_MAX: number = Infinity;
+
 /** Some frameworks cache what `fetch` returns, unless it has this option. */
 export const FETCH_CACHE: 'no-store' | undefined = 'no-store';
 

@@ -13,7 +13,7 @@ import {
     UnavailableError,
 } from './errors.js';
 import { chunksOf, isUntrusted, networkError, type Outgoing, replyOf, Watchdog } from './http.js';
-import { EVENT_HEADERS, type Form } from './items.js';
+import { eventHeaders, type Form } from './items.js';
 import { parse } from './json.js';
 import { retryDelayMs } from './limits.js';
 import { backoff, clearer, markDown, type Node, sleep, type Turn } from './nodes.js';
@@ -42,6 +42,8 @@ export interface StateSelection {
     form: Form;
     /** Those that select keys, such as `where`. */
     parameters: Record<string, Data | undefined>;
+    /** Requests the events `part`, whose id resumes a copy that is incomplete until `synced`. */
+    inParts?: boolean;
 }
 
 /** The events of one connection after another. The event `gap` means that no reachable node can resume the cursor. */
@@ -130,7 +132,7 @@ export class Stream {
                     return;
                 }
                 if (this.state && this.cursor !== undefined && hasStatus(error, 400)) {
-                    // The cursor of a stored view is damaged, and a listing replaces the view.
+                    // The cursor of a stored view is damaged, or the node has no parts. A listing replaces the copy.
                     this.cursor = undefined;
                     return;
                 }
@@ -215,7 +217,7 @@ export class Stream {
         const { signal } = controller;
         const selection = { keyspace, prefix: this.options.prefix, state: state && 'true', ...state?.parameters };
         const path = `/v1/changes${query({ ...selection, after: cursor })}`;
-        const request: Request = { method: 'GET', path, headers: state && EVENT_HEADERS[state.form] };
+        const request: Request = { method: 'GET', path, headers: state && eventHeaders(state.form, state.inParts) };
         const send = async (outgoing: Outgoing, silenceMs: number) => {
             signal.throwIfAborted();
             const within = <T>(step: Promise<T>) => this.#within(node, silenceMs, controller, step);

@@ -18,6 +18,7 @@ import { recordRetryAfter, retryDelayMs } from './limits.js';
 import { avoid, clearer, markDown, type Node, type Nodes, sleep, type Turn } from './nodes.js';
 import type { Queue, Queuing } from './queue.js';
 import type { Session } from './session.js';
+import { LARGE_BODY_BYTES, Upload } from './uploads.js';
 import type { ProblemObject } from './wire.js';
 
 /** The time that a response may take beyond the node's own wait. */
@@ -94,9 +95,9 @@ export class Transport {
     }
 
     /** Waits in the queue, and then runs `failOver`. */
-    async call<T>({ lane, waitedMs = 0 }: Queuing, attempt: (turn: Turn) => Promise<T>): Promise<T> {
+    async call<T>({ lane, waitedMs = 0, isUpload }: Queuing, attempt: (turn: Turn) => Promise<T>): Promise<T> {
         const { queue, stalled } = this.connection;
-        const slot = queue.enter(lane);
+        const slot = queue.enter(lane, isUpload);
         try {
             if (slot) waitedMs += await this.waitFor(slot);
             const probes = this.probe();
@@ -104,7 +105,7 @@ export class Transport {
             // A long queue must not need one timeout for every few calls to fail.
             return await this.failOver(lane, attempt, stalled.has(lane) ? this.timeoutMs - waitedMs : this.timeoutMs);
         } finally {
-            queue.leave(lane);
+            queue.leave(lane, isUpload);
         }
     }
 
@@ -254,7 +255,8 @@ export class Transport {
         const { carried } = this.session;
         const limitMs = Math.min(call.deadlineMs - performance.now(), request.isLastAttempt ? Infinity : shareMs);
         const waitMs = Math.ceil(Math.min(Math.max(limitMs, WAIT_MS_MIN), WAIT_MS_MAX));
-        const uploadMs = body === undefined ? 0 : byteLength(body) / UPLOAD_BYTES_PER_MS;
+        const bytes = body === undefined ? 0 : byteLength(body);
+        const silenceMs = Math.min(this.timeoutMs, waitMs + bytes / UPLOAD_BYTES_PER_MS) + GRACE_MS;
         const headers: Record<string, string> = Object.assign({}, this.connection.headers, request.headers);
         if (token !== undefined) headers.Authorization = token;
         if (body !== undefined) headers['Content-Type'] = 'application/json';
@@ -262,12 +264,15 @@ export class Transport {
             headers['Polyarch-Token'] = carried.token;
             headers['Polyarch-Timeout-Ms'] = String(waitMs);
         }
+        const upload = bytes > LARGE_BODY_BYTES ? this.#watchUpload(node, token, bytes, silenceMs) : undefined;
         let reply: T;
         try {
-            reply = await sender({ method, headers, body }, Math.min(this.timeoutMs, waitMs + uploadMs) + GRACE_MS);
+            reply = await sender({ method, headers, body, ...(upload && { upload }) }, silenceMs);
         } catch (error) {
             if (error instanceof UnavailableError) markDown(node);
             throw error;
+        } finally {
+            upload?.end();
         }
         node.respondedMs = performance.now();
         node.clockAheadMs = Date.parse(reply.header('date') ?? '') - Date.now() || 0;
@@ -279,6 +284,12 @@ export class Transport {
             throw new LostAttempt('unreachable', `${node.url} sent an invalid session token`, { cause });
         }
         return reply;
+    }
+
+    #watchUpload({ url }: Node, token: string | undefined, bytes: number, silenceMs: number): Upload {
+        const headers = { ...this.connection.headers, ...(token && { Authorization: token }) };
+        const probe = () => this.connection.http.exchange(url, '/v1/me', { method: 'GET', headers }, silenceMs);
+        return new Upload(bytes, silenceMs, probe);
     }
 }
 

@@ -17,6 +17,7 @@ import { backoff, type Turn } from './nodes.js';
 import type { Claim, Ticket } from './order.js';
 import { commitLane, type Queuing } from './queue.js';
 import { isTokenFailure, type Request, type Transport } from './transport.js';
+import { LARGE_BODY_BYTES } from './uploads.js';
 import type { BatchInput, Caller, EditInput } from './wire.js';
 
 /** A write to a node that has died is in doubt until it returns. So a node that was silent this long is asked first. */
@@ -90,7 +91,8 @@ async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: nu
     const headers: Record<string, string> = {};
     if (writeConcern !== undefined) headers['Polyarch-Write-Concern'] = String(writeConcern);
     const isLastAttempt = writeConcern !== undefined && writeConcern !== 1;
-    const plain: Request = { method: 'POST', path: '/v1/batch', body: bodyOf(batch), headers, isLastAttempt };
+    const body = bodyOf(batch);
+    const plain: Request = { method: 'POST', path: '/v1/batch', body, headers, isLastAttempt };
     const mayCountTwice = REPEATS_REQUESTS && batch.edits.some((edit) => isIncrement(edit) || mayAddToSum(edit));
     // The key stays the same at the next node, because a browser can have repeated a request by itself.
     let key: string | undefined;
@@ -126,7 +128,7 @@ async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: nu
         }
     };
     try {
-        await transport.call({ lane, waitedMs }, attempt);
+        await transport.call({ lane, waitedMs, isUpload: body.length > LARGE_BODY_BYTES }, attempt);
         return hasEffect;
     } catch (error) {
         const keyed = doubted;

@@ -12,7 +12,7 @@ import { build } from 'esbuild';
 import { connect } from 'polyarch';
 import { launchChromium } from './chromium.js';
 import { Cluster, DEADLINE_MS, eventually, run, stop } from './cluster.js';
-import { sendProblem, startProxy } from './proxy.js';
+import { sendProblem, startProxy, startRelay } from './proxy.js';
 
 describe('a page', () => {
     const cluster = new Cluster([1]);
@@ -61,6 +61,20 @@ describe('a page', () => {
         await page.goto(`http://127.0.0.1:${server.address().port}${path}`, { waitUntil: 'commit' });
         return page;
     }
+
+    it('completes more slow uploads than it has connections, beyond the timeout', async (context) => {
+        const line = { bytesPerSecond: 50_000 };
+        const url = await startRelay(context, cluster.urls[0], line);
+        await visit(context, url, `
+            const photos = connect('${url}', { timeoutMs: 3000 }).documents('doc');
+            const put = (_, number) => photos.put('photo/' + number, { text: 'x'.repeat(400000) });
+            const uploads = Array.from({ length: 7 }, put);
+            await Promise.race(uploads).then(() => report('first'));
+            await Promise.all(uploads).then(() => report('all'));`);
+        await eventually(() => reports[0], 'first');
+        line.bytesPerSecond = undefined;
+        await eventually(() => reports, ['first', 'all']);
+    });
 
     it('loads twenty times with a view in one tab, and is live again after the cache', async (context) => {
         await visit(context, cluster.urls[0], `

@@ -37,7 +37,8 @@ export function sendProblem(response, status, code) {
 
 /**
  * Starts a TCP relay for the duration of a test. It counts `line.connections`, limits uploads to `line.bytesPerSecond`,
- * and closes the connection instead of passing on the response to the next write if `line.losesResponse`.
+ * and closes the connection instead of passing on the response to the next write if `line.losesResponse`. It counts
+ * `line.responseBytes`, and ends each connection after `line.dropAfterBytes` of them.
  */
 export async function startRelay(context, target, line) {
     const sockets = new Set();
@@ -49,7 +50,17 @@ export async function startRelay(context, target, line) {
         sockets.add(client);
         client.on('error', close).on('close', close);
         node.on('error', close).on('end', () => client.end());
-        node.on('data', (chunk) => (isDoomed ? close() : client.write(chunk)));
+        let leftBytes = line.dropAfterBytes ?? Infinity;
+        node.on('data', (chunk) => {
+            if (isDoomed) return close();
+            const passed = chunk.subarray(0, leftBytes);
+            leftBytes -= passed.length;
+            line.responseBytes += passed.length;
+            if (passed.length === 0) return;
+            client.write(passed);
+            // A line falls silent before its connection ends.
+            if (leftBytes === 0) setTimeout(close, 100);
+        });
         try {
             for await (const chunk of client) {
                 if (line.losesResponse && chunk.includes('POST /v1/batch')) {

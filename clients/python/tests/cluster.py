@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import math
 import os
 import signal
 import socket
@@ -156,6 +157,8 @@ class Proxy:
         self.delay_seconds = 0
         self.accepted = 0
         self.response_bytes = 0
+        # A connection drops when it has delivered this much.
+        self.drop_after_bytes = math.inf
         # The last bytes that were sent on each connection.
         self.tails = {}
         self._node = ("127.0.0.1", int(url.rpartition(":")[2]))
@@ -210,8 +213,10 @@ class Proxy:
             end(node)
 
     def _respond(self, node, client, pending):
+        left = self.drop_after_bytes
         with contextlib.suppress(OSError):
-            while data := node.recv(1 << 16):
+            while left and (data := node.recv(min(left, 1 << 16))):
+                left -= len(data)
                 if pending:
                     client.sendall(PROXY_ERRORS.get(pending[0], b""))
                     break

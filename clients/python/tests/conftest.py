@@ -96,3 +96,10 @@ def proxy(dev):
 @pytest.fixture
 def key():
     return f"test/{uuid.uuid4()}"
+
+
+@pytest.fixture
+def uncompressed(monkeypatch):
+    """Lets a proxy see the text of events."""
+    for module in ("blocking", "asynchronous"):
+        monkeypatch.setattr(f"polyarch._http.{module}.headers_of", lambda request: request.headers)

@@ -66,6 +66,7 @@ def test_other_handles_still_read_the_text_of_a_document(db, key):
     assert db.transaction(lambda tx: tx.get(db.documents("bank"), key).exists and tx.get(texts, key)) == '{"a":1}'
 
 
+@pytest.mark.usefixtures("uncompressed")
 def test_each_read_transfers_a_document_once(dev, proxy, key):
     documents = dev.connect(proxy.url).documents("doc")
     documents.put_many({key: {"text": "x" * 50_000}, f"{key}/other": {}})

@@ -17,6 +17,7 @@ class Job:
     price: int
 
 
+@pytest.mark.usefixtures("uncompressed")
 def test_a_slow_reader_is_current_within_one_iteration(dev, proxy, key):
     values = dev.connect(dev.urls[0]).values("lww", str)
     blocking = dev.connect(proxy.url).values("lww", str).live(key)

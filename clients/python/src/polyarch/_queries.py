@@ -217,10 +217,14 @@ class Queries(Register[F, T, V]):
         limit: int | None = None,
         after: str | None = None,
         context: bool = True,
+        parts: bool = False,
     ) -> Items[LiveEvent[V]]:
-        """Yields the events behind `live`, for a copy in another store. `after` is the cursor of that copy."""
+        """Yields the events behind `live`, for a copy in another store. `after` is the cursor of that copy.
+
+        With `parts`, a listing and large differences arrive in events whose `position` is also valid as `after`.
+        """
         selection = self._selection(prefix, key, where, self._order(sort, reverse), limit, context)
-        return Items(LiveEvents(self._scope, selection, self._decode_viewed, after).follow())
+        return Items(LiveEvents(self._scope, selection, self._decode_viewed, after, parts).follow())
 
     def _find(self, results: Search, fields: Sequence[str] | None) -> Steps[None]:
         while not results.is_done:

@@ -44,6 +44,8 @@ NODE_WAIT_SECONDS_MAX = 60.0
 RESPONSE_SECONDS = 2.0
 # The slowest upload for which an attempt gets more time than its share of the timeout.
 UPLOAD_BYTES_PER_SECOND = 16_000
+# A smaller body crosses any usable line within the timeout.
+LARGE_BODY_BYTES = 16_000
 # A write to a node that hangs is in doubt until the node returns, so a node that was silent this long is asked first.
 TRUSTED_SECONDS = 1.0
 # How long a probed node may wait for the session's writes, and how long a call waits for the probe.
@@ -116,6 +118,8 @@ class Call:
     waited_seconds: float = 0
     """How long the call has waited for earlier writes of its keys."""
     form: Form = Form.FULL
+    is_in_parts: bool = False
+    """Requests live state in parts. Nodes before release 0.8 ignore that."""
     _lane: Lane = field(init=False)
     _content: bytes | None = field(default=None, init=False)
     _idempotency: dict[str, str] = field(default_factory=dict, init=False)
@@ -395,8 +399,8 @@ class Call:
         headers = {**scope.nodes.headers, **headers, "Polyarch-Token": scope.session.token}
         if self._bearer:
             headers["Authorization"] = self._bearer.authorization
-        if self.form is not Form.FULL:
-            headers["Accept"] = self._expected_type() + self.form.value
+        if self.form is not Form.FULL or self.is_in_parts:
+            headers["Accept"] = self._expected_type() + self.form.value + ("; parts=true" if self.is_in_parts else "")
         if self.kind in ("commit", "wait", "check") and scope.write_concern is not None:
             headers["Polyarch-Write-Concern"] = str(scope.write_concern)
             wait = remaining
@@ -414,7 +418,11 @@ class Call:
         target = self.path + "?" + urlencode(self.query) if self.query else self.path
         connect = max(share, RESPONSE_SECONDS)
         silence += RESPONSE_SECONDS
-        return Send(self.method, node.url, target, headers, self._content, connect, silence, self.kind == "stream")
+        request = Send(self.method, node.url, target, headers, self._content, connect, silence, self.kind == "stream")
+        if len(self._content or b"") > LARGE_BODY_BYTES:
+            login = {"Authorization": self._bearer.authorization} if self._bearer else {}
+            request.probe = Send("GET", node.url, "/v1/me", {**scope.nodes.headers, **login}, None, silence, silence)
+        return request
 
 
 def probe_preferred_nodes(scope: Scope) -> Steps[None]:

@@ -25,6 +25,8 @@ class Send:
     connect_seconds: float
     silence_seconds: float
     is_stream: bool = False
+    probe: "Send | None" = None
+    """For a large body: a request whose responses show that the node is not silent."""
 
 
 @dataclass(slots=True)

@@ -47,13 +47,15 @@ class LiveEvent(Generic[R]):
 
     kind: Literal["reset", "keys", "synced"]
     cursor: str | None
-    """Resumes after this event. None while the copy is incomplete, which is from `reset` until `synced`."""
+    """Resumes after this event. None while the copy is incomplete, which is from `reset` or a part until `synced`."""
     items: dict[str, R] = field(default_factory=dict)
     """The keys to store."""
     gone: tuple[str, ...] = ()
     """The keys to remove, which the copy may not have."""
     order: tuple[str, ...] | None = None
     """With `limit`: all keys of the copy in their order, if that has changed."""
+    position: str | None = None
+    """With `parts`: resumes after keys that have no cursor. Nodes before release 0.8 send none."""
 
 
 class StateFollower(Follower):
@@ -74,20 +76,25 @@ class StateFollower(Follower):
         try:
             yield from self._connect()
         except Rejected as error:
-            # A stored cursor can be damaged, or belong to another cluster.
-            if error.status != 400 or self.cursor is None:
+            # A stored cursor can be damaged, or belong to another cluster, and an older node knows no positions.
+            if error.status != 400 or not (self.cursor or self.position):
                 raise
             self.reset()
             yield from self._connect()
 
     def reset(self) -> None:
         self.cursor = None
+        self.position = None
 
     def advance(self, name: str, cursor: str) -> None:
         """Follows the position of an event. No id of a listing is a cursor."""
         if name == "reset":
             self.reset()
+        elif name == "part":
+            self.cursor = None
+            self.position = cursor
         elif name == "synced" or self.cursor is not None:
+            self.position = None
             self.cursor = cursor or self.cursor
 
     def _connect(self) -> Steps[None]:
@@ -108,9 +115,15 @@ class LiveEvents(StateFollower):
     """Emits a `LiveEvent` for each event, and keeps no copy."""
 
     def __init__(
-        self, scope: Scope, selection: Selection, decode: Callable[[Json], object], cursor: str | None
+        self,
+        scope: Scope,
+        selection: Selection,
+        decode: Callable[[Json], object],
+        cursor: str | None,
+        is_in_parts: bool,
     ) -> None:
         super().__init__(scope, selection, cursor or None)
+        self.is_in_parts = is_in_parts
         self._decode = decode
 
     def on_event(self, name: str, cursor: str, data: Json) -> Steps[None]:
@@ -122,4 +135,4 @@ class LiveEvents(StateFollower):
         elif "items" in data:
             items = {key_of(item): self._decode(item) for item in data["items"]}
             order = tuple(map(key_of, data["order"])) if "order" in data else None
-            yield Emit(LiveEvent("keys", self.cursor, items, tuple(map(key_of, data["gone"])), order))
+            yield Emit(LiveEvent("keys", self.cursor, items, tuple(map(key_of, data["gone"])), order, self.position))

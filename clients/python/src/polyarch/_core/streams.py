@@ -132,7 +132,10 @@ class Follower(ABC):
         self.scope = scope
         self.query: dict[str, str | bytes] = {"keyspace": keyspace, "prefix": key_bytes(prefix)}
         self.cursor = cursor
+        # After a part of live state, which has no cursor: where the stream resumes.
+        self.position: str | None = None
         self.form = Form.FULL
+        self.is_in_parts = False
         self._parser = EventParser()
         # The position in the list of the node that calls preferred when the stream began; None before the first.
         self._rank: int | None = None
@@ -166,8 +169,10 @@ class Follower(ABC):
             failures = 1 if time.monotonic() - started > STABLE_SECONDS else failures + 1
 
     def connect(self) -> Steps[None]:
-        query = self.query | {"after": self.cursor or ""}
-        yield from Call(self.scope, "stream", "GET", "/v1/changes", query=query, form=self.form).send()
+        query = self.query | {"after": self.position or self.cursor or ""}
+        yield from Call(
+            self.scope, "stream", "GET", "/v1/changes", query=query, form=self.form, is_in_parts=self.is_in_parts
+        ).send()
         self._parser = EventParser()
         self._rank = self._preferred_rank()
         self._rejected_since = None

@@ -133,6 +133,7 @@ class LiveView(StateFollower):
         in_place: bool,
     ) -> None:
         super().__init__(scope, selection)
+        self.is_in_parts = True
         self._selection = selection
         self._decode = decode
         self._is_in_place = in_place

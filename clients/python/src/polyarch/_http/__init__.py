@@ -9,5 +9,5 @@ STREAM_SILENCE_SECONDS = 30.0
 
 
 def headers_of(request: Send) -> dict[str, str]:
-    """A proxy may compress a response, but no stream, whose events it would hold back."""
-    return request.headers if request.is_stream else request.headers | {"Accept-Encoding": "gzip"}
+    """A node compresses streams, and a proxy may compress other responses."""
+    return request.headers | {"Accept-Encoding": "gzip"}

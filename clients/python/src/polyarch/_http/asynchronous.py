@@ -5,6 +5,7 @@ import io
 import ssl
 import weakref
 from collections.abc import AsyncGenerator
+from contextlib import nullcontext
 
 import aiohttp
 from yarl import URL
@@ -12,6 +13,7 @@ from yarl import URL
 from .._core import process
 from .._core.effects import NetworkError, Response, Send
 from . import IDLE_SECONDS, STREAM_SILENCE_SECONDS, headers_of
+from .uploads import watched_by_task
 
 HEADER_BYTES_MAX = 64 << 10
 # aiohttp warns about larger bodies unless they are files.
@@ -83,17 +85,18 @@ class Pool:
         is_large = request.body is not None and len(request.body) > PLAIN_BODY_BYTES_MAX
         try:
             # The timeouts of aiohttp do not cover an upload that stalls.
-            async with asyncio.timeout(request.silence_seconds):
-                received = await self._session.request(
-                    request.method,
-                    URL(request.url + request.target, encoded=True),
-                    headers=headers_of(request),
-                    data=io.BytesIO(request.body or b"") if is_large else request.body,
-                    allow_redirects=False,
-                    skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
-                    timeout=aiohttp.ClientTimeout(connect=request.connect_seconds),
-                    middlewares=(send_once,) if request.method in ("PUT", "DELETE") else (),
-                )
+            async with asyncio.timeout(request.silence_seconds) as timeout:
+                with watched_by_task(request, request.probe, timeout, self.send) if request.probe else nullcontext():
+                    received = await self._session.request(
+                        request.method,
+                        URL(request.url + request.target, encoded=True),
+                        headers=headers_of(request),
+                        data=io.BytesIO(request.body or b"") if is_large else request.body,
+                        allow_redirects=False,
+                        skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
+                        timeout=aiohttp.ClientTimeout(connect=request.connect_seconds),
+                        middlewares=(send_once,) if request.method in ("PUT", "DELETE") else (),
+                    )
             response = Response(received.status, received.headers, b"")
             if request.is_stream and response.is_success:
                 stream = Stream(received)

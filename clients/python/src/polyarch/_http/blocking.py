@@ -11,7 +11,7 @@ import time
 import weakref
 import zlib
 from collections import defaultdict, deque
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from typing import TypeAlias
 from urllib.parse import urlsplit
@@ -19,9 +19,11 @@ from urllib.parse import urlsplit
 from .._core import process
 from .._core.effects import NetworkError, Response, Send
 from . import IDLE_SECONDS, STREAM_SILENCE_SECONDS, headers_of
+from .uploads import watched_by_thread
 
 CHUNK_BYTES = 64 << 10
 CHUNKS_MAX = 256
+GZIP_WBITS = 16 + zlib.MAX_WBITS
 
 Idle: TypeAlias = defaultdict[str, deque[tuple[HTTPConnection, float]]]
 
@@ -56,11 +58,15 @@ class Stream:
                 self._socket.shutdown(socket.SHUT_RDWR)
 
     def _read(self, connection: HTTPConnection, response: HTTPResponse) -> None:
+        is_compressed = response.headers.get("content-encoding", "").lower() == "gzip"
+        decoder = zlib.decompressobj(GZIP_WBITS)
         try:
             while not self._is_closed and (chunk := response.read1(CHUNK_BYTES)):
-                self._put(chunk)
+                text = decoder.decompress(chunk) if is_compressed else chunk
+                for start in range(0, len(text), CHUNK_BYTES):
+                    self._put(text[start : start + CHUNK_BYTES])
             self._put(b"")
-        except (OSError, HTTPException, ValueError) as error:
+        except (OSError, HTTPException, ValueError, zlib.error) as error:
             self._put(NetworkError(error))
         finally:
             response.close()
@@ -90,12 +96,13 @@ class Pool:
         try:
             if sock.gettimeout() != request.silence_seconds:
                 sock.settimeout(request.silence_seconds)
-            # A node that rejects a request can respond and close before the upload ends.
-            with suppress(BrokenPipeError, ConnectionResetError):
-                connection.request(
-                    request.method, path_of(request.url) + request.target, request.body, headers_of(request)
-                )
-            received = connection.getresponse()
+            with watched_by_thread(request, request.probe, sock, self.send) if request.probe else nullcontext():
+                # A node that rejects a request can respond and close before the upload ends.
+                with suppress(BrokenPipeError, ConnectionResetError):
+                    connection.request(
+                        request.method, path_of(request.url) + request.target, request.body, headers_of(request)
+                    )
+                received = connection.getresponse()
             response = Response(
                 received.status, {name.lower(): text for name, text in received.headers.raw_items()}, b""
             )
