@@ -100,7 +100,7 @@ impl Invitation {
 
     /// Checks that an existing node is the invited one. Another would start, and never replicate.
     pub(super) fn check(&self, config: &NodeConfig) -> Result<(), StartError> {
-        let found = Credentials::load_ignoring_dates(&config.ca, config.credential_files().certificate, &config.key)?;
+        let found = Credentials::load_ignoring_dates(&config.ca, &config.credential_files().certificate, &config.key)?;
         let authority = match &self.0.sealed {
             Some(sealed) => sealed.authority_sha256.clone(),
             None => Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?.authority_sha256().to_owned(),

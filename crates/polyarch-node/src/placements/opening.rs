@@ -5,10 +5,10 @@ use std::sync::{Arc, mpsc};
 
 use polyarch_protocol::peer::ClusterId;
 use polyarch_store::OpenError;
+use polyarch_store::state::StateBackend;
 use polyarch_transport::PlacementName;
 use tracing::info;
 
-use crate::config::StateBackend;
 use crate::error::StartError;
 use crate::host::descriptors;
 use crate::instance::data::Data;

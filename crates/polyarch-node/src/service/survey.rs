@@ -50,7 +50,7 @@ impl Service {
                 SurveySubject::Remnants => !split.remnants.is_empty(),
                 SurveySubject::Incomplete(_) => !proposed.split(&split.kept).remnants.is_empty(),
                 SurveySubject::Mistyped(_) => document::show(&split.kept, |_, siblings| document::latest(siblings))
-                    .is_some_and(|shown| types.types.check("", &shown).is_err()),
+                    .is_some_and(|shown| types.types.check("", &shown.value).is_err()),
                 _ => is_unconverted(&found, &record, &split.kept),
             };
             page.examined += 1;
