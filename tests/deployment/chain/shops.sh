@@ -171,7 +171,7 @@ for id in 1 2; do
     cp certs/{ca.pem,"node-$id".*} "$work/hub-$id"
     start_hub $id
 done
-eventually expect 0 'all 2 members' polyarch status --all
+eventually expect 0 'hub-2.*active|active.*hub-2' polyarch node list
 at_desk 'Set up' 3
 for day in add_shops misuse_invitations lose_line_and_clock lose_hub miss_renewal lose_boxes undo_mistake; do
     echo "=== $SECONDS s: $day"
