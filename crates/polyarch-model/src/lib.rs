@@ -46,7 +46,6 @@ pub use api::survey;
 pub use api::users;
 pub use api::voter;
 pub use cluster::bases::{BasedSet, Bases};
-pub use cluster::catalog;
 pub use cluster::certification;
 pub use cluster::directory::Directory as PlacementDirectory;
 pub use cluster::enrolment;
@@ -103,4 +102,10 @@ pub mod client {
         Request, RequestClass, Response, RetryAdvice, ScanRequest, SiblingOutline, SiblingView, StatusView, Supersede,
         Verb, WriteChange, WriteRequest, Written,
     };
+}
+
+/// The contents of the system keyspace.
+pub mod catalog {
+    pub use crate::api::keyspace_schema::KeyspaceSchema;
+    pub use crate::cluster::catalog::*;
 }

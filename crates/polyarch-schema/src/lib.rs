@@ -33,6 +33,7 @@ pub const FILE_BYTES_MAX: u64 = 4 << 20;
 /// # Ok::<(), polyarch_schema::SchemaError>(())
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Schema {
     /// The keyspaces, by name.
     pub keyspaces: BTreeMap<String, KeyspaceSchema>,

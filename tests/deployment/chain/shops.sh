@@ -42,7 +42,7 @@ site_has() {
 }
 
 has_takings() {
-    polyarch find orders --count --sum /total --placement 'shop-*' --json "$@" | tee /dev/stderr |
+    polyarch find orders --count --sum /total --placement 'shop-*' --json "$@" | tee "$work/takings.log" |
         jq --exit-status ".count == $sold and (.sum | tonumber) == $((sold * 101))e-2"
 }
 
@@ -118,7 +118,9 @@ lose_hub() {
 miss_renewal() {
     stop shop-2
     # The same key, with a certificate that expires now.
-    openssl x509 -in certs/node-4.pem -CA certs/ca.pem -CAkey certs/ca.key -days 0 -out "$work/shop-2/polyarch-site/certs/node-4.pem"
+    local own=$work/shop-2/polyarch-site/certs/node-4
+    openssl x509 -x509toreq -in certs/node-4.pem -key "$own.key" -copy_extensions copy |
+        openssl x509 -req -CA certs/ca.pem -CAkey certs/ca.key -copy_extensions copy -days 0 -out "$own.pem"
     sleep 2
     start_shop shop-2
     sell shop-2

@@ -249,7 +249,7 @@ pub enum Command {
         /// The keyspace.
         keyspace: String,
         /// What the program needs.
-        wanted: Box<crate::catalog::KeyspaceSchema>,
+        wanted: Box<crate::api::keyspace_schema::KeyspaceSchema>,
     },
     /// Reserves an invitation for one machine. The holder of the invitation's certificate may send it.
     ClaimInvitation {

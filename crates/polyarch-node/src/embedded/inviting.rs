@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use polyarch_protocol::catalog::MemberStatus;
@@ -21,6 +21,7 @@ const PEERS_MAX: usize = 16;
 
 /// An invitation whose keys are not encrypted yet.
 #[doc(hidden)]
+#[non_exhaustive]
 pub struct InvitationDraft {
     /// The name for which a member derives the secret.
     pub name: InvitationName,
@@ -48,15 +49,10 @@ impl InvitationDraft {
         (above..u32::MAX).chain(1..).filter(|id| !used.contains(id)).find(is_free).expect("most ids are free")
     }
 
-    /// Reads the certificates and keys that the CA in `directory` has issued.
-    pub fn new(
-        directory: &Path,
-        node: &CertificateFiles,
-        gateway: Option<&CertificateFiles>,
-        replaces: bool,
-    ) -> Result<Self, StartError> {
+    /// Reads the certificates and keys that the CA in `directory` has issued. Each key is beside its certificate.
+    pub fn new(directory: &Path, node: &Path, gateway: Option<&Path>, replaces: bool) -> Result<Self, StartError> {
         let credentials =
-            Credentials::load(CertificateFiles::of_authority(directory).certificate, &node.certificate, &node.key)?;
+            Credentials::load(CertificateFiles::of_authority(directory).certificate, node, node.with_extension("key"))?;
         let server_id = credentials.identity().server_id().unwrap_or_default();
         let name = InvitationName::new(server_id, replaces, &credentials.key_fingerprint().0, crate::random_u64());
         let keys = Keys { node: read_pair(node)?, gateway: gateway.map(read_pair).transpose()? };
@@ -71,12 +67,14 @@ impl InvitationDraft {
         })
     }
 
-    /// `options` gives the invitation its period of validity.
-    pub fn seal(mut self, secret: &[u8; 32], options: &CertificateOptions) -> Result<Invitation, StartError> {
+    /// The invitation is valid for some days from `now`.
+    pub fn seal(mut self, secret: &[u8; 32], now: SystemTime, days: u32) -> Result<Invitation, StartError> {
         let name = self.name.to_string().parse().map_err(setup_error)?;
         let identity = Identity::Client { cluster: self.credentials.identity().cluster().clone(), name };
-        let files = issue(&self.directory, &identity, options).map_err(setup_error)?;
-        let [cert, key] = read_pair(&files)?;
+        let files =
+            issue(&self.directory, &identity, &CertificateOptions { validity_days: Some(days), overwrite: true, now })
+                .map_err(setup_error)?;
+        let [cert, key] = read_pair(&files.certificate)?;
         for path in [&files.key, &files.certificate] {
             fs::remove_file(path).map_err(|error| file_error(path, &error))?;
         }
@@ -142,7 +140,7 @@ impl Node {
         if !issued.is_ok_and(|issued| !self.process.endpoint.credentials().is_revoked(issued.key_fingerprint())) {
             issue(directory, &identity, &lasting_certificate()).map_err(setup_error)?;
         }
-        let mut draft = InvitationDraft::new(directory, &files, None, chosen.is_some())?;
+        let mut draft = InvitationDraft::new(directory, &files.certificate, None, chosen.is_some())?;
         let others = catalog.members().filter(|member| {
             member.status == MemberStatus::Active && ![server_id, self.server_id()].contains(&member.server_id)
         });
@@ -151,15 +149,12 @@ impl Node {
         let secret = draft.name.secret(&catalog).ok_or_else(|| setup_error("this node has no data yet"))?;
         // It is valid from 1970, like the other certificates.
         let today = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().div_ceil(24 * 60 * 60) as u32;
-        draft.seal(
-            &secret,
-            &CertificateOptions { validity_days: Some(today + InvitationDraft::DAYS), ..lasting_certificate() },
-        )
+        draft.seal(&secret, lasting_certificate().now, today + InvitationDraft::DAYS)
     }
 }
 
-fn read_pair(files: &CertificateFiles) -> Result<[String; 2], StartError> {
-    Ok([read(&files.certificate)?, read(&files.key)?])
+fn read_pair(certificate: &Path) -> Result<[String; 2], StartError> {
+    Ok([read(certificate)?, read(&certificate.with_extension("key"))?])
 }
 
 fn read(path: &Path) -> Result<String, StartError> {

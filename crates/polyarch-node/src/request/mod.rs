@@ -141,8 +141,8 @@ pub(crate) enum Reply {
     Sequence(Sequence),
     Required(Vec<String>),
     Sites(Box<polyarch_protocol::sites::SiteResponse>),
-    /// The response of another member, which only the edge looks at.
-    Relayed(Box<polyarch_protocol::client::ResponseV3>),
+    /// The encoded response of another member, which only the edge looks at.
+    Relayed(bytes::Bytes),
     Schema(Option<Box<polyarch_protocol::catalog::KeyspaceSchema>>),
     Indexes(IndexReport),
     Survey(Box<SurveyPage>),

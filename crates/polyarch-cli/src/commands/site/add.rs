@@ -155,7 +155,12 @@ impl Add {
         let node = issue_holder(dir, &identity, &patterns, &options)?;
         let gateway =
             (!hosts.is_empty()).then(|| issue_gateway(dir, Some(&gateway_name), &hosts, &options)).transpose()?;
-        let mut draft = InvitationDraft::new(dir, &node, gateway.as_ref(), self.replace)?;
+        let mut draft = InvitationDraft::new(
+            dir,
+            &node.certificate,
+            gateway.as_ref().map(|files| &*files.certificate),
+            self.replace,
+        )?;
         for CertificateFiles { key, .. } in gateway.iter().chain([&node]) {
             fs::remove_file(key).map_err(|error| Failure::file(key, &error))?;
         }
@@ -163,7 +168,7 @@ impl Add {
         draft.peers = peers;
         draft.placement = patterns.iter().any(|pattern| pattern.matches(name)).then(|| name.to_string());
         let secret = client.invitation_secret(draft.name.to_string(), draft.placement.clone(), None).await?;
-        Ok(draft.seal(&secret, &CertificateOptions { validity_days: Some(self.days), ..options })?)
+        Ok(draft.seal(&secret, options.now, self.days)?)
     }
 
     fn print(&self, server_id: u32, out: &Path) -> Result<(), Failure> {

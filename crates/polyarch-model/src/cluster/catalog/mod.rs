@@ -21,7 +21,6 @@ use polyarch_crdt::document::{Declarations, Form};
 use polyarch_crdt::merge::is_built_in;
 use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 
-pub use crate::api::keyspace_schema::KeyspaceSchema;
 use crate::cluster::bases::Bases;
 use crate::cluster::certification::Certification;
 use crate::cluster::clocks::Clocks;

@@ -100,7 +100,7 @@ pub(super) fn response(reply: Reply) -> ResponseV3 {
         Reply::Sequence(sequence) => ResponseV3::Sequence(sequence),
         Reply::Schema(schema) => ResponseV3::Schema(schema),
         Reply::Sites(response) => ResponseV3::Sites(response),
-        Reply::Relayed(response) => *response,
+        Reply::Relayed(frame) => relay::decode(&frame).expect("`relay` has decoded it"),
         Reply::Required(members) => ResponseV3::Required(members),
         Reply::Indexes(report) => ResponseV3::Indexes(report),
         Reply::Survey(page) => ResponseV3::Survey(page),

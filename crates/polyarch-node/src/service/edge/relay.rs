@@ -39,20 +39,15 @@ impl Service {
         if request.class().verb == Verb::Administer {
             permissions.require_role(Verb::Administer)?;
         }
-        Ok(Reply::Relayed(Box::new(self.inquire(to, request, TIMEOUT).await?)))
+        let response = self.inquire(to, request, TIMEOUT).await.ok_or(Refusal::MembersMissing { missing: vec![to] })?;
+        decode(&response)?;
+        Ok(Reply::Relayed(response))
     }
 
     pub(in crate::service) async fn report_of(&self, member: u32, timeout: Duration) -> Option<SiteReport> {
-        match self.inquire(member, RequestV3::Sites(SiteRequest::Own), timeout).await {
-            Ok(ResponseV3::Sites(response)) => {
-                if let SiteResponse::Own(report) = *response {
-                    Some(report)
-                } else {
-                    None
-                }
-            }
-            _ => None,
-        }
+        let frame = self.inquire(member, RequestV3::Sites(SiteRequest::Own), timeout).await?;
+        let Ok(ResponseV3::Sites(response)) = decode(&frame) else { return None };
+        if let SiteResponse::Own(report) = *response { Some(report) } else { None }
     }
 
     /// A connection that is not subject to `[roles]`.
@@ -92,13 +87,14 @@ impl Service {
         connection.call_v3_after(request, SessionToken::default().to_bytes().into(), TIMEOUT).await
     }
 
-    async fn inquire(&self, member: u32, request: RequestV3, timeout: Duration) -> Result<ResponseV3, Refusal> {
-        let codec = ClientCodec::new(VERSION);
-        let frame = Bytes::from(codec.encode(&ClientRequest { id: 0, wait_ms: 0, token: None, request }));
-        let response =
-            self.sites.router.inquire(member, frame, timeout).await.and_then(|frame| codec.decode(&frame).ok());
-        response.ok_or(Refusal::MembersMissing { missing: vec![member] })?.result
+    async fn inquire(&self, member: u32, request: RequestV3, timeout: Duration) -> Option<Bytes> {
+        let frame = ClientCodec::new(VERSION).encode(&ClientRequest { id: 0, wait_ms: 0, token: None, request });
+        self.sites.router.inquire(member, frame.into(), timeout).await
     }
+}
+
+pub(super) fn decode(frame: &[u8]) -> Result<ResponseV3, Refusal> {
+    ClientCodec::new(VERSION).decode(frame).map_err(|error| Refusal::Malformed(error.to_string()))?.result
 }
 
 fn relayable(frame: &[u8]) -> Result<RequestV3, Refusal> {

@@ -3,7 +3,8 @@
 use super::schema::creation;
 use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
-use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceSchema, ModelFields, SystemRecord, index_key, model_key};
+use crate::catalog::KeyspaceSchema;
+use crate::cluster::catalog::{KeyspaceDefinition, ModelFields, SystemRecord, index_key, model_key};
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
