@@ -38,7 +38,7 @@ sell() {
 
 # site_has SHOP JQ_CONDITION
 site_has() {
-    polyarch site list --json | jq --exit-status "select(.name == \"$1\") | $2"
+    polyarch site list --json | jq --slurp --exit-status ".[] | select(.name == \"$1\") | $2"
 }
 
 has_takings() {
@@ -144,6 +144,14 @@ replace_box() {
 }
 
 lose_boxes() {
+    # A box that was thought to be dead gets the new invitation, and delivers its sales.
+    ip link set router-1 down
+    sell shop-1
+    stop shop-1
+    eventually site_has shop-1 '.reachable | not'
+    at_desk 'Replace a box' 1 shop-1
+    ip link set router-1 up
+    start_shop shop-1
     replace_box shop-3
     sell shop-3
     eventually polyarch status --all
@@ -165,6 +173,11 @@ undo_mistake() {
     polyarch undo --since "$since" --until now --keyspace orders --placement 'shop-*' --yes
 }
 
+close_shop() {
+    ID=3 at_desk 'Close a shop' 1 shop-1
+    stop shop-1
+}
+
 at_desk 'Set up' 1
 add_public_machine hub-1 1
 add_public_machine hub-2 2
@@ -175,7 +188,7 @@ for id in 1 2; do
 done
 eventually expect 0 'hub-2.*active|active.*hub-2' polyarch node list
 at_desk 'Set up' 3
-for day in add_shops misuse_invitations lose_line_and_clock lose_hub miss_renewal lose_boxes undo_mistake; do
+for day in add_shops misuse_invitations lose_line_and_clock lose_hub miss_renewal lose_boxes undo_mistake close_shop; do
     echo "=== $SECONDS s: $day"
     $day
     eventually polyarch status --all

@@ -9,7 +9,7 @@ use polyarch_client::Profile;
 use polyarch_store::files::{Directory, Files, is_system_entry};
 use polyarch_store::{DirectoryLock, OpenError};
 use polyarch_transport::certs::{CertificateOptions, create_ca, issue};
-use polyarch_transport::{ClusterName, Identity, describe_all};
+use polyarch_transport::{ClusterName, Identity};
 use toml::de::DeTable;
 
 use super::{Invitation, setup_error};
@@ -25,6 +25,8 @@ const CERTS: &str = "certs";
 const DATA: &str = "data";
 /// The random number with which this machine claims its invitation.
 const CLAIM: &str = "claim";
+/// The hash of the key of the last invitation that it has used.
+const REDEEMED: &str = "redeemed";
 /// One of these exists until the data is initialized. Otherwise missing data is an error, not a new cluster.
 const CREATING: &str = "creating";
 const JOINING: &str = "joining";
@@ -105,8 +107,8 @@ impl NodeDirectory {
     pub(super) async fn redeem(&self, invitation: &Invitation) -> Result<(), StartError> {
         let certs = self.path.join(CERTS);
         let stem = format!("node-{}", invitation.server_id());
-        let stored = describe_all(certs.join(format!("{stem}.pem"))).ok().map(|chain| chain[0].key.to_string());
-        if stored.is_some() && stored.as_ref() == invitation.0.sealed.as_ref().map(|sealed| &sealed.key_sha256) {
+        let key_sha256 = invitation.0.sealed.as_ref().map(|sealed| sealed.key_sha256.clone());
+        if key_sha256.is_some() && key_sha256 == fs::read_to_string(certs.join(REDEEMED)).ok() {
             return Ok(());
         }
         let claim = fs::read_to_string(certs.join(CLAIM)).ok().and_then(|text| text.parse().ok());
@@ -118,7 +120,18 @@ impl NodeDirectory {
             write(&certs, &format!("{stem}.key"), &key)?;
             write(&certs, &format!("{stem}.pem"), &cert)?;
         }
-        Ok(())
+        write(&certs, REDEEMED, &key_sha256.unwrap_or_default())
+    }
+
+    /// Takes the key of a later invitation for the same member, and keeps the data. A site starts even if that fails.
+    pub(super) async fn redeem_again(&self, invitation: &Invitation) {
+        let certs = self.path.join(CERTS);
+        let is_own = invitation.0.sealed.is_some()
+            && certs.join(format!("node-{}.pem", invitation.server_id())).exists()
+            && fs::read_to_string(certs.join("ca.pem")).is_ok_and(|ca| ca == invitation.0.ca);
+        if is_own && let Err(error) = self.redeem(invitation).await {
+            tracing::warn!("this node keeps the key of another invitation, and tries again at its next start: {error}");
+        }
     }
 
     /// Adds the HTTP API to the configuration: with TLS for the network if it has a certificate, and else for this host.

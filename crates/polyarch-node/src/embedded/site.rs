@@ -22,6 +22,8 @@ impl Invitation {
             directory.create((Ipv4Addr::UNSPECIFIED, PORT).into(), &[NO_ADDRESS.to_owned()], Some(self))?;
             directory.add_http(HTTP_PORT)?;
             directory.mark_created()?;
+        } else {
+            directory.redeem_again(self).await;
         }
         self.check(&directory.settings()?.config)?;
         Ok(path.join(CONFIG))
