@@ -69,7 +69,7 @@ let holder = revocation.holder.split_once("/node/").and_then(|(_, id)| id.parse(
 let written = session.revoke(revocation).await?;
 let mut members = "every member";
 if let Some(holder) = holder {
-if !await_all_but(&session, holder, connection.timeout).await? {
+if !await_all_but(&session, &[holder], connection.timeout).await? {
 members = "every other member";
 note(&format!("if member {holder} still uses this key, it is now cut off, with any writes that only it has"));
 }
@@ -106,15 +106,19 @@ impl Revoked {
     }
 }
 
-/// Waits until all members have the session's writes, apart from one whose key is revoked. Returns whether that one has
+/// Waits until all members have the session's writes, apart from the excepted ones. Returns whether those have
 /// them too.
-pub(crate) async fn await_all_but(session: &Client, holder: u32, timeout: Duration) -> Result<bool, Failure> {
+pub(crate) async fn await_all_but(session: &Client, excepted: &[u32], timeout: Duration) -> Result<bool, Failure> {
     let begun = Instant::now();
     let mut wait = Duration::from_secs(1);
     loop {
         match session.with_timeout(wait).await_replication(WriteConcern::All).await {
             Ok(()) => return Ok(true),
-            Err(Error::Refused(Refusal::Unreplicated { missing, .. })) if missing == [holder] => return Ok(false),
+            Err(Error::Refused(Refusal::Unreplicated { missing, .. }))
+                if missing.iter().all(|id| excepted.contains(id)) =>
+            {
+                return Ok(false);
+            }
             Err(error) if begun.elapsed() + wait >= timeout => return Err(Failure::unannounced(&error)),
             Err(_) => wait *= 2,
         }

@@ -73,6 +73,15 @@ impl Add {
             .map_err(|error| Failure::file(&key, &error))?;
         let (_, status) = connection.member_status().await?;
         let server_id = if self.replace { self.replaced_id(&status)? } else { self.new_id(&status, &out)? };
+        if let Some(other) = status.peers.iter().find(|peer| peer.server_id == server_id && peer.name != name.as_str())
+            && connection.placements().await?.iter().any(|view| view.name == other.name)
+        {
+            return Err(Failure::refused(format_args!("member {server_id} is `{}`; nothing was changed", other.name))
+                .hint(format_args!(
+                    "for a new server id, delete {} and add the site again",
+                    self.site.id_file().display()
+                )));
+        }
         let peers = self.peers(client, &status, server_id).await?;
         if !matches!(status.topology, Topology::Star { .. }) {
             note("only the hubs of a star keep the sites' reports; see `polyarch topology set star --hubs`");

@@ -9,7 +9,7 @@ use super::SiteArguments;
 use crate::commands::certs::{check_authority, revoke};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::terminal::{Output, note};
+use crate::terminal::{Output, note, warn};
 
 /// Revoke a site's key or invitation, and the tokens and passwords of its users
 #[derive(Debug, Args)]
@@ -17,7 +17,7 @@ use crate::terminal::{Output, note};
 The site's users are all users of its own placement, and the root's user of its name. They keep their grants, and the data \
 stays. Writes that only the machine has are lost. `polyarch site add --replace` invites a new machine.
 
-The command waits for all other members. If one is away, it exits with status 5, and that member receives the revocation \
+The command waits for the other members. If a hub is away, it exits with status 5, and that member receives the revocation \
 with its next link.
 
 With --json, one line per user: {\"user\", \"placement\"}
@@ -40,7 +40,15 @@ impl Revoke {
         let file = CertificateFiles::of(dir, &self.site.identity(server_id)?).certificate;
         let root = connection.client.session();
         let revocation = revoke::of_file(&file, root.cluster())?;
-        root.revoke(revocation.clone()).await?;
+        let (_, status) = connection.member_status().await?;
+        if root.revoke(revocation.clone()).await?.dot.is_none() {
+            let hint = "if the site was replaced since then, use the directory in which `site add --replace` has run";
+            let message = format!("the key of {} was revoked earlier", file.display());
+            if status.peers.iter().any(|peer| peer.server_id == server_id && peer.reachable) {
+                return Err(Failure::refused(format_args!("{message}, but `{name}` is still linked")).hint(hint));
+            }
+            warn(&format!("{message}; {hint}"));
+        }
         // This keeps `certs renew` from extending the gateway's certificate.
         let gateway =
             CertificateFiles::of_gateway(dir, Some(&name.as_str().parse().map_err(Failure::usage)?)).certificate;
@@ -60,10 +68,15 @@ impl Revoke {
                 ));
             }
         }
+        // Nobody can dial a site without an address, so it can get the revocation later.
+        let away = status.peers.iter().filter(|peer| !peer.reachable && peer.addresses.is_empty());
+        let excepted: Vec<u32> = away.map(|peer| peer.server_id).chain([server_id]).collect();
         for session in sessions {
-            revoke::await_all_but(&session, server_id, connection.timeout).await?;
+            revoke::await_all_but(&session, &excepted, connection.timeout).await?;
         }
-        note(&format!("every other member rejects the key of {name}"));
+        note(&format!(
+            "the other members reject the key of {name}; a site that is away learns that with its next link"
+        ));
         Ok(())
     }
 
@@ -82,7 +95,7 @@ impl Revoke {
                 output.json(&serde_json::json!({"user": user.name, "placement": placement}))?;
             } else {
                 output.line(format_args!(
-                    "user {} in {} has no token or password",
+                    "revoked all tokens and passwords of user {} in {}",
                     user.name,
                     placement.as_deref().unwrap_or("the root")
                 ))?;
