@@ -261,7 +261,13 @@ impl Arguments {
         if connection.selects_several()
             && let Some(input) = self.command.input_for_each()?
         {
-            return each::run(connection, &args[1..], &input, wants_json(args));
+            return each::run(
+                connection,
+                &args[1..],
+                &input,
+                matches!(self.command, Command::Export(_)),
+                wants_json(args),
+            );
         }
         match self.command {
             Command::Dev(dev) => dev.run(program),

@@ -29,6 +29,7 @@ pub(crate) fn run(
     mut connection: ConnectionArguments,
     args: &[OsString],
     input: &Input,
+    needs_all_sites: bool,
     json: bool,
 ) -> Result<(), Failure> {
     let start = jiff::Timestamp::now().to_string();
@@ -59,12 +60,16 @@ pub(crate) fn run(
             result = all => result?,
             signal = signals.next() => return Err(Failure::stopped(signal, "interrupted; repeat the command to finish it")),
         }
-        absences.described(&connection.client).await.iter().for_each(|line| warn(line));
+        let away = absences.described(&connection.client).await;
+away.iter().for_each(|line| warn(line));
         let total = counted(names.len() as u64, "placement");
         if !failed.is_empty() {
             failed.sort();
             return Err(Failure::incomplete(format_args!("the command did not complete in {} of {total}", failed.len()))
                 .hint(format_args!("their errors are above; `--placement {}` selects them", failed.join(","))));
+        }
+        if needs_all_sites && !away.is_empty() {
+            return Err(Failure::incomplete(format_args!("done in {total}, without the latest writes of those sites")));
         }
         if pending > 0 {
             let message = format!("done in {total}; in {pending} of them, a holder gets the change with its next link");

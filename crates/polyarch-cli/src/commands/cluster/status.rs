@@ -220,7 +220,8 @@ impl Status {
         error: &str,
         output: &mut Output,
     ) -> Result<String, Failure> {
-        let name = member.map_or_else(|| node.to_owned(), |server_id| format!("member {server_id} ({node})"));
+        let address = if node.is_empty() { "no address" } else { node };
+        let name = member.map_or_else(|| node.to_owned(), |server_id| format!("member {server_id} ({address})"));
         match self.json {
             true => output.json(&NoStatusObject { node, member, error })?,
             false => output.line(format_args!("{name} did not respond\n  {error}\n"))?,

@@ -55,7 +55,7 @@ impl SiteArguments {
     fn known_id(&self) -> Result<u32, Failure> {
         self.server_id()?.ok_or_else(|| {
             Failure::usage(format_args!("there is no site `{}`; nothing was changed", self.name)).hint(format_args!(
-                "for a member that `site add` has not added, write its server id to {}",
+                "see `polyarch site list`. For a member that `site add` has not added, write its server id to {}",
                 self.id_file().display()
             ))
         })

@@ -21,7 +21,7 @@ pub(crate) async fn prepare(file: &Path, directory: &Path) -> Result<PathBuf, Fa
     })?;
     let invitation: Invitation = text.parse().map_err(|error| {
         Failure::usage(format_args!("{}: {error}", file.display()))
-            .hint("pass a configuration file with --config")
+            .hint("copy the invitation again, or pass a configuration file with --config")
             .misconfigured()
     })?;
     loop {

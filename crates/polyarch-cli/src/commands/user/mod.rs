@@ -142,7 +142,7 @@ impl User {
         let is_repeatable = connection.part.is_some();
         connection.run(async |connection| {
 if is_repeatable && self.action.is_done(&connection.client.users().await?) {
-note("nothing was changed: what the command adds exists, or what it removes does not");
+note(if matches!(self.action, Action::Token { .. }) { "the user has such a token; another needs another --label" } else { "already done, so nothing was changed" });
 return Ok(());
 }
             if matches!(self.action, Action::Remove { .. }) {

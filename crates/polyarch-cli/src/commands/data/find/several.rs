@@ -53,7 +53,8 @@ impl FindCommand {
             };
             for_each(&names, work, take).await?;
             if sum.first.is_none() {
-                return Err(failures.swap_remove(0).1);
+                let (name, failure) = failures.swap_remove(0);
+                return Err(failure.after(format_args!("placement `{name}`")));
             }
             for (name, failure) in failures {
                 coverage.keep::<()>(name, Err(failure))?;
