@@ -159,7 +159,8 @@ lose_boxes() {
     eventually site_has shop-4 '.reachable | not'
     replace_box shop-4
     mv shop-4.orders.token stolen.token
-    at_desk 'Add a shop' 3 shop-4
+    eventually polyarch status --all
+    polyarch user token till --placement shop-4 > shop-4.orders.token
     sell shop-4
     expect 22 401 till shop-4 stolen orders/keys
     expect 22 401 till shop-4 shop-3.orders orders/keys
