@@ -13,7 +13,9 @@ const STORES = ['state', 'buckets', 'drafts', 'held'] as const;
 const BUCKETS = 512;
 /** Of the documents outside a selection, each bucket keeps the latest. */
 const OUTSIDE_READS_MAX = 4;
-const JOURNAL_ENTRIES_MAX = 256;
+/** The journal must have several uploads, or each would reload all copies. Every transaction stores it. */
+const JOURNAL_ENTRIES_MAX = 4_096;
+const JOURNAL_REVISIONS_MAX = 16;
 
 export interface Layout extends DBSchema {
     state: { key: 0; value: State };
@@ -58,7 +60,7 @@ export class Database {
             const tx = new Transaction(native, (await native.objectStore('state').get(0)) ?? newState());
             if (mode === 'readwrite') tx.state.revision++;
             const result = await body(tx);
-            if (mode === 'readwrite') await native.objectStore('state').put(tx.state, 0);
+            if (mode === 'readwrite') await native.objectStore('state').put(withShortJournal(tx.state), 0);
             await native.done;
             return result;
         } catch (cause) {
@@ -112,11 +114,23 @@ export class Transaction {
 
     async putDraft(draft: Draft): Promise<void> {
         await this.drafts.put(draft);
-        this.touch(draft);
+        this.touch(draft, true);
     }
 
     async read(copy: string, key: string): Promise<Read | undefined> {
         return (await this.#buckets.get([copy, bucketOf(key)]))?.get(key);
+    }
+
+    /** Loads each bucket once. */
+    async readMany(copy: string, keys: string[]): Promise<Map<string, Read | undefined>> {
+        const buckets = await this.#bucketsOf(copy, keys);
+        return new Map(keys.map((key) => [key, buckets.get(bucketOf(key))!.get(key)]));
+    }
+
+    async #bucketsOf(copy: string, keys: string[]): Promise<Map<number, Map<string, Read>>> {
+        const numbers = [...new Set(keys.map(bucketOf))];
+        const stored = await Promise.all(numbers.map((number) => this.#buckets.get([copy, number])));
+        return new Map(numbers.map((number, index) => [number, stored[index] ?? new Map()]));
     }
 
     readAll(copy: string): Promise<Map<string, Read>[]> {
@@ -124,9 +138,7 @@ export class Transaction {
     }
 
     async putReads(copy: string, reads: Map<string, Read>): Promise<void> {
-        const numbers = [...new Set([...reads.keys()].map(bucketOf))];
-        const stored = await Promise.all(numbers.map((number) => this.#buckets.get([copy, number])));
-        const buckets = new Map(numbers.map((number, index) => [number, stored[index] ?? new Map<string, Read>()]));
+        const buckets = await this.#bucketsOf(copy, [...reads.keys()]);
         for (const [key, read] of reads) {
             const bucket = buckets.get(bucketOf(key))!;
             // A stream can report a key as gone again.
@@ -177,15 +189,17 @@ export class Transaction {
     }
 
     /** Makes all tabs load a document again. */
-    touch({ keyspace, key }: Place): void {
-        const { journal, revision } = this.state;
-        if (this.state.journalStart === revision) return;
-        const earlier = journal.findIndex((entry) => entry.key === key && entry.keyspace === keyspace);
-        if (earlier >= 0) journal.splice(earlier, 1);
-        journal.push({ keyspace, key, revision });
-        if (journal.length <= JOURNAL_ENTRIES_MAX) return;
-        this.state.journalStart = Math.max(this.state.journalStart, journal.shift()!.revision);
+    touch({ keyspace, key }: Place, isDraftOnly = false): void {
+        this.state.journal.push({ keyspace, key, revision: this.state.revision, isDraftOnly });
     }
+}
+
+function withShortJournal(state: State): State {
+    const { journal, revision } = state;
+    const expired = journal.filter((entry) => entry.revision <= revision - JOURNAL_REVISIONS_MAX).at(-1);
+    const surplus = journal.at(-1 - JOURNAL_ENTRIES_MAX);
+    const journalStart = Math.max(state.journalStart, expired?.revision ?? 0, surplus?.revision ?? 0);
+    return { ...state, journalStart, journal: journal.filter((entry) => entry.revision > journalStart) };
 }
 
 /** All keys with this first part. An array sorts after every string and number. */

@@ -181,12 +181,13 @@ async function retireDrafts(tx: Transaction, copy: CopyState, revision: number):
     const finished = await tx.drafts.index('finished').getAll(IDBKeyRange.bound(copy.synced, revision, true));
     const drafts = finished.filter((draft) => covers(copy, draft));
     copy.synced = revision;
+    const reads = await tx.readMany(copy.id, copy.where ? drafts.map(({ key }) => key) : []);
     const outside = new Map<string, Read>();
     for (const { key, value: text, origin, conflicts } of copy.where ? drafts : []) {
-        const read = await tx.read(copy.id, key);
+        const read = reads.get(key);
         if (!read || read.isOutside) outside.set(key, { text, types: origin.types, conflicts, isOutside: true });
     }
-    for (const draft of drafts) tx.touch(draft);
+    for (const draft of drafts) tx.touch(draft, !outside.has(draft.key));
     await Promise.all([tx.putReads(copy.id, outside), tx.pruneDrafts(drafts)]);
 }
 

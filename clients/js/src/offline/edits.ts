@@ -24,6 +24,9 @@ interface Edit {
     reject(error: unknown): void;
 }
 
+let unstored = 0;
+const warn = (event: Event) => event.preventDefault();
+
 export class Edits {
     readonly #unsaved: Edit[] = [];
     /** The last call that has to wait for a first load. Later calls must not overtake it. */
@@ -53,12 +56,11 @@ export class Edits {
         this.store.publish();
         void this.store.refresh();
         // The edit is shown already, so the browser must ask before it leaves the page without it.
-        const warn = (event: Event) => event.preventDefault();
-        globalThis.addEventListener?.('beforeunload', warn);
+        if (unstored++ === 0) globalThis.addEventListener?.('beforeunload', warn);
         try {
             await stored;
         } finally {
-            globalThis.removeEventListener?.('beforeunload', warn);
+            if (--unstored === 0) globalThis.removeEventListener?.('beforeunload', warn);
         }
     }
 
@@ -122,15 +124,16 @@ function checkBatchSize(parts: Edit['parts']): void {
 
 async function write(tx: Transaction, edits: Edit[], failures: Map<Edit, unknown>): Promise<Map<string, Draft>> {
     const drafts = new Map<string, Draft>();
+    const startOf = async (part: Change) => [part, await part.copy.mirror.startOf(tx, part.key)] as const;
+    const starts = new Map(await Promise.all(edits.flatMap(({ parts }) => parts.map(startOf))));
     for (const edit of edits) {
         const { parts } = edit;
-        const starts = await Promise.all(parts.map((part) => part.copy.mirror.startOf(tx, part.key)));
         const turn = { position: ++tx.state.position, isBatch: parts.length > 1 };
         const own = new Map<string, Draft>();
         try {
-            for (const [index, part] of parts.entries()) {
+            for (const part of parts) {
                 const { scope, schema } = part.copy.mirror;
-                const draft = own.get(idOf(part)) ?? drafts.get(idOf(part)) ?? starts[index];
+                const draft = own.get(idOf(part)) ?? drafts.get(idOf(part)) ?? starts.get(part)!;
                 const outcome = draft.value === part.seen.value ? part.outcome : checkedOutcome(part, draft);
                 if (!hasEffect(draft, outcome)) continue;
                 const copies = [...new Set([...draft.copies, scope.id])];

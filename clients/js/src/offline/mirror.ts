@@ -34,6 +34,7 @@ export class Mirror {
     readonly #stored = new Map<string, Stored>();
     /** The documents with edits that are not stored yet, before and after those edits. */
     readonly #unsaved = new Map<string, { before: Draft; after: Draft; edits: number }>();
+    readonly #unqueued = new Set<string>();
     readonly #shown = new Map<string, { text?: string; types?: Types; document: LocalDocument<unknown> }>();
     #list?: LocalDocument<unknown>[];
     #isListShared = false;
@@ -47,7 +48,7 @@ export class Mirror {
 
     /** The number of edited documents that are not in the outbox yet. */
     get unqueued(): number {
-        return [...this.#unsaved.keys()].filter((key) => this.#stored.get(key)?.draft?.queued === undefined).length;
+        return this.#unqueued.size;
     }
 
     document(key: string): LocalDocument<unknown> {
@@ -140,9 +141,10 @@ export class Mirror {
     async #readSince(tx: Transaction, since: number): Promise<Map<string, Stored>> {
         const { id, keyspace } = this.scope;
         const changed = tx.state.journal.filter((entry) => entry.revision > since && covers(this.scope, entry));
+        const reads = await tx.readMany(id, changed.filter((entry) => !entry.isDraftOnly).map(({ key }) => key));
         const entries = [...new Set(changed.map(({ key }) => key))].map(async (key) => {
-            const [read, draft] = await Promise.all([tx.read(id, key), tx.draft({ keyspace, key })]);
-            return [key, { read, draft }] as const;
+            const read = reads.has(key) ? reads.get(key) : this.#stored.get(key)?.read;
+            return [key, { read, draft: await tx.draft({ keyspace, key }) }] as const;
         });
         return new Map(await Promise.all(entries));
     }
@@ -150,6 +152,8 @@ export class Mirror {
     /** Replaces the object of a document only if it has changed, so that a page can compare by identity. */
     #show(key: string): void {
         const entry = this.#stored.get(key);
+        if (this.#unsaved.has(key) && entry?.draft?.queued === undefined) this.#unqueued.add(key);
+        else this.#unqueued.delete(key);
         const stored = entry?.isHidden ? undefined : entry;
         const draft = this.#unsaved.get(key)?.after ?? stored?.draft;
         const text = draft ? draft.value : stored?.read?.text;

@@ -128,7 +128,7 @@ export interface State {
     /** The number of write transactions. */
     revision: number;
     /** The documents that have changed after the revision `journalStart`, for the other tabs. */
-    journal: (Place & { revision: number })[];
+    journal: (Place & { revision: number; isDraftOnly?: boolean })[];
     journalStart: number;
     token: string;
     /** The last part of the mark's key. */
