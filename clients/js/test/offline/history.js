@@ -156,7 +156,8 @@ class History {
             const step = ++this.#steps;
             const tab = this.tabs[random(4)];
             const action = random(20);
-            const { value } = await tab.jobs.get(this.key);
+            const { value, conflicts } = await tab.jobs.get(this.key);
+            this.expect(conflicts[`/${tab.user}`], undefined, 'a device does not conflict with itself');
             this.expect(value[tab.user], this.#expected[tab.user], 'a page shows its own edits');
             this.expect(tab.hasStopped, false, 'no store stops');
             if (action < 2) {
