@@ -107,6 +107,8 @@ EOF
 # prepare_desk BINARY
 prepare_desk() {
     trap finish EXIT
+    # A node would read them as its settings.
+    unset "${!POLYARCH_@}"
     mkdir "$work/bin" "$work/desk"
     ln -s "$1" "$work/bin/polyarch"
     PATH=$work/bin:$PATH

@@ -3,7 +3,6 @@
 set -euo pipefail
 # shellcheck source=tests/deployment/chain/machines.sh
 . tests/deployment/chain/machines.sh
-prepare_desk "$1"
 
 shops=(shop-{1..5})
 sales=${POLYARCH_SALES:-20}
@@ -179,6 +178,7 @@ close_shop() {
     stop shop-1
 }
 
+prepare_desk "$1"
 at_desk 'Set up' 1
 add_public_machine hub-1 1
 add_public_machine hub-2 2
