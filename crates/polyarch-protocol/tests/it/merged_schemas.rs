@@ -54,7 +54,6 @@ fn concurrent_changes_of_different_settings_all_stay() {
         ("remove /a", "add /b=min", "/b=min"),
         ("add /b=min", "set /c=lww", "/c=lww /b=min"),
         ("set /a=max /b=min", "set /c=lww /a=max", "/c=lww /a=max /b=min"),
-        ("add /b=@set", "set **=lww /a=max", "**=lww /a=max /b=@set"),
         ("add /b=@number", "add /b=@integer", "/a=max /b=@number"),
         ("add /b=min", "add /b=min", "/a=max /b=min"),
     ] {
@@ -62,6 +61,13 @@ fn concurrent_changes_of_different_settings_all_stay() {
         assert_eq!((schema(node).fields.into(), losses(node)), (rules(expected), 0), "{earlier}, {later}");
         assert!(!merge(node, &format!("set {expected}")), "a repetition writes nothing");
     }
+}
+
+/// Only whole lists have an order, so it is unknown which writer has changed it.
+#[test]
+fn concurrent_lists_whose_orders_have_different_effects_are_reported() {
+    let node = &after("add /b=@set", "set **=lww /a=max").nodes[0];
+    assert_eq!((schema(node).fields.into(), losses(node)), (rules("**=lww /a=max /b=@set"), 1));
 }
 
 #[test]
