@@ -44,7 +44,7 @@ pub(crate) fn run(
         let work = async |name: &PlacementName| {
             let client = connection.client.placement(name);
             let away = Absences::of(&client).await;
-(run_in(name, args, &start, &input).await, away)
+            (run_in(name, args, &start, &input).await, away)
         };
         let all = for_each(&names, work, |name, (result, away)| {
             let result = result.map_err(|error| Failure::system("run the command", &error))?;
@@ -58,15 +58,20 @@ pub(crate) fn run(
         });
         tokio::select! {
             result = all => result?,
-            signal = signals.next() => return Err(Failure::stopped(signal, "interrupted; repeat the command to finish it")),
+            signal = signals.next() => {
+                return Err(Failure::stopped(signal, "interrupted; repeat the command to finish it"));
+            }
         }
         let away = absences.described(&connection.client).await;
-away.iter().for_each(|line| warn(line));
+        away.iter().for_each(|line| warn(line));
         let total = counted(names.len() as u64, "placement");
         if !failed.is_empty() {
             failed.sort();
-            return Err(Failure::incomplete(format_args!("the command did not complete in {} of {total}", failed.len()))
-                .hint(format_args!("their errors are above; `--placement {}` selects them", failed.join(","))));
+            return Err(Failure::incomplete(format_args!(
+                "the command did not complete in {} of {total}",
+                failed.len()
+            ))
+            .hint(format_args!("their errors are above; `--placement {}` selects them", failed.join(","))));
         }
         if needs_all_sites && !away.is_empty() {
             return Err(Failure::incomplete(format_args!("done in {total}, without the latest writes of those sites")));

@@ -23,7 +23,7 @@ const POLL_MS = 10_000;
 const DAY_MS = 86_400_000;
 /** A smaller offset can be the delay of the report. */
 const CLOCK_MS_MIN = 5000;
-const COLUMNS = ['Site', 'Last contact', 'Unsent', 'Free disk', 'Clock', 'Certificate', 'Version', 'Alarms'];
+const COLUMNS = ['Site', 'Id', 'Last contact', 'Unsent', 'Free disk', 'Clock', 'Certificate', 'Version', 'Alarms'];
 const UNKNOWN = '–';
 
 /** @type {OpenView} */
@@ -67,7 +67,8 @@ function severity(site) {
 /** @param {Site} site */
 function row(site) {
     const cells = [
-        h('span', {}, h('strong', {}, visible(site.name)), h('span', { class: 'muted' }, ` ${site.server_id}`)),
+        h('strong', {}, visible(site.name)),
+        String(site.server_id),
         contact(site),
         site.unsent === null ? UNKNOWN : compact(site.unsent),
         site.free_bytes === null ? UNKNOWN : byteCount(site.free_bytes),

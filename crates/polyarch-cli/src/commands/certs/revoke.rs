@@ -64,21 +64,26 @@ impl Revoke {
                 return Err(Failure::usage("this is the certificate of the profile in use; nothing was revoked")
                     .hint("issue another administrator certificate, and run the command with that one"));
             }
-let key = revocation.key_hex();
-let holder = revocation.holder.split_once("/node/").and_then(|(_, id)| id.parse().ok());
-let written = session.revoke(revocation).await?;
-let mut members = "every member";
-if let Some(holder) = holder {
-if !await_all_but(&session, &[holder], connection.timeout).await? {
-members = "every other member";
-note(&format!("if member {holder} still uses this key, it is now cut off, with any writes that only it has"));
-}
-print_written(&written, self.json)?;
-} else {
-announce(&session, &written, self.json).await?;
-}
+            let key = revocation.key_hex();
+            let holder = revocation.holder.split_once("/node/").and_then(|(_, id)| id.parse().ok());
+            let written = session.revoke(revocation).await?;
+            let mut members = "every member";
+            if let Some(holder) = holder {
+                if !await_all_but(&session, &[holder], connection.timeout).await? {
+                    members = "every other member";
+                    note(&format!(
+                        "if member {holder} still uses this key, it is now cut off, with any writes that only it has"
+                    ));
+                }
+                print_written(&written, self.json)?;
+            } else {
+                announce(&session, &written, self.json).await?;
+            }
             if self.file.is_none() {
-                note("a hash is not checked against any certificate; it must be the `key sha256` of `polyarch certs show`");
+                note(
+                    "a hash is not checked against any certificate; it must be the `key sha256` of \
+                     `polyarch certs show`",
+                );
             }
             if !self.json {
                 let state = if written.dot.is_some() { "is" } else { "was already" };

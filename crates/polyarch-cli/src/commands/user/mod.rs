@@ -141,10 +141,13 @@ impl User {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         let is_repeatable = connection.part.is_some();
         connection.run(async |connection| {
-if is_repeatable && self.action.is_done(&connection.client.users().await?) {
-note(if matches!(self.action, Action::Token { .. }) { "the user has such a token; another needs another --label" } else { "already done, so nothing was changed" });
-return Ok(());
-}
+            if is_repeatable && self.action.is_done(&connection.client.users().await?) {
+                note(match self.action {
+                    Action::Token { .. } => "the user has such a token; a second one needs another --label",
+                    _ => "already done, so nothing was changed",
+                });
+                return Ok(());
+            }
             if matches!(self.action, Action::Remove { .. }) {
                 note_if_root_only("a placement has its own users, so the removal covers", &connection.client).await;
             }
