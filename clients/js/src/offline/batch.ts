@@ -62,7 +62,8 @@ export class LocalBatch {
                 return { value: form.value, default: undefined, isBlind: mayBeOutside(handle, draft) };
             }
             const { declarations } = handle.copy.mirror.schema;
-            const shown = rebased(declarations, '', parsed(sent), parse(form.value), parsed(draft.value));
+            const change = { path: '', before: parsed(form.sent), after: parse(form.value) };
+            const shown = rebased(declarations, change, parsed(draft.value));
             return { value: textOf(shown), form };
         });
         this.#forms.set(idOf(source), document);

@@ -21,7 +21,7 @@ export interface Layout extends DBSchema {
     state: { key: 0; value: State };
     buckets: { key: [copy: string, bucket: number]; value: Map<string, Read> };
     drafts: { key: [keyspace: string, key: string]; value: Draft; indexes: { queued: number; finished: number } };
-    held: { key: number; value: Place & Hold; indexes: { batch: number } };
+    held: { key: number; value: Place & Hold; indexes: { batch: number; place: [keyspace: string, key: string] } };
 }
 
 type Native = IDBPTransaction<Layout, typeof STORES, 'readwrite'>;

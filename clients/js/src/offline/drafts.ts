@@ -31,12 +31,12 @@ export function edited(draft: Draft, outcome: Outcome): Draft {
 export function enqueued(
     draft: Draft,
     outcome: Outcome,
-    { position, isBatch }: Pick<Step, 'position' | 'isBatch'>,
+    { position, isBatch, retried }: Pick<Step, 'position' | 'isBatch' | 'retried'>,
     declarations: Declarations,
 ): Draft {
     const { value, form, resolved = [] } = outcome;
     const steps = [...draft.steps];
-    const step: Step = { position, latest: position, isBatch, value, form, resolved };
+    const step: Step = { position, latest: position, isBatch, retried, value, form, resolved };
     const last = steps.at(-1);
     if (last && (last.position === position || continues(draft, step, declarations))) {
         steps[steps.length - 1] = { ...last, latest: position, value, resolved: [...last.resolved, ...resolved] };
@@ -49,7 +49,8 @@ export function enqueued(
 /** A removal can be held, so it must not replace the edits of what it removes. */
 function continues({ steps, sent }: Draft, next: Step, declarations: Declarations): boolean {
     const last = steps.at(-1)!;
-    if (last.isBatch || last.form || next.isBatch || next.form || next.value === undefined) return false;
+    const standsAlone = (step: Step) => step.isBatch || step.form || step.retried !== undefined;
+    if (standsAlone(last) || standsAlone(next) || next.value === undefined) return false;
     const removesEdits = (path: string, base: unknown, before: unknown, after: unknown): boolean => {
         if (base === undefined || isEqual(base, before) || isEqual(before, after)) return false;
         if (isObject(base) && isObject(before) && isObject(after)) {

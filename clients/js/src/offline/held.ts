@@ -1,15 +1,16 @@
 // What an application can do with a held change.
 
-import { isEqual } from '../difference.js';
+import { difference, isEqual, member, overlaps } from '../difference.js';
 import { checkConflicts } from '../documents.js';
 import { parentOf, setAt, valueAt } from '../elements.js';
 import { NoEffectError } from '../errors.js';
-import { stringify } from '../json.js';
+import { isObject, pointer, stringify } from '../json.js';
+import type { FieldInput } from '../wire.js';
 import type { Transaction } from './database.js';
 import { draftOf, enqueued, hasEffect, type Outcome } from './drafts.js';
-import type { Declarations } from './forms.js';
+import { type Declarations, isAmount, shifted } from './forms.js';
 import { recentCopies } from './matching.js';
-import { rebased, withDefaults } from './plan.js';
+import { namesOf, rebased } from './plan.js';
 import { covers, type Draft, type Hold, isAhead, parsed, type Place, textOf } from './records.js';
 import { Schema } from './schema.js';
 
@@ -26,50 +27,123 @@ export async function dismiss(tx: Transaction, id: number): Promise<(Place & Hol
 /** Moves a held change with the rest of its batch to the end of the outbox. */
 export async function retry(tx: Transaction, id: number): Promise<void> {
     const changes = await dismiss(tx, id);
-    const turn = { position: ++tx.state.position, isBatch: changes.length > 1 };
+    const turn = { position: ++tx.state.position, isBatch: changes.length > 1, retried: changes[0]?.position ?? 0 };
     for (const change of changes) {
         const { declarations } = new Schema(tx.state.schemas.get(change.keyspace));
         const draft = await latestVersion(tx, change);
+        await checkTurn(tx, draft, change, declarations);
         const outcome = repeated(draft, change, declarations);
         checkConflicts(change.key, outcome.value ? draft.conflicts : {}, parsed(draft.value), parsed(outcome.value));
         if (hasEffect(draft, outcome)) await tx.putDraft(enqueued(draft, outcome, turn, declarations));
     }
 }
 
-function repeated(draft: Draft, change: Hold, declarations: Declarations): Outcome {
-    const { path, before, after, reason } = change;
-    const shown = valueAt(parsed(draft.value), path);
-    // Until its last upload, a draft with held changes still shows them.
-    const isShown = draft.holds.length === 0;
-    // The user overrules another writer only if that was the reason.
-    const insists = isShown && (reason === 'contested' || reason === 'deleted');
-    // Without `before`, the device did not know the other writer's value, so its numbers are no additions.
-    const overlaid = after === undefined ? undefined : withDefaults(after, shown);
-    const merged = insists && before === undefined ? overlaid : rebased(declarations, path, before, after, shown);
-    const value = withValue(draft, path, merged);
-    if (insists && draft.value === undefined) {
-        // With the default, two devices that restore one document do not both add its sums.
-        return { value, default: textOf(before), isBlind: before === undefined || after === undefined };
+/** A document of the page without the held changes that it contains. */
+export function withoutHolds(text: string | undefined, holds: Hold[], declarations: Declarations): unknown {
+    return holds.reduceRight((document, hold) => {
+        const { path, before, after } = hold;
+        const shown = valueAt(document, path);
+        if (!canContain(document, path) || (shown === undefined && after !== undefined)) return document;
+        const reverted = rebased(declarations, { path, before: after, after: before }, shown, [hold]);
+        return placed(document, path, structuredClone(reverted));
+    }, parsed(text, true));
+}
+
+/** Throws if the result of a retry depends on something that is still open. */
+async function checkTurn(tx: Transaction, draft: Draft, change: Hold, declarations: Declarations): Promise<void> {
+    const { keyspace, key } = draft;
+    // Until its last upload, a draft still shows its held changes.
+    if (draft.holds.length > 0) throw refusal(`later edits of ${stringify(key)} are pending`, 'wait for their upload');
+    const shown = valueAt(parsed(draft.value), change.path);
+    if (overrules(change) && shown !== undefined && !tx.state.schemas.has(keyspace)) {
+        throw refusal(`the device does not know the sums of \`${keyspace}\``, 'download a selection first');
     }
-    if (insists) return { value };
-    const start = path === '' && before === undefined ? { default: change.default, isBlind: !change.default } : {};
-    if (isShown && isEqual(before, shown)) return { value, ...start };
-    const form = { sent: withValue(draft, path, before), value: withValue(draft, path, after), origin: {}, ...start };
-    return { value: isShown ? value : draft.value, form };
+    const fieldsOf = ({ path, before, after }: Hold) => difference(before, after, [], path);
+    const isAddition = ({ path, value }: FieldInput) => value !== undefined && declarations.form(path) === '@sum';
+    const own: FieldInput[] = shown === undefined ? [{ path: change.path }] : fieldsOf(change);
+    const others = await tx.held.index('place').getAll([keyspace, key]);
+    for (const earlier of others.filter((other) => byAge(other, change) < 0).flatMap(fieldsOf)) {
+        if (own.some((field) => overlaps(field.path, earlier.path) && !(isAddition(field) && isAddition(earlier)))) {
+            throw refusal(`an earlier change of ${stringify(key)} is held`, 'retry or dismiss that first');
+        }
+    }
+}
+
+export function byAge(one: Hold, other: Hold): number {
+    return (one.position ?? 0) - (other.position ?? 0);
+}
+
+/** The user overrules another writer only if that was the reason. */
+function overrules({ reason }: Hold): boolean {
+    return reason === 'contested' || reason === 'deleted';
+}
+
+function refusal(cause: string, remedy: string): NoEffectError {
+    return new NoEffectError(`${cause}, so the change stays held; ${remedy}`);
+}
+
+function repeated(draft: Draft, change: Hold, declarations: Declarations): Outcome {
+    const { path, before, after, unheld } = change;
+    const shown = valueAt(parsed(draft.value), path);
+    const isCreation = path === '' && before === undefined;
+    const base = isCreation && shown !== undefined && !unheld ? parsed(change.default) : before;
+    const isOverlay = base === undefined && after !== undefined && overrules(change);
+    const merged = isOverlay
+        ? overlaid(declarations, path, after, shown)
+        : rebased(declarations, { ...change, before: base }, shown);
+    const value = after === undefined && isCreation ? undefined : withValue(draft, path, merged);
+    if (overrules(change) && draft.value === undefined) {
+        // With the default, two devices that restore one document do not both add its sums.
+        const initial = isCreation ? change.default : textOf(unheld ? unheld.document : before);
+        return { value, default: initial, isBlind: initial === undefined || after === undefined };
+    }
+    if (overrules(change)) return { value };
+    const start = isCreation ? { default: change.default, isBlind: !change.default } : {};
+    if (isEqual(before, shown)) return { value, ...start };
+    const [sent, changed] = [before, after].map((one) => withValue(draft, path, one));
+    return { value: start.isBlind ? draft.value : value, form: { sent, value: changed, origin: {}, unheld, ...start } };
+}
+
+/** Puts a value over one that the device did not know at the edit. It removes nothing, and changes no sum. */
+function overlaid(declarations: Declarations, path: string, own: unknown, shown: unknown): unknown {
+    if (own === undefined) return shown;
+    if (shown === undefined) return own;
+    const form = declarations.form(path);
+    if (form === '@sum' && isAmount(own) && isAmount(shown) && Number(shifted(0, own, shown)) !== 0) {
+        const cause = `it is unknown how much of ${stringify(own)} the sum ${stringify(path)} already contains`;
+        throw refusal(cause, 'edit the document instead, and dismiss the change');
+    }
+    if (form !== '@whole' && isObject(own) && isObject(shown)) {
+        const members = namesOf(own, shown).map((name) => {
+            return [name, overlaid(declarations, pointer(path, name), member(own, name), member(shown, name))];
+        });
+        return Object.fromEntries(members);
+    }
+    const [ours, theirs] = [own, shown].map((value) => declarations.elements(path, value));
+    if (!ours || !theirs) return own;
+    const ids = new Set([...theirs.keys(), ...ours.keys()]);
+    return [...ids].map((id) => overlaid(declarations, id, ours.get(id), theirs.get(id)));
 }
 
 function withValue({ key, value: text }: Draft, path: string, value: unknown): string | undefined {
-    if (path === '') return textOf(value);
     const document = parsed(text, true);
+    if (canContain(document, path)) return textOf(placed(document, path, value));
+    const cause = `the device has no version of ${stringify(key)} that can contain ${stringify(path)}`;
+    throw refusal(cause, 'select or restore the document first');
+}
+
+function canContain(document: unknown, path: string): boolean {
+    if (path === '') return true;
     const parent = valueAt(document, parentOf(path));
-    const isElement = path.startsWith('/~[', parentOf(path).length);
-    if (typeof parent !== 'object' || parent === null || Array.isArray(parent) !== isElement) {
-        const cause = `the device has no version of ${stringify(key)} that can contain ${stringify(path)}`;
-        throw new NoEffectError(`${cause}, so the change stays held; select or restore the document first`);
-    }
-    if (!Array.isArray(parent) || valueAt(document, path) !== undefined) setAt(document, path, value);
-    else if (value !== undefined) parent.push(value);
-    return textOf(document);
+    return path.startsWith('/~[', parentOf(path).length) ? Array.isArray(parent) : isObject(parent);
+}
+
+/** Like `setAt`, but it also appends an element. */
+function placed(document: unknown, path: string, value: unknown): unknown {
+    const parent = valueAt(document, parentOf(path));
+    if (!Array.isArray(parent) || valueAt(document, path) !== undefined) return setAt(document, path, value);
+    if (value !== undefined) parent.push(value);
+    return document;
 }
 
 async function latestVersion(tx: Transaction, place: Place): Promise<Draft> {

@@ -2,10 +2,13 @@
 
 import { v4 as uuid } from 'uuid';
 import { isEqual } from '../difference.js';
+import { valueAt } from '../elements.js';
 import type { Transaction } from './database.js';
+import { withoutHolds } from './held.js';
 import { holdAll } from './plan.js';
 import { type Entry, pendingOf } from './queue.js';
 import { type Draft, type Hold, sessionOf, type Step, type Upload } from './records.js';
+import { Schema } from './schema.js';
 
 export async function complete(tx: Transaction, uploads: Upload[]): Promise<void> {
     await Promise.all(uploads.map((upload) => completeOne(tx, upload)));
@@ -44,10 +47,12 @@ async function completeOne(tx: Transaction, upload: Upload): Promise<void> {
     const steps = remainingSteps(stored, upload);
     const draft = { ...stored, sent: value, origin, forms, steps, queued: steps.at(0)?.position, rejections: 0 };
     draft.isBlind &&= steps.length > 0;
-    for (const change of upload.holds) {
+    for (const change of newHolds(tx, stored, upload)) {
         const { path, reason, before, after, batch } = change;
         const earlier = draft.holds.find((one) => {
-            return isEqual([one.path, one.reason, one.after, one.batch], [path, reason, before, batch]);
+            // The edit of a held creation finds no document, although nobody has deleted it.
+            const hasSameCause = one.reason === reason || (one.before === undefined && reason === 'deleted');
+            return hasSameCause && isEqual([one.path, one.after, one.batch], [path, before, batch]);
         });
         // A held removal must not replace the held edits before it.
         if (earlier && after !== undefined) earlier.after = after;
@@ -63,6 +68,18 @@ async function completeOne(tx: Transaction, upload: Upload): Promise<void> {
     // If the page still showed a held change, an edit that repeats it would change nothing.
     const shown = draft.holds.length > 0 ? draft.result : value;
     await tx.putDraft({ ...draft, sent: shown, value: shown, holds: [], finished: revision });
+}
+
+/** The holds of an upload, with what a retry must know of the earlier ones. */
+function newHolds({ state }: Transaction, draft: Draft, upload: Upload): Hold[] {
+    if (upload.holds.length === 0) return [];
+    const position = draft.steps.find((step) => step.position === upload.position)?.retried ?? upload.position;
+    const { declarations } = new Schema(state.schemas.get(draft.keyspace));
+    const document = withoutHolds(upload.value, [...draft.holds, ...upload.holds], declarations);
+    return upload.holds.map((change) => {
+        const isAlone = isEqual(valueAt(document, change.path), change.before);
+        return { ...change, position, unheld: isAlone ? undefined : { document } };
+    });
 }
 
 /** The last uploaded step can have received further edits meanwhile. */

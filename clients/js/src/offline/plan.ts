@@ -6,10 +6,11 @@
 
 import { difference, isEqual, isWithin, member } from '../difference.js';
 import { parentOf, setAt, valueAt } from '../elements.js';
+import { NoEffectError } from '../errors.js';
 import { isObject, type JsonObject, pointer } from '../json.js';
 import type { EditInput, FieldInput } from '../wire.js';
 import { type Declarations, isAmount, mergedOrder, shifted } from './forms.js';
-import { type Draft, type Hold, parsed, type Pending, type Read, textOf, type Upload } from './records.js';
+import { type Hold, parsed, type Pending, type Read, textOf, type Upload } from './records.js';
 import { newMisfit } from './schema.js';
 
 /** After this many rejections, the origin's context is the likely cause, as after a conversion. */
@@ -19,6 +20,7 @@ const MESSAGES = {
     contested: 'another writer has changed the value, and the node cannot keep both changes',
     rejected: 'a conflict of a sum, of shapes or under the rule `review` needs the online `resolve` of the client',
 };
+const DEPENDENT = 'it builds on an earlier change of this device that was held';
 
 export interface Plan {
     edits: EditInput[];
@@ -35,7 +37,7 @@ export function plan(draft: Pending, read: Read, declarations: Declarations): Pl
     const comparison = new Comparison(draft, read, declarations);
     const remote = parsed(read.text);
     // If another writer has also created the document, only the changes from the default count.
-    const isNew = draft.sent === undefined && !heldRemoval(draft, '');
+    const isNew = draft.sent === undefined && heldRemoval(draft, '') === undefined;
     const isCreatedTwice = isNew && value !== undefined && remote !== undefined;
     const base = parsed(isCreatedTwice ? draft.default : draft.sent);
     const merged = comparison.merge('', base, parsed(value), isCreatedTwice ? withDefaults(remote, base) : remote);
@@ -68,7 +70,7 @@ export function holdAll(draft: Pending, reason: Hold['reason'], message: string,
     const batch = draft.step.isBatch ? draft.step.position : undefined;
     const isWhole = batch !== undefined || (draft.isBlind && before === undefined);
     const paths = new Set(isWhole ? [''] : [...difference(before, after).map(({ path }) => path), ...draft.resolved]);
-    const common = { reason, message, batch, default: draft.default };
+    const common = { reason, message, batch, default: draft.isBlind ? undefined : draft.default };
     const holds = [...paths].map((path) => {
         return { path, before: valueAt(before, path), after: valueAt(after, path), ...common };
     });
@@ -77,8 +79,13 @@ export function holdAll(draft: Pending, reason: Hold['reason'], message: string,
 }
 
 /** `shown` with the change from `before` to `after`, which wins wherever the two cannot be merged. */
-export function rebased(declarations: Declarations, path: string, before: unknown, after: unknown, shown: unknown) {
-    const start = { origin: {}, rejections: 0, resolved: [], holds: [] };
+export function rebased(
+    declarations: Declarations,
+    { path, before, after, unheld }: Pick<Hold, 'path' | 'before' | 'after' | 'unheld'>,
+    shown: unknown,
+    holds: Hold[] = [],
+): unknown {
+    const start = { origin: {}, rejections: 0, resolved: [], holds, unheld };
     return new Comparison(start, {}, declarations, true).merge(path, before, after, shown);
 }
 
@@ -95,7 +102,7 @@ class Comparison {
     readonly #newConflicts: string[] = [];
 
     constructor(
-        private readonly draft: Pick<Pending, 'origin' | 'forms' | 'rejections' | 'resolved' | 'holds'>,
+        private readonly draft: Pick<Pending, 'origin' | 'forms' | 'rejections' | 'resolved' | 'holds' | 'unheld'>,
         private readonly read: Read,
         private readonly declarations: Declarations,
         private readonly localWins = false,
@@ -121,8 +128,9 @@ class Comparison {
         }
         // A value whose removal is held is still at the node, so putting it back must not add its sums again.
         const isInBoth = local !== undefined && remote !== undefined;
-        if (base === undefined && isInBoth) base = heldRemoval(this.draft, path)?.before;
+        if (base === undefined && isInBoth) base = heldRemoval(this.draft, path);
         if (isEqual(base, local) && !resolved.some((one) => isWithin(one, path))) return remote;
+        if (this.localWins && remote === undefined && local !== undefined) remote = this.#restored(path, base);
         const merged = this.#newConflicts.includes(path) ? undefined : this.#mergeParts(path, base, local, remote);
         if (merged !== undefined) return merged;
         // The node would reject the document's other changes too.
@@ -134,6 +142,10 @@ class Comparison {
         const isSum = this.declarations.form(path) === '@sum';
         if (isSum && (local ?? '') !== '' && [base, local, remote].every(isAmount)) return shifted(remote, base, local);
 
+        if (!this.localWins && this.draft.holds.some((hold) => buildsOn(hold, path, local, remote))) {
+            this.holds.push({ path, before: base, after: local, reason: 'rejected', message: DEPENDENT });
+            return remote;
+        }
         if (this.localWins || this.isUnchanged(path, base, remote)) return local;
         if (isEqual(local, remote) && !this.declarations.hasSum(path, local)) return remote;
         if (remote === undefined) {
@@ -153,6 +165,16 @@ class Comparison {
     /** Whether no other writer has changed a value. */
     isUnchanged(path: string, base: unknown, remote: unknown): boolean {
         return !this.#newConflicts.some((one) => isWithin(one, path)) && this.#isSame(path, base, remote);
+    }
+
+    /** What a retry puts in the place of a deleted value. It must not bring other held changes with it. */
+    #restored(path: string, base: unknown): unknown {
+        const { unheld } = this.draft;
+        const hasParts = this.#hasMembers(path, base) || this.declarations.elements(path, base);
+        if (!unheld || !hasParts) return undefined;
+        const restored = valueAt(unheld.document, path);
+        if (restored !== undefined) return restored;
+        throw new NoEffectError('the creation of the edited object was not applied, so the change stays held');
     }
 
     /** Merges objects by members, and sets and lists by elements. `undefined` for other values. */
@@ -211,15 +233,31 @@ class Comparison {
     }
 }
 
-function heldRemoval({ holds }: Pick<Draft, 'holds'>, path: string): Hold | undefined {
-    return holds.filter((hold) => hold.path === path && hold.after === undefined).at(-1);
+/** The value at a path before a held change has removed it. */
+function heldRemoval({ holds, unheld }: Pick<Pending, 'holds' | 'unheld'>, path: string): unknown {
+    const changes = holds.map((hold) => changeAt(hold, path));
+    const removal = changes.filter(([before, after]) => before !== undefined && after === undefined).at(-1);
+    return removal ? removal[0] : valueAt(unheld?.document, path);
 }
 
-function namesOf(...objects: JsonObject[]): string[] {
+/** Whether a new value would carry a part of a held batch, or deletes a document whose creation is held. */
+function buildsOn(hold: Hold, path: string, local: unknown, remote: unknown): boolean {
+    const [before, after] = changeAt(hold, path);
+    const isDeletedByOther = isObject(before) && isObject(after) && local !== undefined && remote === undefined;
+    if (isEqual(before, after) || isDeletedByOther) return false;
+    return hold.batch !== undefined || (path === '' && before === undefined && local === undefined);
+}
+
+function changeAt(hold: Hold, path: string): unknown[] {
+    if (!isWithin(path, hold.path)) return [];
+    return [hold.before, hold.after].map((value) => valueAt(value, path.slice(hold.path.length)));
+}
+
+export function namesOf(...objects: JsonObject[]): string[] {
     return [...new Set(objects.flatMap(Object.keys))];
 }
 
-export function withDefaults(value: unknown, defaults: unknown): unknown {
+function withDefaults(value: unknown, defaults: unknown): unknown {
     if (!isObject(value) || !isObject(defaults)) return value === undefined ? defaults : value;
     const filled = (name: string) => [name, withDefaults(member(value, name), member(defaults, name))];
     return Object.fromEntries(namesOf(value, defaults).map(filled));

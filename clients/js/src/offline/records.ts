@@ -34,7 +34,9 @@ export interface Step {
     /** The paths of the resolutions to upload. */
     resolved: string[];
     /** The change to upload, if it does not start from the previous step, but from an earlier read. */
-    form?: Pick<Draft, 'sent' | 'value' | 'origin' | 'forms' | 'default' | 'isBlind'>;
+    form?: Pick<Draft, 'sent' | 'value' | 'origin' | 'forms' | 'default' | 'isBlind'> & Pick<Hold, 'unheld'>;
+    /** The position of the held change that it repeats. */
+    retried?: number;
 }
 
 /** A document with local edits. It hides the copy's version until that has the edits. */
@@ -77,10 +79,14 @@ export interface Hold {
     /** The position of its batch. */
     batch?: number;
     default?: string;
+    /** The position of its edit, which a retry keeps. Format 1 had none. */
+    position?: number;
+    /** The document without any held change, if `before` contains earlier ones. */
+    unheld?: { document: unknown };
 }
 
 /** The change from `sent` to `value` that a draft's steps up to `step` make. */
-export interface Pending extends Draft {
+export interface Pending extends Draft, Pick<Hold, 'unheld'> {
     step: Step;
     /** The document without that change. */
     reverted?: string;

@@ -15,7 +15,7 @@ import { Copy, type Host } from './copy.js';
 import { closedError, Database, type Transaction } from './database.js';
 import type { LocalDocuments, Selection } from './documents.js';
 import { Edits } from './edits.js';
-import { dismiss, retry } from './held.js';
+import { byAge, dismiss, retry } from './held.js';
 import { Listeners } from './listeners.js';
 import { Outbox } from './outbox.js';
 import { reset } from './outcomes.js';
@@ -67,7 +67,10 @@ export interface HeldChange {
     readonly message: string;
     /** Equal for the changes of one batch, which are retried or dismissed together. */
     readonly batch?: number;
-    /** Makes the change pending again. If it was `deleted` or `contested`, it overrules the device's version. */
+    /**
+     * Makes the change pending again. If it was `deleted` or `contested`, it overrules the device's version. Throws
+     * `NoEffectError` if the result would be a guess, as before the retry of an earlier change that it builds on.
+     */
     retry(): Promise<void>;
     dismiss(): Promise<void>;
 }
@@ -319,9 +322,9 @@ export class Store {
         const before = this.#loaded;
         const [queued, ids] = await Promise.all([tx.drafts.index('queued').count(), tx.held.getAllKeys()]);
         let { held } = before;
-        if (!isEqual(ids, held.map(({ id }) => id))) {
-            held = (await tx.held.getAll()).map((change, index) => {
-                const id = ids[index];
+        if (!isEqual(ids, held.map(({ id }) => id).sort((one, other) => one - other))) {
+            const changes = (await tx.held.getAll()).map((change, index) => ({ ...change, id: ids[index] }));
+            held = changes.sort(byAge).map(({ id, ...change }) => {
                 return {
                     ...change,
                     id,

@@ -18,6 +18,7 @@ export function upgrade(database: IDBPDatabase<Layout>, from: number, _to: numbe
         drafts.createIndex('finished', 'finished');
     }
     tx.objectStore('held').createIndex('batch', 'batch');
+    tx.objectStore('held').createIndex('place', ['keyspace', 'key']);
     // A failure keeps format 1, and the request to open reports it.
     void Promise.allSettled([tx.done, addSteps(tx).catch(() => tx.abort())]);
 }
