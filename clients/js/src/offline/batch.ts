@@ -1,13 +1,15 @@
 // The kinds of edit. A single edit is a batch of one.
 
+import { difference } from '../difference.js';
 import { checkConflicts, checkEditedInPlace, resolutions, type Resolvers } from '../documents.js';
-import { setAt } from '../elements.js';
+import { setAt, valueAt } from '../elements.js';
 import { parse, stringify } from '../json.js';
 import { type Types, withNumbers, withSpelling } from '../numbers.js';
 import { checkOptions, checkSurplus, OPTIONS } from '../options.js';
 import type { LocalDocument, LocalDocuments } from './documents.js';
 import type { Change, Edits } from './edits.js';
-import { sourceOf } from './mirror.js';
+import type { Declarations } from './forms.js';
+import { type Source, sourceOf } from './mirror.js';
 import { rebased } from './plan.js';
 import { type Draft, idOf, parsed, textOf } from './records.js';
 
@@ -27,7 +29,7 @@ export class LocalBatch {
     }
 
     edit<T>(handle: LocalDocuments<T>, key: string, change: (draft: T) => unknown, options?: { default?: T }): this {
-        return this.#modify(handle, key, options, (text = '{}', types) => {
+        return this.#modify('edit', handle, key, options, (text = '{}', types) => {
             const document = withNumbers(parse(text, true), types) as T;
             checkEditedInPlace(synchronous(change(document)), document, text, types);
             return document;
@@ -40,7 +42,7 @@ export class LocalBatch {
         change: (current: T | undefined) => T,
         options?: { default?: T },
     ): this {
-        return this.#modify(handle, key, options, (text, types) => {
+        return this.#modify('update', handle, key, options, (text, types) => {
             return synchronous(change(withNumbers(parsed(text), types) as T | undefined));
         });
     }
@@ -52,17 +54,21 @@ export class LocalBatch {
             throw new TypeError('`save` needs the object that `get`, `peek` or a hook has returned for this keyspace');
         }
         const { key, value: sent, origin, forms } = source;
-        const form = { sent, origin, forms, value: storedText(value, sent, origin.types) };
-        if (form.value === sent) return this;
-        checkConflicts(key, source.conflicts, parsed(sent), parse(form.value));
+        const saved = storedText(value, sent, origin.types);
+        if (saved === sent && !savedDocuments.has(document)) return this;
+        checkConflicts(key, source.conflicts, parsed(sent), parse(saved));
         this.#add(handle, key, (draft) => {
             const hasNewConflict = Object.keys(draft.conflicts).some((path) => !(path in source.conflicts));
             if (draft.value === sent && !hasNewConflict) {
-                if (sent !== undefined) return { value: form.value };
-                return { value: form.value, default: undefined, isBlind: mayBeOutside(handle, draft) };
+                if (sent !== undefined) return { value: saved };
+                return { value: saved, default: undefined, isBlind: mayBeOutside(handle, draft) };
+            }
+            if (sent === undefined) {
+                return { value: draft.value, form: { sent, origin, value: saved, default: undefined, isBlind: true } };
             }
             const { declarations } = handle.copy.mirror.schema;
-            const change = { path: '', before: parsed(form.sent), after: parse(form.value) };
+            const form = { sent: baseOf(source, saved, draft, declarations), origin, forms, value: saved };
+            const change = { path: '', before: parse(form.sent), after: parse(saved) };
             const shown = rebased(declarations, change, parsed(draft.value));
             return { value: textOf(shown), form };
         });
@@ -72,8 +78,7 @@ export class LocalBatch {
 
     delete<T>(handle: LocalDocuments<T>, key: string): this {
         return this.#add(handle, key, (draft) => {
-            const { scope, isComplete } = handle.copy.mirror;
-            const isBlind = isUnknown(draft) && (scope.where !== undefined || !isComplete);
+            const isBlind = mayBeOutside(handle, draft);
             return { value: undefined, ...(isBlind && { isBlind }) };
         });
     }
@@ -110,6 +115,7 @@ export class LocalBatch {
     }
 
     #modify<T>(
+        kind: 'edit' | 'update',
         handle: LocalDocuments<T>,
         key: string,
         options: { default?: T } = {},
@@ -122,7 +128,9 @@ export class LocalBatch {
             const value = storedText(change(initial, types), initial, types);
             if (initial === undefined && value === '{}') return { value: undefined };
             if (draft.value === undefined) {
-                return { value, default: initial, isBlind: initial === undefined && mayBeOutside(handle, draft) };
+                // The result of `update` can be a former version, whose difference from the default is no addition.
+                const isDifference = kind === 'edit' && initial !== undefined;
+                return { value, default: initial, isBlind: !isDifference && mayBeOutside(handle, draft) };
             }
             checkConflicts(key, draft.conflicts, parse(draft.value), parse(value));
             return { value };
@@ -142,12 +150,24 @@ export class LocalBatch {
     }
 }
 
-function isUnknown({ sent, value }: Draft): boolean {
-    return sent === undefined && value === undefined;
+function mayBeOutside<T>({ copy }: LocalDocuments<T>, { sent, value }: Draft): boolean {
+    return sent === undefined && value === undefined && (copy.scope.where !== undefined || !copy.mirror.isComplete);
 }
 
-function mayBeOutside<T>({ copy }: LocalDocuments<T>, draft: Draft): boolean {
-    return copy.scope.where !== undefined && isUnknown(draft);
+/** The read of a form, with the handle's later values of the fields that the form replaces. These are no conflict. */
+function baseOf({ value: sent, later }: Source, saved: string, draft: Draft, declarations: Declarations): string {
+    const base = parsed(sent, true);
+    const own = new Map<string, string | undefined>();
+    for (let edit = later; edit.next; edit = edit.next) {
+        for (const { path, value } of edit.fields) own.set(path, value);
+    }
+    const [after, current] = [parse(saved), parsed(draft.value)];
+    for (const { path } of difference(base, after)) {
+        const shown = valueAt(current, path);
+        const isMerged = (typeof shown === 'object' && shown !== null) || declarations.form(path) === '@sum';
+        if (!isMerged && own.has(path) && own.get(path) === textOf(shown)) setAt(base, path, shown);
+    }
+    return stringify(base);
 }
 
 function storedText(value: unknown, initial: string | undefined, types: Types | undefined): string {

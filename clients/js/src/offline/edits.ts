@@ -103,7 +103,7 @@ function checkedOutcome({ copy, key, run }: Change, draft: Draft): Outcome {
     if (!violation) return outcome;
     copy.renewSchema();
     const note = outcome.isBlind ? '. The selection does not have this document, so the edit would create it' : '';
-    throw invalidDocument(`the edit of ${stringify(key)} was not stored: ${violation}${note}`);
+    throw invalidDocument(`the edit of ${stringify(key.slice(0, 128))} was not stored: ${violation}${note}`);
 }
 
 function checkBatchSize(parts: Edit['parts']): void {

@@ -1,7 +1,8 @@
 // One tab's image of a copy and its drafts. An edit appears here immediately, and is then stored.
 
-import { isEqual } from '../difference.js';
+import { difference, isEqual } from '../difference.js';
 import { type Types, withNumbers } from '../numbers.js';
+import type { FieldInput } from '../wire.js';
 import { rangeOf, type Transaction } from './database.js';
 import type { LocalDocument } from './documents.js';
 import { draftOf } from './drafts.js';
@@ -17,12 +18,22 @@ interface Stored {
     isHidden?: boolean;
 }
 
-const sources = new WeakMap<object, Stored & { keyspace: string }>();
+/** A link in the chain of a document's edits. Only the reads that the page keeps refer to earlier links. */
+interface OwnEdit {
+    fields: FieldInput[];
+    next?: OwnEdit;
+}
+
+export type Source = Draft & { later: OwnEdit };
+
+const sources = new WeakMap<object, Stored & { keyspace: string; later: OwnEdit }>();
 
 /** The version that a shown document was made from. */
-export function sourceOf(document: LocalDocument<unknown>): Draft | undefined {
+export function sourceOf(document: LocalDocument<unknown>): Source | undefined {
     const source = sources.get(document);
-    return source && (source.draft ?? draftOf({ keyspace: source.keyspace, key: document.key }, source.read));
+    if (!source) return undefined;
+    const { keyspace, draft, read, later } = source;
+    return { ...(draft ?? draftOf({ keyspace, key: document.key }, read)), later };
 }
 
 export class Mirror {
@@ -36,6 +47,8 @@ export class Mirror {
     readonly #unsaved = new Map<string, { before: Draft; after: Draft; edits: number }>();
     readonly #unqueued = new Set<string>();
     readonly #shown = new Map<string, { text?: string; types?: Types; document: LocalDocument<unknown> }>();
+    /** The empty last link of each chain. */
+    readonly #nextEdits = new Map<string, OwnEdit>();
     #list?: LocalDocument<unknown>[];
     #isListShared = false;
     #hasNews = false;
@@ -73,6 +86,12 @@ export class Mirror {
     showUnsaved(seen: Draft, after: Draft): void {
         const { before = seen, edits = 0 } = this.#unsaved.get(seen.key) ?? {};
         this.#unsaved.set(seen.key, { before, after, edits: edits + 1 });
+        const link = this.#nextEdits.get(seen.key);
+        if (link && seen.value !== after.value) {
+            link.fields = difference(parsed(seen.value), parsed(after.value));
+            link.next = { fields: [] };
+            this.#nextEdits.set(seen.key, link.next);
+        }
         this.#show(seen.key);
     }
 
@@ -166,7 +185,10 @@ export class Mirror {
         const value = same?.value ?? withNumbers(parsed(text), types);
         const document = { key, value, exists: text !== undefined, conflicts, isPending };
         freezeAll(document);
-        sources.set(document, { keyspace: this.scope.keyspace, draft, read: stored?.read });
+        const later = this.#nextEdits.get(key) ?? { fields: [] };
+        this.#nextEdits.set(key, later);
+        const { keyspace } = this.scope;
+        sources.set(document, { keyspace, draft: draft ?? entry?.draft, read: entry?.read, later });
         this.#shown.set(key, { text, types, document });
         this.#hasNews = true;
         if (!this.#list || (!document.exists && !shown?.document.exists)) return;

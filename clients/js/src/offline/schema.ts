@@ -8,6 +8,8 @@ import { type Assignment, Declarations, isAmount } from './forms.js';
 import { parsed } from './records.js';
 
 const TIME = /^(\d{4}-\d\d-\d\d)(?:[t ](?:[01]\d|2[0-3]):[0-5]\d:[0-6]\d(?:\.\d+)?(?:z|[+-]\d\d:[0-5]\d))?$/i;
+/** JSON text has the escape of a surrogate only if that is alone. */
+const LONE_SURROGATE = /(?<!\\)(?:\\\\)*\\ud[89a-f]/;
 const DEFAULT_LIMITS = {
     key_bytes_max: 4 << 10,
     value_bytes_max: 1 << 20,
@@ -53,6 +55,7 @@ export class Schema {
         for (const [former, size, max, unit] of sizes) {
             if (size > max && size > former) return `the document has ${size} ${unit}, and the limit is ${max}`;
         }
+        if (LONE_SURROGATE.test(afterText)) return 'a string has a lone surrogate, which UTF-8 cannot store';
         const missing = this.stored?.required.find((pattern) => isMissing(pattern.split('/').slice(1), after));
         return missing ? `the required field \`${missing}\` is missing` : newMisfit(declarations, '', before, after);
     }

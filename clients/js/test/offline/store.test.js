@@ -394,12 +394,13 @@ describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
     });
 
     it('rejects invalid arguments, and stores nothing', async (context) => {
-        const { jobs, store, edit } = await open(context, {});
+        const { jobs, store, edit, key } = await open(context, {});
         await assert.rejects(edit(addHour), /"\/hours" is NaN/);
         await assert.rejects(edit(async (job) => (job.n = 1)), /synchronous/);
         await assert.rejects(edit((job) => ({ ...job, n: 1 })), /use `update`/);
         await assert.rejects(edit((job) => (job.n = 1), { ttl: 5 }), /no option `ttl`/);
         await assert.rejects(jobs.delete('other/1'), /prefix/);
+        await assert.rejects(jobs.update(key.repeat(2_000), () => ({ title: '' })), /^.{0,250}bytes in its key/);
         await assert.rejects(openStore(admin, {}), /`user`/);
         await assert.rejects(openStore(admin.withOptions({ writeConcern: 'all' }), { user: 'ada' }), /write concern/);
         assert.throws(() => store.documents('jobs', { limit: 5 }), /no option `limit`/);
