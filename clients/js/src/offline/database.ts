@@ -5,7 +5,8 @@ import { v4 as uuid } from 'uuid';
 import { errorFrom, PolyarchError } from '../errors.js';
 import { warnOnce } from '../options.js';
 import { StoreError } from './problems.js';
-import { covers, type Draft, type Hold, isAhead, type Place, type Read, sessionOf, type State } from './records.js';
+import type { CopyState, Draft, Hold, Place, Read, State } from './records.js';
+import { covers, isAhead, sessionOf } from './records.js';
 import { FORMAT_VERSION, upgrade } from './upgrade.js';
 
 const STORES = ['state', 'buckets', 'drafts', 'held'] as const;
@@ -13,6 +14,7 @@ const STORES = ['state', 'buckets', 'drafts', 'held'] as const;
 const BUCKETS = 512;
 /** Of the documents outside a selection, each bucket keeps the latest. */
 const OUTSIDE_READS_MAX = 4;
+const UNPRUNED_PARTS = 16;
 /** The journal must have several uploads, or each would reload all copies. Every transaction stores it. */
 const JOURNAL_ENTRIES_MAX = 4_096;
 const JOURNAL_REVISIONS_MAX = 16;
@@ -157,22 +159,36 @@ export class Transaction {
     }
 
     /** Stores a part of a download. No page shows it until the download is complete. */
-    async putPart(copy: string, reads: Map<string, Read>): Promise<void> {
-        await this.#buckets.put(reads, [partsOf(copy), this.state.revision]);
+    async putPart(copy: CopyState, reads: Map<string, Read>): Promise<void> {
+        const range = rangeOf(partsOf(copy.id));
+        await this.#buckets.put(reads, [partsOf(copy.id), this.state.revision]);
+        if ((await this.#buckets.count(range)) < (copy.partsMax ?? UNPRUNED_PARTS)) return;
+        // On a line that is slower than the writes, new versions arrive without end.
+        const later = new Set<string>();
+        for (let cursor = await this.#buckets.openCursor(range, 'prev'); cursor; cursor = await cursor.continue()) {
+            const current = new Map([...cursor.value].filter(([key]) => !later.has(key)));
+            for (const key of current.keys()) later.add(key);
+            if (current.size === 0) await cursor.delete();
+            else if (current.size < cursor.value.size) await cursor.update(current);
+        }
+        copy.partsMax = 2 * (await this.#buckets.count(range)) + UNPRUNED_PARTS;
     }
 
-    /** Removes the stored parts, and returns them in their order. */
-    async takeParts(copy: string): Promise<Map<string, Read>[]> {
-        const parts = await this.readAll(partsOf(copy));
-        if (parts.length > 0) await this.#buckets.delete(rangeOf(partsOf(copy)));
-        return parts;
+    /** The stored parts in their order. */
+    parts(copy: CopyState): Promise<Map<string, Read>[]> {
+        return this.readAll(partsOf(copy.id));
+    }
+
+    async clearParts(copy: CopyState): Promise<void> {
+        copy.partsMax = undefined;
+        await this.#buckets.delete(rangeOf(partsOf(copy.id)));
     }
 
     async eraseCopy(id: string): Promise<void> {
         const copy = this.state.copies.get(id);
         if (!copy) return;
         this.state.copies.delete(id);
-        await Promise.all([this.clearCopy(id), this.takeParts(id)]);
+        await Promise.all([this.clearCopy(id), this.clearParts(copy)]);
         await this.pruneDrafts((await this.drafts.index('finished').getAll()).filter((draft) => covers(copy, draft)));
     }
 

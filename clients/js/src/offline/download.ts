@@ -8,9 +8,11 @@ import { Stream } from '../streams.js';
 import type { StateObject } from '../wire.js';
 import { hasCode } from '../writes.js';
 import type { Database, Transaction } from './database.js';
+import { forbid, putSchema } from './grants.js';
 import { borrowedReads } from './matching.js';
 import { type CopyState, covers, type Read, readOf, type Scope, sessionOf, type State } from './records.js';
 import type { Remote } from './remote.js';
+import { Schema } from './schema.js';
 
 /** One new stream serves the uploads of this time. */
 const REOPEN_DELAY_MS = 250;
@@ -27,6 +29,7 @@ interface Changes {
 
 export class Download {
     #isChecked = false;
+    #isForbidden = false;
     #renewedMs = -Infinity;
     /** The present stream, and the state from which it was opened. */
     #current?: { stream: Stream; opened: State; hasSynced: boolean };
@@ -83,9 +86,9 @@ export class Download {
                 if (!copy || copy.version !== version) return undefined;
                 Object.assign(copy, { version: uuid(), cursor });
                 tx.state.token = sessionOf(tx.state.token, ...changes.tokens).token;
-                if (changes.isReset) await tx.takeParts(id);
+                if (changes.isReset) await tx.clearParts(copy);
                 copy.isListing ||= changes.isReset;
-                if (event === 'part') await tx.putPart(id, changes.reads);
+                if (event === 'part') await tx.putPart(copy, changes.reads);
                 else await completeCopy(tx, copy, changes.reads, receivedAt);
                 if (event === 'synced') await retireDrafts(tx, copy, opened.revision);
                 return copy.version;
@@ -103,14 +106,16 @@ export class Download {
         const token = await this.database.read((tx) => tx.state.token);
         try {
             const schema = await this.remote.atAnyNode(token, (node) => node.schema(this.scope));
-            await this.database.write(({ state }) => state.schemas.set(this.scope.keyspace, schema));
+            await this.database.write((tx) => putSchema(tx, this.scope.keyspace, schema));
+            this.#isForbidden = false;
             this.#isChecked = true;
         } catch (error) {
             const isDue = performance.now() - this.#renewedMs > RENEWAL_INTERVAL_MS;
             if (!hasCode(error, ['forbidden'])) throw error;
             this.#current?.stream.close();
             if (!isDue || !this.remote.renewToken()) {
-                await this.database.write((tx) => emptyCopy(tx, this.scope.id));
+                if (!this.#isForbidden) await this.database.write((tx) => forbid(tx, this.scope));
+                this.#isForbidden = true;
                 throw error;
             }
             this.#renewedMs = Infinity;
@@ -152,7 +157,8 @@ export class Download {
 
 /** Moves the stored parts and the last keys into the copy. */
 async function completeCopy(tx: Transaction, copy: CopyState, last: Map<string, Read>, syncedAt: number) {
-    const parts = [...(await tx.takeParts(copy.id)), last];
+    const parts = [...(await tx.parts(copy)), last];
+    if (parts.length > 1) await tx.clearParts(copy);
     if (copy.isListing) {
         const former = copy.where ? (await tx.readAll(copy.id)).flatMap((bucket) => [...bucket]) : [];
         await tx.clearCopy(copy.id);
@@ -160,14 +166,6 @@ async function completeCopy(tx: Transaction, copy: CopyState, last: Map<string, 
     }
     await putReads(tx, copy, new Map(parts.flatMap((part) => [...part])));
     Object.assign(copy, { isListing: false, written: tx.state.revision, syncedAt });
-}
-
-/** A user who has lost the grant keeps no documents. */
-async function emptyCopy(tx: Transaction, id: string): Promise<void> {
-    const copy = tx.state.copies.get(id);
-    if (!copy || (await tx.readAll(id)).length + copy.synced === 0) return;
-    Object.assign(copy, { version: uuid(), synced: 0, cursor: undefined, syncedAt: undefined });
-    await Promise.all([tx.clearCopy(id), tx.takeParts(id)]);
 }
 
 function putReads(tx: Transaction, { id, keyspace }: Scope, reads: Map<string, Read>): Promise<void> {
@@ -183,7 +181,9 @@ async function retireDrafts(tx: Transaction, copy: CopyState, revision: number):
     copy.synced = revision;
     const reads = await tx.readMany(copy.id, copy.where ? drafts.map(({ key }) => key) : []);
     const outside = new Map<string, Read>();
+    const schema = new Schema(tx.state.schemas.get(copy.keyspace));
     for (const { key, value: text, origin, conflicts } of copy.where ? drafts : []) {
+        if (!schema.isGranted(key)) continue;
         const read = reads.get(key);
         if (!read || read.isOutside) outside.set(key, { text, types: origin.types, conflicts, isOutside: true });
     }

@@ -119,6 +119,8 @@ export interface CopyState extends Scope {
     cursor?: string;
     /** Whether the stored parts are a listing, which replaces the copy. */
     isListing?: boolean;
+    /** The number of stored parts at which their outdated versions are next removed. */
+    partsMax?: number;
     /** The revision and the device's time at which the copy was last complete. */
     written?: number;
     syncedAt?: number;

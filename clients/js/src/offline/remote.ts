@@ -139,11 +139,12 @@ export class Requests {
             this.#describe<{ rules: Assignment[] }>(keyspace, '/rules'),
             this.#describe<{ members: string[] }>(keyspace, '/required'),
         ]);
-        const isGranted = login.grants.some(({ keyspace: pattern, prefix: granted = '' }) => {
-            const isNamed = pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : pattern === name;
-            return isNamed && (prefix.startsWith(granted) || granted.startsWith(prefix));
+        const grants = login.grants.filter(({ keyspace: pattern }) => {
+            return pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : pattern === name;
         });
-        if (isGranted || login.role === 'admin') return { rules, required: members, limits: login.limits };
+        const granted = login.role === 'admin' ? [''] : grants.map((grant) => grant.prefix ?? '');
+        const isGranted = granted.some((one) => prefix.startsWith(one) || one.startsWith(prefix));
+        if (isGranted) return { rules, required: members, limits: login.limits, granted };
         const detail = `\`${login.name}\` has no grant for \`${keyspace}:${prefix}\`; add one, or select other keys`;
         throw new RejectedError({ code: 'forbidden', status: 403, detail });
     }

@@ -24,6 +24,8 @@ export interface StoredSchema {
     rules: Assignment[];
     required: string[];
     limits?: Limits;
+    /** The prefixes that the login may read. */
+    granted: string[];
 }
 
 interface Misfit {
@@ -39,6 +41,10 @@ export class Schema {
     constructor(private readonly stored?: StoredSchema) {
         this.declarations = new Declarations(stored?.rules ?? []);
         this.limits = stored?.limits ?? DEFAULT_LIMITS;
+    }
+
+    isGranted(key: string): boolean {
+        return this.stored?.granted.some((prefix) => key.startsWith(prefix)) ?? true;
     }
 
     /** Why a node would reject this change of a document. */

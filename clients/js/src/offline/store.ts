@@ -106,6 +106,7 @@ export async function openStore(db: Client, options: StoreOptions): Promise<Stor
 }
 
 export class Store {
+    readonly #name: string;
     readonly #database: Database;
     readonly #remote: Remote;
     readonly #tabs: Tabs;
@@ -126,6 +127,7 @@ export class Store {
     constructor(transport: Transport, user: string, name: string, streamsMax: number) {
         const placement = transport.connection.headers['Polyarch-Placement'] ?? '';
         const fullName = `polyarch ${stringify([name, placement, user])}`;
+        this.#name = fullName;
         this.#database = new Database(fullName, () => this.#tabs.announce('changed'));
         this.#remote = new Remote(transport, user);
         this.#clientSession = transport.session;
@@ -255,6 +257,10 @@ export class Store {
             throw new NoEffectError('the store has pending or held changes, so nothing was erased; use `force`');
         });
         this.#tabs.announce('erased');
+        // The tabs of format 1 have a channel of their own.
+        const channel = new BroadcastChannel(this.#name);
+        channel.postMessage('erased');
+        channel.close();
         await this.close();
     }
 

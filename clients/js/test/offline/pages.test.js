@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { IDBObjectStore } from 'fake-indexeddb';
+import { openDB } from 'idb';
 import { absent, anyOf, atLeast, atMost, contains, element, noneOf, notEqual, oneOf, startsWith } from 'polyarch';
 import { collect, DEADLINE_MS, eventually } from '../cluster.js';
 import { isWrite, jwtOf, noise, valuesOf } from './fixture.js';
@@ -36,6 +37,7 @@ describe('in a page,', { timeout: 4 * DEADLINE_MS }, () => {
             const former = tab.shown().value;
             const cases = [
                 [() => tab.jobs.update(tab.key, () => former), former],
+                [() => tab.jobs.save(tab.shown(), former), former],
                 [() => tab.edit((job) => (job.stage = 'open')), former],
                 [() => tab.jobs.delete(tab.key), undefined],
             ];
@@ -44,6 +46,28 @@ describe('in a page,', { timeout: 4 * DEADLINE_MS }, () => {
                 await eventually(() => tab.shown().exists, false);
                 await click();
                 assert.deepEqual([await tab.flush(), (await tab.read()).value], [[], expected]);
+            }
+        });
+
+        it('gets no sum twice from a default, a form or an edit before the first download', async (context) => {
+            const former = { title: 'Pump', stage: 'open', hours: 5 };
+            const saveLate = async (tab) => {
+                const empty = tab.shown();
+                await tab.remote.patch(tab.key, { stage: 'open' });
+                await eventually(() => tab.shown().exists, true);
+                await tab.jobs.save(empty, former);
+            };
+            const cases = [
+                [OPEN, (tab) => tab.jobs.update(tab.key, () => former, { default: { ...former, hours: 0 } })],
+                [OPEN, saveLate],
+                [{ isOffline: true }, (tab) => tab.jobs.update(tab.key, () => former)],
+            ];
+            for (const [options, click] of cases) {
+                const tab = await open(context, { stage: 'done', hours: 5 }, options);
+                await click(tab);
+                assert.deepEqual(await tab.flush(), [['', 'contested', former]]);
+                await eventually(() => tab.store.status.isLoading, false);
+                assert.deepEqual([await retryAll(tab), (await tab.read()).value], [[], former]);
             }
         });
 
@@ -71,10 +95,25 @@ describe('in a page,', { timeout: 4 * DEADLINE_MS }, () => {
             await tab.jobs.save(read, form);
             await tab.edit((job) => (job.hours += 100));
             await assert.rejects(tab.jobs.save(read, form), /already saved/);
+            await assert.rejects(tab.jobs.save(read, read.value), /already saved/);
             await assert.rejects(tab.jobs.save({ ...read }, form), /needs the object/);
             const merged = { ...form, phone: '2', hours: 116, tags: ['mine', 'office'] };
             assert.deepEqual([tab.shown().value, await tab.flush(), (await tab.read()).value], [merged, [], merged]);
             assert.deepEqual(valuesOf(await tab.read(), 'note'), ['ours', 'theirs']);
+        });
+
+        it("replaces its handle's later value, but not a colleague's", async (context) => {
+            for (const isUploaded of [false, true]) {
+                const tab = await open(context, { note: 'a', phone: '1' });
+                const read = tab.shown();
+                tab.disconnect();
+                await tab.edit((job) => Object.assign(job, { note: 'b', phone: '2' }));
+                if (isUploaded) await tab.flush();
+                await tab.remote.patch(tab.key, { phone: 'theirs' });
+                await tab.jobs.save(read, { ...read.value, note: 'c', phone: '3' });
+                assert.deepEqual([await tab.flush(), valuesOf(await tab.read(), 'note')], [[], ['c']]);
+                assert.deepEqual(valuesOf(await tab.read(), 'phone').slice(-2), ['3', 'theirs']);
+            }
         });
 
         it('is saved after its document has left, and held after its delete', async (context) => {
@@ -102,7 +141,7 @@ describe('in a page,', { timeout: 4 * DEADLINE_MS }, () => {
             const cases = [
                 ...types.flatMap((type) => values.map((value) => ({ [type]: value }))),
                 ...[[{}], [{ id: 1 }], [{ id: 1 }, { id: 1 }], [1]].map((items) => ({ items })),
-                ...titles.map((title) => ({ title })),
+                ...[...titles, '😀', '\ud83d', '\\ud83d', '\\\ude00'].map((title) => ({ title })),
             ];
             const tab = await open(context, {}, asOwner('typed'));
             tab.disconnect();
@@ -264,6 +303,52 @@ describe('in a page,', { timeout: 4 * DEADLINE_MS }, () => {
             await tab.flush();
             await eventually(() => tab.store.status.error?.message.includes('no grant for `private:red/`'), true);
             await eventually(() => [tab.store.status.isLoading, keysOf(tab.jobs)], [true, []]);
+        });
+
+        it('borrows no document of a lost grant', async (context) => {
+            const token = jwtOf('ada', undefined, 'old');
+            const selection = { ...OPEN.selection, prefix: '' };
+            const tab = await open(context, { stage: 'open' }, { keyspace: 'private', name: 'old', token, selection });
+            await tab.remote.putMany([['old/2', { stage: 'done' }], ['new/1', { stage: 'open' }]]);
+            const closed = tab.store.documents('private', { prefix: 'old/' });
+            await eventually(() => keysOf(closed), ['old/1', 'old/2']);
+            await closed.close();
+            await tab.edit((job) => (job.stage = 'done'));
+            await eventually(() => tab.shown().exists, false);
+            await tab.store.close();
+            const options = { keyspace: 'private', name: 'old', selection };
+            const moved = await open(context, undefined, { ...options, token: jwtOf('ada', undefined, 'new') });
+            await eventually(() => keysOf(moved.jobs), ['new/1']);
+            moved.disconnect();
+            await eventually(() => keysOf(moved.store.documents('private')), ['new/1']);
+            await moved.store.close();
+            const back = await open(context, undefined, { ...options, token, selection: {} });
+            await eventually(() => keysOf(back.jobs), ['old/1', 'old/2']);
+        });
+
+        it('keeps few versions of a document while its download never ends', async (context) => {
+            const token = admin.sessionToken;
+            const part = (id) => {
+                const items = [{ key: id === 0 ? 'endless/first' : 'endless/1', document: { id } }];
+                return `event: part\nid: c${id}\ndata: ${JSON.stringify({ items, gone: [], token })}\n\n`;
+            };
+            const bodies = [range(40).map(part).join('')];
+            const urls = [];
+            const fault = async (url, init) => {
+                if (!url.includes('/changes')) return;
+                urls.push(url);
+                if (bodies.length === 0) throw new Error('dropped');
+                const { body, headers } = await fetch(url, init);
+                await body.cancel();
+                return new Response(bodies.pop(), { headers });
+            };
+            await open(context, undefined, { name: 'endless', fault, isLoading: true });
+            await eventually(() => urls.some((url) => new URL(url).searchParams.get('after') === 'c39'), true);
+            const database = await openDB('polyarch ["endless","","ada"]');
+            const parts = await database.getAll('buckets');
+            const texts = parts.flatMap((one) => [...one.values()].map(({ text }) => text));
+            database.close();
+            assert.deepEqual([texts[0], texts.at(-1), texts.length <= 20], ['{"id":0}', '{"id":39}', true]);
         });
 
         it("of Tuesday shows the matches of Monday's copy offline, which can then be erased", async (context) => {

@@ -56,4 +56,6 @@ it('each edit of 0.7.0 is uploaded once, while its tab is open and waits for a r
     await addHour(page, 'pending');
     assert.deepEqual([await flush(), await hours()], [['/due'], [2, 7, 2]]);
     await eventually(() => page.evaluate('jobs.snapshot().map(({ value }) => value.hours)'), [2, 7, 2]);
+    await page.evaluate('store.erase({ force: true })');
+    await eventually(() => addHour(old, 'pending').catch(({ message }) => message.includes('is closed')), true);
 });
