@@ -130,6 +130,7 @@ class History {
         await this.#editDeleted(this.tabs[0], 'first');
         await this.remote.delete(this.deleted);
         await this.workflows.deleteChanged(this.tabs[0]);
+        await this.workflows.transferToDeleted(this.tabs[0]);
         this.#offline.clear();
     }
 

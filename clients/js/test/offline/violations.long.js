@@ -28,6 +28,7 @@ const VIOLATIONS = {
     'saves a form over later changes': ['batch', '{ value: textOf(shown), form }', '{ value: form.value }'],
     'lets a delete replace earlier edits': ['drafts', 'continues(draft, step, declarations)', '!value || $&'],
     'holds a part of a batch': ['outcomes', 'pendingOf([entry])', 'pendingOf([entry.slice(-1)])'],
+    'restores a dismissed change': ['outcomes', 'isAlone ? undefined : { document }', 'undefined'],
     'sends no stored session token': ['remote', 'sessionOf(token)', 'sessionOf()', IDS],
 };
 

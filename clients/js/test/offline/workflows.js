@@ -5,6 +5,8 @@ import { eventually } from '../cluster.js';
 
 const USERS = ['ada', 'bob'];
 const DELETES_MAX = 4;
+/** Each subset has another total. */
+const TRANSFERS = [1, 2, 4, 8, 16];
 
 export class Workflows {
     /** The claim `team` of new tokens. Until the users join the team, their orders are held. */
@@ -16,6 +18,8 @@ export class Workflows {
     #forms = {};
     #phones = {};
     #orders = [];
+    #dismissedOrders = new Set();
+    #transfers = new Set(TRANSFERS);
     #deletes = 0;
 
     constructor(history, random) {
@@ -27,7 +31,8 @@ export class Workflows {
     create() {
         const tickets = USERS.map((user) => [user, { hours: 5, isOpen: true }]);
         const old = Array.from({ length: DELETES_MAX }, (_, index) => [`old${index}`, { hours: 0 }]);
-        const all = [...tickets, ...old, ['shared', { hours: 0, tags: [] }], ['stock', { hours: 0 }]];
+        const accounts = ['source', 'target'].map((name) => [name, { hours: 100 }]);
+        const all = [...tickets, ...old, ...accounts, ['shared', { hours: 0, tags: [] }], ['stock', { hours: 0 }]];
         return this.history.remote.putMany(all.map(([title, job]) => [this.prefix + title, { title, ...job }]));
     }
 
@@ -47,7 +52,7 @@ export class Workflows {
         else if (action < 5) await this.#addHour(tab, 'shared');
         else if (action < 8) await this.#openOrSave(tab, step);
         else if (action < 10) await this.#order(tab, step);
-        else if (action < 11) await this.#retry(tab, ({ batch }) => batch !== undefined);
+        else if (action < 11) await this.#clickAnyBatch(tab);
         else if (this.#deletes < DELETES_MAX) await this.deleteChanged(tab, colleague.all);
     }
 
@@ -57,6 +62,18 @@ export class Workflows {
         const book = (handle, hours) => handle.edit(key, (job) => (job.hours += hours));
         await Promise.all([all.get(key), other.get(key)]);
         await Promise.all([book(other, 2), book(all, 3), all.delete(key)]);
+    }
+
+    /** An offline user moves hours to a job in several batches, and the office deletes that job. */
+    async transferToDeleted({ store, all }) {
+        for (const hours of TRANSFERS) {
+            await store
+                .batch()
+                .edit(all, `${this.prefix}source`, (job) => (job.hours -= hours))
+                .edit(all, `${this.prefix}target`, (job) => (job.hours += hours))
+                .commit();
+        }
+        await this.history.remote.delete(`${this.prefix}target`);
     }
 
     /** Checks the outcome before and after the last retries, and returns the other held changes. */
@@ -74,10 +91,13 @@ export class Workflows {
             survivors.push(key);
         }
         this.#join();
+        for (const tab of [...history.tabs, ...history.tabs]) await this.#clickAnyBatch(tab);
+        await history.settle();
         const isWanted = ({ batch, key }) => batch !== undefined || survivors.includes(key);
         await Promise.all(history.tabs.map((tab) => this.#retry(tab, isWanted)));
         const left = await history.settle();
         await this.#checkOrders(this.#orders);
+        await this.#checkTransfers();
         history.expect([...(await history.remote.getMany(survivors)).keys()], [], 'a retried delete is applied');
         for (const user of USERS) {
             const meant = { title: user, hours: this.#hours[user], isOpen: !this.#closed[user] };
@@ -144,7 +164,31 @@ export class Workflows {
         if (wanted.length > 0) this.history.count('retries');
     }
 
-    async #checkOrders(applied) {
+    async #clickAnyBatch({ store }) {
+        const namesBatch = ({ keyspace, key }) => keyspace === 'orders' || key.endsWith('source');
+        const held = (await store.held()).filter(namesBatch);
+        const [change, isDismissal] = [held[this.random(held.length || 1)], this.random(3) === 0];
+        if (!change) return;
+        if (isDismissal) {
+            if (change.keyspace === 'orders') this.#dismissedOrders.add(change.key);
+            else this.#transfers.delete(change.before.hours - change.after.hours);
+            this.history.count('dismissals');
+            return change.dismiss();
+        }
+        const refusal = await change.retry().catch((error) => error);
+        if (refusal && !/dismiss that first|wait for their upload/.test(refusal.message)) throw refusal;
+        this.history.count(refusal ? 'refused retries' : 'retries in any order');
+    }
+
+    async #checkTransfers() {
+        const moved = [...this.#transfers].reduce((total, hours) => total + hours, 0);
+        const hoursOf = async (name) => (await this.history.remote.get(this.prefix + name)).value?.hours;
+        const meant = [100 - moved, moved > 0 ? 100 + moved : undefined];
+        this.history.expect([await hoursOf('source'), await hoursOf('target')], meant, 'only retried batches count');
+    }
+
+    async #checkOrders(unheld) {
+        const applied = unheld.filter((key) => !this.#dismissedOrders.has(key));
         const { admin, remote } = this.history;
         const orders = await admin.documents('orders').getMany(this.#orders);
         const lines = [...(await remote.getMany(this.#orders))].map(([key, { value }]) => [key, value.hours]);
