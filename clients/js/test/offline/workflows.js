@@ -20,6 +20,7 @@ export class Workflows {
     #orders = [];
     #dismissedOrders = new Set();
     #transfers = new Set(TRANSFERS);
+    #clicks = 0;
     #deletes = 0;
 
     constructor(history, random) {
@@ -167,9 +168,9 @@ export class Workflows {
     async #clickAnyBatch({ store }) {
         const namesBatch = ({ keyspace, key }) => keyspace === 'orders' || key.endsWith('source');
         const held = (await store.held()).filter(namesBatch);
-        const [change, isDismissal] = [held[this.random(held.length || 1)], this.random(3) === 0];
+        const change = held[this.random(held.length || 1)];
         if (!change) return;
-        if (isDismissal) {
+        if (this.#clicks++ % 3 === 0) {
             if (change.keyspace === 'orders') this.#dismissedOrders.add(change.key);
             else this.#transfers.delete(change.before.hours - change.after.hours);
             this.history.count('dismissals');
