@@ -40,6 +40,10 @@ site_has() {
     polyarch site list --json | jq --slurp --exit-status ".[] | select(.name == \"$1\") | $2"
 }
 
+is_converged() {
+    polyarch status --all | tail -n 1 | tee "$work/status.log" | grep '^all [0-9]* members are equal' | grep -v NOT
+}
+
 has_takings() {
     polyarch find orders --count --sum /total --placement 'shop-*' --json "$@" | tee "$work/takings.log" |
         jq --exit-status ".count == $sold and (.sum | tonumber) == $((sold * 101))e-2"
@@ -66,7 +70,7 @@ add_shops() {
     polyarch put catalogue tea '{"price": "1.01"}'
     eventually till shop-5 shop-5.catalogue catalogue/keys/tea
     expect 22 'second login' till shop-5 shop-5.orders catalogue/keys/tea
-    eventually polyarch status --all
+    eventually is_converged
     at_desk Monitor 1 > "$work/monitor.log"
     polyarch doctor
     eventually expect 0 'polyarch_site_unsent_write_sets\{.*member="7"' on hub-2 curl -s --noproxy '*' 127.0.0.1:7400/metrics
@@ -153,12 +157,12 @@ lose_boxes() {
     start_shop shop-1
     replace_box shop-3
     sell shop-3
-    eventually polyarch status --all
+    eventually is_converged
     at_desk 'A stolen box' 1 shop-4
     eventually site_has shop-4 '.reachable | not'
     replace_box shop-4
     mv shop-4.orders.token stolen.token
-    eventually polyarch status --all
+    eventually is_converged
     polyarch user token till --placement shop-4 > shop-4.orders.token
     sell shop-4
     expect 22 401 till shop-4 stolen orders/keys
@@ -192,8 +196,8 @@ at_desk 'Set up' 3
 for day in add_shops misuse_invitations lose_line_and_clock lose_hub miss_renewal lose_boxes undo_mistake close_shop; do
     echo "=== $SECONDS s: $day"
     $day
-    eventually polyarch status --all
     eventually has_takings
+    eventually is_converged
 done
 at_desk Report 1
 expect 0 "^ *$sold total" wc -l exports/*

@@ -118,7 +118,7 @@ fn a_revoked_node_loses_its_links_until_it_has_a_new_certificate() {
     // Node 2 is stopped, so it never receives the revocation.
     cluster.node(2).stop();
     let revoked = ["certs", "revoke", certificate.to_str().unwrap(), "--timeout", "1s", "--node", &cluster.address(1)];
-    cluster.polyarch(revoked).exits(5);
+    cluster.polyarch(revoked).ok().says("revoked on every other member");
     cluster.node(2).serve();
     await_alarms(&cluster, 2, &["certificate-revoked"]);
     eventually("node 1 to close the link and reject the next", EQUAL_MAX, || {

@@ -54,6 +54,8 @@ gnrwoa 204 DELETE /login
 ----oa 200 GET /alarms
 ----oa 200 GET /events
 ----oa 200 GET /load
+----oa 200 GET /sites
+-----a 200 POST /schema/ensure {"keyspace":"modelled","model":{"type":"object"}}
 -----a 200 PUT /voters {"voters":[1]}
 -----a 200 PUT /keyspaces/{keyspace}/rules {"rules":[{"fields":"/a","rule":"max"}]}
 -----a 200 PUT /keyspaces/{keyspace}/required {"members":[]}
