@@ -41,7 +41,7 @@ site_has() {
 }
 
 is_converged() {
-    polyarch status --all | tail -n 1 | tee "$work/status.log" | grep '^all [0-9]* members are equal' | grep -v NOT
+    polyarch status --all | tail -n 1 | tee "$work/status.log" | grep '^all [0-9]* members have converged'
 }
 
 has_takings() {
