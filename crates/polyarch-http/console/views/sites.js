@@ -39,7 +39,7 @@ export async function sitesView(_session, _params, signal) {
     function render() {
         const all = sites ?? [];
         const wanted = filter.value.trim().toLowerCase();
-        const shown = all.filter((site) => [site.name, site.version, site.alarms].join().toLowerCase().includes(wanted));
+        const shown = all.filter((one) => [one.name, one.version, one.alarms].join().toLowerCase().includes(wanted));
         shown.sort((one, other) => severity(other) - severity(one));
         const away = all.filter((site) => !site.reachable).length;
         const alarmed = all.filter((site) => site.alarms.length > 0).length;
