@@ -1,12 +1,11 @@
 // Live views, which follow the node in the background and yield its latest state.
 
-import { afterInput } from '#runtime';
+import { afterInput, VIEW_HEADERS } from '#runtime';
 import { type Data, identity, toBase64 } from './bytes.js';
 import { conditionsOf, type Defaults, defaultsOf, type Filter, sortOf, type Where } from './conditions.js';
 import { Copy, type Difference, loadView, type Source, type StoredView, type View } from './copy.js';
 import type { Form } from './items.js';
 import { parse, stringify } from './json.js';
-import { sleep } from './nodes.js';
 import { closable, Stream, type StreamOptions } from './streams.js';
 import type { Transport } from './transport.js';
 import type { ListedKey, StateObject } from './wire.js';
@@ -58,7 +57,8 @@ export function live<R>(
     const part = JSON.stringify({ key: key && toBase64(key), ...order });
     const source: Source = { keyspace, prefix_base64: toBase64(prefix), ...(where && { where }) };
     if (part !== '{}') source.part = part;
-    const stream = new Stream(transport, keyspace, options, { form, parameters, inParts: true }, undefined);
+    const selection = { form, parameters, inParts: true, headers: VIEW_HEADERS };
+    const stream = new Stream(transport, keyspace, options, selection, undefined);
     return closable(stream, views(transport, source, options, decode, stream));
 }
 
@@ -99,7 +99,6 @@ class Inbox {
     #hasSynced = false;
     #hasNews = false;
     #events = 0;
-    #takenMs = Infinity;
     #hasEnded = false;
     #failure?: { error: unknown };
     #wake = () => {};
@@ -113,9 +112,6 @@ class Inbox {
 
     /** Waits for a complete state that is newer than the last one. Returns `undefined` when the stream is closed. */
     async take(): Promise<News | undefined> {
-        // Another thread decompresses the events that a slow iteration has left in the socket.
-        const decodingMs = Math.min((performance.now() - this.#takenMs) / 4, CATCH_UP_MS_MAX);
-        if (decodingMs >= 1) await sleep(decodingMs);
         for (;;) {
             await this.#catchUp();
             const { cursor } = this.stream;
@@ -126,7 +122,6 @@ class Inbox {
                 this.#isReset = false;
                 this.#hasSynced = false;
                 this.#hasNews = false;
-                this.#takenMs = performance.now();
                 return { ...news, order: this.#order };
             }
             if (this.#failure) throw this.#failure.error;

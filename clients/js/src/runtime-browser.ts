@@ -8,6 +8,8 @@ export const REPEATS_REQUESTS = true;
 /** The probes of uploads need one of the browser's six connections. */
 export const UPLOADS_MAX = 2;
 
+export const VIEW_HEADERS: Record<string, string> = {};
+
 /** With `no-store`, a browser sends a CORS preflight for every request. A node's responses forbid caching anyway. */
 export const FETCH_CACHE = undefined;
 

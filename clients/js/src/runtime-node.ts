@@ -16,6 +16,9 @@ export const REPEATS_REQUESTS: boolean = false;
 /** The calls with a large body that run concurrently. */
 export const UPLOADS_MAX: number = Infinity;
 
+/** `fetch` decompresses in other threads, so a view could not tell whether it has all events that have arrived. */
+export const VIEW_HEADERS: Record<string, string> = { 'Accept-Encoding': 'identity' };
+
 /** Some frameworks cache what `fetch` returns, unless it has this option. */
 export const FETCH_CACHE: 'no-store' | undefined = 'no-store';
 

@@ -44,6 +44,7 @@ export interface StateSelection {
     parameters: Record<string, Data | undefined>;
     /** Requests the events `part`, whose id resumes a copy that is incomplete until `synced`. */
     inParts?: boolean;
+    headers?: Record<string, string>;
 }
 
 /** The events of one connection after another. The event `gap` means that no reachable node can resume the cursor. */
@@ -217,7 +218,8 @@ export class Stream {
         const { signal } = controller;
         const selection = { keyspace, prefix: this.options.prefix, state: state && 'true', ...state?.parameters };
         const path = `/v1/changes${query({ ...selection, after: cursor })}`;
-        const request: Request = { method: 'GET', path, headers: state && eventHeaders(state.form, state.inParts) };
+        const wanted = state && { ...eventHeaders(state.form, state.inParts), ...state.headers };
+        const request: Request = { method: 'GET', path, headers: wanted };
         const send = async (outgoing: Outgoing, silenceMs: number) => {
             signal.throwIfAborted();
             const within = <T>(step: Promise<T>) => this.#within(node, silenceMs, controller, step);

@@ -33,12 +33,13 @@ describe('on a poor line', { concurrency: true, timeout: DEADLINE_MS }, () => {
         }
     });
 
-    it('a stream is compressed', async (context) => {
+    it('a watch is compressed', async (context) => {
         const line = { responseBytes: 0 };
+        const events = open(await startRelay(context, cluster.urls[0], line)).watch({ prefix: 'long' });
+        assert.equal((await events.next()).value.kind, 'ready');
         await open(cluster.urls[0]).put('long', { text: 'x'.repeat(500_000) });
-        const views = open(await startRelay(context, cluster.urls[0], line)).live({ key: 'long' });
-        assert.equal((await views.next()).value.get('long').value.text.length, 500_000);
-        await views.return();
+        assert.ok((await events.next()).value.changes.some(({ value }) => value?.length >= 500_000));
+        await events.return();
         assert.ok(line.responseBytes < 50_000, `${line.responseBytes} bytes`);
     });
 
