@@ -12,6 +12,7 @@ import type { Declarations } from './forms.js';
 import { type Source, sourceOf } from './mirror.js';
 import { rebased } from './plan.js';
 import { type Draft, idOf, parsed, textOf } from './records.js';
+import { observeAssignments } from './sums.js';
 
 const savedDocuments = new WeakSet<object>();
 
@@ -29,8 +30,9 @@ export class LocalBatch {
     }
 
     edit<T>(handle: LocalDocuments<T>, key: string, change: (draft: T) => unknown, options?: { default?: T }): this {
-        return this.#modify('edit', handle, key, options, (text = '{}', types) => {
+        return this.#modify('edit', handle, key, options, (text = '{}', types, onAssignment) => {
             const document = withNumbers(parse(text, true), types) as T;
+            if (onAssignment) observeAssignments(handle.copy.mirror.schema.declarations, '', document, onAssignment);
             checkEditedInPlace(synchronous(change(document)), document, text, types);
             return document;
         });
@@ -119,17 +121,18 @@ export class LocalBatch {
         handle: LocalDocuments<T>,
         key: string,
         options: { default?: T } = {},
-        change: (text?: string, types?: Types) => T,
+        change: (text?: string, types?: Types, onAssignment?: () => void) => T,
     ): this {
         checkOptions(options, OPTIONS.localEdit);
         return this.#add(handle, key, (draft) => {
             const initial = draft.value ?? textOf(options.default);
             const { types } = draft.origin;
-            const value = storedText(change(initial, types), initial, types);
+            // An update or an assigned sum can be a former version, whose difference from the default is no addition.
+            let isDifference = kind === 'edit' && initial !== undefined;
+            const onAssignment = mayBeOutside(handle, draft) ? () => (isDifference = false) : undefined;
+            const value = storedText(change(initial, types, onAssignment), initial, types);
             if (initial === undefined && value === '{}') return { value: undefined };
             if (draft.value === undefined) {
-                // The result of `update` can be a former version, whose difference from the default is no addition.
-                const isDifference = kind === 'edit' && initial !== undefined;
                 return { value, default: initial, isBlind: !isDifference && mayBeOutside(handle, draft) };
             }
             checkConflicts(key, draft.conflicts, parse(draft.value), parse(value));

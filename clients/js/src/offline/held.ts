@@ -13,6 +13,7 @@ import { recentCopies } from './matching.js';
 import { namesOf, rebased } from './plan.js';
 import { covers, type Draft, type Hold, isAhead, parsed, type Place, textOf } from './records.js';
 import { Schema } from './schema.js';
+import { sumsIn } from './sums.js';
 
 /** Removes a held change with the rest of its batch, and returns them. Another tab can have been first. */
 export async function dismiss(tx: Transaction, id: number): Promise<(Place & Hold)[]> {
@@ -55,8 +56,14 @@ async function checkTurn(tx: Transaction, draft: Draft, change: Hold, declaratio
     // Until its last upload, a draft still shows its held changes.
     if (draft.holds.length > 0) throw refusal(`later edits of ${stringify(key)} are pending`, 'wait for their upload');
     const shown = valueAt(parsed(draft.value), change.path);
-    if (overrules(change) && shown !== undefined && !tx.state.schemas.has(keyspace)) {
+    const isUnknown = change.reason === 'unknown';
+    if ((isUnknown || (overrules(change) && shown !== undefined)) && !tx.state.schemas.has(keyspace)) {
         throw refusal(`the device does not know the sums of \`${keyspace}\``, 'download a selection first');
+    }
+    const former = new Map(sumsIn(declarations, change.path, change.before));
+    const sums = sumsIn(declarations, change.path, change.after);
+    if (isUnknown && sums.some(([path, amount]) => !isEqual(former.get(path), amount))) {
+        throw refusal(`a sum of ${stringify(key)} could count twice`, 'check and edit it, and dismiss the change');
     }
     const fieldsOf = ({ path, before, after }: Hold) => difference(before, after, [], path);
     const isAddition = ({ path, value }: FieldInput) => value !== undefined && declarations.form(path) === '@sum';

@@ -42,6 +42,15 @@ describe('a retry', { timeout: 4 * DEADLINE_MS, concurrency: 4 }, () => {
         }
     });
 
+    it('is needed for a total that is assigned to a default, but not for an addition', async (context) => {
+        for (const [change, held, hours] of [[(job) => (job.hours = 5), 1, 5], [add(2), 0, 7]]) {
+            const tab = await open(context, undefined, OPEN);
+            await tab.remote.put(tab.key, { title: 'Pump', stage: 'done', hours: 5 });
+            await tab.edit(change, { default: { title: 'Pump', hours: 0 } });
+            assert.deepEqual([(await tab.flush()).length, (await tab.read()).value.hours], [held, hours]);
+        }
+    });
+
     it('restores a document without a dismissed batch', async (context) => {
         const tab = await withDeleted(context, { hours: 5 });
         for (const hours of [1, 2]) await tab.batch(hours).edit(tab.jobs, tab.key, add(-hours)).commit();

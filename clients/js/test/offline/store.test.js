@@ -246,6 +246,7 @@ describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
             await assert.rejects(tab.flush(), { code: 'reset' });
             await tab.store.reset();
             assert.deepEqual(await tab.flush(), [['/hours', 'unknown', 2]]);
+            await assert.rejects((await tab.store.held())[0].retry(), /could count twice/);
             assert.equal((await tab.read()).value.hours, 12);
         });
     });
