@@ -11,6 +11,7 @@ mod path;
 mod period;
 mod source;
 mod steps;
+mod written;
 
 pub use comparison::Test;
 pub use condition::{Condition, Operator};
@@ -23,3 +24,4 @@ pub use path::{Document, QueryPath};
 pub use period::{Periods, is_period};
 pub use source::DocumentSource;
 pub use steps::{STEPS_MAX, Steps};
+pub use written::WrittenCondition;

@@ -3,7 +3,7 @@
 use clap::Args;
 use polyarch_client::{Filter, Find};
 
-use super::filter::{Condition, parse_path};
+use super::filter::{Condition, parse_path, with_condition};
 use crate::failure::Failure;
 
 /// More than a node accepts. It bounds the recursion.
@@ -58,7 +58,7 @@ fn alternatives(terms: &mut std::slice::Iter<'_, Term>, depth: usize) -> Result<
     let mut group = Filter::new();
     loop {
         group = match terms.next() {
-            Some(Term::Condition(condition)) => condition.add_to(group),
+            Some(Term::Condition(condition)) => with_condition(group, condition),
             Some(Term::And) => group,
             Some(Term::Open) => group.any_of(alternatives(terms, depth + 1)?),
             Some(Term::Has(path)) => match terms.next() {
