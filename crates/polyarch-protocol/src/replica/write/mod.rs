@@ -11,10 +11,11 @@
 //! | [`catalog::CatalogEditor`] | the changes of an administrator's command |
 //! | [`epoch::Sequencer`] | the GTID and the dependencies of a write set |
 //!
-//! Only [`steps`] and the steps of [`time`] have the whole replica, and carry the decisions out.
+//! Only [`steps`], [`clients`] and the steps of [`time`] have the whole replica, and carry the decisions out.
 
 mod admission;
 pub(super) mod catalog;
+mod clients;
 mod clock;
 pub(super) mod edits;
 mod epoch;

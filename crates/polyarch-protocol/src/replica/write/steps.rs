@@ -1,20 +1,15 @@
 //! The steps that the replica takes for the handlers of the write path: write sets, proposals, responses and events.
 
-use polyarch_crdt::document::Directive;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, Hlc, SessionToken};
 
 use super::admission::{Admission, Standing};
 use super::catalog::{self, CatalogEditor, Decision};
-use super::edits::{self, Editor, Writer};
+use super::edits::Editor;
 use super::epoch::Sequencer;
 use super::ids::{IdIssuer, Issue, Mark};
 use super::receipts::Receipts;
-use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
-use crate::api::commit::{Commit, Condition, KeyExpiry};
-use crate::api::conflict::{ReviewAction, ReviewRequest};
-use crate::api::edit::EditRequest;
 use crate::api::event::Event;
 use crate::api::ranges::IdRequest;
 use crate::api::{Refusal, Response, Written};
@@ -67,7 +62,7 @@ impl<S: Storage> Replica<S> {
     }
 
     #[inline]
-    fn editor(&mut self) -> Editor<'_, S> {
+    pub(super) fn editor(&mut self) -> Editor<'_, S> {
         Editor {
             view: WriteView::new(&self.writes, &self.config, &self.catalog, &self.frontier, &self.redis_limits),
             staged: Staged { storage: &mut self.storage, proposals: self.coordination.proposals() },
@@ -134,136 +129,6 @@ impl<S: Storage> Replica<S> {
 
     pub(in crate::replica) fn nothing_written(&self) -> Written {
         self.write_view().nothing_written()
-    }
-
-    pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
-        let changes = self.changes_of(request, &[], Writer::Application, false)?;
-        self.editor().check_types(&changes)?;
-        self.write_unless_empty(changes, now)
-    }
-
-    /// Runs a commit that was routed to this node.
-    pub(in crate::replica) fn answer_commit(
-        &mut self,
-        tag: Requester,
-        commit: Commit,
-        client: &str,
-        deadline_ms: u64,
-        now: Now,
-    ) {
-        let needs_sync = edits::needs_sync(&commit);
-        let concern = commit.concern;
-        match (self.write_commit(commit, client, Writer::Application, now), concern) {
-            (Ok(written), Some(concern)) => {
-                let gtid = written.dot;
-                self.await_concern(tag, Response::Written(written), gtid, concern, deadline_ms);
-            }
-            (result, _) if needs_sync => self.answer_when_durable(tag, result.map(Response::Written)),
-            (result, _) => self.answer(tag, result.map(Response::Written)),
-        }
-    }
-
-    /// Checks a commit and writes its changes. The leader proposes them instead.
-    pub(in crate::replica) fn write_commit(
-        &mut self,
-        mut commit: Commit,
-        client: &str,
-        writer: Writer,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        commit.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
-        if commit.keys().next().is_none() {
-            self.admission().check_empty_commit(&commit)?;
-            return Ok(self.nothing_written());
-        }
-        if let Some(written) = self.receipts().replay(&commit, client)? {
-            self.coordination.counters.replayed_writes += 1;
-            return Ok(written);
-        }
-        let receipt = self.receipts().new_receipt(&commit, client, now)?;
-        let is_certified = writer == Writer::Leader;
-        if is_certified {
-            edits::contexts_to_conditions(&mut commit);
-        }
-        self.check_conditions(&commit.conditions)?;
-        let restores = commit.restores();
-        if restores && !commit.is_undo() {
-            self.write_view().check_feature(Feature::RestoredValues)?;
-        }
-        let mut changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer, restores)?;
-        if !restores {
-            self.editor().check_types(&changes)?;
-        }
-        let has_effect = !changes.is_empty();
-        if let Some(receipt) = receipt {
-            receipt.append_to(&mut changes, self.write_view())?;
-            self.coordination.sweep.note_receipts(changes.last());
-        }
-        if changes.is_empty() {
-            return Ok(self.nothing_written());
-        }
-        let written =
-            if is_certified { self.propose(now, |_, _| changes)? } else { self.write_changes(now, |_, _| changes)? };
-        Ok(if has_effect { written } else { self.nothing_written() })
-    }
-
-    /// Returns [`Refusal::Changed`] for the first condition that does not hold.
-    fn check_conditions(&mut self, conditions: &[Condition]) -> Result<(), Refusal> {
-        self.write_view().check_count(conditions.len())?;
-        for condition in conditions {
-            let subject = self.editor().subject(condition)?;
-            let summary = subject.redis_keyspace().map(|id| self.redis_summary(id, condition)).transpose()?;
-            if let Some(refusal) = self.editor().violation(condition, subject, summary)? {
-                self.coordination.counters.conditions_failed += 1;
-                return Err(refusal);
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs the edits of Redis databases as commands, and passes the others to the editor.
-    fn changes_of(
-        &mut self,
-        mut request: EditRequest,
-        expiries: &[KeyExpiry],
-        writer: Writer,
-        restores: bool,
-    ) -> Result<Vec<Change>, Refusal> {
-        self.admission().check_edits(&request.edits, expiries, writer)?;
-        self.write_view().check_size(&request)?;
-        self.conflicts.set_gives_context(edits::gives_context(&request.edits));
-        let mut changes = Vec::with_capacity(request.edits.len());
-        if self.catalog.schema().has_redis_keyspaces() {
-            self.resolve_redis_edits(&mut request.edits, expiries, writer == Writer::Reviewer, &mut changes)?;
-            check_wire_count(&changes)?;
-        }
-        Editor { restores, ..self.editor() }.changes(request.edits, expiries, writer, changes)
-    }
-
-    /// `reviewer`: the name in the client's certificate.
-    pub(in crate::replica) fn review(
-        &mut self,
-        reviewer: &str,
-        request: ReviewRequest,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        self.admission().check_writable()?;
-        self.check_conversion(&request.action)?;
-        let (review, edit) = self.editor().accept_review(reviewer, request, now)?;
-        let resolution =
-            edit.map(|edit| self.changes_of(EditRequest { edits: vec![edit] }, &[], Writer::Reviewer, false));
-        let changes = review.changes(resolution.transpose()?, self.write_view())?;
-        self.editor().check_types(&changes)?;
-        self.write_unless_empty(changes, now)
-    }
-
-    /// The edits of a member that is cut off would conflict with a conversion, and its deletes would leave fragments.
-    fn check_conversion(&self, action: &ReviewAction) -> Result<(), Refusal> {
-        let ReviewAction::Resolve { action, .. } = action else { return Ok(()) };
-        if !action.directives().any(|directive| directive == Directive::Convert { is_forced: false }) {
-            return Ok(());
-        }
-        self.check_all_reachable()
     }
 
     /// Checks that every member that accepts writes is reachable.
