@@ -17,6 +17,7 @@
 mod applied_set;
 mod base;
 mod context;
+pub mod controls;
 pub mod counter;
 pub mod decimal;
 pub mod document;
