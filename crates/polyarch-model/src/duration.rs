@@ -1,4 +1,4 @@
-//! Durations in flags and in the lines of a batch.
+//! Durations in flags, schema files and the lines of a batch.
 
 use std::time::Duration;
 
@@ -19,6 +19,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         Some(millis) => Ok(Duration::from_millis(millis)),
         None => Err("the duration is too long".to_owned()),
     }
+}
+
+/// Milliseconds as whole days, hours or seconds, if that is exact.
+pub fn duration_text(millis: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (1_000, "s")];
+    let (size, unit) = units.into_iter().find(|(size, _)| millis.is_multiple_of(*size)).unwrap_or((1, "ms"));
+    format!("{}{unit}", millis / size)
 }
 
 #[cfg(test)]

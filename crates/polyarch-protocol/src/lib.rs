@@ -31,10 +31,11 @@ pub use polyarch_model::{
     SettledCopy, SettledField, SettledFields, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotRecord,
     SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep, Storage, StorageError, Topology, TopologyError,
     UNDO_READ_HEADER, WatchStep, Watcher, WriteSet, WriteSetError, admin, catalog, certificates, certification, client,
-    client_key, codec, commit, compress_part, compression, condition, conflict, conflict_rate, decompress_part, disk,
-    edit, element_key, elements_prefix, enrolment, history, is_of_the_ledger, is_open_entry, key_change, limits,
-    logins, of_all_buckets, one_line, open_entry, open_key, ownership, placements, plural, query, range, ranges, redis,
-    response_size, rules, schema, sequence, sets_prefix, sites, split_element, storage, survey, users, voter,
+    client_key, codec, commit, compress_part, compression, condition, conflict, conflict_rate, controls,
+    decompress_part, disk, edit, element_key, elements_prefix, enrolment, history, is_of_the_ledger, is_open_entry,
+    key_change, limits, logins, of_all_buckets, one_line, open_entry, open_key, ownership, placements, plural, query,
+    range, ranges, redis, response_size, rules, schema, sequence, sets_prefix, sites, split_element, storage, survey,
+    users, voter,
 };
 pub use replica::{
     BLOCKED_MS, CoordinationConfig, CorrectedTime, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output,

@@ -5,6 +5,7 @@ use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
 use crate::api::certificates::Revocation;
+use crate::api::controls::{Guard, HistorySetting, Login};
 use crate::api::redis::DatabaseId;
 use crate::api::voter::CertificationView;
 use crate::cluster::catalog::{FieldRule, KeyspaceKind, MemberStatus, RuleDefinition};
@@ -260,6 +261,29 @@ pub enum Command {
     },
     /// Delivers new certificates to the members that have their keys.
     Renew(#[serde(deserialize_with = "codec::changes")] Vec<crate::enrolment::Renewal>),
+    /// Starts, changes or ends the history of a document keyspace. A new history keyspace must exist, and be empty.
+    SetHistory {
+        /// The keyspace.
+        keyspace: String,
+        /// `None` ends the history, and keeps its entries.
+        history: Option<HistorySetting>,
+    },
+    /// Adds, replaces or removes a guard.
+    SetGuard {
+        /// The keyspace.
+        keyspace: String,
+        /// The guard's name.
+        name: String,
+        /// `None` removes it.
+        guard: Option<Box<Guard>>,
+    },
+    /// Fails as a login's write would because of grants, types and guards on this node. It writes nothing.
+    TryWrite {
+        /// The login. The node adds the groups and the role of a user.
+        login: Box<Login>,
+        /// The edits and expiries.
+        commit: Box<crate::api::commit::Commit>,
+    },
 }
 
 impl Command {
@@ -287,6 +311,7 @@ impl Command {
                 true
             }
             Self::ClaimInvitation { .. } | Self::Renew(_) => true,
+            Self::SetHistory { .. } | Self::SetGuard { .. } | Self::TryWrite { .. } => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,
             _ => false,

@@ -6,6 +6,7 @@ use crate::api::Request;
 use crate::api::admin::Command;
 use crate::api::commit::Commit;
 use crate::api::redis::Commands;
+use crate::api::users::UserChange;
 use crate::api::v3::RequestV3;
 use crate::model::grant::Access;
 
@@ -150,7 +151,8 @@ impl RequestClass {
             | Command::AddIndex { .. }
             | Command::RemoveIndex { .. } => class(4, Execution::Direct).write(),
             // It can be repeated like a read.
-            Command::Ensure { .. } => class(6, Execution::Deferred),
+            Command::Ensure { .. } | Command::TryWrite { .. } => class(6, Execution::Deferred),
+            Command::SetHistory { .. } | Command::SetGuard { .. } => class(6, Execution::Direct),
             Command::ClaimInvitation { .. } | Command::Renew(_) => class(6, Execution::Direct),
             Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
             Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
@@ -236,6 +238,9 @@ impl Request {
             // The rules are first checked against the keyspace's values.
             Self::SetFieldRules { .. } => class(1, Administer, Deferred).write(),
             Self::Users => class(2, Administer, Deferred),
+            Self::ChangeUser { change, .. } if matches!(**change, UserChange::Join(_) | UserChange::Leave(_)) => {
+                class(6, Administer, Deferred).write()
+            }
             Self::ChangeUser { .. } => class(2, Administer, Deferred).write(),
 
             Self::CreateKeyspace { .. } => class(1, Administer, Direct).write(),

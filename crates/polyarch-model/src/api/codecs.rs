@@ -59,6 +59,9 @@ impl NodeCodec {
             Ok(page @ (ResponseV3::State(_) | ResponseV3::Frozen(Response::Changes(_)))) if self.version >= 6 => {
                 return v3::encode_compressed(response.id, page);
             }
+            Ok(ResponseV3::Frozen(Response::Users(users))) if self.version >= 6 => {
+                return v3::encode_users(response.id, &users);
+            }
             Ok(result) if self.version >= V3 => return v3::encode_response(response.id, result),
             Ok(result) => Ok(result.into_frozen()),
             Err(refusal) => Err(self.errors.adapt(refusal, self.server_id)),

@@ -299,6 +299,20 @@ pub enum Event {
         /// How far, in milliseconds.
         step_ms: u64,
     },
+    /// Alarm: a guard or the setting of a history lost against a concurrent one.
+    ControlLost {
+        /// The keyspace.
+        keyspace: String,
+        /// The setting.
+        setting: String,
+        /// The write set that lost.
+        dot: Dot,
+    },
+    /// Alarm: the writes of a keyspace get no entries, because a concurrent change has taken its history keyspace.
+    HistoryStopped {
+        /// The keyspace.
+        keyspace: String,
+    },
     /// An operator resumed quarantined feeds.
     FeedsRetried {
         /// The origins of the feeds.
@@ -667,6 +681,8 @@ impl Event {
             Self::RelayResumed => "relay-resumed",
             Self::ClockBehind { .. } => "clock-behind",
             Self::DeadlinesExtended { .. } => "deadlines-extended",
+            Self::ControlLost { .. } => "control-lost",
+            Self::HistoryStopped { .. } => "history-stopped",
             Self::FeedsRetried { .. } => "feeds-retried",
             Self::OwnWritesLost { .. } => "own-writes-lost",
             Self::OwnWritesRegained { .. } => "own-writes-regained",

@@ -371,6 +371,20 @@ impl fmt::Display for Event {
                 step_ms / 1_000,
                 plural(*keys, "key")
             ),
+            Self::ControlLost { keyspace, setting, dot } => {
+                write!(
+                    f,
+                    "the {setting} of keyspace {keyspace} was set twice concurrently, and the setting by {dot} lost. \
+                     Apply the intended schema again"
+                )
+            }
+            Self::HistoryStopped { keyspace } => {
+                write!(
+                    f,
+                    "writes to keyspace {keyspace} get no entries, because its history keyspace was concurrently \
+                     dropped, renamed or reused. Run `polyarch keyspace history {keyspace} --into NAME`"
+                )
+            }
             Self::FeedsRetried { origins } => {
                 let origins: Vec<String> = origins.iter().map(Origin::to_string).collect();
                 write!(f, "an operator resumed quarantined feeds: {}", origins.join(", "))

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_crdt::document::Required;
+use polyarch_crdt::document::{Required, ValueType};
 use serde::{Deserialize, Serialize};
 
 use crate::api::Refusal;
+use crate::api::controls::{Controls, GUARDS_MAX, check_guard};
 use crate::api::query::{INDEXES_MAX, index_paths};
 use crate::api::redis::DatabaseId;
 use crate::cluster::catalog::field_changes::{disables, satisfies};
-use crate::cluster::catalog::{Aspect, Catalog, FieldSetting, FieldSettings, KeyspaceKind, ModelFields};
+use crate::cluster::catalog::{
+    Aspect, Catalog, FieldSetting, FieldSettings, KeyspaceKind, ModelFields, Setting, StoredControls,
+};
 use crate::model::sequence::Sequence;
 
 /// The most objects, maps and arrays of a model.
@@ -35,6 +38,8 @@ pub struct KeyspaceSchema {
     pub fields: FieldSettings,
     /// The part of `required` that programs have declared.
     pub model: ModelFields,
+    /// The history and the guards.
+    pub controls: Controls,
 }
 
 impl KeyspaceSchema {
@@ -49,6 +54,7 @@ impl KeyspaceSchema {
             indexes: BTreeSet::new(),
             fields: FieldSettings::default(),
             model: ModelFields::default(),
+            controls: Controls::default(),
         }
     }
 
@@ -64,12 +70,23 @@ impl KeyspaceSchema {
             indexes: catalog.indexes(id).clone(),
             fields: catalog.fields(id).settings().clone(),
             model: catalog.model(id).cloned().unwrap_or_else(ModelFields::unknown),
+            controls: catalog.controls().get(&id).map(StoredControls::view).unwrap_or_default(),
         })
     }
 
     /// What its creation alone gives this keyspace.
     pub fn bare(&self) -> Self {
         Self { is_certified: self.is_certified, sequence: self.sequence, ..Self::new(self.kind) }
+    }
+
+    /// The settings of a new keyspace for the entries of this one.
+    pub fn for_history(&self) -> Self {
+        let time = FieldSetting::new("/time", Setting::Type(ValueType::Time));
+        let mut schema = Self::new(Some(KeyspaceKind::Doc));
+        schema.is_certified = self.is_certified;
+        schema.fields = time.into_iter().collect();
+        schema.model = ModelFields::unknown();
+        schema
     }
 
     /// The name of its kind.
@@ -126,6 +143,17 @@ impl KeyspaceSchema {
                 result.fields.assign(new.clone());
             }
         }
+        for (name, guard) in &wanted.controls.guards {
+            if result.controls.guards.entry(name.clone()).or_insert_with(|| guard.clone()) != guard {
+                return Err(differs(format!("a guard `{name}`"), "another one of that name".to_owned()));
+            }
+        }
+        if let Some(history) = &wanted.controls.history {
+            let own = result.controls.history.get_or_insert_with(|| history.clone());
+            if own != history {
+                return Err(differs(format!("a {own}"), format!("a {history}")));
+            }
+        }
         result.max_bytes = self.max_bytes.or(wanted.max_bytes);
         result.indexes.extend(wanted.indexes.iter().cloned());
         result.model.extend(&wanted.model);
@@ -161,6 +189,14 @@ impl KeyspaceSchema {
         if objects > OBJECTS_MAX.max(before.model.objects.len()) {
             return Err(format!("{objects} objects, maps and arrays, the limit is {OBJECTS_MAX}"));
         }
+        let guards = &self.controls.guards;
+        if guards.len() > GUARDS_MAX.max(before.controls.guards.len()) {
+            return Err(format!("{} guards, the limit is {GUARDS_MAX}", guards.len()));
+        }
+        let declarations = self.fields.declarations();
+        for (name, guard) in guards.iter().filter(|(name, guard)| before.controls.guards.get(*name) != Some(guard)) {
+            check_guard(name, guard, &declarations)?;
+        }
         self.unsupported(name).map_or(Ok(()), |cause| Err(cause.to_owned()))
     }
 
@@ -168,9 +204,20 @@ impl KeyspaceSchema {
     pub fn unsupported(&self, name: &str) -> Option<&'static str> {
         let merges = !self.required.is_empty() || self.fields.all().iter().any(|one| one.aspect() != Aspect::Type);
         let is_redis = self.kind.is_none();
+        let history = self.controls.history.as_ref();
         if self.kind != Some(KeyspaceKind::Doc) && (merges || !self.fields.all().is_empty() || !self.indexes.is_empty())
         {
             Some("`fields`, `require` and `indexes` need the kind doc")
+        } else if self.kind != Some(KeyspaceKind::Doc) && !self.controls.is_empty() {
+            Some("a history and guards need the kind doc")
+        } else if self.controls.history_of.is_some() && (!self.required.is_empty() || !self.controls.is_empty()) {
+            Some("a history keyspace cannot have required fields, guards or a history")
+        } else if history
+            .is_some_and(|history| history.into == name || !crate::catalog::is_keyspace_name(&history.into))
+        {
+            Some("a history needs the name of another keyspace")
+        } else if self.is_certified && history.is_some_and(|history| history.keep_ms.is_some()) {
+            Some("a certified keyspace has no deadlines, so its history cannot have `keep`")
         } else if self.is_certified && merges {
             Some("a certified keyspace has no concurrent writes, so it cannot have `merge`, `rule` or `require`")
         } else if self.is_certified && !matches!(self.kind, Some(KeyspaceKind::Lww | KeyspaceKind::Doc) | None) {

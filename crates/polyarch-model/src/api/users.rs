@@ -61,6 +61,10 @@ pub enum UserChange {
     SetPassword(Option<Secret>),
     /// Removes the user and its credentials.
     Remove,
+    /// Adds the user to groups, which exempt it from guards.
+    Join(#[serde(deserialize_with = "codec::changes")] Vec<String>),
+    /// Removes the user from groups, in each of which it must be.
+    Leave(#[serde(deserialize_with = "codec::changes")] Vec<String>),
 }
 
 /// A [`UserChange`] as the replica receives it. The node generates tokens and hashes passwords beforehand.
@@ -94,6 +98,9 @@ pub struct UserView {
     /// Its tokens, oldest first.
     #[serde(deserialize_with = "crate::codec::large_items")]
     pub tokens: Vec<TokenView>,
+    /// Its groups.
+    #[serde(skip)]
+    pub groups: Vec<String>,
 }
 
 /// A token, without its secret.
@@ -136,7 +143,14 @@ impl Users {
             let Account { role, grants } = user.account.clone();
             let mut tokens: Vec<TokenView> = user.tokens.iter().map(token).collect();
             tokens.sort_by_key(|token| token.created_ms);
-            UserView { name: name.to_owned(), role, grants, has_password: user.password.is_some(), tokens }
+            UserView {
+                name: name.to_owned(),
+                role,
+                grants,
+                has_password: user.password.is_some(),
+                tokens,
+                groups: self.groups(name).to_vec(),
+            }
         };
         self.iter().map(view).collect()
     }

@@ -25,6 +25,7 @@ use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::sites::{SiteRequest, SiteResponse};
 use crate::api::state::{StateOptions, StatePage, StatePosition, StateRequest};
 use crate::api::survey::{Survey, SurveyPage};
+use crate::api::users::UserView;
 use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
 use crate::codec::{self, CodecError, Kind};
 use crate::compression::{compress, decompress};
@@ -220,6 +221,7 @@ enum EncodedResponse {
     PartialState(Box<StatePage>, Box<StatePosition>),
     /// The whole frame of another response.
     Compressed(Bytes),
+    UsersWithGroups(#[serde(deserialize_with = "codec::large_items")] Vec<(UserView, Vec<String>)>),
 }
 
 impl RequestV3 {
@@ -460,6 +462,12 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
     codec::encode(Kind::ResponseV3, &(id, encoded))
 }
 
+/// Encodes a listing of users for client protocol 6.
+pub(super) fn encode_users(id: u64, users: &[UserView]) -> Vec<u8> {
+    let users = users.iter().map(|user| (user.clone(), user.groups.clone())).collect();
+    codec::encode(Kind::ResponseV3, &(id, EncodedResponse::UsersWithGroups(users)))
+}
+
 /// Like [`encode_response`], for client protocol 6.
 pub(super) fn encode_compressed(id: u64, response: ResponseV3) -> Vec<u8> {
     const PLAIN_BYTES_MAX: usize = 1 << 10;
@@ -503,6 +511,9 @@ fn decode_expanding(frame: &[u8], expanded_bytes_max: usize) -> Result<ClientRes
         EncodedResponse::PartialState(page, position) => {
             ResponseV3::State(Box::new(StatePage { position: Some(*position), ..*page }))
         }
+        EncodedResponse::UsersWithGroups(users) => ResponseV3::Frozen(Response::Users(
+            users.into_iter().map(|(user, groups)| UserView { groups, ..user }).collect(),
+        )),
         // Damaged or nested compression gives the error of an empty frame.
         EncodedResponse::Compressed(bytes) => {
             return decode_expanding(&decompress(&bytes, expanded_bytes_max).unwrap_or_default(), 0);

@@ -157,6 +157,8 @@ pub enum Feature {
     RestoredValues,
     /// The records of single declarations and of models, which an older member would ignore.
     MergedSchemas,
+    /// History, guards and groups, which an older member would ignore.
+    Controls,
 }
 
 impl Feature {
@@ -219,6 +221,7 @@ impl Feature {
             Self::ClockReset => (Level::V8, "resetting timestamps"),
             Self::TypedRules => (Level::V8, "merging by the type of a field"),
             Self::MergedSchemas => (Level::V8, "adding declarations with `ensure`"),
+            Self::Controls => (Level::V8, "a history, a guard or a group"),
             Self::RestoredValues => (Level::V8, "importing a value that does not fit its declaration"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),

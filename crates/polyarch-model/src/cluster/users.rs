@@ -1,6 +1,6 @@
 //! The users in the system keyspace, and the merge of concurrent changes to them.
 //!
-//! The account, the password and each token are separate records, so changes to different ones do not conflict. All carry
+//! The account, the password, each token and each group are separate records, so changes to different ones do not conflict. All carry
 //! the user's *generation*, which increases when a removed name is added again. A credential that was created concurrently
 //! with a removal therefore never becomes valid again.
 
@@ -77,6 +77,7 @@ pub struct Users {
     /// The generation of each user, and for a removed name that of its next user.
     generations: BTreeMap<String, u32>,
     token_holders: BTreeMap<[u8; 32], String>,
+    groups: BTreeMap<String, Vec<String>>,
 }
 
 impl Users {
@@ -103,6 +104,21 @@ impl Users {
     /// The history of a user's account, which is empty if there is no such user.
     pub fn history(&self, name: &str) -> AccountHistory {
         self.histories.get(name).cloned().unwrap_or_default()
+    }
+
+    /// The groups of a user, in order.
+    pub fn groups(&self, name: &str) -> &[String] {
+        self.groups.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// An account sorts before its groups.
+    pub(super) fn read_group(&mut self, key: &[u8], siblings: &[Sibling]) -> Option<()> {
+        let (name, group) = str::from_utf8(key).ok()?.strip_prefix("user/")?.split_once("/group/")?;
+        let current = SystemRecord::Group(self.generation(name)).encode();
+        if self.by_name.contains_key(name) && siblings.iter().any(|sibling| sibling.value == current) {
+            self.groups.entry(name.to_owned()).or_default().push(group.to_owned());
+        }
+        Some(())
     }
 
     /// Reads one record; an account sorts before its credentials. Returns `None`, and grants nothing, if any sibling is
@@ -181,6 +197,11 @@ impl Token {
     pub fn key(&self, name: &str) -> Bytes {
         format!("user/{name}/token/{}", self.id()).into()
     }
+}
+
+/// The key of the record that puts a user in a group.
+pub fn group_key(name: &str, group: &str) -> Bytes {
+    format!("user/{name}/group/{group}").into()
 }
 
 /// Whether a user can have this name. The rule is that of client certificates.

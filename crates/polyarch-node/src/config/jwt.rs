@@ -48,6 +48,9 @@ pub struct JwtConfig {
     /// The claim whose values are paths, such as Keycloak's group `/red`. Templates use them without the first `/`.
     /// Default: none.
     pub path_claim: Option<String>,
+    /// The claim with a token's groups, which exempt it from guards, such as `groups` or `/realm_access/roles`. Default:
+    /// none.
+    pub groups_claim: Option<String>,
     /// The most grants that a token can have, up to 4,096. A token with more is rejected. Default: 256.
     #[serde(default = "default_grants_max")]
     pub grants_max: usize,
@@ -67,6 +70,7 @@ pub(crate) struct Templates {
     pub(crate) required: Vec<RequiredClaim>,
     pub(crate) rejected: Vec<RequiredClaim>,
     pub(crate) path_claim: Option<String>,
+    pub(crate) groups_claim: Option<String>,
     pub(crate) grants_max: usize,
 }
 
@@ -82,8 +86,10 @@ impl JwtConfig {
         if self.jwks.as_ref().is_some_and(|path| path.to_string_lossy().contains("://")) {
             return Err("has a URL as `jwks`, but the node fetches nothing; download it to a file".to_owned());
         }
-        if [&self.audience_claim, &self.path_claim].into_iter().flatten().any(String::is_empty) {
-            return Err("has an empty `audience_claim` or `path_claim`; name a claim, or omit the setting".to_owned());
+        if [&self.audience_claim, &self.path_claim, &self.groups_claim].into_iter().flatten().any(String::is_empty) {
+            return Err(
+                "has an empty `audience_claim`, `path_claim` or `groups_claim`; name a claim, or omit it".to_owned()
+            );
         }
         if !(1..=GRANTS_LIMIT).contains(&self.grants_max) {
             return Err(format!("needs a `grants_max` from 1 to {GRANTS_LIMIT}"));
@@ -99,6 +105,7 @@ impl JwtConfig {
             required,
             rejected: self.rejected_claims.iter().map(|text| parse_rejected(text)).collect::<Result<_, _>>()?,
             path_claim: self.path_claim.clone(),
+            groups_claim: self.groups_claim.clone(),
             grants_max: self.grants_max,
         })
     }

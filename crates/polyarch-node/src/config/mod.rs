@@ -204,6 +204,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "write",
             "placement",
             "path_claim",
+            "groups_claim",
             "grants_max",
             "streams_max",
             "write_mib_per_hour",

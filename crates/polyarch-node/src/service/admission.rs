@@ -65,6 +65,11 @@ impl Clients {
             .clone()
     }
 
+    /// Like [`Clients::of`], without remembering the client.
+    pub(crate) fn unconnected(&self, name: &str) -> Client {
+        Client::new(name, self.roles.read().of(name))
+    }
+
     /// A user that logged in with a token or password, or with `role` the anonymous client.
     pub(crate) fn unlisted(&self, name: &str, role: Option<Access>) -> Arc<Client> {
         let new = || Arc::new(Client::new(name, role.map(Verb::from)));

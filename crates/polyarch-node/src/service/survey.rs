@@ -38,6 +38,12 @@ impl Service {
             fields.check(&FieldSettings::default()).map_err(Refusal::FieldRules)?;
             types = fields.declarations();
         }
+        // Entries are always stored whole.
+        if matches!(survey.subject, SurveySubject::Unconverted | SurveySubject::Conversions)
+            && found.catalog.history_of(found.keyspace).is_some()
+        {
+            return Ok(SurveyPage::default());
+        }
         let range = ScanRange::prefix_after(found.keyspace, &survey.prefix, survey.after.as_deref());
         let read = self.view.records.scan(&range, PAGE).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let mut page = SurveyPage::default();

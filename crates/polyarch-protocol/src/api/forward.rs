@@ -1,5 +1,7 @@
 //! Requests that may have to run on another member, and the messages that take them there.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
 use polyarch_redis::Reply;
@@ -9,6 +11,7 @@ use crate::api::admin::Command;
 use crate::api::batch::Batch;
 use crate::api::commit::{Commit, WriteConcern};
 use crate::api::conflict::ReviewRequest;
+use crate::api::controls::Login;
 use crate::api::ranges::IdRequest;
 use crate::api::redis::Commands;
 use crate::api::{Refusal, Written};
@@ -21,17 +24,29 @@ use crate::model::range::KeyRange;
 pub struct Submission {
     /// The request.
     pub work: Work,
-    /// The name in the client's certificate.
-    pub client: String,
+    /// The client. `None` stands for [`Login::NONE`].
+    pub login: Option<Arc<Login>>,
     /// The client's session token, which the owner waits for. With `None` it waits for all that this node has applied.
     pub seen: Option<AppliedSet>,
     /// How long to wait for an unreachable owner, in milliseconds.
     pub wait_ms: u32,
 }
 
+impl Submission {
+    /// The name of the client.
+    pub(crate) fn client(&self) -> &str {
+        self.login.as_ref().map_or("", |login| &login.name)
+    }
+
+    /// A request of a login without groups or a role.
+    pub fn by(name: String, work: Work) -> Self {
+        Self { login: Some(Arc::new(Login::new(name, Vec::new(), false))), ..work.into() }
+    }
+}
+
 impl From<Work> for Submission {
     fn from(work: Work) -> Self {
-        Self { work, client: String::new(), seen: None, wait_ms: 0 }
+        Self { work, login: None, seen: None, wait_ms: 0 }
     }
 }
 
@@ -119,7 +134,8 @@ impl Work {
 pub(crate) struct ForwardedGroup<R = Bytes> {
     /// What the recipient applies first: the client's session, and the boundaries that make it the owner.
     pub(crate) after: AppliedSet,
-    /// Each is an encoded `(client name, timeout in milliseconds, wait for a quorum in milliseconds, Work)`.
+    /// Each is an encoded `(client name, timeout in milliseconds, wait for a quorum in milliseconds, Work)`. From level
+    /// 8, the groups of its login and whether that is an administrator can follow a write.
     #[serde(deserialize_with = "codec::link_states")]
     pub(crate) requests: Vec<R>,
 }

@@ -6,15 +6,18 @@
 use super::{Now, Output, Replica};
 use crate::api::Refusal;
 use crate::api::event::Event;
+use crate::cluster::catalog::Catalog;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
 use crate::replication::LinkId;
 use crate::storage::{ReserveUse, Storage, StorageError};
 
 /// Whether a write set has only deletes, their receipts, and changes of the catalog such as a truncation.
-pub(super) fn adds_no_data(write_set: &WriteSet) -> bool {
+pub(super) fn adds_no_data(write_set: &WriteSet, catalog: &Catalog) -> bool {
     write_set.changes.iter().all(|change| {
         change.effect.value().is_none() || [KeyspaceId::SYSTEM, KeyspaceId::RECEIPTS].contains(&change.keyspace)
+            // The entry of a delete is part of that delete.
+            || (catalog.history_of(change.keyspace).is_some() && write_set.changes[0].effect.value().is_none())
     })
 }
 
@@ -24,13 +27,14 @@ const AWAITED_BYTES_MAX: usize = 1 << 20;
 const BOOKKEEPING_BYTES_MAX: usize = 1 << 10;
 
 /// How much of the reserve another member's write set may use.
-fn replicated_use(write_set: &WriteSet) -> ReserveUse {
-    if adds_no_data(write_set) { ReserveUse::Deletes } else { ReserveUse::Replication }
+fn replicated_use(write_set: &WriteSet, catalog: &Catalog) -> ReserveUse {
+    if adds_no_data(write_set, catalog) { ReserveUse::Deletes } else { ReserveUse::Replication }
 }
 
 /// Whether a write set deletes, and stores next to nothing.
-pub(super) fn mostly_deletes(write_set: &WriteSet) -> bool {
-    let data = || write_set.changes.iter().filter(|change| change.keyspace != KeyspaceId::RECEIPTS);
+pub(super) fn mostly_deletes(write_set: &WriteSet, catalog: &Catalog) -> bool {
+    let is_data = |keyspace| keyspace != KeyspaceId::RECEIPTS && catalog.history_of(keyspace).is_none();
+    let data = || write_set.changes.iter().filter(|change| is_data(change.keyspace));
     let value_bytes: usize = data().filter_map(|change| change.effect.value()).map(|value| value.len()).sum();
     value_bytes <= BOOKKEEPING_BYTES_MAX && data().any(|change| change.effect.value().is_none())
 }
@@ -116,14 +120,14 @@ impl<S: Storage> Replica<S> {
             return ReserveUse::Nothing;
         }
         let is_own = [self.writes.open_origin(), self.leading_origin()].contains(&Some(write_set.dot.origin));
-        if is_own { ReserveUse::Deletes } else { replicated_use(write_set) }
+        if is_own { ReserveUse::Deletes } else { replicated_use(write_set, &self.catalog) }
     }
 
     /// Checks that a leader can store a write set before it proposes it. Once that is committed, it can no longer be
     /// rejected, and later deletes would wait behind it.
     pub(super) fn check_space_to_propose(&mut self, write_set: &WriteSet, len: usize) -> Result<(), Refusal> {
         let is_at_risk = self.storage.has_reserve() && (self.is_full() || len > AWAITED_BYTES_MAX);
-        if !is_at_risk || adds_no_data(write_set) || mostly_deletes(write_set) {
+        if !is_at_risk || adds_no_data(write_set, &self.catalog) || mostly_deletes(write_set, &self.catalog) {
             return Ok(());
         }
         self.storage.use_reserve(ReserveUse::Replication);
@@ -159,7 +163,7 @@ impl<S: Storage> Replica<S> {
             Err(StorageError::Full(reason)) => {
                 self.stop_writing(reason, len, now);
                 if let Some(full) = &mut self.faults.full {
-                    full.replicated = (replicated_use(write_set), len);
+                    full.replicated = (replicated_use(write_set, &self.catalog), len);
                 }
             }
             Err(StorageError::Failed(reason)) => self.fail(reason),

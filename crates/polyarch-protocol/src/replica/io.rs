@@ -1,11 +1,14 @@
 //! The inputs and outputs of a replica.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, Origin};
 
 use crate::api::admin::Command;
 use crate::api::commit::Commit;
 use crate::api::conflict::ReviewRequest;
+use crate::api::controls::Login;
 use crate::api::edit::EditRequest;
 use crate::api::event::Event;
 use crate::api::forward::Submission;
@@ -58,6 +61,8 @@ pub enum Input {
     Write(RequestTag, WriteRequest),
     /// A client's changes of any kind.
     Edit(RequestTag, EditRequest),
+    /// The same from a login.
+    EditAs(RequestTag, EditRequest, Arc<Login>),
     /// A client's write with conditions, expiry or a write concern.
     Commit(RequestTag, Box<Commit>),
     /// A client's request with its session, which may be forwarded to the owner of its keys.

@@ -33,6 +33,7 @@ use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
 
+use crate::api::controls::Login;
 use crate::api::edit::EditRequest;
 use crate::api::forward::{Submission, Work};
 use crate::api::{CountersView, Response};
@@ -160,8 +161,9 @@ impl<S: Storage> Replica<S> {
             Input::Found(key) => self.found(key, now),
             Input::MarkRestore => self.mark_restore(now),
             Input::RaiseLevel(level) => _ = self.raise_level(level, now),
-            Input::Write(tag, request) => self.answer_edit(tag, request.into(), now),
-            Input::Edit(tag, request) => self.answer_edit(tag, request, now),
+            Input::Write(tag, request) => self.answer_edit(tag, request.into(), None, now),
+            Input::Edit(tag, request) => self.answer_edit(tag, request, None, now),
+            Input::EditAs(tag, request, login) => self.answer_edit(tag, request, Some(login), now),
             Input::Commit(tag, commit) => self.submit(tag, Work::Commit(*commit).into(), now),
             Input::Submit(tag, submission) => self.submit(tag, *submission, now),
             Input::StopRetries(connection) => self.stop_retries(connection, now),
@@ -183,7 +185,7 @@ impl<S: Storage> Replica<S> {
             Input::HandOver => self.begin_handover(),
             Input::Stop => self.stop_coordination(),
             Input::Review(tag, client, request) => {
-                self.submit(tag, Submission { client, ..Work::Review(request).into() }, now);
+                self.submit(tag, Submission::by(client, Work::Review(request)), now);
             }
             Input::WithdrawRule(rule) => self.withdraw_rule(&rule),
             Input::SetFieldRules(tag, keyspace, rules) => {
@@ -270,11 +272,11 @@ impl<S: Storage> Replica<S> {
         debug_assert_eq!(self.validate(), Ok(()));
     }
 
-    fn answer_edit(&mut self, tag: RequestTag, request: EditRequest, now: Now) {
+    fn answer_edit(&mut self, tag: RequestTag, request: EditRequest, login: Option<Arc<Login>>, now: Now) {
         if self.routes_writes() {
-            return self.submit(tag, Work::Commit(request.edits.into()).into(), now);
+            return self.submit(tag, Submission { login, ..Work::Commit(request.edits.into()).into() }, now);
         }
-        let result = self.edit(request, now);
+        let result = self.edit(request, login.as_deref().unwrap_or(Login::NONE), now);
         if !seeded_bug("write-waits-for-a-peer") || self.peers.established().next().is_some() {
             self.answer(tag, result.map(Response::Written));
         }

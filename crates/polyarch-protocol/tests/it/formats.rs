@@ -334,7 +334,7 @@ fn id_marks_and_receipts() {
     }
     let mut commit = put_of("orders/k", "v");
     commit.idempotency = Some(Idempotency { key: u128::from(node.now.wall_ms) << 80 | 7, home: None, is_retry: false });
-    let request = node.submit(Submission { client: "app".into(), ..Work::Commit(commit).into() });
+    let request = node.submit(Submission::by("app".into(), Work::Commit(commit)));
     node.written(request).expect("it is writable");
     records.push(("receipt", last_change(&node)));
     check(include_str!("../fixtures/reserved_record.v3.hex"), &records, Vec::clone, |bytes| {

@@ -18,6 +18,7 @@ mod client_protocols;
 mod clocks;
 mod commits;
 mod conflict_rates;
+mod controls;
 mod coordination;
 mod coordinator;
 mod differences;

@@ -147,7 +147,7 @@ fn a_key_belongs_to_one_request_of_one_client() {
     let mut other = commit_of("c/k", Action::Increment(2));
     other.idempotency = first.idempotency;
     assert_eq!(node.commit(other.clone()), Err(Refusal::IdempotencyMismatch));
-    let request = node.submit(Submission { client: "other".into(), ..Work::Commit(other).into() });
+    let request = node.submit(Submission::by("other".into(), Work::Commit(other)));
     node.written(request).expect("the key is new to this client");
     assert_eq!(node.shown("c/k"), ["3"]);
 }

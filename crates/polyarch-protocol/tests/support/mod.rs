@@ -8,6 +8,7 @@ mod requests;
 mod script;
 mod snapshots;
 mod storage;
+mod voter;
 
 pub(crate) use cluster::Cluster;
 pub(crate) use node::{CLUSTER, Node, change, config, foreign, heartbeat, key, split};

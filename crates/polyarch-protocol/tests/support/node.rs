@@ -63,6 +63,7 @@ pub(crate) struct Node {
     heartbeats: Vec<(LinkId, Heartbeat)>,
     last_heartbeats: BTreeMap<LinkId, Heartbeat>,
     posted: usize,
+    voter: super::voter::SoleVoter,
     boots: u128,
     requests: u64,
 }
@@ -94,6 +95,7 @@ impl Node {
             heartbeats: Vec::new(),
             last_heartbeats: BTreeMap::new(),
             posted: 0,
+            voter: Default::default(),
             boots: 1,
             requests: 0,
         }
@@ -156,7 +158,11 @@ impl Node {
                     let keys = self.scans.then(|| self.keys_of(wanted));
                     self.handle(Input::BucketsScanned(keys));
                 }
-                Output::Voter(_) => {}
+                Output::Voter(message) => {
+                    for (group, response) in self.voter.respond(self.config.server_id, message) {
+                        self.handle(Input::Voter(group, response));
+                    }
+                }
                 Output::Scan(scan) => {
                     self.scanned.push(scan.keyspace());
                     let storage = self.replica.storage();
@@ -249,6 +255,7 @@ impl Node {
 
     pub(crate) fn reopen(&mut self, storage: MemoryStorage, frontier: Frontier) {
         self.boots += 1;
+        self.voter.restart();
         self.config.boot_id = config(self.config.server_id, self.boots).boot_id;
         self.replica = Replica::open(self.config.clone(), storage, frontier, self.now).expect("its storage reads");
         self.feeds.clear();

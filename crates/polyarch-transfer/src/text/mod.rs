@@ -2,7 +2,6 @@
 
 mod code_page;
 mod decoder;
-mod duration;
 mod escape;
 
 use std::io::{self, BufRead, Cursor, Read};
@@ -14,8 +13,8 @@ pub use code_page::parse_encoding;
 pub(crate) use decoder::Charset;
 pub use decoder::marked_encoding;
 use decoder::{Decoder, SIGNATURE_BYTES};
-pub use duration::parse_duration;
 pub use escape::{escaped, is_unprintable, printable, printable_line, quoted, shortened, unescaped};
+pub use polyarch_model::duration::parse_duration;
 
 /// Opens text that may be compressed with gzip. The result is valid UTF-8 without a BOM.
 pub(crate) fn open<'a>(input: impl Read + 'a, charset: Charset) -> io::Result<Box<dyn BufRead + 'a>> {

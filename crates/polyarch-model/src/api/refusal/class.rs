@@ -153,7 +153,7 @@ impl Refusal {
             Self::StorageFailed(_) => class("storage-failed", Kind::Storage).outcome(Outcome::Unknown).of_node(),
             Self::Behind { .. } => class("behind", Kind::Unavailable).retry(Retry::Elsewhere),
             Self::Token => class("token", Kind::Malformed),
-            Self::Forbidden { .. } => class("forbidden", Kind::Forbidden),
+            Self::Forbidden { .. } | Self::Guarded(_) | Self::HistoryEntry(_) => class("forbidden", Kind::Forbidden),
             Self::UnknownMember(_) => class("unknown-member", Kind::NotFound),
             Self::Stopping => class("stopping", Kind::Unavailable).retry(Retry::AnyNode).of_node(),
             Self::Malformed(_) => class("malformed", Kind::Malformed),

@@ -615,6 +615,12 @@ pub enum Refusal {
          after each save, and apply further changes to that read"
     )]
     AlreadySaved,
+    /// A guard rejects the write. Its code is that of [`Refusal::Forbidden`], which older clients receive instead.
+    #[error("{0}")]
+    Guarded(Box<crate::api::controls::GuardViolation>),
+    /// A client writes to the history keyspace with this name. Its code is that of [`Refusal::Forbidden`] too.
+    #[error("`{0}` is a history: only nodes write its entries, and only an administrator deletes them")]
+    HistoryEntry(String),
 }
 
 impl From<ContextError> for Refusal {

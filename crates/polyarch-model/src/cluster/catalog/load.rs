@@ -184,6 +184,9 @@ impl Catalog {
                 Ok(SystemRecord::Renewal(renewal)) if key.key() == renewal.record_key() => {
                     catalog.enrolment.renewals.insert(renewal.key_sha256, renewal.pem);
                 }
+                Ok(record @ (SystemRecord::Guard(_) | SystemRecord::History(_) | SystemRecord::HistoryOf(_)))
+                    if catalog.read_control(key.key(), record.clone(), winner, siblings).is_some() => {}
+                Ok(SystemRecord::Group(_)) if catalog.users.read_group(key.key(), siblings).is_some() => {}
                 Ok(SystemRecord::Restore) if key.key() == RESTORE_KEY => {
                     siblings.iter().for_each(|sibling| catalog.restores.add(sibling.dot));
                 }
@@ -197,6 +200,7 @@ impl Catalog {
         let copies: Vec<KeyspaceId> = catalog.certification.databases().filter(is_copy).collect();
         catalog.certification.converting.extend(copies);
         catalog.merge_fields();
+        catalog.link_histories();
         for declarations in catalog.declarations.values_mut() {
             declarations.has_defaults = catalog.schema.supports(Feature::Defaults);
         }

@@ -4,6 +4,7 @@
 //! Each is one record under a key that names it, and is read as `lww`. A member's record combines what the member wrote
 //! with what others wrote. [`Catalog`] is the parsed form of all records.
 
+mod controls;
 pub(crate) mod field_changes;
 mod fields;
 mod keyspace;
@@ -34,6 +35,7 @@ use crate::cluster::topology::Topology;
 use crate::cluster::users::Users;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
+pub use controls::{StoredControls, guard_key, history_key, history_of_key};
 pub use field_changes::{FieldChange, LostChange, MergedFields};
 pub use fields::{Aspect, FIELD_SETTINGS_MAX, FieldSetting, FieldSettings, Setting};
 pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};
@@ -72,6 +74,7 @@ pub struct Catalog {
     declarations: BTreeMap<KeyspaceId, Declarations>,
     models: BTreeMap<KeyspaceId, ModelFields>,
     has_types: bool,
+    controls: BTreeMap<KeyspaceId, StoredControls>,
     indexes: BTreeMap<KeyspaceId, BTreeSet<Vec<String>>>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
     stored_rules: BTreeMap<String, StoredRule>,

@@ -36,7 +36,9 @@ pub(super) fn of_group(group: &[ToDriver], catalog: &Catalog) -> Vec<RecordKey> 
 impl Keys<'_> {
     fn add_input(&mut self, input: &Input) {
         match input {
-            Input::Edit(_, request) => self.add_named(request.edits.iter().map(|edit| (&*edit.keyspace, &edit.key))),
+            Input::Edit(_, request) | Input::EditAs(_, request, _) => {
+                self.add_named(request.edits.iter().map(|edit| (&*edit.keyspace, &edit.key)));
+            }
             Input::Submit(_, submission) => match &submission.work {
                 Work::Commit(commit) => self.add_named(commit.keys()),
                 Work::Commands(commands) => {

@@ -154,6 +154,15 @@ fn of_command(command: &Command) -> Option<Action> {
         }
         Command::SetBlocked { login, is_blocked: true } => action!("user-block", "{login:?}"),
         Command::SetBlocked { login, .. } => action!("user-unblock", "{login:?}"),
+        Command::SetHistory { keyspace, history } => {
+            action!(
+                "keyspace-history",
+                "{keyspace:?} {:?}",
+                history.as_ref().map_or("off".to_owned(), ToString::to_string)
+            )
+        }
+        Command::SetGuard { keyspace, name, guard: Some(_) } => action!("guard-set", "{keyspace:?} {name:?}"),
+        Command::SetGuard { keyspace, name, .. } => action!("guard-remove", "{keyspace:?} {name:?}"),
         Command::SetRanges { keyspace, ranges } => {
             let owners = each(ranges, |(range, owner), f| write!(f, " {:?}={owner}", range.to_string()));
             action!("ranges-set", "{keyspace:?}{owners}")
@@ -182,6 +191,7 @@ fn of_command(command: &Command) -> Option<Action> {
         Command::Alter { .. }
         | Command::Confirm { .. }
         | Command::Barrier { .. }
+        | Command::TryWrite { .. }
         | Command::GetSizeLimit { .. }
         | Command::ListPlacements => return None,
         // These continue a command that is audited.
@@ -209,6 +219,8 @@ fn of_user(name: &str, change: &UserChange) -> Action {
         }
         UserChange::SetPassword(password) if password.is_some() => action!("user-password-set", "{name:?}"),
         UserChange::SetPassword(_) => action!("user-password-remove", "{name:?}"),
+        UserChange::Join(groups) => action!("user-grant", "{name:?} groups {groups:?}"),
+        UserChange::Leave(groups) => action!("user-revoke", "{name:?} groups {groups:?}"),
         UserChange::Remove => action!("user-remove", "{name:?}"),
         _ => action!("user-change", "{name:?}"),
     }

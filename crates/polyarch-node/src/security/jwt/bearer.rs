@@ -1,4 +1,4 @@
-//! What the claims of a verified JWT mean: a name, a lifetime, a placement and grants.
+//! What the claims of a verified JWT mean: a name, a lifetime, a placement, grants and groups.
 
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ pub(crate) struct Bearer {
     pub(crate) placement: Option<PlacementName>,
     /// It never has a role.
     pub(crate) account: Arc<Account>,
+    pub(crate) groups: Vec<String>,
     /// Why a claim of a grant was ignored, if any was.
     pub(crate) ignored: Option<String>,
 }
@@ -46,9 +47,15 @@ impl Bearer {
             expires_ms,
             placement,
             account: Arc::new(Account { role: None, grants }),
+            groups: groups_of(claims, templates),
             ignored: expansion.ignored,
         })
     }
+}
+
+fn groups_of(claims: &Value, templates: &Templates) -> Vec<String> {
+    let Some(claim) = &templates.groups_claim else { return Vec::new() };
+    Expansion { claims, templates, separators: Vec::new(), ignored: None }.values(claim)
 }
 
 fn placement_of(claims: &Value, templates: &Templates) -> Result<Option<PlacementName>, JwtError> {

@@ -5,6 +5,7 @@ pub(crate) mod passwords;
 pub(crate) mod permissions;
 pub(crate) mod principal;
 pub(crate) mod tokens;
+mod trial;
 mod unavailable;
 
 use std::sync::Arc;

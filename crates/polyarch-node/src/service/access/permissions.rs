@@ -1,11 +1,12 @@
 //! The authorization of every request, by `[roles]` and by the role and grants of a user.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, RequestClass, WatchRequest};
+use polyarch_protocol::controls::{HistoryEntry, Login};
 use polyarch_protocol::redis::Commands;
 use polyarch_protocol::sites::SiteRequest;
 use polyarch_protocol::users::{Access, Account, Grant, Role};
@@ -28,6 +29,8 @@ pub struct Permissions {
     pub(super) listed: Option<Verb>,
     account: Option<Arc<Account>>,
     catalog: Arc<Catalog>,
+    /// Only a connection that writes needs it.
+    login: OnceLock<Arc<Login>>,
 }
 
 impl Permissions {
@@ -41,7 +44,15 @@ impl Permissions {
             Some(bearer) => Some(bearer.account.clone()),
             None => catalog.users().get(&client.name).filter(|_| is_valid).map(|user| Arc::new(user.account.clone())),
         };
-        Self { client: client.clone(), bearer, is_valid, listed: client.role().filter(|_| is_valid), account, catalog }
+        Self {
+            client: client.clone(),
+            bearer,
+            is_valid,
+            listed: client.role().filter(|_| is_valid),
+            account,
+            catalog,
+            login: OnceLock::new(),
+        }
     }
 
     /// The name under which the client's scripts are cached. The holders of JWTs share one, because their number has no
@@ -63,6 +74,21 @@ impl Permissions {
         }
     }
 
+    /// The groups, which exempt the client from guards.
+    pub fn groups(&self) -> &[String] {
+        match &self.bearer {
+            Some(bearer) => &bearer.groups,
+            None if self.is_valid => self.catalog.users().groups(&self.client.name),
+            None => &[],
+        }
+    }
+
+    /// The client as the author of a write.
+    pub(crate) fn login(&self) -> &Arc<Login> {
+        let new = || Login::new(self.client.name.clone(), self.groups().to_vec(), self.role() == Some(Role::Admin));
+        self.login.get_or_init(|| Arc::new(new()))
+    }
+
     /// The grants. Access that comes from a role appears as a grant on `*`.
     pub fn grants(&self) -> Vec<Grant> {
         let of_role = [Access::Write, Access::Read].into_iter().find(|access| self.has((*access).into()));
@@ -76,7 +102,7 @@ impl Permissions {
 
     /// Whether the client has `access` to a key, and therefore to all keys that start with it.
     pub fn allows(&self, keyspace: &str, key: &[u8], access: Access) -> bool {
-        self.has(access.into()) || self.granted(keyspace, access).any(|prefix| key.starts_with(prefix))
+        self.has(access.into()) || self.any_granted(keyspace, access, |prefix| key.starts_with(prefix))
     }
 
     /// The key prefixes to which the client has `access`, in order and without overlaps. The empty prefix means all keys.
@@ -84,7 +110,11 @@ impl Permissions {
         if self.has(access.into()) {
             return vec![Bytes::new()];
         }
-        let mut prefixes: Vec<Bytes> = self.granted(keyspace, access).cloned().collect();
+        let mut prefixes = Vec::new();
+        self.any_granted(keyspace, access, |prefix| {
+            prefixes.push(prefix.clone());
+            false
+        });
         prefixes.sort();
         prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
         prefixes
@@ -165,6 +195,12 @@ impl Permissions {
                 (None, _) => Ok(()),
             },
             Report::ConflictValue(query) => self.require(&query.keyspace, &query.key, Access::Read),
+            // A program ensures the history of its keyspace without reading the entries.
+            Report::Schema { keyspace }
+                if self.history_of(keyspace).is_some_and(|of| self.allows_some(of, Access::Read)) =>
+            {
+                Ok(())
+            }
             Report::Ranges { keyspace }
             | Report::Sequence { keyspace }
             | Report::Required { keyspace }
@@ -190,7 +226,7 @@ impl Permissions {
         }
     }
 
-    fn check_batch(&self, batch: &Batch) -> Result<(), Refusal> {
+    pub(super) fn check_batch(&self, batch: &Batch) -> Result<(), Refusal> {
         // Even without edits, a commit can write a receipt.
         if batch.commit().is_some() {
             self.demand(self.own_grants().any(|grant| grant.access == Access::Write), || Verb::Write.to_string())?;
@@ -247,7 +283,7 @@ impl Permissions {
     }
 
     pub(crate) fn allows_some(&self, keyspace: &str, access: Access) -> bool {
-        self.has(access.into()) || self.granted(keyspace, access).next().is_some()
+        self.has(access.into()) || self.any_granted(keyspace, access, |_| true)
     }
 
     pub(crate) fn require_role(&self, verb: Verb) -> Result<(), Refusal> {
@@ -260,12 +296,12 @@ impl Permissions {
     pub(crate) fn require(&self, keyspace: &str, key: &[u8], access: Access) -> Result<(), Refusal> {
         self.demand(self.allows(keyspace, key, access), || {
             let keys = if key.is_empty() { "all keys".to_owned() } else { format!("key {}", quoted(key)) };
-            format!("{} {keys} of keyspace {}", access.as_str(), quoted(keyspace.as_bytes()))
+            format!("{} {keys} of keyspace {}", access.as_str(), self.described(keyspace))
         })
     }
 
     pub(crate) fn require_some(&self, keyspace: &str, access: Access) -> Result<(), Refusal> {
-        let action = || format!("{} keyspace {}", access.as_str(), quoted(keyspace.as_bytes()));
+        let action = || format!("{} keyspace {}", access.as_str(), self.described(keyspace));
         self.demand(self.allows_some(keyspace, access), action)
     }
 
@@ -287,10 +323,33 @@ impl Permissions {
         self.account.iter().flat_map(|account| &account.grants)
     }
 
+    /// Visits the granted prefixes until `is_found`. The entries of a history also need a grant for their documents.
+    ///
     /// An unknown id matches only `*`, because ids start with a digit and other patterns with a letter.
-    fn granted<'a>(&'a self, keyspace: &'a str, access: Access) -> impl Iterator<Item = &'a Bytes> {
-        let name = self.catalog.keyspace(keyspace).map_or(keyspace, |(_, definition)| &definition.name);
+    fn any_granted(&self, keyspace: &str, access: Access, mut is_found: impl FnMut(&Bytes) -> bool) -> bool {
+        let found = self.catalog.keyspace(keyspace);
+        let mut prefixes = self.granted(found.map_or(keyspace, |(_, definition)| &definition.name), access);
+        let Some(source) = found.and_then(|(id, _)| self.catalog.history_of(id)) else { return prefixes.any(is_found) };
+        prefixes.any(|own| {
+            let documents = self.granted(source, Access::Read).filter(|one| HistoryEntry::is_prefix_of_documents(one));
+            documents.filter(|one| one.starts_with(own) || own.starts_with(one)).any(|one| is_found(one.max(own)))
+        })
+    }
+
+    fn granted<'a>(&'a self, name: &'a str, access: Access) -> impl Iterator<Item = &'a Bytes> {
         self.own_grants().filter(move |grant| grant.applies(name, access)).map(|grant| &grant.prefix)
+    }
+
+    fn history_of(&self, keyspace: &str) -> Option<&str> {
+        self.catalog.history_of(self.catalog.keyspace(keyspace)?.0)
+    }
+
+    fn described(&self, keyspace: &str) -> String {
+        let name = quoted(keyspace.as_bytes());
+        match self.history_of(keyspace).filter(|_| self.granted(keyspace, Access::Read).next().is_some()) {
+            Some(source) => format!("{name}, whose entries are read-only and also need a grant in `{source}`"),
+            None => name,
+        }
     }
 }
 

@@ -145,6 +145,11 @@ impl CachedPermissions {
         Self { principal, catalogs, cached: None }
     }
 
+    /// The permissions that [`CachedPermissions::current`] has last returned.
+    pub(crate) fn last(&self) -> &Permissions {
+        self.cached.as_ref().expect("a request was authorized")
+    }
+
     pub(crate) fn current(&mut self) -> &Permissions {
         let Self { principal, catalogs, cached } = self;
         let has_changed = catalogs.iter().any(|catalog| catalog.has_changed().unwrap_or(true));

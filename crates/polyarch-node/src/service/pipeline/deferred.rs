@@ -233,6 +233,10 @@ impl<T: Transport> Pipeline<T> {
                 let command = blocking(move || service.check_rule_command(command)).await?;
                 self.call_driver(Input::Administer(tag, command, timeout_ms).into()).await
             }
+            Command::TryWrite { mut login, commit } => {
+                service.complete_login(&mut login, &commit)?;
+                self.call_driver(Input::Administer(tag, Command::TryWrite { login, commit }, timeout_ms).into()).await
+            }
             Command::CreatePlacement(_) | Command::ErasePlacement { .. } => service.placements.change(command).await,
             // These are requests of their own, or go to the driver immediately.
             Command::ListPlacements
@@ -265,6 +269,8 @@ impl<T: Transport> Pipeline<T> {
             | Command::SetVoters { .. }
             | Command::Revoke(_)
             | Command::SetBlocked { .. }
+            | Command::SetHistory { .. }
+            | Command::SetGuard { .. }
             | Command::CreateDatabase(_)
             | Command::SetSizeLimit { .. }
             | Command::CertifyDatabase(_)

@@ -234,7 +234,7 @@ impl<T: Transport> Pipeline<T> {
                 self.order.push_sent(Sent { tag: tag.request, id, written_since, is_read, _permit: permit });
                 self.audits.send(tag.request, &envelope.request);
                 parsing::parse_ahead(&self.service.view, &envelope.request, &mut self.parsed);
-                self.unsent.push(submission::input(tag, envelope, &self.client.name, routes_writes));
+                self.unsent.push(submission::input(tag, envelope, self.permissions.last().login(), routes_writes));
             }
         }
     }

@@ -1,8 +1,11 @@
 //! Conversion of the requests that go to the driver immediately into inputs of the replica.
 
+use std::sync::Arc;
+
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::controls::Login;
 use polyarch_protocol::edit::EditRequest;
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
 
@@ -12,17 +15,17 @@ use crate::request::{Admin, Envelope, Request, Write};
 const WAIT_MS_MAX: u32 = 60_000;
 
 /// The input for a request that is not deferred. A write that is never forwarded needs no session.
-pub(super) fn input(tag: RequestTag, envelope: Envelope, client: &str, routes_writes: bool) -> Input {
+pub(super) fn input(tag: RequestTag, envelope: Envelope, login: &Arc<Login>, routes_writes: bool) -> Input {
     let Envelope { request, token, wait_ms, .. } = envelope;
     let submit = |work| {
         let seen =
             token.as_ref().map_or(Some(AppliedSet::new()), |token| Some(SessionToken::from_bytes(token).ok()?.seen));
-        let submission = Submission { work, client: client.to_owned(), seen, wait_ms: wait_ms.min(WAIT_MS_MAX) };
+        let submission = Submission { work, login: Some(login.clone()), seen, wait_ms: wait_ms.min(WAIT_MS_MAX) };
         Input::Submit(tag, Box::new(submission))
     };
     match request {
         Request::Write(Write::Batch(batch)) if !routes_writes && batch.commit().is_none() => {
-            Input::Edit(tag, EditRequest { edits: batch.into_edits() })
+            Input::EditAs(tag, EditRequest { edits: batch.into_edits() }, login.clone())
         }
         Request::Write(Write::Batch(batch)) => submit(Work::Commit(batch.into_commit())),
         Request::Write(Write::Review(review)) => submit(Work::Review(*review)),

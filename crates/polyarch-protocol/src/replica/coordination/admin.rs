@@ -140,6 +140,13 @@ impl<S: Storage> Replica<S> {
             Command::SetBlocked { login, is_blocked } => {
                 self.change_catalog(now, |editor| editor.set_blocked(&login, is_blocked)).map(Some)
             }
+            Command::SetHistory { keyspace, history } => {
+                self.change_catalog(now, |editor| editor.set_history(&keyspace, history)).map(Some)
+            }
+            Command::SetGuard { keyspace, name, guard } => {
+                self.change_catalog(now, |editor| editor.set_guard(&keyspace, &name, guard.map(|one| *one))).map(Some)
+            }
+            Command::TryWrite { login, commit } => self.try_write(*commit, &login).map(Some),
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),

@@ -1,13 +1,16 @@
 //! Changes of users. The replica stores the records, and each node's request pipeline enforces them.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
+use crate::api::controls::check_group;
 use crate::api::event::Event;
 use crate::api::users::{UserChange, UserUpdate};
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord, is_keyspace_name};
 use crate::cluster::level::Feature;
-use crate::cluster::users::{Account, Token, User, UserPart, UserRecord, Users, is_user_name};
+use crate::cluster::users::{Account, Token, User, UserPart, UserRecord, Users, group_key, is_user_name};
 use crate::model::grant::{Grant, Role};
 use crate::replica::write::catalog::system_change;
 use crate::replica::{Now, Replica};
@@ -16,6 +19,7 @@ use crate::storage::Storage;
 // Each write to the system keyspace reads all users, and their listing must fit one response.
 const USERS_MAX: usize = 1_024;
 const GRANTS_MAX: usize = 32;
+const GROUPS_MAX: usize = 32;
 const TOKENS_MAX: usize = 16;
 const PREFIX_BYTES_MAX: usize = 256;
 const LABEL_BYTES_MAX: usize = 128;
@@ -29,6 +33,9 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Written, Refusal> {
         self.check_feature(Feature::Users)?;
         self.admission().check_administrable()?;
+        if let UserUpdate::Change(UserChange::Join(groups)) = &update {
+            return self.join_groups(name, groups, now);
+        }
         let generation = self.catalog.users().generation(name);
         let (put, deleted) = plan(self.catalog.users(), name, update)?;
         let mut changes = self.plan_catalog(|editor| editor.system_deletes(deleted))?;
@@ -47,12 +54,33 @@ impl<S: Storage> Replica<S> {
         self.write_changes(now, |_, _| changes)
     }
 
+    /// A group that the user has is not written again, which would override a concurrent removal.
+    fn join_groups(&mut self, name: &str, groups: &[String], now: Now) -> Result<Written, Refusal> {
+        self.check_feature(Feature::Controls)?;
+        let users = self.catalog.users();
+        users.get(name).ok_or_else(|| Refusal::NoSuchUser(shortened(name)))?;
+        groups.iter().try_for_each(|group| check_group(group)).or_else(invalid)?;
+        let new: BTreeSet<&String> = groups.iter().filter(|group| !users.groups(name).contains(group)).collect();
+        if new.is_empty() {
+            return Ok(self.nothing_written());
+        }
+        if users.groups(name).len() + new.len() > GROUPS_MAX {
+            return invalid(format!("a user can have at most {GROUPS_MAX} groups"));
+        }
+        let record = SystemRecord::Group(users.generation(name));
+        let records = new.into_iter().map(|group| (group_key(name, group), record.clone())).collect();
+        let changes = self.plan_catalog(|editor| editor.puts(records))?;
+        self.write_changes(now, |_, _| changes)
+    }
+
     pub(super) fn log_user_changes(&mut self, before: &Catalog, after: &Catalog) {
         let before = before.users();
         let after = after.users();
         let changed = after.iter().filter_map(|(name, user)| match before.get(name) {
             None => Some((name, "added")),
-            Some(old) if old.account != user.account => Some((name, "permissions changed")),
+            Some(old) if old.account != user.account || before.groups(name) != after.groups(name) => {
+                Some((name, "permissions changed"))
+            }
             Some(old) if old.password != user.password => Some((name, "password changed")),
             Some(old) => (old.tokens != user.tokens).then_some((name, "tokens changed")),
         });
@@ -88,8 +116,22 @@ fn plan(users: &Users, name: &str, update: UserUpdate) -> Result<(Option<UserPar
         }
         UserChange::Remove => {
             let tokens = user?.tokens.iter().map(|token| token.key(name));
-            return Ok((Some(UserPart::Account(None)), tokens.chain([UserPart::Password(None).key(name)]).collect()));
+            let groups = users.groups(name).iter().map(|group| group_key(name, group));
+            let deleted = tokens.chain(groups).chain([UserPart::Password(None).key(name)]);
+            return Ok((Some(UserPart::Account(None)), deleted.collect()));
         }
+        UserChange::Leave(groups) => {
+            user?;
+            if groups.is_empty() {
+                return invalid("name a group");
+            }
+            if let Some(group) = groups.iter().find(|group| !users.groups(name).contains(group)) {
+                return invalid(format!("the user is not in the group `{}`", shortened(group).escape_debug()));
+            }
+            let left = users.groups(name).iter().filter(|group| groups.contains(group));
+            return Ok((None, left.map(|group| group_key(name, group)).collect()));
+        }
+        UserChange::Join(_) => unreachable!("it writes several records"),
         UserChange::CreateToken { .. } | UserChange::SetPassword(_) => {
             return invalid("the secret is not hashed");
         }

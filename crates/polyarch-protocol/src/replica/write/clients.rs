@@ -5,22 +5,45 @@
 
 use polyarch_crdt::document::Directive;
 
-use super::edits::{self, Editor, Writer};
+use super::edits::{self, Editor, Entries, Writer};
 use super::receipts::Receipt;
 use super::sizes::check_wire_count;
 use crate::api::commit::{Commit, Condition, KeyExpiry};
 use crate::api::conflict::{ReviewAction, ReviewRequest};
+use crate::api::controls::{EntryKind, Login};
 use crate::api::edit::EditRequest;
 use crate::api::{Refusal, Response, Written};
+use crate::cluster::catalog::KeyspaceKind;
 use crate::cluster::level::Feature;
 use crate::model::write_set::Change;
 use crate::replica::{Now, Replica, Requester};
 use crate::storage::Storage;
 
+/// Who makes a write, and how.
+#[derive(Clone, Copy)]
+struct Author<'a> {
+    login: Option<&'a Login>,
+    kind: EntryKind,
+    /// As [`Commit::restores`].
+    restores: bool,
+    is_leader: bool,
+}
+
+impl<'a> Author<'a> {
+    fn of(login: &'a Login, kind: EntryKind) -> Self {
+        Self { login: Some(login), kind, restores: false, is_leader: false }
+    }
+}
+
 impl<S: Storage> Replica<S> {
-    pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn edit(
+        &mut self,
+        request: EditRequest,
+        login: &Login,
+        now: Now,
+    ) -> Result<Written, Refusal> {
         let changes = self.changes_of(request, &[], Writer::Application, false)?;
-        self.write_for_client(changes, None, false, false, now)
+        self.write_for_client(changes, None, Author::of(login, EntryKind::Write), now)
     }
 
     /// Runs a commit that was routed to this node.
@@ -28,13 +51,13 @@ impl<S: Storage> Replica<S> {
         &mut self,
         tag: Requester,
         commit: Commit,
-        client: &str,
+        login: &Login,
         deadline_ms: u64,
         now: Now,
     ) {
         let needs_sync = edits::needs_sync(&commit);
         let concern = commit.concern;
-        match (self.write_commit(commit, client, Writer::Application, now), concern) {
+        match (self.write_commit(commit, Some(login), Writer::Application, now), concern) {
             (Ok(written), Some(concern)) => {
                 let gtid = written.dot;
                 self.await_concern(tag, Response::Written(written), gtid, concern, deadline_ms);
@@ -44,11 +67,11 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Checks a commit and writes its changes. The leader proposes them instead.
+    /// Checks a commit and writes its changes. The leader proposes them instead. Only the node's own writes have no login.
     pub(in crate::replica) fn write_commit(
         &mut self,
         mut commit: Commit,
-        client: &str,
+        login: Option<&Login>,
         writer: Writer,
         now: Now,
     ) -> Result<Written, Refusal> {
@@ -57,36 +80,37 @@ impl<S: Storage> Replica<S> {
             self.admission().check_empty_commit(&commit)?;
             return Ok(self.nothing_written());
         }
+        let client = login.map_or("", |login| &login.name);
         if let Some(written) = self.receipts().replay(&commit, client)? {
             self.coordination.counters.replayed_writes += 1;
             return Ok(written);
         }
         let receipt = self.receipts().new_receipt(&commit, client, now)?;
-        let is_certified = writer == Writer::Leader;
-        if is_certified {
+        let is_leader = writer == Writer::Leader;
+        if is_leader {
             edits::contexts_to_conditions(&mut commit);
         }
         self.check_conditions(&commit.conditions)?;
         let restores = commit.restores();
+        let kind = if commit.is_undo() { EntryKind::Undo } else { EntryKind::Write };
         if restores && !commit.is_undo() {
             self.write_view().check_feature(Feature::RestoredValues)?;
         }
         let changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer, restores)?;
-        self.write_for_client(changes, receipt, restores, is_certified, now)
+        self.write_for_client(changes, receipt, Author { login, kind, restores, is_leader }, now)
     }
 
+    #[inline]
     fn write_for_client(
         &mut self,
         mut changes: Vec<Change>,
         receipt: Option<Receipt>,
-        restores: bool,
-        is_certified: bool,
+        author: Author<'_>,
         now: Now,
     ) -> Result<Written, Refusal> {
-        if !restores {
-            self.editor().check_types(&changes)?;
-        }
         let has_effect = !changes.is_empty();
+        let is_checked = self.catalog.has_types() || !self.catalog.controls().is_empty();
+        let entries = if is_checked { self.check_changes(&changes, author)? } else { None };
         if let Some(receipt) = receipt {
             receipt.append_to(&mut changes, self.write_view())?;
             self.coordination.sweep.note_receipts(changes.last());
@@ -94,9 +118,46 @@ impl<S: Storage> Replica<S> {
         if changes.is_empty() {
             return Ok(self.nothing_written());
         }
-        let written =
-            if is_certified { self.propose(now, |_, _| changes)? } else { self.write_changes(now, |_, _| changes)? };
-        Ok(if has_effect { written } else { self.nothing_written() })
+        if let Some(entries) = &entries {
+            entries.check_size(&changes, self.write_view())?;
+        }
+        let complete = |dot, hlc| {
+            if let Some(entries) = entries {
+                entries.add_to(&mut changes, dot, hlc);
+            }
+            changes
+        };
+        let written = if author.is_leader { self.propose(now, complete) } else { self.write_changes(now, complete) };
+        if has_effect { written } else { written.map(|_| self.nothing_written()) }
+    }
+
+    /// Checks types and guards, and returns the entries of histories.
+    fn check_changes(&mut self, changes: &[Change], author: Author<'_>) -> Result<Option<Box<Entries>>, Refusal> {
+        if !author.restores {
+            self.editor().check_types(changes)?;
+        }
+        let controls = self.catalog.controls();
+        let is_controlled =
+            !controls.is_empty() && changes.iter().any(|change| controls.contains_key(&change.keyspace));
+        let Some(login) = author.login.filter(|_| is_controlled) else { return Ok(None) };
+        Ok(Some(Box::new(self.editor().apply_controls(changes, login, author.kind)?)))
+    }
+
+    /// Checks a write against this node's documents, and writes nothing.
+    pub(in crate::replica) fn try_write(&mut self, commit: Commit, login: &Login) -> Result<Written, Refusal> {
+        let view = self.write_view();
+        for (name, _) in commit.keys() {
+            let kind = view.definition(name)?.1.kind;
+            if kind != KeyspaceKind::Doc {
+                return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind, action: "a guard".to_owned() });
+            }
+        }
+        commit.expiries.iter().try_for_each(|expiry| view.check_not_certified(&expiry.keyspace, "expiry"))?;
+        let is_certified = commit.keys().any(|(name, _)| view.is_certified(name));
+        let writer = if is_certified { Writer::Leader } else { Writer::Application };
+        let changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer, false)?;
+        self.check_changes(&changes, Author::of(login, EntryKind::Write))?;
+        Ok(self.nothing_written())
     }
 
     /// Returns [`Refusal::Changed`] for the first condition that does not hold.
@@ -132,20 +193,21 @@ impl<S: Storage> Replica<S> {
         Editor { restores, ..self.editor() }.changes(request.edits, expiries, writer, changes)
     }
 
-    /// `reviewer`: the name in the client's certificate.
     pub(in crate::replica) fn review(
         &mut self,
-        reviewer: &str,
+        reviewer: &Login,
         request: ReviewRequest,
         now: Now,
     ) -> Result<Written, Refusal> {
         self.admission().check_writable()?;
         self.check_conversion(&request.action)?;
-        let (review, edit) = self.editor().accept_review(reviewer, request, now)?;
+        let (review, edit) = self.editor().accept_review(&reviewer.name, request, now)?;
+        let is_conversion = edit.as_ref().is_some_and(|edit| edit.action.is_conversion());
+        let kind = if is_conversion { EntryKind::Conversion } else { EntryKind::Resolution };
         let resolution =
             edit.map(|edit| self.changes_of(EditRequest { edits: vec![edit] }, &[], Writer::Reviewer, false));
         let changes = review.changes(resolution.transpose()?, self.write_view())?;
-        self.write_for_client(changes, None, false, false, now)
+        self.write_for_client(changes, None, Author::of(reviewer, kind), now)
     }
 
     /// The edits of a member that is cut off would conflict with a conversion, and its deletes would leave fragments.

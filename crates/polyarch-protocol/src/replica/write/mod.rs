@@ -5,7 +5,7 @@
 //! | Handler | Decides |
 //! |---|---|
 //! | [`admission::Admission`] | whether this node accepts a write |
-//! | [`edits::Editor`] | the changes of a client's edits and reviews, and whether conditions hold |
+//! | [`edits::Editor`] | the changes of a client's edits and reviews, whether conditions and guards allow them, and their entries |
 //! | [`receipts::Receipts`] | whether a commit is a retry |
 //! | [`ids::IdIssuer`] | the next ids, and their reservation |
 //! | [`catalog::CatalogEditor`] | the changes of an administrator's command |

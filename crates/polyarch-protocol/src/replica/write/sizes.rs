@@ -37,6 +37,12 @@ impl WriteView<'_> {
     }
 
     pub(super) fn check_key(&self, keyspace: &str, key: &[u8]) -> Result<(), Refusal> {
+        // The key of an entry is longer than that of its document, and must remain deletable.
+        if (self.config.limits.key_bytes_max..=wire::KEY_BYTES_MAX).contains(&key.len())
+            && self.keyspace_id(keyspace).is_ok_and(|id| self.catalog.history_of(id).is_some())
+        {
+            return Ok(());
+        }
         check_key(&self.config.limits, key, || self.is_redis(keyspace))
     }
 
@@ -61,9 +67,15 @@ impl WriteView<'_> {
         self.check_length_within(changes, max)
     }
 
-    pub(in crate::replica) fn check_length_within(&self, changes: &[Change], max: usize) -> Result<(), Refusal> {
+    /// An upper bound of the size of a write set.
+    #[inline]
+    pub(super) fn length_of(&self, changes: &[Change]) -> usize {
         let dependencies = self.state.epochs.dependency_count(self.applied) * DOT_BYTES;
-        let len = WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>();
+        WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>()
+    }
+
+    pub(in crate::replica) fn check_length_within(&self, changes: &[Change], max: usize) -> Result<(), Refusal> {
+        let len = self.length_of(changes);
         if len > max { Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }) } else { Ok(()) }
     }
 }

@@ -238,7 +238,7 @@ impl<S: Storage> Replica<S> {
         if let Err(StorageError::Full(reason)) = &result
             && !self.is_full()
             && self.storage.has_reserve()
-            && (adds_no_data(&write_set) || mostly_deletes(&write_set))
+            && (adds_no_data(&write_set, &self.catalog) || mostly_deletes(&write_set, &self.catalog))
         {
             self.event(Event::DiskFull { reason: reason.clone() });
             self.faults.open_reserve(reason.clone(), bytes.len());

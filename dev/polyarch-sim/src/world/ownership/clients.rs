@@ -132,7 +132,7 @@ impl World {
         }
         let tag = RequestTag { connection, request: id };
         let (seen, wait_ms) = (self.rng.chance(700).then_some(published), self.rng.weighted(&[(0, 1), (1_000, 1)]));
-        let submit = |work| Input::Submit(tag, Box::new(Submission { work, client: String::new(), seen, wait_ms }));
+        let submit = |work| Input::Submit(tag, Box::new(Submission { work, login: None, seen, wait_ms }));
         let input = match request.clone() {
             Request::Write(_, commit) => submit(Work::Commit(*commit)),
             Request::Ids(ids) => submit(Work::Ids(ids)),

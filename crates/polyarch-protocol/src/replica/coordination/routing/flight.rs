@@ -15,6 +15,7 @@ use crate::api::commit::WriteConcern;
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
 use crate::api::redis::{Commands, LARGE_REQUEST_BYTES_MAX};
 use crate::api::{Refusal, RefusalOutcome, Response, Written};
+use crate::cluster::level::Feature;
 use crate::limits::wire;
 use crate::replica::{Now, Requester, StreamId};
 use crate::replication::LinkId;
@@ -136,7 +137,14 @@ impl Router<'_> {
             (Work::Commands(request), Some(to)) if request.has(Flag::Script) => {
                 let mut request = request.clone();
                 self.state.script_texts.abbreviate(&mut request, to);
-                encode_work(queued, &Work::Commands(request), now)
+                encode_work(queued, &Work::Commands(request), (), now)
+            }
+            (work @ (Work::Commit(_) | Work::Review(_)), _)
+                if let Some(login) = &queued.submission.login
+                    && (login.is_admin || !login.groups.is_empty())
+                    && self.catalog.schema().supports(Feature::Controls) =>
+            {
+                encode_work(queued, work, (&login.groups, login.is_admin), now)
             }
             _ => encode_request(queued, now),
         }
@@ -270,10 +278,10 @@ impl Routing {
 
 /// Encodes a request for a group. The owner's timeout ends early enough for its response to arrive.
 pub(super) fn encode_request(queued: &Queued, now: Now) -> Result<Bytes, Refusal> {
-    encode_work(queued, &queued.submission.work, now)
+    encode_work(queued, &queued.submission.work, (), now)
 }
 
-fn encode_work(queued: &Queued, work: &Work, now: Now) -> Result<Bytes, Refusal> {
+fn encode_work(queued: &Queued, work: &Work, rest: impl serde::Serialize, now: Now) -> Result<Bytes, Refusal> {
     let remaining_ms = queued.deadline_ms.saturating_sub(now.mono_ms);
     let timeout_ms = u32::try_from(remaining_ms - remaining_ms / 5).unwrap_or(u32::MAX);
     let wait_ms = match queued.submission.wait_ms {
@@ -282,7 +290,7 @@ fn encode_work(queued: &Queued, work: &Work, now: Now) -> Result<Bytes, Refusal>
             u32::try_from(queued.reach_until_ms.saturating_sub(now.mono_ms)).unwrap_or(u32::MAX).min(timeout_ms).max(1)
         }
     };
-    let encoded = forward::encode(&(&queued.submission.client, timeout_ms, wait_ms, work));
+    let encoded = forward::encode(&(queued.submission.client(), timeout_ms, wait_ms, work, rest));
     if let Work::Commands(request) = work {
         check_commands(request, encoded.len())?;
     } else if encoded.len() > REQUEST_BYTES_MAX {

@@ -6,6 +6,7 @@ use polyarch_crdt::{AppliedSet, seeded_bug};
 
 use super::Router;
 use super::streams::{Queued, Rejections, Stream};
+use crate::api::controls::Login;
 use crate::api::forward::{self, ForwardedGroup, ForwardedReplies, ForwardedResults, Submission, Work};
 use crate::api::{Refusal, Response};
 use crate::replica::coordination::calls::Caller;
@@ -17,6 +18,8 @@ const SERVED_BYTES_MAX: usize = 64 << 20;
 const SERVED_BYTES_MIN: usize = 4 << 10;
 /// The longest client name in a group. It becomes part of a write set, and certificates allow far less.
 const CLIENT_BYTES_MAX: usize = 255;
+/// More than the groups in any JWT.
+const GROUPS_BYTES_MAX: usize = 128 << 10;
 
 /// The groups that other members forwarded to this node, by their ids.
 #[derive(Debug, Default)]
@@ -135,14 +138,19 @@ impl Router<'_> {
 fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
     let (request, rest) = postcard::take_from_bytes(encoded).ok()?;
     let (client, timeout_ms, wait_ms, mut work): (String, u32, u32, Work) = request;
+    let mut login = Login::new(client, Vec::new(), false);
     match (&mut work, rest) {
         (_, []) => {}
         (Work::Batch(batch), rest) => batch.events_for = Some(forward::decode(rest)?),
+        (Work::Commit(_) | Work::Review(_), rest) if rest.len() <= GROUPS_BYTES_MAX => {
+            (login.groups, login.is_admin) = forward::decode(rest)?;
+        }
         _ => return None,
     }
     let is_local = matches!(work, Work::Ids(_)) || matches!(&work, Work::Commands(request) if request.uses_watch());
-    let is_valid = client.len() <= CLIENT_BYTES_MAX && !is_local;
-    let submission = Submission { work, client, seen: Some(AppliedSet::new()), wait_ms };
+    let is_valid = login.name.len() <= CLIENT_BYTES_MAX && !is_local;
+    let login = (!login.name.is_empty()).then(|| login.into());
+    let submission = Submission { work, login, seen: Some(AppliedSet::new()), wait_ms };
     is_valid
         .then(|| Queued::new(tag, submission, now.mono_ms + u64::from(wait_ms), now.mono_ms + u64::from(timeout_ms)))
 }

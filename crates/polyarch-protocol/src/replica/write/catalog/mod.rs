@@ -1,6 +1,7 @@
 //! From an administrator's command to changes of the system keyspace.
 
 mod blocks;
+mod controls;
 pub(in crate::replica) mod databases;
 mod directory;
 mod enrolment;
@@ -67,7 +68,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
     }
 
     /// The changes that write several records in that way.
-    fn puts(&mut self, records: Vec<(Bytes, SystemRecord)>) -> Result<Vec<Change>, Refusal> {
+    pub(in crate::replica) fn puts(&mut self, records: Vec<(Bytes, SystemRecord)>) -> Result<Vec<Change>, Refusal> {
         let mut changes = Vec::new();
         for (key, record) in records {
             let held = self.held(&key)?;

@@ -184,5 +184,6 @@ pub(in crate::replica) fn lost_alarms(catalog: &Catalog) -> Vec<Event> {
         }
     }
     alarms.extend(lost_definition_alarms(catalog));
+    alarms.extend(super::controls::alarms(catalog));
     alarms
 }

@@ -115,6 +115,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             return Err(Refusal::Joining);
         }
         self.view.check_not_converting(self.view.keyspace_id(name)?)?;
+        self.check_no_history(name)?;
         let changes = self.drop_changes(name)?;
         Ok(Decision::new(self.view.is_certified(name), |_, _| changes))
     }
@@ -133,6 +134,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         ]))?;
         changes.extend(self.system_deletes(self.view.catalog.fields(id).keys(id))?);
         changes.extend(self.index_deletes(id)?);
+        changes.extend(self.control_deletes(id)?);
         changes.push(dropped);
         Ok(changes)
     }
@@ -178,6 +180,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             changes.push(system_change(catalog::model_key(new), Vec::new(), &SystemRecord::Model(model.clone())));
         }
         changes.extend(self.index_copies(old, new));
+        changes.extend(self.control_copies(old, new));
         self.view.check_length(&changes)?;
         Ok(changes)
     }
@@ -196,6 +199,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.admission.check_writable()?;
         let (id, definition) = self.view.definition(name)?;
         self.check_name_is_free(new)?;
+        self.check_no_history(name)?;
         self.view.check_not_converting(id)?;
         if id.is_redis() {
             self.view.check_not_certified(name, "a rename of a Redis database")?;

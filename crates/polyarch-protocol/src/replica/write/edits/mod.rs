@@ -2,9 +2,11 @@
 
 mod additions;
 mod conditions;
+mod controls;
 mod deadlines;
 mod document_size;
 mod documents;
+mod entries;
 mod parsed;
 mod resolve;
 mod review;
@@ -14,6 +16,7 @@ mod types;
 mod under_review;
 
 use self::documents::Documents;
+pub(super) use self::entries::Entries;
 pub(in crate::replica) use self::parsed::ParsedWrites;
 use super::sizes::check_wire_count;
 use super::staged::Staged;

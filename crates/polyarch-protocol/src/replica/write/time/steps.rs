@@ -165,7 +165,7 @@ impl<S: Storage> Replica<S> {
         };
         let mut commit = Commit::default();
         commit.expiries.push(KeyExpiry { keyspace: keyspace.to_string(), key, ttl_ms });
-        self.write_commit(commit, "", Writer::Application, now).map(|_| true)
+        self.write_commit(commit, None, Writer::Application, now).map(|_| true)
     }
 
     /// Keeps this server's record of a suspect clock current. It shares a sync with the first deadline of that clock.

@@ -3,6 +3,7 @@
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, seeded_bug};
 
 use crate::api::admin::Command;
+use crate::api::controls::Login;
 use crate::api::forward::{Submission, Work};
 use crate::api::voter::ToVoter;
 use crate::api::{Refusal, Written};
@@ -51,11 +52,12 @@ impl<S: Storage> Replica<S> {
         let seen = self.session_of(&queued.submission);
         let head = |replica: &Self| replica.coordination.certifier.leadership.as_ref().and_then(|l| l.head);
         let (before, concern) = (head(self), queued.submission.work.concern());
-        let Submission { work, client, .. } = &mut queued.submission;
+        let Submission { work, login, .. } = &mut queued.submission;
+        let login = login.as_deref().unwrap_or(Login::NONE);
         let reads_proposals = !matches!(work, Work::ReadBarrier { .. });
         let mut outcomes = None;
         let result = match work {
-            Work::Commit(commit) => self.write_commit(std::mem::take(commit), client, Writer::Leader, now),
+            Work::Commit(commit) => self.write_commit(std::mem::take(commit), Some(login), Writer::Leader, now),
             Work::Batch(batch) => match self.run_batch(tag.stream(), batch, now) {
                 Ok(None) if !is_overdue => return Some(queued),
                 Ok(None) => Err(Refusal::Busy),

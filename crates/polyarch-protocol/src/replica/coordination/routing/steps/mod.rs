@@ -11,6 +11,7 @@ use super::served::Unaccepted;
 use super::streams::{Rejections, Stream};
 use super::{Queued, Route, Router, Target};
 use crate::api::conflict::{ReviewAction, ReviewRequest};
+use crate::api::controls::Login;
 use crate::api::forward::{self, Submission, Work};
 use crate::api::redis::Mode;
 use crate::api::{Refusal, Response};
@@ -156,7 +157,7 @@ impl<S: Storage> Replica<S> {
         let needs = match &queued.submission.work {
             Work::Commit(commit) => {
                 if commit.keys().next().is_none()
-                    || self.receipts().replay(commit, &queued.submission.client)?.is_some()
+                    || self.receipts().replay(commit, queued.submission.client())?.is_some()
                 {
                     return Ok(None);
                 }
@@ -199,11 +200,12 @@ impl<S: Storage> Replica<S> {
             return (!self.answer_commands(queued.tag, request, now)).then_some(queued);
         }
         let Queued { tag, submission, deadline_ms, .. } = queued;
-        let Submission { work, client, .. } = submission;
+        let Submission { work, login, .. } = submission;
+        let login = login.as_deref().unwrap_or(Login::NONE);
         match work {
-            Work::Commit(commit) => self.answer_commit(tag, commit, &client, deadline_ms, now),
+            Work::Commit(commit) => self.answer_commit(tag, commit, login, deadline_ms, now),
             Work::Review(request) => {
-                let result = self.review(&client, request, now);
+                let result = self.review(login, request, now);
                 self.answer(tag, result.map(Response::Written));
             }
             Work::Move { keyspace, range, to, .. } => {

@@ -1,0 +1,135 @@
+//! The records of histories and guards.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use polyarch_crdt::controls::ParsedGuard;
+use polyarch_crdt::{Dot, Sibling};
+
+use super::{Catalog, KeyspaceKind, SystemRecord};
+use crate::api::controls::{Controls, HistorySetting};
+use crate::model::keyspace::KeyspaceId;
+
+/// The history and the guards of a keyspace, as the write path uses them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredControls {
+    /// The setting of its history.
+    pub history: Option<HistorySetting>,
+    /// The history keyspace, unless a concurrent change has made the setting invalid.
+    pub entries: Option<KeyspaceId>,
+    /// Its guards.
+    pub guards: BTreeMap<String, ParsedGuard>,
+    /// The keyspace whose entries it has. It stays a history keyspace after that history has ended.
+    pub history_of: Option<String>,
+    /// The settings that lost against concurrent ones, each with its write set.
+    pub losers: Vec<(String, Dot)>,
+}
+
+/// The key of a guard's record.
+pub fn guard_key(id: KeyspaceId, name: &str) -> Bytes {
+    format!("write-guard/{id}/{name}").into()
+}
+
+/// The key of the setting of a keyspace's history.
+pub fn history_key(id: KeyspaceId) -> Bytes {
+    format!("write-history/{id}").into()
+}
+
+/// The key of the record that makes a keyspace a history keyspace.
+pub fn history_of_key(id: KeyspaceId) -> Bytes {
+    format!("write-history-of/{id}").into()
+}
+
+impl StoredControls {
+    /// The records that give a keyspace these settings.
+    pub fn records(&self, id: KeyspaceId) -> Vec<(Bytes, SystemRecord)> {
+        let mut records = Vec::new();
+        for (name, guard) in &self.guards {
+            records.push((guard_key(id, name), SystemRecord::Guard(guard.definition().clone())));
+        }
+        records.extend(self.history.clone().map(|history| (history_key(id), SystemRecord::History(history))));
+        records.extend(self.history_of.clone().map(|source| (history_of_key(id), SystemRecord::HistoryOf(source))));
+        records
+    }
+
+    /// The settings as clients see them.
+    pub fn view(&self) -> Controls {
+        Controls {
+            history: self.history.clone(),
+            guards: self.guards.iter().map(|(name, guard)| (name.clone(), guard.definition().clone())).collect(),
+            history_of: self.history_of.clone(),
+            has_losers: !self.losers.is_empty(),
+        }
+    }
+}
+
+impl Catalog {
+    /// The keyspaces that have a history or guards, or are history keyspaces.
+    #[inline]
+    pub fn controls(&self) -> &BTreeMap<KeyspaceId, StoredControls> {
+        &self.controls
+    }
+
+    /// The name of the keyspace whose entries a keyspace has.
+    #[inline]
+    pub fn history_of(&self, id: KeyspaceId) -> Option<&str> {
+        self.controls.get(&id)?.history_of.as_deref()
+    }
+
+    /// The keyspace whose entries are being written to a keyspace.
+    pub fn history_source(&self, id: KeyspaceId) -> Option<KeyspaceId> {
+        self.controls.iter().find(|(_, controls)| controls.entries == Some(id)).map(|(source, _)| *source)
+    }
+
+    /// Returns `None` if the record is invalid or has another key. `keyspace/` sorts before these records.
+    pub(super) fn read_control(
+        &mut self,
+        key: &[u8],
+        record: SystemRecord,
+        winner: &Sibling,
+        all: &[Sibling],
+    ) -> Option<()> {
+        let mut parts = str::from_utf8(key).ok()?.split('/').skip(1);
+        let id = parts.next()?.parse().ok()?;
+        let name = parts.next().unwrap_or_default();
+        if self.kind(id) != Some(KeyspaceKind::Doc) {
+            return Some(());
+        }
+        let controls = self.controls.entry(id).or_default();
+        let setting = match record {
+            SystemRecord::Guard(guard) if key == guard_key(id, name) && super::is_keyspace_name(name) => {
+                controls.guards.insert(name.to_owned(), guard.parse().ok()?);
+                format!("guard `{name}`")
+            }
+            SystemRecord::History(history) if key == history_key(id) && super::is_keyspace_name(&history.into) => {
+                controls.history = Some(history);
+                "history".to_owned()
+            }
+            SystemRecord::HistoryOf(source) if key == history_of_key(id) => {
+                controls.history_of = Some(source);
+                return Some(());
+            }
+            _ => return None,
+        };
+        controls.losers.extend(all.iter().find(|one| one.value != winner.value).map(|lost| (setting, lost.dot)));
+        Some(())
+    }
+
+    /// Finds the keyspace that each history names. No two histories share one, because their keys could collide.
+    pub(super) fn link_histories(&mut self) {
+        let named = |(id, controls): (&KeyspaceId, &StoredControls)| {
+            Some((*id, *self.names.get(&controls.history.as_ref()?.into)?))
+        };
+        for (source, target) in self.controls.iter().filter_map(named).collect::<Vec<_>>() {
+            if self.history_of(target).is_some()
+                && self.history_of(source).is_none()
+                && self.history_source(target).is_none()
+                && self.certification.certifies(source) == self.certification.certifies(target)
+            {
+                self.controls.entry(source).or_default().entries = Some(target);
+                self.controls.entry(target).or_default().history_of = Some(self.keyspaces[&source].name.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The guards and the history of the documents that a client changes. Replicated writes are never checked.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use polyarch_crdt::controls::Transition;
+use polyarch_crdt::document::WritingNode;
+use polyarch_crdt::expiry::NEVER;
+
+use super::Editor;
+use super::entries::Entries;
+use crate::api::Refusal;
+use crate::api::controls::{EntryKind, GuardViolation, HistoryEntry, Login};
+use crate::cluster::catalog::StoredControls;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::Change;
+use crate::storage::Storage;
+
+impl<S: Storage> Editor<'_, S> {
+    /// Checks the guards of each changed document, and returns the entries. `kind` is that of the request.
+    pub(in crate::replica::write) fn apply_controls(
+        &mut self,
+        changes: &[Change],
+        login: &Login,
+        kind: EntryKind,
+    ) -> Result<Entries, Refusal> {
+        let all = self.view.catalog.controls();
+        // The changes of one document need not be adjacent.
+        let mut documents: BTreeMap<(KeyspaceId, &Bytes), Vec<&Change>> = BTreeMap::new();
+        for change in changes.iter().filter(|change| all.contains_key(&change.keyspace)) {
+            documents.entry((change.keyspace, &change.key)).or_default().push(change);
+        }
+        let mut entries = Entries::default();
+        for ((keyspace, key), changes) in documents {
+            let controls = &all[&keyspace];
+            if controls.history_of.is_some() {
+                self.check_entry_write(&changes, login, kind)?;
+            } else if let Some(entry) = self.examine(&changes, controls, login, kind)? {
+                entries.push(key, entry, controls, self.view)?;
+            }
+        }
+        Ok(entries)
+    }
+
+    /// An undo writes entries only to revert the truncation of their keyspace.
+    fn check_entry_write(&self, changes: &[&Change], login: &Login, kind: EntryKind) -> Result<(), Refusal> {
+        if kind == EntryKind::Undo || (login.is_admin && changes.iter().all(|change| change.effect.value().is_none())) {
+            return Ok(());
+        }
+        Err(Refusal::HistoryEntry(self.view.catalog.name_of(changes[0].keyspace)))
+    }
+
+    fn examine(
+        &mut self,
+        changes: &[&Change],
+        controls: &StoredControls,
+        login: &Login,
+        kind: EntryKind,
+    ) -> Result<Option<HistoryEntry>, Refusal> {
+        let view = self.view;
+        let guards = controls.guards.iter().filter(|(_, guard)| !login.is_exempt(guard.definition()));
+        if controls.entries.is_none() && guards.clone().next().is_none() {
+            return Ok(None);
+        }
+        let Change { keyspace, key, .. } = changes[0];
+        let stored = self.staged.shared_record(&changes[0].record_key())?;
+        let declarations = view.catalog.declarations(*keyspace);
+        let node =
+            WritingNode { declarations, applied: view.applied, dot: view.next_dot(), now_ms: view.state.wall_ms() };
+        let fields = changes.iter().map(|change| change.as_field_change());
+        Transition::examine(&stored, fields, node, view.state.next_timestamp_min(), |write| {
+            for (name, guard) in guards {
+                let Some(path) = guard.violation(write, login.subject()) else { continue };
+                let mut violation = Box::<GuardViolation>::default();
+                violation.login.clone_from(&login.name);
+                violation.guard.clone_from(name);
+                violation.keyspace = view.catalog.name_of(*keyspace);
+                violation.key = key.clone();
+                violation.path = path;
+                violation.except.clone_from(&guard.definition().except);
+                return Err(Refusal::Guarded(violation));
+            }
+            Ok(controls.entries.map(|_| entry_of(write, login, kind)))
+        })
+    }
+}
+
+fn entry_of(write: &Transition<'_>, login: &Login, kind: EntryKind) -> HistoryEntry {
+    let mut entry = HistoryEntry::default();
+    entry.by.clone_from(&login.name);
+    entry.changes = write.changes();
+    entry.expires = write.new_deadline_ms().map(|ms| (ms != NEVER).then(|| HistoryEntry::time_of(ms)));
+    entry.kind = match kind {
+        EntryKind::Undo => kind,
+        _ if write.is_delete() => EntryKind::Delete,
+        EntryKind::Write if entry.changes.is_empty() && entry.expires.is_some() => EntryKind::Deadline,
+        _ => kind,
+    };
+    entry
+}

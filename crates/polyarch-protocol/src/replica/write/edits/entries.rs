@@ -1,0 +1,117 @@
+//! The entries that a write set adds to history keyspaces. Each is stored whole, as one field.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::{self, Expiry};
+use polyarch_crdt::{Dot, Hlc};
+
+use crate::api::Refusal;
+use crate::api::controls::{EntryKind, HistoryEntry};
+use crate::cluster::catalog::{StoredControls, SystemRecord};
+use crate::cluster::schema::expiring_key;
+use crate::limits::wire;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::{Change, Effect};
+use crate::replica::write::catalog::system_change;
+use crate::replica::write::view::WriteView;
+
+/// An upper bound of an entry's changes, without its JSON and the document's key.
+const OVERHEAD_BYTES: usize = 384;
+/// The same for the record that makes the sweeper scan a keyspace.
+const MARKER_BYTES: usize = 128;
+
+/// Entries that wait for the GTID and the timestamp of their write set.
+#[derive(Default)]
+pub(in crate::replica::write) struct Entries {
+    pending: Vec<Pending>,
+    /// The keyspaces that get their first deadline.
+    unswept: BTreeSet<KeyspaceId>,
+    bytes: usize,
+}
+
+struct Pending {
+    keyspace: KeyspaceId,
+    document: Bytes,
+    entry: HistoryEntry,
+    keep_ms: Option<u64>,
+}
+
+impl Entries {
+    pub(super) fn push(
+        &mut self,
+        document: &Bytes,
+        mut entry: HistoryEntry,
+        controls: &StoredControls,
+        view: WriteView<'_>,
+    ) -> Result<(), Refusal> {
+        let keyspace = controls.entries.expect("only a keyspace with a history has entries");
+        let max = wire::KEY_BYTES_MAX - HistoryEntry::SUFFIX_BYTES_MAX;
+        if document.len() > max {
+            return Err(Refusal::KeyTooLong { len: document.len() as u64, max: max as u64 });
+        }
+        if entry.kind != EntryKind::Conversion {
+            view.check_not_quiesced(keyspace)?;
+        }
+        let keep_ms = controls.history.as_ref().and_then(|history| history.keep_ms);
+        if keep_ms.is_some() && !view.catalog.schema().expiring().contains(&keyspace) && self.unswept.insert(keyspace) {
+            self.bytes += MARKER_BYTES;
+        }
+        entry.key = String::from_utf8_lossy(document).into_owned();
+        entry.node = view.config.server_id;
+        self.bytes += OVERHEAD_BYTES + 2 * document.len() + json(&entry).len();
+        self.pending.push(Pending { keyspace, document: document.clone(), entry, keep_ms });
+        check_bytes(self.bytes)
+    }
+
+    /// Entries count only towards the limits of the format, so that a history rejects hardly any write.
+    pub(in crate::replica::write) fn check_size(&self, changes: &[Change], view: WriteView<'_>) -> Result<(), Refusal> {
+        if self.pending.is_empty() {
+            return Ok(());
+        }
+        let count = changes.len() + 2 * self.pending.len() + self.unswept.len();
+        if count > wire::CHANGES_MAX {
+            return Err(Refusal::TooManyChanges { len: count as u64, max: wire::CHANGES_MAX as u64 });
+        }
+        check_bytes(view.length_of(changes) + self.bytes)
+    }
+
+    /// Adds the entries to the changes of their write set. A receipt stays last.
+    pub(in crate::replica::write) fn add_to(self, changes: &mut Vec<Change>, dot: Dot, hlc: Hlc) {
+        let receipts = changes.iter().rev().take_while(|change| change.keyspace == KeyspaceId::RECEIPTS).count();
+        let receipts = changes.split_off(changes.len() - receipts);
+        for keyspace in self.unswept {
+            let marker = system_change(expiring_key(keyspace), Vec::new(), &SystemRecord::Expiring);
+            if !changes.contains(&marker) {
+                changes.push(marker);
+            }
+        }
+        for Pending { keyspace, document, mut entry, keep_ms } in self.pending {
+            entry.gtid = dot.to_string();
+            entry.time = HistoryEntry::time_of(hlc.millis());
+            let key = HistoryEntry::key_of_texts(&document, &entry.time, hlc.counter(), &entry.gtid);
+            let put = |field: &str, value| Change {
+                keyspace,
+                key: key.clone(),
+                field: field.into(),
+                supersedes: Vec::new(),
+                effect: Effect::Put(value),
+            };
+            changes.push(put("", json(&entry).into()));
+            // Unlike the clock, the timestamp never falls behind the node's data.
+            if let Some(deadline_ms) = keep_ms.map(|ms| hlc.millis().saturating_add(ms)) {
+                changes.push(put(expiry::FIELD, Expiry { deadline_ms, dots: Vec::new() }.encode()));
+            }
+        }
+        changes.extend(receipts);
+    }
+}
+
+fn json(entry: &HistoryEntry) -> Vec<u8> {
+    serde_json::to_vec(entry).expect("an entry has only JSON values")
+}
+
+fn check_bytes(len: usize) -> Result<(), Refusal> {
+    let max = wire::WRITE_SET_BYTES_MAX;
+    if len > max { Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }) } else { Ok(()) }
+}

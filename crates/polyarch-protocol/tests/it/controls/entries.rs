@@ -1,0 +1,91 @@
+//! The contents and the protection of entries.
+
+use polyarch_protocol::ReserveUse;
+use polyarch_protocol::controls::HistoryEntry;
+use serde_json::json;
+
+use super::*;
+use crate::support::with_ttl;
+
+#[test]
+fn an_entry_has_the_changed_paths_with_their_values() {
+    let node = &mut with_history("/n=@sum /l=@list:id");
+    write(node, "bob", put(r#"{"a":1,"n":10,"l":[{"id":1},{"id":2},{"id":3}]}"#)).unwrap();
+    let hidden = json!([{"path": "/a", "old": [null], "new": 3, "conflict": true}]);
+    for (commit, kind, changes) in [
+        (set("/a", Some("null")), "write", json!([{"path": "/a", "old": [1], "new": null}])),
+        (set("+/n", Some("-0.5")), "write", json!([{"path": "/n", "old": [10], "added": -0.5}])),
+        (set("+/n", Some("2")), "write", json!([{"path": "/n", "old": [9.5], "added": 2}])),
+        (patch(r#"{"n":4}"#), "write", json!([{"path": "/n", "old": [11.5], "new": 4}])),
+        (patch(r#"{"n":4}"#), "write", json!([])),
+        (patch(r#"{"l":[{"id":3},{"id":1},{"id":2}]}"#), "write", json!([{"path": "/l/~[id]3", "moved": true}])),
+        (over(set("/a", Some("3")), &Supersede::Nothing), "write", hidden),
+        (set("/a", None), "write", json!([{"path": "/a", "old": [null, 3]}])),
+        (with_ttl(Commit::default(), KEY, Some(9_000)), "deadline", json!([])),
+        (delete(), "delete", json!([{"path": ""}])),
+    ] {
+        let gtid = write(node, "jwt:ada", commit).unwrap().dot.unwrap().to_string();
+        let entry = entries(node).pop().unwrap();
+        let found = json!([entry["by"], entry["key"], entry["gtid"], entry["kind"], entry["changes"]]);
+        assert_eq!(found, json!(["jwt:ada", "k", gtid, kind, changes]));
+        assert_eq!(entry["expires"].is_string(), kind == "deadline");
+    }
+    write(node, "jwt:ada", delete()).unwrap();
+    assert_eq!(entries(node).len(), 11, "a write without effect has no entry");
+}
+
+#[test]
+fn a_long_or_deep_value_is_recorded_as_its_length_and_hash() {
+    for value in [json!("x".repeat(1_023)).to_string(), "[".repeat(126) + &"]".repeat(126)] {
+        let node = &mut with_history("");
+        write(node, "ada", set("/a", Some(&value))).unwrap();
+        let large = json!({"bytes": value.len(), "blake3": blake3::hash(value.as_bytes()).to_string()});
+        assert_eq!(entries(node)[0]["changes"], json!([{"path": "/a", "new_large": large}]));
+    }
+}
+
+#[test]
+fn only_an_administrator_deletes_an_entry_and_no_login_writes_one() {
+    let node = &mut with_history("");
+    let long = "k".repeat(4_096);
+    let written = write(node, "ada", commit_of(&format!("d/{long}"), Action::Put("{}".into()))).unwrap();
+    let key = HistoryEntry::key_of(long.as_bytes(), written.dot.unwrap(), written.hlc.unwrap());
+    let key = format!("h/{}", str::from_utf8(&key).unwrap());
+    node.command(Command::SetHistory { keyspace: "d".into(), history: None }).unwrap();
+    for (name, commit) in [
+        ("max", commit_of(&key, Action::Delete)),
+        ("max", with_ttl(Commit::default(), &key, Some(1))),
+        ("admin", commit_of(&key, Action::Patch(r#"{"by":"bob"}"#.into()))),
+        ("admin", commit_of("h/new", Action::Put("{}".into()))),
+    ] {
+        assert_eq!(write(node, name, commit), Err(Refusal::HistoryEntry("h".into())));
+    }
+    write(node, "admin", commit_of(&key, Action::Delete)).unwrap();
+    assert!(entries(node).is_empty());
+}
+
+#[test]
+fn a_batch_at_the_limit_has_its_entries_and_can_be_deleted_on_a_full_disk() {
+    let node = &mut with_history("");
+    let batch = |action: Action| {
+        Commit::from(Vec::from_iter((0..4_096).flat_map(|key| commit_of(&format!("d/{key}"), action.clone()).edits)))
+    };
+    write(node, "ada", batch(Action::Put(json!({"a": "x".repeat(900)}).to_string().into()))).unwrap();
+    node.replica.storage_mut().reserve_for = vec![ReserveUse::Deletes];
+    node.replica.storage_mut().is_full = true;
+    write(node, "ada", batch(Action::Delete)).unwrap();
+    assert!(matches!(write(node, "ada", put("{}")), Err(Refusal::DiskFull { .. })));
+    assert_eq!(entries(node).len(), 2 * 4_096);
+}
+
+#[test]
+fn entries_expire_also_after_a_truncation_and_expiry_makes_none() {
+    let node = &mut with_history("");
+    node.command(history("h", Some(1_000))).unwrap();
+    node.command(Command::Truncate { keyspace: "h".into() }).unwrap();
+    write(node, "ada", with_ttl(put("{}"), KEY, Some(1_000))).unwrap();
+    node.command(history("h", None)).unwrap();
+    assert_eq!(entries(node).len(), 1);
+    node.run_ms(600_000);
+    assert!(node.record(KEY).is_deleted() && entries(node).is_empty());
+}

@@ -1,0 +1,126 @@
+//! What a guard rejects, and the ways around it that it closes.
+
+use serde_json::json;
+
+use super::*;
+use crate::support::with_ttl;
+
+const PAID: &str = r#"{"name":"a","stage":"paid","total":90,"items":[{"id":1,"price":5}],"ship":{"city":"x"}}"#;
+
+fn guarded(declarations: &str, definition: Value, document: &str) -> Node {
+    let mut node = with_history(declarations);
+    node.command(guard("g", definition)).unwrap();
+    write(&mut node, "admin", put(document)).unwrap();
+    node
+}
+
+fn paid_is_final() -> Value {
+    json!({"when": ["/stage=paid"], "protect": ["/total", "/items/*/price", "/ship/city"], "except": ["managers"]})
+}
+
+/// The path in the error, or `allowed`. A trial must give the same result.
+#[track_caller]
+fn verdict(node: &mut Node, commit: Commit) -> String {
+    let before = node.applied();
+    let tried = node.command(Command::TryWrite { login: login("jwt:ada").into(), commit: commit.clone().into() });
+    assert_eq!(node.applied(), before);
+    let result = write(node, "jwt:ada", commit);
+    assert_eq!(tried.err(), result.clone().err());
+    match result {
+        Err(Refusal::Guarded(violation)) => violation.path,
+        other => other.map(|_| "allowed".to_owned()).unwrap(),
+    }
+}
+
+#[test]
+fn a_guard_protects_its_paths_in_every_stored_form() {
+    for declarations in ["", "/items=@list:id /ship=@whole /total=@sum"] {
+        for (commit, expected) in [
+            (patch(r#"{"total":9}"#), "/total"),
+            (patch(r#"{"total":90.0,"note":"n"}"#), "allowed"),
+            (put(&PAID.replace("\"a\"", "\"b\"")), "allowed"),
+            (patch(r#"{"stage":"open"}"#), "/stage"),
+            (patch(r#"{"ship":7}"#), "/ship/city"),
+            (patch(r#"{"ship":{"door":1}}"#), "allowed"),
+            (patch(r#"{"items":[{"id":1,"price":4}]}"#), "/items/0/price"),
+            (patch(r#"{"items":[{"id":1,"price":5,"packed":true}]}"#), "allowed"),
+            (over(set("/items/x", Some("1")), &Supersede::Nothing), "/items/0/price"),
+            (put("[]"), "/total"),
+            (delete(), ""),
+            (with_ttl(Commit::default(), KEY, Some(5)), ""),
+        ] {
+            let node = &mut guarded(declarations, paid_is_final(), PAID);
+            assert_eq!(verdict(node, commit.clone()), expected, "{declarations} {commit:?}");
+            write(node, "max", commit).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_context_from_before_the_payment_cannot_make_the_order_a_remnant() {
+    let node = &mut guarded("/name", paid_is_final(), r#"{"name":"a"}"#);
+    let (_, stale) = read(node);
+    write(node, "jwt:ada", patch(r#"{"stage":"paid","total":90}"#)).unwrap();
+    assert_eq!(verdict(node, over(put(r#"{"name":"a","total":9}"#), &stale)), "/total");
+    assert_eq!(verdict(node, over(delete(), &stale)), "");
+
+    write(node, "max", over(delete(), &stale)).unwrap();
+    assert_eq!(read(node).0, Value::Null);
+    assert_eq!(verdict(node, delete()), "");
+    assert_eq!(verdict(node, put(r#"{"name":"b"}"#)), "/total");
+}
+
+#[test]
+fn a_condition_holds_for_a_value_that_a_conflict_hides() {
+    let node = &mut guarded("", paid_is_final(), PAID);
+    write(node, "max", over(set("/stage", Some("\"open\"")), &Supersede::Nothing)).unwrap();
+    let (document, context) = read(node);
+    assert_eq!(document["stage"], "open");
+    assert_eq!(verdict(node, patch(r#"{"total":9}"#)), "/total");
+    let request = node.submit(submission("jwt:ada", resolution(over(set("/stage", Some("\"open\"")), &context))));
+    assert!(matches!(node.written(request), Err(Refusal::Guarded(violation)) if violation.path == "/stage"));
+}
+
+#[test]
+fn a_deadline_cannot_be_set_before_the_guard_applies() {
+    let node = &mut guarded("", paid_is_final(), r#"{"stage":"open"}"#);
+    assert_eq!(verdict(node, with_ttl(Commit::default(), KEY, Some(60_000))), "");
+    write(node, "max", with_ttl(Commit::default(), KEY, Some(60_000))).unwrap();
+    assert_eq!(verdict(node, patch(r#"{"stage":"paid"}"#)), "allowed");
+    assert_eq!(verdict(node, patch(r#"{"note":1}"#)), "allowed");
+    assert_eq!(verdict(node, with_ttl(Commit::default(), KEY, None)), "");
+}
+
+#[test]
+fn becomes_examines_the_result() {
+    let discount = json!({"protect": ["/n"], "becomes": ["/n>20"]});
+    let author = json!({"protect": ["/by"], "becomes": ["/by!={sub}"]});
+    let of_paid = json!({"when": ["/stage=paid"], "protect": ["/n"], "becomes": ["/n>20"]});
+    let reopening = json!({"when": ["/stage=paid"], "becomes": ["/stage=open"]});
+    for (definition, commit, expected) in [
+        (&discount, set("+/n", Some("5")), "allowed"),
+        (&discount, set("+/n", Some("6")), "/n"),
+        (&discount, patch(r#"{"n":"50"}"#), "/n"),
+        (&discount, delete(), "allowed"),
+        (&author, patch(r#"{"by":"ada"}"#), "allowed"),
+        (&author, patch(r#"{"by":"Ada"}"#), "/by"),
+        (&author, patch(r#"{"n":1}"#), "allowed"),
+        (&of_paid, patch(r#"{"n":1}"#), "allowed"),
+        (&of_paid, patch(r#"{"stage":"open"}"#), "/stage"),
+        (&reopening, patch(r#"{"stage":"shipped"}"#), "allowed"),
+        (&reopening, patch(r#"{"stage":"open"}"#), "/stage"),
+    ] {
+        let node = &mut guarded("/n=@sum /by=@text", definition.clone(), r#"{"n":15,"by":"bob","stage":"paid"}"#);
+        assert_eq!(verdict(node, commit.clone()), expected, "{definition} {commit:?}");
+    }
+}
+
+#[test]
+fn a_subject_is_only_text_and_a_deleted_document_can_be_created_again() {
+    let node = &mut guarded("", json!({"when": ["/owner none-of {sub}"]}), r#"{"owner":"bob"}"#);
+    for name in ["jwt:ada", r#"jwt:ada","bob"#, "jwt:ada,bob"] {
+        assert!(matches!(write(node, name, patch(r#"{"a":1}"#)), Err(Refusal::Guarded(_))), "{name}");
+    }
+    write(node, "jwt:bob", delete()).unwrap();
+    assert_eq!(verdict(node, put(r#"{"owner":"ada"}"#)), "allowed");
+}
