@@ -147,6 +147,7 @@ impl Client {
                     Refusal::Changed { .. }
                     | Refusal::Outdated { .. }
                     | Refusal::Unreplicated { .. }
+                    | Refusal::Guarded(_)
                     | Refusal::AlreadySaved,
                 ))) => {
                     return result;

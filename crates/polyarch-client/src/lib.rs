@@ -182,6 +182,9 @@ pub use polyarch_model::conflict::{
     ReviewRequest, Settler,
 };
 pub use polyarch_model::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
+pub use polyarch_model::controls::{
+    Controls, EntryKind, Guard, GuardViolation, HistoryEntry, HistorySetting, LargeValue, PathChange,
+};
 pub use polyarch_model::disk::{DiskView, ShortHistory};
 pub use polyarch_model::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
 pub use polyarch_model::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};

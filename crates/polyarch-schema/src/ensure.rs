@@ -60,10 +60,16 @@ impl Schema {
             ensured.added.push(format!("rule {rule}"));
             cluster.run(Command::DefineRule { rule, definition }).await?;
         }
-        for addition in additions {
+        for addition in &additions {
             addition.write(cluster).await?;
             addition.report(cluster, &mut ensured).await?;
             ensured.warnings.extend(addition.stricter_types(&self.untyped));
+        }
+        // A history needs its keyspace.
+        for Addition { name, held, target, .. } in additions {
+            for command in held.map(|held| held.controls).unwrap_or_default().commands_to(&target.controls, name) {
+                cluster.run(command).await?;
+            }
         }
         Ok(ensured)
     }
@@ -83,6 +89,12 @@ impl Schema {
             _ => {}
         }
         let target = held.as_ref().unwrap_or(&wanted.bare()).ensuring(name, &wanted).map_err(refused)?;
+        if wanted.controls.history_of.is_some()
+            && held.as_ref().is_some_and(|held| held.controls.history_of.is_none())
+            && survey(cluster, name, SurveySubject::Remnants).await?.examined > 0
+        {
+            return Err(refused("it has documents, so it cannot store a history".to_owned()));
+        }
         let new: Vec<String> =
             held.iter().flat_map(|held| wanted.required.difference(&held.required)).cloned().collect();
         if !new.is_empty()

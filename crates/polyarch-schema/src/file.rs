@@ -11,6 +11,8 @@ use polyarch_model::catalog::{
     is_keyspace_name,
 };
 use polyarch_model::client::Refusal;
+use polyarch_model::controls::{Guard, HistorySetting, check_guard};
+use polyarch_model::duration::duration_text;
 use polyarch_model::query::index_paths;
 use polyarch_model::sequence::Sequence;
 use serde::Deserialize;
@@ -46,6 +48,16 @@ struct KeyspaceTable {
     indexes: Vec<Spanned<Vec<String>>>,
     #[serde(default)]
     fields: BTreeMap<Spanned<String>, FieldTable>,
+    history: Option<HistoryTable>,
+    #[serde(default)]
+    guards: BTreeMap<Spanned<String>, Guard>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table such as { into = \"order-history\", keep = \"400d\" }")]
+struct HistoryTable {
+    into: Spanned<String>,
+    keep: Option<Spanned<String>>,
 }
 
 #[derive(Deserialize)]
@@ -123,11 +135,31 @@ impl Schema {
         for (name, table) in &file.keyspaces {
             schema.keyspaces.insert(name.get_ref().clone(), source.keyspace(name, table)?);
         }
+        for (name, table) in &file.keyspaces {
+            let Some(HistoryTable { into, .. }) = &table.history else { continue };
+            schema.add_history_keyspace(name.get_ref(), into.get_ref()).map_err(|cause| source.error(into, cause))?;
+        }
         for (name, RuleEntry(table)) in file.rules {
             let definition = source.rule(&name, table)?;
             schema.rules.insert(name, definition);
         }
         Ok(schema)
+    }
+
+    /// A file needs no table for a history keyspace.
+    fn add_history_keyspace(&mut self, source: &str, name: &str) -> Result<(), &'static str> {
+        let default = self.keyspaces[source].for_history();
+        let target = self.keyspaces.entry(name.to_owned()).or_insert_with(|| default.clone());
+        if target.kind != default.kind || target.is_certified != default.is_certified {
+            return Err("a history keyspace has the kind doc, and is certified if its source is");
+        }
+        if target.controls.history_of.replace(source.to_owned()).is_some() {
+            return Err("each history needs a keyspace of its own");
+        }
+        if !target.fields.all().iter().any(|one| one.pattern == default.fields.all()[0].pattern) {
+            target.fields.assign(default.fields.all()[0].clone());
+        }
+        target.unsupported(name).map_or(Ok(()), Err)
     }
 
     /// The text of a file with this schema.
@@ -177,6 +209,18 @@ impl Source<'_> {
         fields.sort_by_key(|(pattern, _)| pattern.span().start);
         for (pattern, field) in fields {
             field.add_to(pattern.get_ref(), &mut keyspace.fields).map_err(|error| self.error(pattern, error))?;
+        }
+        let declarations = keyspace.fields.declarations();
+        for (name, guard) in &table.guards {
+            check_guard(name.get_ref(), guard, &declarations).map_err(|error| self.error(name, error))?;
+            keyspace.controls.guards.insert(name.get_ref().clone(), guard.clone());
+        }
+        if let Some(HistoryTable { into, keep }) = &table.history {
+            let parse = |keep: &Spanned<String>| {
+                HistorySetting::parse_keep(keep.get_ref()).map_err(|error| self.error(keep, error))
+            };
+            keyspace.controls.history =
+                Some(HistorySetting::new(into.get_ref(), keep.as_ref().map(parse).transpose()?));
         }
         if kind == Some(KeyspaceKind::Doc) {
             keyspace.model = ModelFields::unknown();
@@ -239,6 +283,10 @@ fn write_keyspace(keyspace: &KeyspaceSchema, name: &str, lines: &mut Vec<String>
     lines
         .extend((!keyspace.required.is_empty()).then(|| setting("require", Vec::from_iter(keyspace.required.clone()))));
     lines.extend((!keyspace.indexes.is_empty()).then(|| setting("indexes", Vec::from_iter(keyspace.indexes.clone()))));
+    if let Some(history) = &keyspace.controls.history {
+        let keep = history.keep_ms.map(|ms| format!(", {}", setting("keep", duration_text(ms))));
+        lines.push(format!("history = {{ {}{} }}", setting("into", &*history.into), keep.unwrap_or_default()));
+    }
     let mut rest = keyspace.fields.effective().all().to_vec();
     // The order of the lines is the precedence of the rules, which a type must not change.
     rest.sort_by_key(|one| one.aspect() == Aspect::Type);
@@ -248,6 +296,12 @@ fn write_keyspace(keyspace: &KeyspaceSchema, name: &str, lines: &mut Vec<String>
         own.sort_by_key(FieldSetting::aspect);
         let settings: Vec<String> = own.into_iter().map(field_setting).collect();
         lines.push(format!("{} = {{ {} }}", key(&FieldRule::from(first).pattern), settings.join(", ")));
+    }
+    for (guard_name, Guard { when, protect, becomes, except, .. }) in &keyspace.controls.guards {
+        lines.push(format!("\n[keyspaces.{name}.guards.{}]", key(guard_name)));
+        for (list, items) in [("when", when), ("protect", protect), ("becomes", becomes), ("except", except)] {
+            lines.extend((!items.is_empty()).then(|| setting(list, items.clone())));
+        }
     }
 }
 

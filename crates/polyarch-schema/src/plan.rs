@@ -2,8 +2,8 @@
 
 use crate::KeyspaceSchema;
 
-/// The settings that one request changes, in the order of the requests. Indexes are last, because any other change
-/// builds them again.
+/// The settings that one request changes, in the order of the requests. Indexes follow the declarations, because a
+/// change of those builds them again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Part {
@@ -17,6 +17,8 @@ pub enum Part {
     Required,
     /// Indexes.
     Indexes,
+    /// Guards and the history, which follow the other parts of all keyspaces.
+    Controls,
 }
 
 /// What happens to a setting.
@@ -55,6 +57,9 @@ pub fn applied(held: &KeyspaceSchema, wanted: &KeyspaceSchema, prunes: bool) -> 
         target.max_bytes = wanted.max_bytes.or(held.max_bytes);
         target.required.extend(held.required.iter().cloned());
         target.indexes.extend(held.indexes.iter().cloned());
+        target.controls.history = wanted.controls.history.clone().or_else(|| held.controls.history.clone());
+        target.controls.guards =
+            held.controls.guards.clone().into_iter().chain(wanted.controls.guards.clone()).collect();
     }
     target
 }
@@ -83,6 +88,17 @@ pub fn plan(held: Option<&KeyspaceSchema>, target: &KeyspaceSchema) -> Vec<Diffe
         for paths in one.indexes.difference(&other.indexes) {
             push(Part::Indexes, change, format!("index {}", paths.join(" ")));
         }
+        let guards = &one.controls.guards;
+        for name in guards.keys().filter(|name| guards.get(*name) != other.controls.guards.get(*name)) {
+            push(Part::Controls, change, format!("guard {name}"));
+        }
+        if let Some(history) = one.controls.history.as_ref().filter(|_| one.controls.history != other.controls.history)
+        {
+            push(Part::Controls, change, history.to_string());
+        }
+    }
+    if held.controls.has_losers && !target.controls.has_losers {
+        push(Part::Controls, Change::Remove, "the guards or histories that lost against concurrent ones".to_owned());
     }
     plan.sort_by_key(|difference| (difference.part, difference.change));
     plan

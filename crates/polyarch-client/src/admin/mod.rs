@@ -2,6 +2,7 @@
 
 mod keyspaces;
 
+mod controls;
 pub(crate) mod conversion;
 pub(crate) mod declarations;
 mod indexes;
