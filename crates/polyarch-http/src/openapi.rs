@@ -195,6 +195,7 @@ fn parameter(name: &str, place: &str) -> Value {
         "server_id" => "The member's server id.",
         "conflict" => "The `id` of a conflict: the keyspace, `/` and the key, in base64url without padding.",
         "rule" => "The merge rule's name.",
+        "group" => "The group's name.",
         "user" => "The user's name.",
         "token" => "The `id` of a token.",
         TOKEN => "The session token of an earlier response from any node. The node first catches up with it.",

@@ -7,6 +7,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use polyarch_model::client::{Refusal, RefusalKind};
+use polyarch_model::controls::GuardViolation;
 use polyarch_model::query::QueryFault;
 use polyarch_node::{AuthError, JWT_NAME_PREFIX};
 use serde::Serialize;
@@ -29,6 +30,7 @@ pub(crate) struct Problem {
     /// The name and value of a header that lists what the route accepts.
     header: Option<&'static (&'static str, &'static str)>,
     absent: Option<Box<AbsentKey>>,
+    violation: Option<Box<GuardViolation>>,
 }
 
 /// The members of the problem for a key that a read does not find.
@@ -65,6 +67,18 @@ pub(crate) struct ProblemObject {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     remnants: Vec<RemnantObject>,
+    /// If a guard rejects a write: its name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    guard: Option<String>,
+    /// With `guard`: the keyspace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keyspace: Option<String>,
+    /// With `guard`: the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    /// With `guard`: a protected path that the write changes. It is empty for a delete or a deadline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<String>,
 }
 
 impl Problem {
@@ -72,7 +86,16 @@ impl Problem {
         let mut detail = detail.to_string();
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let retry_seconds = (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1);
-        Self { status, code: code.to_owned(), detail, reason: None, retry_seconds, header: None, absent: None }
+        Self {
+            status,
+            code: code.to_owned(),
+            detail,
+            reason: None,
+            retry_seconds,
+            header: None,
+            absent: None,
+            violation: None,
+        }
     }
 
     /// The detail, if the problem has this code.
@@ -135,10 +158,23 @@ impl Problem {
     }
 
     pub(crate) fn into_json(self) -> String {
-        let Self { status, code, detail, reason, absent, .. } = self;
+        let Self { status, code, detail, reason, absent, violation, .. } = self;
         let AbsentKey { context, remnants } = *absent.unwrap_or_default();
         let (r#type, title) = (format!("urn:polyarch:problem:{code}"), status.canonical_reason().unwrap_or_default());
-        let object = ProblemObject { r#type, code, title, status: status.as_u16(), detail, reason, context, remnants };
+        let object = ProblemObject {
+            r#type,
+            code,
+            title,
+            status: status.as_u16(),
+            detail,
+            reason,
+            context,
+            remnants,
+            guard: violation.as_ref().map(|one| one.guard.clone()),
+            keyspace: violation.as_ref().map(|one| one.keyspace.clone()),
+            key: violation.as_ref().map(|one| String::from_utf8_lossy(&one.key).into_owned()),
+            path: violation.map(|one| one.path),
+        };
         serde_json::to_string(&object).expect("strings and numbers are serializable")
     }
 
@@ -197,7 +233,8 @@ impl From<Refusal> for Problem {
             _ => refusal.http_message(),
         };
         let reason = QueryFault::of(&refusal).map(QueryFault::code);
-        Self { reason, ..Self::new(status_of(refusal.kind()), refusal.code(), detail) }
+        let violation = if let Refusal::Guarded(violation) = &refusal { Some(violation.clone()) } else { None };
+        Self { reason, violation, ..Self::new(status_of(refusal.kind()), refusal.code(), detail) }
     }
 }
 

@@ -32,6 +32,7 @@ gnrwoa 204 DELETE /login
 --rw-a 422 GET /keyspaces/{keyspace}/keys/{key}/elements
 --rw-a 200 GET /keyspaces/{keyspace}/rules
 --rw-a 200 GET /keyspaces/{keyspace}/required
+--rw-a 200 GET /keyspaces/{keyspace}/controls
 --rw-a 200 GET /keyspaces/{keyspace}/types
 --rw-a 200 GET /keyspaces/{keyspace}/ranges
 --rw-a 200 POST /keyspaces/{keyspace}/find {}
@@ -84,6 +85,8 @@ gnrwoa 204 DELETE /login
 -----a 200 GET /users/{user}
 -----a 200 PUT /users/{user}/password {"password":"long-enough"}
 -----a 200 DELETE /users/{user}/password
+-----a 200 PUT /users/{user}/groups/{group}
+-----a 200 DELETE /users/{user}/groups/{group}
 -----a 201 POST /users/{user}/tokens
 -----a 200 DELETE /users/{user}/tokens/{token}
 -----a 200 DELETE /users/{user}
@@ -106,8 +109,8 @@ fn the_role_table_holds_and_covers_every_route() {
     let callers = [sites.guest(1), nobody, granted("read"), granted("write"), operator, sites.admin(1)];
     sites.user("eve", json!({}));
     let token = column(&sites.admin(1).get("/users/eve").ok()["tokens"], "id").remove(0);
-    let names = ["{keyspace}", "{key}", "{conflict}", "{user}", "{token}", "{server_id}", "{rule}"];
-    let values = ["doc", "k", "ZG9jL2s", "eve", &token, "2", "one"];
+    let names = ["{keyspace}", "{key}", "{conflict}", "{user}", "{token}", "{server_id}", "{rule}", "{group}"];
+    let values = ["doc", "k", "ZG9jL2s", "eve", &token, "2", "one", "managers"];
     let (mut covered, mut wrong) = (BTreeSet::new(), Vec::new());
     for row in TABLE.replace("ADMIN_TOKEN", &sites.admin_token).trim().lines() {
         let mut columns = row.split(' ');

@@ -26,6 +26,8 @@ struct Caller {
     role: &'static str,
     anonymous: bool,
     grants: Vec<GrantObject>,
+    /// The groups, which exempt the caller from guards.
+    groups: Vec<String>,
     /// The member that responded.
     server_id: u32,
     /// The placement that the caller uses; omitted for the root.
@@ -67,6 +69,7 @@ impl Caller {
             name: principal.name().to_owned(),
             role: permissions.role().map_or(access, |role| role.as_str()),
             anonymous: principal.is_anonymous(),
+            groups: permissions.groups().to_vec(),
             grants: grants.into_iter().map(GrantObject::from).collect(),
             server_id: call.client.gateway.connector.server_id(),
         }

@@ -3,6 +3,7 @@
 mod changes;
 mod cluster;
 mod conflicts;
+mod controls;
 mod declarations;
 mod describe;
 mod edits;
@@ -66,7 +67,7 @@ pub(crate) fn all() -> (Router, OpenApi) {
     let data = [reads::router(), writes::router(), scans::router(), changes::router(), conflicts::router()];
     let administration =
         [keyspaces::router(), rules::router(), ranges::router(), cluster::router(), users::router(), login::router()];
-    let browsing = [describe::router(), elements::router(), redis::router(), load::router()];
+    let browsing = [controls::router(), describe::router(), elements::router(), redis::router(), load::router()];
     let routers = data
         .into_iter()
         .chain(administration)

@@ -17,6 +17,7 @@ pub(super) fn router() -> OpenApiRouter {
         .routes(routes!(list_users))
         .routes(routes!(get_user, put_user, remove_user))
         .routes(routes!(set_password, remove_password))
+        .routes(routes!(join_group, leave_group))
         .routes(routes!(create_token))
         .routes(routes!(revoke_token))
 }
@@ -27,6 +28,7 @@ struct User {
     /// `operate` or `admin`.
     role: Option<&'static str>,
     grants: Vec<GrantObject>,
+    groups: Vec<String>,
     has_password: bool,
     tokens: Vec<Token>,
 }
@@ -74,6 +76,7 @@ impl From<UserView> for User {
             name: view.name,
             role: view.role.map(|role| role.as_str()),
             grants: view.grants.into_iter().map(GrantObject::from).collect(),
+            groups: view.groups,
             has_password: view.has_password,
             tokens: view.tokens.into_iter().map(token).collect(),
         }
@@ -144,6 +147,21 @@ async fn put_user(call: Call) -> Reply {
 #[utoipa::path(delete, path = "/v1/users/{user}", tag = "users", responses((status = 200, body = Written)))]
 async fn remove_user(call: Call) -> Reply {
     write(&call, request(&call, UserChange::Remove)?).await
+}
+
+/// Add a user to a group
+#[utoipa::path(put, path = "/v1/users/{user}/groups/{group}", tag = "users", responses((status = 200, body = Written)))]
+async fn join_group(call: Call) -> Reply {
+    write(&call, request(&call, UserChange::Join(vec![call.path("group")?]))?).await
+}
+
+/// Remove a user from a group
+#[utoipa::path(
+    delete, path = "/v1/users/{user}/groups/{group}", tag = "users",
+    responses((status = 200, body = Written)),
+)]
+async fn leave_group(call: Call) -> Reply {
+    write(&call, request(&call, UserChange::Leave(vec![call.path("group")?]))?).await
 }
 
 #[derive(Deserialize, ToSchema)]

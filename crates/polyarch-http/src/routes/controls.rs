@@ -1,0 +1,58 @@
+//! The history and the guards of a keyspace.
+
+use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
+use polyarch_model::controls::{Controls, Guard};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::{Reply, json};
+use crate::call::Call;
+use crate::problem::Problem;
+
+pub(super) fn router() -> OpenApiRouter {
+    OpenApiRouter::new().routes(routes!(get_controls))
+}
+
+#[derive(Serialize, ToSchema)]
+struct ControlsObject {
+    history: Option<HistoryObject>,
+    /// The keyspace whose entries this one has.
+    history_of: Option<String>,
+    guards: Vec<GuardObject>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct HistoryObject {
+    /// The keyspace with the entries.
+    into: String,
+    /// The lifetime of an entry.
+    keep_ms: Option<u64>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct GuardObject {
+    name: String,
+    when: Vec<String>,
+    protect: Vec<String>,
+    becomes: Vec<String>,
+    except: Vec<String>,
+}
+
+/// Get the history setting and the guards of a keyspace
+#[utoipa::path(
+    get, path = "/v1/keyspaces/{keyspace}/controls", tag = "keyspaces",
+    responses((status = 200, body = ControlsObject)),
+)]
+async fn get_controls(call: Call) -> Reply {
+    let keyspace = call.keyspace()?;
+    let ResponseV3::Schema(schema) = call.send_v3(RequestV3::Schema { keyspace: keyspace.clone() }).await? else {
+        return Err(Problem::unexpected());
+    };
+    let Controls { history, guards, history_of, .. } = schema.ok_or(Refusal::UnknownKeyspace(keyspace))?.controls;
+    let history = history.map(|history| HistoryObject { into: history.into, keep_ms: history.keep_ms });
+    let guard =
+        |(name, Guard { when, protect, becomes, except, .. })| GuardObject { name, when, protect, becomes, except };
+    json(&ControlsObject { history, history_of, guards: guards.into_iter().map(guard).collect() })
+}
