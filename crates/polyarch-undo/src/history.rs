@@ -28,6 +28,11 @@ pub trait History {
     /// The node's keyspaces.
     async fn keyspaces(&self) -> Result<Vec<KeyspaceView>, Self::Error>;
 
+    /// Those of them that store the entries of another keyspace.
+    async fn history_keyspaces(&self) -> Result<Vec<KeyspaceView>, Self::Error> {
+        Ok(Vec::new())
+    }
+
     /// The declarations of one of the node's document keyspaces.
     async fn declarations(&self, keyspace: &str) -> Result<Declarations, Self::Error>;
 

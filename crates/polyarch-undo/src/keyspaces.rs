@@ -45,7 +45,7 @@ pub struct Dropped {
     pub dot: Dot,
     pub(crate) hlc: Hlc,
     /// Whether the same write set defines a keyspace.
-    is_truncation: bool,
+    pub(crate) is_truncation: bool,
     /// The keyspaces that were created before.
     earlier: BTreeSet<KeyspaceId>,
     /// The catalog before the drop.
@@ -72,6 +72,8 @@ pub enum Setting {
     Policy,
     /// The number of ids that each server must skip.
     Ids(u64),
+    /// The history and the guards.
+    Controls,
 }
 
 /// The changes of the catalog and of the id sequences in a history.
@@ -209,6 +211,13 @@ impl CatalogHistory {
                 catalog.ownership(id).is_some_and(|one| one.policy() != RoutingPolicy::default())
             };
             missing.extend(is_missing(has_policy).then_some(Setting::Policy));
+            let controls = |catalog: &Catalog, id| catalog.controls().get(&id).cloned().unwrap_or_default();
+            let had = controls(before, *old);
+            let has = new.map(|id| controls(now, id)).unwrap_or_default();
+            let misses_guard = had.guards.keys().any(|name| !has.guards.contains_key(name));
+            missing.extend(
+                (misses_guard || (had.history.is_some() && has.history.is_none())).then_some(Setting::Controls),
+            );
         }
         let mut skipped = 0;
         for (server, mark) in keyspace.drops.iter().flat_map(|drop| self.id_marks_of(drop.id)) {
@@ -300,6 +309,7 @@ impl Setting {
             Self::Indexes => "restore the indexes".to_owned(),
             Self::SizeLimit => "restore the size limit".to_owned(),
             Self::Ranges => "restore the key ranges".to_owned(),
+            Self::Controls => "restore the history setting and the guards".to_owned(),
             Self::Policy => "restore the routing policy".to_owned(),
             Self::Ids(count) => format!("skip {}", plural(count, "id")),
         }

@@ -1,7 +1,7 @@
 //! The planner of `polyarch undo`: from a history to the ordinary writes that revert a part of it.
 //!
 //! - `history` is the input, which the caller reads from backups and from a node's log.
-//! - `selection` and `keyspaces` find the selected keys and the dropped settings in it.
+//! - `selection` and `keyspaces` find the selected keys and the dropped settings in it, and `entries` the authors.
 //! - `replay` computes each `key` twice, `cell` by cell: as it is, and as it would be without the selected writes.
 //!   `documents`, `sums` and `packed` have the parts that are specific to documents, and `deadlines` those of expiry.
 //! - `plan` turns the difference into edits, or finds no safe rule. `script` has those of Redis keys, and `declared`
@@ -24,6 +24,7 @@ mod deadlines;
 mod declared;
 mod documents;
 mod doubts;
+mod entries;
 mod history;
 mod key;
 mod keyspaces;

@@ -10,6 +10,7 @@ use polyarch_redis::Place;
 
 use crate::cell::Form;
 use crate::cell::{Stamp, UNKNOWN};
+use crate::entries;
 use crate::history::{self, Causality, History, ReplayError};
 use crate::key::{KeyHistory, Write, Writer};
 use crate::keyspaces::{CatalogHistory, Dropped, SelectedKeyspace};
@@ -38,6 +39,7 @@ pub struct Replay {
     /// The index of the keyspace and the number of the generation.
     generations: BTreeMap<KeyspaceId, (usize, usize)>,
     drop_dots: BTreeMap<KeyspaceId, Dot>,
+    history_keyspaces: BTreeSet<KeyspaceId>,
     causality: Causality,
     pub(crate) transactions: Transactions,
     /// The [notes](crate::overwritten) of earlier undos.
@@ -47,7 +49,7 @@ pub struct Replay {
 /// A write set of the history, and how the selection applies to it.
 #[non_exhaustive]
 pub struct SurveyedWrite<'a> {
-    /// The write set, without the sweeper's deletes in dropped keyspaces.
+    /// The write set, without entries and without the sweeper's deletes in dropped keyspaces.
     pub write_set: &'a WriteSet,
     /// Whether its GTID or its timestamp is selected.
     pub is_selected: bool,
@@ -64,11 +66,14 @@ impl Replay {
     /// If the history cannot be read, or a selected keyspace cannot be restored.
     pub async fn of<H: History>(
         history: &mut H,
-        selection: Selection,
+        mut selection: Selection,
         survey: &mut dyn FnMut(&SurveyedWrite<'_>),
     ) -> Result<Self, H::Error> {
         let mut catalogs = CatalogHistory::read(history).await?;
+        let history_keyspaces = entries::keyspaces(history, &catalogs.drops).await?;
+        selection.authored = entries::authored(history, &history_keyspaces, &selection).await?;
         let mut replay = Self {
+            history_keyspaces,
             drop_dots: catalogs.drop_dots(),
             causality: Causality::default(),
             keyspaces: catalogs.take_keyspaces(history, &selection).await?,
@@ -84,6 +89,7 @@ impl Replay {
         replay.index_generations();
         let mut find = |mut write_set, seen: &AppliedSet| {
             replay.remove_sweeps(&mut write_set, seen);
+            write_set.changes.retain(|change| !replay.history_keyspaces.contains(&change.keyspace));
             replay.notes.extend(mark::note_in(&write_set));
             let is_selected = replay.selection.has_write(write_set.dot, write_set.hlc);
             let has_match = is_selected && replay.begin_keys(&write_set);
@@ -286,6 +292,7 @@ impl Replay {
                 continue;
             }
             let Some(history) = self.keys.get_mut(&name) else { continue };
+            let is_selected = is_selected && !self.history_keyspaces.contains(&changes[0].keyspace);
             if is_selected {
                 self.unmatched_fields.retain(|field| !changes.iter().any(|change| field.matches(history.form, change)));
             }

@@ -20,6 +20,12 @@ pub struct Selection {
     pub gtids: BTreeSet<Dot>,
     /// The timestamps of further selected write sets, in Unix milliseconds.
     pub period: Option<RangeInclusive<u64>>,
+    /// Restricts the period to the write sets of this server.
+    pub server_id: Option<u32>,
+    /// Restricts the period to the write sets that have an entry by this login.
+    pub author: Option<String>,
+    /// Those write sets.
+    pub(crate) authored: BTreeSet<Dot>,
     /// The names of the keyspaces.
     pub keyspaces: Vec<String>,
     /// The prefix of the keys.
@@ -44,7 +50,16 @@ pub struct SelectedField {
 
 impl Selection {
     pub(crate) fn has_write(&self, dot: Dot, hlc: Hlc) -> bool {
-        self.gtids.contains(&dot) || self.period.as_ref().is_some_and(|period| period.contains(&hlc.millis()))
+        self.gtids.contains(&dot) || (self.has_time(hlc) && self.has_writer(dot))
+    }
+
+    pub(crate) fn has_time(&self, hlc: Hlc) -> bool {
+        self.period.as_ref().is_some_and(|period| period.contains(&hlc.millis()))
+    }
+
+    fn has_writer(&self, dot: Dot) -> bool {
+        self.server_id.is_none_or(|server_id| server_id == dot.origin.server_id)
+            && (self.author.is_none() || self.authored.contains(&dot))
     }
 
     pub(crate) fn has_keyspace(&self, name: &str) -> bool {

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use polyarch_client::Dot;
 use polyarch_undo::{SelectedField, Selection};
 
@@ -17,16 +17,23 @@ use crate::times::parse_stop_time;
 const UNTIL_AHEAD_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("bounds").multiple(true))]
 pub(super) struct SelectionArguments {
     /// The writes to revert, as `log find` prints them
-    #[arg(value_name = "GTID", required_unless_present = "since", conflicts_with_all = ["since", "until"])]
+    #[arg(value_name = "GTID", required_unless_present = "since", conflicts_with_all = ["since", "until", "by", "from_node"])]
     gtids: Vec<Dot>,
-    /// Revert the writes from this time on, as in `log find`. Needs --until
-    #[arg(long, value_name = "TIME", value_parser = parse_stop_time, requires = "until")]
+    /// Revert the writes from this time on, as in `log find`. Needs --until, --by or --from-node
+    #[arg(long, value_name = "TIME", value_parser = parse_stop_time, requires = "bounds")]
     since: Option<u64>,
     /// Revert the writes up to this time, which can be `now`
-    #[arg(long, value_name = "TIME", value_parser = parse_stop_time, requires = "since")]
+    #[arg(long, value_name = "TIME", value_parser = parse_stop_time, requires = "since", group = "bounds")]
     until: Option<u64>,
+    /// Only the writes of this login, such as jwt:ada. It finds those that have an entry in a history
+    #[arg(long, value_name = "LOGIN", requires = "since", group = "bounds")]
+    by: Option<String>,
+    /// Only the writes that this member ran. An owner runs the writes of its keys, and certified ones belong to no member
+    #[arg(long, value_name = "SERVER_ID", requires = "since", group = "bounds")]
+    from_node: Option<u32>,
     /// Only in this keyspace; Redis database N is redis-N. Can be repeated
     #[arg(long, value_name = "NAME")]
     keyspace: Vec<String>,
@@ -48,7 +55,7 @@ pub(super) struct SelectionArguments {
 
 impl SelectionArguments {
     pub(super) fn parse(&self) -> Result<Selection, Failure> {
-        let period = self.since.zip(self.until).map(|(since, until)| since..=until);
+        let period = self.since.map(|since| since..=self.until.unwrap_or_else(now_ms));
         if let Some(period) = period.as_ref().filter(|period| period.is_empty()) {
             let [since, until] = [period.start(), period.end()].map(|unix_ms| moment(*unix_ms));
             return Err(Failure::usage(format_args!("--since {since} is after --until {until}")));
@@ -64,6 +71,8 @@ impl SelectionArguments {
         let mut selection = Selection::default();
         selection.gtids = self.gtids.iter().copied().collect();
         selection.period = period;
+        selection.author.clone_from(&self.by);
+        selection.server_id = self.from_node;
         selection.keyspaces = self.keyspace.clone();
         selection.prefix = self.prefix.clone().unwrap_or_default().into_vec().into();
         selection.fields = fields;
@@ -88,6 +97,8 @@ pub(super) fn description(selection: &Selection) -> String {
     words.extend(
         selection.period.iter().map(|period| format!("{} to {}", moment(*period.start()), moment(*period.end()))),
     );
+    words.extend(selection.author.iter().map(|login| format!("by {}", quoted(login))));
+    words.extend(selection.server_id.map(|server_id| format!("from node {server_id}")));
     words.extend(selection.gtids.iter().map(Dot::to_string));
     words.join(" ")
 }

@@ -13,7 +13,7 @@ use polyarch_store::BackupChain;
 use polyarch_undo::ReplayError;
 use tokio::task::yield_now;
 
-use crate::commands::data::declarations::declarations_of;
+use crate::commands::data::declarations::{declarations_of, if_available};
 use crate::failure::Failure;
 
 pub(super) struct History {
@@ -145,6 +145,15 @@ impl polyarch_undo::History for History {
 
     async fn keyspaces(&self) -> Result<Vec<KeyspaceView>, Failure> {
         Ok(self.log.client.keyspaces().await?)
+    }
+
+    async fn history_keyspaces(&self) -> Result<Vec<KeyspaceView>, Failure> {
+        let mut found = Vec::new();
+        for view in self.keyspaces().await? {
+            let controls = if_available(self.log.client.controls(&view.id.to_string()).await)?;
+            found.extend(controls.history_of.map(|_| view));
+        }
+        Ok(found)
     }
 
     async fn declarations(&self, keyspace: &str) -> Result<Declarations, Failure> {

@@ -63,6 +63,7 @@ With --json, one line for each key, also for those that are \"reverted\":
 Examples:
   polyarch undo 2-9f2c01ab:88107 2-9f2c01ab:88108
   polyarch undo --since 14:00 --until 14:20 --keyspace products --field price
+  polyarch undo --by jwt:ada --since 14:00
   polyarch undo 3-41be09d3:512 --from-backup monday --from-backup tuesday --dry-run")]
 pub(crate) struct Undo {
     #[command(flatten)]
@@ -207,6 +208,7 @@ impl Undo {
         if replay.selection.period.is_some() && replay.selection.keyspaces.is_empty() {
             note_if_root_only("the undo covers", &client).await;
         }
+        survey::note_unattributed(&client, &replay).await?;
         let mut omissions = survey.omissions(&replay.selection);
         for field in &replay.unmatched_fields {
             omissions.push(format!("no selected write changes the field {}", quoted(field.path.as_str())));

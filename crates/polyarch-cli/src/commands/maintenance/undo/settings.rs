@@ -36,6 +36,13 @@ pub(super) async fn restore(keyspace: &mut SelectedKeyspace, client: &Client) ->
                 let Some(ownership) = catalog.ownership(*old) else { continue };
                 client.set_routing_policy(name, ownership.policy()).await?;
             }
+            Setting::Controls => {
+                let had = catalog.controls()[old].view();
+                let mut controls = client.controls(name).await?;
+                controls.guards = had.guards.into_iter().chain(controls.guards).collect();
+                client.set_controls(name, &controls).await?;
+                client.set_history(name, controls.history.or(had.history)).await?;
+            }
             Setting::Ids(count) => _ = client.skip_ids(name, *count).await?,
             _ => return Err(Failure::refused(format_args!("cannot {}", setting.step()))),
         }

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use polyarch_client::{Dot, Hlc};
+use polyarch_client::{Client, Dot, Hlc};
 use polyarch_protocol::schema::dropped_keyspace;
 use polyarch_protocol::{Change, Effect, WriteSet};
-use polyarch_undo::{Dropped, Selection, SurveyedWrite, is_revert};
+use polyarch_undo::{Dropped, Replay, Selection, SurveyedWrite, is_revert};
 
 use super::history::History;
 use super::now_ms;
+use crate::commands::data::declarations::if_available;
 use crate::failure::Failure;
-use crate::terminal::{counted, moment};
+use crate::terminal::{counted, moment, note};
 
 /// The size of every batch of a large Redis delete except the last, as a node counts it.
 const FULL_BATCH_BYTES: RangeInclusive<usize> = (900 << 10)..=(1_100 << 10);
@@ -56,6 +57,43 @@ pub(super) fn check_reach(history: &History, selection: &Selection) -> Result<()
         }
         _ => Ok(()),
     }
+}
+
+/// Names the selected keyspaces in which `--by` or `--from-node` can miss writes.
+pub(super) async fn note_unattributed(client: &Client, replay: &Replay) -> Result<(), Failure> {
+    let Selection { author, server_id, .. } = &replay.selection;
+    if author.is_none() && server_id.is_none() {
+        return Ok(());
+    }
+    let certified = client.certification().await?.keyspaces;
+    let mut unrecorded = Vec::new();
+    let mut routed = Vec::new();
+    for keyspace in &replay.keyspaces {
+        let Some(id) = keyspace.id else { continue };
+        let controls = if_available(client.controls(&keyspace.name).await)?;
+        if controls.history_of.is_some() {
+            continue;
+        }
+        if author.is_some() && controls.history.is_none() {
+            unrecorded.push(&*keyspace.name);
+        }
+        if server_id.is_some() && (certified.contains(&id) || !client.ranges(&keyspace.name).await?.ranges.is_empty()) {
+            routed.push(&*keyspace.name);
+        }
+    }
+    if !unrecorded.is_empty() {
+        note(&format!(
+            "--by does not find writes that changed only keyspaces without a history: {}",
+            unrecorded.join(", ")
+        ));
+    }
+    if !routed.is_empty() {
+        note(&format!(
+            "--from-node does not show which site sent a write to an owner or the leader in: {}",
+            routed.join(", ")
+        ));
+    }
+    Ok(())
 }
 
 impl Survey {

@@ -1,0 +1,41 @@
+//! The entries of history keyspaces. They name the authors of write sets, and are never reverted.
+
+use std::collections::BTreeSet;
+
+use polyarch_crdt::{Dot, document};
+use polyarch_model::{Change, KeyspaceId, WriteSet};
+
+use crate::history::{self, History};
+use crate::keyspaces::Dropped;
+use crate::selection::Selection;
+
+/// All generations of the history keyspaces.
+pub(crate) async fn keyspaces<H: History>(history: &H, drops: &[Dropped]) -> Result<BTreeSet<KeyspaceId>, H::Error> {
+    let present = history.history_keyspaces().await?;
+    let is_history = |drop: &&Dropped| {
+        drop.catalog.history_of(drop.id).is_some()
+            || (drop.is_truncation && present.iter().any(|one| one.name == drop.name))
+    };
+    Ok(drops.iter().filter(is_history).map(|drop| drop.id).chain(present.iter().map(|one| one.id)).collect())
+}
+
+/// The write sets of the selected period and author. The log also has the entries that were deleted since.
+pub(crate) async fn authored<H: History>(
+    history: &H,
+    keyspaces: &BTreeSet<KeyspaceId>,
+    selection: &Selection,
+) -> Result<BTreeSet<Dot>, H::Error> {
+    let mut dots = BTreeSet::new();
+    let Some(author) = &selection.author else { return Ok(dots) };
+    let is_entry = |change: &&Change| keyspaces.contains(&change.keyspace) && change.field.as_str().is_empty();
+    let mut note = |WriteSet { dot, hlc, changes, .. }, _: &_| {
+        if selection.has_time(hlc)
+            && let Some(text) = changes.iter().filter(is_entry).find_map(|change| change.effect.value())
+        {
+            let entry = document::read(text);
+            dots.extend((entry["by"] == **author && entry["gtid"] == dot.to_string().as_str()).then_some(dot));
+        }
+    };
+    history::read(history, &mut note).await?;
+    Ok(dots)
+}
