@@ -155,6 +155,15 @@ pub const GUIDES: &[AlarmGuide] = &[
             threshold. See [Have fewer](../data/conflicts.md#have-fewer).",
     },
     AlarmGuide {
+        name: "control-lost",
+        meaning: "A guard, or the history of a keyspace, was set differently at two sites concurrently. The \
+            later setting applies.",
+        risk: "A write that the other guard would reject is accepted, or entries are kept in another keyspace or \
+            for another time.",
+        action: "Check `polyarch schema export`, and run `polyarch schema apply` with the intended file.",
+        notes: "",
+    },
+    AlarmGuide {
         name: "conversion-failed",
         meaning: "The node's data is outgrowing its memory in sled, and the conversion to fjall has failed. Usually the \
             disk has no space for the copy.",
@@ -246,6 +255,14 @@ pub const GUIDES: &[AlarmGuide] = &[
             `polyarch fork keep` for each, and start them. Then run `polyarch quarantine retry` on the remaining \
             members.",
         notes: "See [A fork](../operations/troubleshooting.md#a-fork).",
+    },
+    AlarmGuide {
+        name: "history-stopped",
+        meaning: "While one site started a history, another dropped, truncated or renamed its history keyspace, \
+            or used it for another history.",
+        risk: "Writes are accepted, and their authors are not recorded.",
+        action: "Run `polyarch keyspace history KEYSPACE --into NAME`.",
+        notes: "",
     },
     AlarmGuide {
         name: "index-dropped",

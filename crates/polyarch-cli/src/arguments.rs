@@ -30,6 +30,8 @@ use crate::commands::data::delete::Delete;
 use crate::commands::data::document::{Elements, Explain, Increment, Patch};
 use crate::commands::data::expiry::{Expire, Persist, Ttl};
 use crate::commands::data::find::FindCommand;
+use crate::commands::data::guard::GuardCommand;
+use crate::commands::data::history::History;
 use crate::commands::data::ids::{IdCommand, Insert};
 use crate::commands::data::index::Index;
 use crate::commands::data::keyspace::Keyspace;
@@ -160,6 +162,10 @@ Examples:
     Remove(Elements),
     Increment(Increment),
     Explain(Explain),
+    History(History),
+    /// List the guards of a keyspace, and try a write against them
+    #[command(subcommand)]
+    Guard(GuardCommand),
     /// Define, assign and check the merge rules of document fields
     #[command(subcommand)]
     Merge(Merge),
@@ -223,6 +229,7 @@ impl Command {
     fn input_for_each(&self) -> Result<Option<Input>, Failure> {
         Ok(Some(match self {
             Self::Schema(SchemaCommand::Apply { file, .. }) if file.as_os_str() == "-" => Input::File,
+            Self::Keyspace(Keyspace::History(_)) | Self::Guard(GuardCommand::List { .. }) => Input::Nothing,
             Self::User(user) if user.reads_password() => Input::Password,
             Self::Schema(SchemaCommand::Apply { .. }) | Self::User(_) => Input::Nothing,
             Self::Export(export) => export.create_directory().map(|()| Input::Nothing)?,
@@ -305,6 +312,8 @@ impl Arguments {
             Command::Remove(elements) => elements.remove(connection),
             Command::Increment(increment) => increment.run(connection),
             Command::Explain(explain) => explain.run(connection),
+            Command::History(history) => history.run(connection),
+            Command::Guard(guard) => guard.run(connection),
             Command::Merge(merge) => merge.run(connection),
             Command::Conflicts(conflicts) => conflicts.run(connection),
             Command::Review(review) => review.run(connection),

@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Development", "dev demo bench"),
     ("Running a node", "config start init join serve probe"),
     ("Cluster", "node site topology link placement certify upgrade quiesce"),
-    ("Security", "certs user audit"),
+    ("Security", "certs user guard history audit"),
     ("Monitoring", "status alarms events diff log"),
     ("Backup and recovery", "backup restore undo verify repair storage confirm quarantine fork"),
     ("Shell and help", "completions man help"),

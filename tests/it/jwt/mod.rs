@@ -1,5 +1,6 @@
 //! Logins with JSON Web Tokens.
 
+mod controls;
 mod grants;
 mod isolation;
 mod issuer;

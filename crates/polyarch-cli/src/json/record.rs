@@ -1,5 +1,7 @@
 //! JSON objects for keys, values, records, keyspaces and merge rules.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use polyarch_client::{
@@ -151,6 +153,8 @@ impl RecordObject {
 pub(crate) struct ExplanationObject {
     kind: &'static str,
     fields: Vec<ExplainedFieldObject>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) authors: BTreeMap<String, String>,
     token: String,
 }
 
@@ -158,7 +162,7 @@ impl ExplanationObject {
     pub(crate) fn new(explanation: &Explanation, is_redis: bool, token: &[u8]) -> Self {
         let fields = explanation.fields.iter().map(ExplainedFieldObject::from).collect();
         let kind = if is_redis { "redis" } else { explanation.kind.as_str() };
-        Self { kind, fields, token: BASE64.encode(token) }
+        Self { kind, fields, authors: BTreeMap::new(), token: BASE64.encode(token) }
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) struct UserObject<'a> {
     name: &'a str,
     role: Option<&'static str>,
     grants: Vec<GrantObject<'a>>,
+    groups: &'a [String],
     has_password: bool,
     tokens: Vec<TokenObject<'a>>,
 }
@@ -58,6 +59,7 @@ impl<'a> From<&'a UserView> for UserObject<'a> {
             name: &user.name,
             role: user.role.map(Role::as_str),
             grants: user.grants.iter().map(grant).collect(),
+            groups: &user.groups,
             has_password: user.has_password,
             tokens: user.tokens.iter().map(token).collect(),
         }

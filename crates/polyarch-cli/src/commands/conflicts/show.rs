@@ -3,17 +3,21 @@
 use polyarch_client::{Claim, Client, ConflictState, ConflictValue, ConflictView, Settler};
 
 use super::{ConflictId, Which, style};
+use crate::commands::data::authors::Authors;
 use crate::failure::Failure;
 use crate::json::ConflictObject;
 use crate::terminal::{Output, escaped, moment, note};
 
 pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(), Failure> {
     let conflicts = client.conflicts_of(&id.keyspace, &id.key).await?;
+    let values = conflicts.iter().flat_map(|conflict| &conflict.values).filter(|_| !json);
+    let writes = values.filter_map(|value| Some((value.dot, value.known.as_ref()?.0)));
+    let authors = Authors::of(client, &id.keyspace, &id.key, writes).await?;
     let mut output = Output::stdout();
     for conflict in &conflicts {
         match json {
             true => output.json(&ConflictObject::from(conflict))?,
-            false => described(conflict).iter().try_for_each(|line| output.styled_line(line))?,
+            false => described(conflict, &authors).iter().try_for_each(|line| output.styled_line(line))?,
         }
     }
     output.flush()?;
@@ -28,7 +32,7 @@ pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(
     }
 }
 
-fn described(conflict: &ConflictView) -> Vec<String> {
+fn described(conflict: &ConflictView, authors: &Authors) -> Vec<String> {
     let (style, state) = (style(conflict.state), conflict.state.as_str());
     let field = match conflict.field.as_str() {
         "" => String::new(),
@@ -41,13 +45,13 @@ fn described(conflict: &ConflictView) -> Vec<String> {
     };
     let heading = format!("{}{field}  {style}{state}{style:#}{rule}", ConflictId::from(conflict));
     let claim = |Claim { by, until_ms }: &Claim| format!("  claimed by {by} until {}", moment(*until_ms));
-    let values = conflict.values.iter().map(value);
+    let values = conflict.values.iter().map(|one| value(one, authors));
     let claims = conflict.claims.iter().map(claim);
     [heading].into_iter().chain(values).chain(claims).chain(conflict.settled_by.as_ref().map(settler)).collect()
 }
 
-fn value(ConflictValue { dot, known }: &ConflictValue) -> String {
-    let by = format!("by server {}", dot.origin.server_id);
+fn value(ConflictValue { dot, known }: &ConflictValue, authors: &Authors) -> String {
+    let by = format!("by {}", authors.writer(*dot));
     match known {
         Some((hlc, value)) => format!("  {}  {by} at {}  {dot}", escaped(value), moment(hlc.millis())),
         None => format!("  not stored on any responding member  {by}  {dot}"),
@@ -90,6 +94,6 @@ mod tests {
             "  claimed by bob until 2025-12-05T12:00:00.000Z",
             "  resolved by ada on server 3 at 2025-12-05T12:00:00.000Z  3-00000007:1",
         ];
-        assert_eq!(described(&conflict), expected);
+        assert_eq!(described(&conflict, &Authors::default()), expected);
     }
 }

@@ -13,6 +13,7 @@ use polyarch_protocol::conflict::REMNANT_RULE;
 use polyarch_protocol::edit::CHANGES_RULE;
 use serde_json::{Number, Value};
 
+use super::authors::Authors;
 use super::conditions::ConditionArguments;
 use super::declarations::check_field;
 use super::open_conflicts::note_unresolved;
@@ -54,6 +55,8 @@ pub(crate) struct Patch {
 With --json:
   {\"kind\", \"fields\": [{\"path\", \"rule\", \"outcome\", \"value\", \"reason\",
    \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}]}], \"token\"}
+
+In a keyspace with a history, \"authors\" has the login of each GTID.
 
 The outcome of a field is one of:
   agreed      it has one value, or equal values
@@ -226,9 +229,14 @@ impl Explain {
             let explanation = session.explain(&self.place.keyspace, self.place.key()).await?;
             let is_redis = explanation.kind == KeyspaceKind::Lww && is_redis(&session, &self.place.keyspace).await?;
             let mut output = Output::stdout();
-            match self.json {
-                true => output.json(&ExplanationObject::new(&explanation, is_redis, &session.token()))?,
-                false => explanation.fields.iter().try_for_each(|field| print_field(field, is_redis, &mut output))?,
+            let writes = explanation.fields.iter().flat_map(|field| &field.siblings).map(|one| (one.dot, one.hlc));
+            let authors = Authors::of(&session, &self.place.keyspace, self.place.key(), writes).await?;
+            if self.json {
+                let mut object = ExplanationObject::new(&explanation, is_redis, &session.token());
+                object.authors = authors.by_gtid();
+                output.json(&object)?;
+            } else {
+                explanation.fields.iter().try_for_each(|field| print_field(field, is_redis, &authors, &mut output))?;
             }
             output.flush()?;
             let is_no_value =
@@ -238,7 +246,7 @@ impl Explain {
     }
 }
 
-fn print_field(field: &ExplainedField, is_redis: bool, output: &mut Output) -> Result<(), Failure> {
+fn print_field(field: &ExplainedField, is_redis: bool, authors: &Authors, output: &mut Output) -> Result<(), Failure> {
     let name = match field.path.as_str() {
         "" => "value".to_owned(),
         path => escaped(path.as_bytes()).to_string(),
@@ -265,9 +273,9 @@ fn print_field(field: &ExplainedField, is_redis: bool, output: &mut Output) -> R
         FieldOutcome::Hidden => format!("{name} is hidden by a write to a parent or child field"),
     };
     output.line(line)?;
-    field.siblings.iter().try_for_each(|sibling| output.line(format_args!("  {}", sibling_line(sibling))))
+    field.siblings.iter().try_for_each(|sibling| output.line(format_args!("  {}", sibling_line(sibling, authors))))
 }
 
-fn sibling_line(SiblingView { dot, hlc, value }: &SiblingView) -> String {
-    format!("{}  by server {} at {}  {dot}", escaped(value), dot.origin.server_id, moment(hlc.millis()))
+fn sibling_line(SiblingView { dot, hlc, value }: &SiblingView, authors: &Authors) -> String {
+    format!("{}  by {} at {}  {dot}", escaped(value), authors.writer(*dot), moment(hlc.millis()))
 }

@@ -6,6 +6,7 @@ use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, 
 
 use super::conversion::{Certify, create_certified};
 use super::declarations::if_available;
+use super::history::KeyspaceHistory;
 use super::required::{self, Require};
 use super::size_limit::Limit;
 use super::text::kind_of;
@@ -188,6 +189,7 @@ Example:
         json: bool,
     },
     Certify(Certify),
+    History(KeyspaceHistory),
     Limit(Limit),
     Require(Require),
     Type(TypeCommand),
@@ -334,6 +336,7 @@ impl Keyspace {
                 announce(&session, &session.unpin_keyspace(&name).await?, json).await
             }),
             Self::Certify(certify) => connection.run(async |connection| certify.run(&connection.client).await),
+            Self::History(history) => connection.run(async |connection| history.run(&connection.client).await),
             Self::Limit(limit) => connection.run(async |connection| limit.run(&connection.client).await),
             Self::Require(require) => connection.run(async |connection| require.run(&connection.bulk_client()).await),
             Self::Type(command) => connection.run(async |connection| command.run(&connection.bulk_client()).await),

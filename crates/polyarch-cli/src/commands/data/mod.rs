@@ -1,5 +1,6 @@
 //! Commands that read and write data.
 
+pub(crate) mod authors;
 pub(crate) mod batch;
 mod conditions;
 mod context;
@@ -12,6 +13,8 @@ mod expression;
 mod filter;
 pub(crate) mod find;
 mod forms;
+pub(crate) mod guard;
+pub(crate) mod history;
 mod idempotency;
 pub(crate) mod ids;
 pub(crate) mod index;

@@ -53,12 +53,12 @@ enum Action {
     /// List users with their permissions and credentials
     #[command(after_help = "\
 With --json, one line per user: {\"name\", \"role\", \"grants\": [{\"access\", \"keyspace\", \"prefix\"}], \
-\"has_password\", \"tokens\": [{\"id\", \"label\", \"created_ms\"}]}
+\"groups\", \"has_password\", \"tokens\": [{\"id\", \"label\", \"created_ms\"}]}
 
 Example:
   polyarch user list")]
     List,
-    /// Add grants to a user, or set its role
+    /// Add grants or groups to a user, or set its role
     #[command(group = any_permission(), after_help = "Example:\n  polyarch user grant shop --read orders:eu/")]
     Grant {
         /// The user
@@ -66,7 +66,7 @@ Example:
         #[command(flatten)]
         permissions: Permissions,
     },
-    /// Remove grants or the role from a user
+    /// Remove grants, groups or the role from a user
     #[command(group = any_permission(), after_help = "\
 Name each grant exactly as it was granted. To revoke a token, use `polyarch user token --revoke`.
 
@@ -168,6 +168,7 @@ impl Action {
         match self {
             Self::Add { name, permissions } => user(name).is_some_and(|user| {
                 user.role == permissions.role
+                    && permissions.group.iter().all(|group| user.groups.contains(group))
                     && permissions.clone().grants().iter().all(|grant| user.grants.contains(grant))
             }),
             Self::Remove { name } => user(name).is_none(),
@@ -177,13 +178,27 @@ impl Action {
             }
             Self::Revoke { name, permissions } => user(name).is_some_and(|user| {
                 (permissions.role.is_none() || user.role != permissions.role)
+                    && !permissions.group.iter().any(|group| user.groups.contains(group))
                     && !permissions.clone().grants().iter().any(|grant| user.grants.contains(grant))
             }),
             _ => false,
         }
     }
 
+    /// Groups have records of their own, and change in a second write.
+    fn group_change(&self) -> Option<UserChange> {
+        let groups = |permissions: &Permissions| Some(permissions.group.clone()).filter(|groups| !groups.is_empty());
+        match self {
+            Self::Add { permissions, .. } | Self::Grant { permissions, .. } => {
+                groups(permissions).map(UserChange::Join)
+            }
+            Self::Revoke { permissions, .. } => groups(permissions).map(UserChange::Leave),
+            _ => None,
+        }
+    }
+
     async fn run(self, session: &Session, json: bool) -> Result<(), Failure> {
+        let mut groups = self.group_change();
         let (name, change) = match self {
             Self::Top(top) => return top.run(session, json).await,
             Self::Block { login } => return logins::set_blocked(session, &login, true, json).await,
@@ -201,7 +216,18 @@ impl Action {
             Self::Password { name, .. } => (name, UserChange::SetPassword(Some(password::read().await?))),
             Self::Remove { name } => (name, UserChange::Remove),
         };
-        let written = session.change_user(&name, change).await.map_err(with_hint)?;
+        let is_empty = match &change {
+            UserChange::Grant { role, grants } | UserChange::Revoke { role, grants } => {
+                role.is_none() && grants.is_empty()
+            }
+            _ => false,
+        };
+        let first = groups.take_if(|_| is_empty).unwrap_or(change);
+        let mut written = session.change_user(&name, first).await.map_err(with_hint)?;
+        if let Some(groups) = groups {
+            let failed = |error| with_hint(error).after("the user was changed, except for its groups");
+            written = session.change_user(&name, groups).await.map_err(failed)?;
+        }
         announce(session, &written, json).await?;
         if json {
             return Ok(());
@@ -245,6 +271,7 @@ fn lines(user: &UserView) -> Vec<String> {
     if lines.len() == 1 {
         lines.push("  no access".to_owned());
     }
+    lines.extend(user.groups.iter().map(|group| format!("  group     {group}")));
     lines.extend(user.has_password.then(|| "  password  set".to_owned()));
     lines
         .extend(user.tokens.iter().map(|it| format!("  token     {}  {}  {}", it.id, moment(it.created_ms), it.label)));
@@ -252,7 +279,7 @@ fn lines(user: &UserView) -> Vec<String> {
 }
 
 fn any_permission() -> ArgGroup {
-    ArgGroup::new("any").args(["role", "read", "write"]).multiple(true).required(true)
+    ArgGroup::new("any").args(["role", "read", "write", "group"]).multiple(true).required(true)
 }
 
 fn with_hint(error: Error) -> Failure {

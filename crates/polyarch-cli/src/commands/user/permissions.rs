@@ -1,8 +1,9 @@
-//! The options that name a role and grants.
+//! The options that name a role, grants and groups.
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use polyarch_client::{Access, Grant, Role};
+use polyarch_protocol::controls::check_group;
 
 use crate::terminal::{escaped, unescaped};
 
@@ -18,6 +19,9 @@ pub(super) struct Permissions {
     /// Read and write access, in the same form
     #[arg(long, value_name = "KEYSPACE[:PREFIX]", value_parser = |text: &str| grant(Access::Write, text))]
     write: Vec<Grant>,
+    /// A group, which guards can exempt; repeatable
+    #[arg(long, value_name = "NAME", value_parser = |name: &str| check_group(name).map(|()| name.to_owned()))]
+    pub(super) group: Vec<String>,
 }
 
 impl Permissions {

@@ -24,6 +24,7 @@ use tokio::process::Command;
 use self::question::Question;
 use self::siblings::compared;
 use crate::commands::conflicts::{ConflictId, ConflictRead, written_by};
+use crate::commands::data::authors::Authors;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
@@ -169,7 +170,7 @@ impl Reviewer<'_> {
             return Ok(Course::Continue(()));
         };
         let choices = question.choices();
-        self.show(id, &question.path, &choices)?;
+        self.show(id, &question.path, &choices).await?;
         let mut draft = read.draft(&choices);
         loop {
             let edits = match self.ask(choices.len()).await? {
@@ -202,9 +203,11 @@ impl Reviewer<'_> {
         }
     }
 
-    fn show(&mut self, id: &ConflictId, path: &FieldPath, choices: &[SiblingView]) -> Result<(), Failure> {
+    async fn show(&mut self, id: &ConflictId, path: &FieldPath, choices: &[SiblingView]) -> Result<(), Failure> {
         self.show_heading(id, path)?;
-        compared(choices, columns()).iter().try_for_each(|line| self.output.line(line))
+        let authors =
+            Authors::of(self.session, &id.keyspace, &id.key, choices.iter().map(|one| (one.dot, one.hlc))).await?;
+        compared(choices, &authors, columns()).iter().try_for_each(|line| self.output.line(line))
     }
 
     fn show_heading(&mut self, id: &ConflictId, path: &FieldPath) -> Result<(), Failure> {

@@ -7,6 +7,7 @@ use polyarch_client::{FieldPath, SiblingView};
 use polyarch_crdt::document;
 use serde_json::Value;
 
+use crate::commands::data::authors::Authors;
 use crate::terminal::{escaped, moment, shortened};
 
 /// The width of a timestamp. Narrower columns are too hard to compare.
@@ -25,10 +26,10 @@ struct Row {
 
 /// The lines to print: the values side by side if they fit in `columns`, and otherwise one below the other. `columns`
 /// is `None` without a terminal.
-pub(super) fn compared(siblings: &[SiblingView], columns: Option<usize>) -> Vec<String> {
+pub(super) fn compared(siblings: &[SiblingView], authors: &Authors, columns: Option<usize>) -> Vec<String> {
     let whole = || vec![row("value", siblings, |sibling| escaped(&sibling.value))];
     let mut rows = differing_fields(siblings).unwrap_or_else(whole);
-    rows.push(row("by", siblings, |sibling| format!("server {}", sibling.dot.origin.server_id)));
+    rows.push(row("by", siblings, |sibling| authors.writer(sibling.dot)));
     rows.push(row("at", siblings, |sibling| moment(sibling.hlc.millis())));
     rows.push(row("gtid", siblings, |sibling| sibling.dot.to_string()));
     let side_by_side = columns.and_then(|columns| side_by_side(&rows, siblings.len(), columns));
@@ -141,8 +142,12 @@ mod tests {
             "at            2025-12-05T12:00:00.000Z  2025-12-05T12:00:00.000Z",
             "gtid          1-00000007:1              2-00000007:1",
         ];
-        assert_eq!(compared(&siblings, Some(64)), expected);
-        assert_eq!(compared(&siblings, Some(63)), compared(&siblings, None), "there is no room");
+        assert_eq!(compared(&siblings, &Authors::default(), Some(64)), expected);
+        assert_eq!(
+            compared(&siblings, &Authors::default(), Some(63)),
+            compared(&siblings, &Authors::default(), None),
+            "there is no room"
+        );
     }
 
     #[test]
@@ -150,7 +155,7 @@ mod tests {
         let siblings = siblings(["a value that takes more than one line", "short"]);
         let expected =
             ["       1                         2", "value  a value that takes more   short", "       than one line"];
-        assert_eq!(compared(&siblings, Some(57))[..3], expected);
+        assert_eq!(compared(&siblings, &Authors::default(), Some(57))[..3], expected);
     }
 
     #[test]
@@ -165,6 +170,6 @@ mod tests {
             "    at     2025-12-05T12:00:00.000Z",
             "    gtid   2-00000007:1",
         ];
-        assert_eq!(compared(&siblings(["left", "right"]), None), expected);
+        assert_eq!(compared(&siblings(["left", "right"]), &Authors::default(), None), expected);
     }
 }

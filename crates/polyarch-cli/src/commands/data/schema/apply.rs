@@ -22,7 +22,7 @@ pub(crate) struct ApplyOptions {
     /// Print the differences, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Also remove the declarations, assignments and indexes that a keyspace of the file has in addition
+    /// Also remove the declarations, assignments, indexes, guards and history that a keyspace of the file has in addition
     #[arg(long)]
     prune: bool,
     /// Print JSON lines
@@ -76,6 +76,12 @@ pub(crate) async fn apply(schema: &Schema, client: &Client, options: ApplyOption
         let applied = applying.keyspace(name, held.keyspaces.get(name), target).await;
         applied.map_err(|failure| failure.or_hint("fix the cause; the command is safe to repeat"))?;
     }
+    // A history needs its keyspace.
+    for (name, target) in schema.keyspaces.keys().zip(&targets) {
+        if applying.announce_part(name, &plan(held.keyspaces.get(name), target), Part::Controls)? {
+            session.set_controls(name, &target.controls).await?;
+        }
+    }
     if !applying.remaining.is_empty() {
         return Err(Failure::incomplete(applying.remaining.join("; ")));
     }
@@ -102,6 +108,15 @@ async fn checked_target(
         let message = format!("`{name}` exists as {}, and the file has {}", own.definition(), wanted.definition());
         return Err(Failure::refused(format_args!("{message}; nothing was changed"))
             .hint("correct the file, or see `polyarch keyspace alter` and `polyarch keyspace certify`"));
+    }
+    if wanted.controls.history_of.is_some()
+        && held.is_some_and(|held| held.controls.history_of != wanted.controls.history_of)
+        && client.scan(name, "").limit(1).next().await?.is_some()
+    {
+        return Err(refused("it has other documents, so it cannot store this history"));
+    }
+    if !wanted.controls.is_empty() && !client.coordination().await?.is_some_and(|view| view.is_upgraded) {
+        return Err(refused("a history or a guard needs a finished upgrade").hint("run `polyarch upgrade finish`"));
     }
     let target = applied(own, wanted, prunes);
     target.check(name, own).map_err(|cause| refused(&cause))?;

@@ -16,7 +16,7 @@ use crate::terminal::{Output, PathOrStdio, printable_line};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SchemaCommand {
-    /// Print the keyspaces, types, declarations, indexes and merge rules as TOML
+    /// Print the keyspaces, types, declarations, indexes, guards, histories and merge rules as TOML
     #[command(after_help = "\
 The file has no data, users or secrets, and no ranges or pins, which name the members of one cluster.
 
@@ -126,7 +126,7 @@ fn invalid(path: &Path, cause: &dyn std::fmt::Display) -> Failure {
     ))
 }
 
-/// It uses only requests that released nodes have.
+/// It also works with the nodes of older releases.
 async fn of_cluster(client: &Client, is_wanted: impl Fn(&String) -> bool) -> Result<Schema, Error> {
     let certified = client.certification().await?.keyspaces;
     let mut schema = Schema::default();
@@ -148,6 +148,7 @@ async fn of_keyspace(client: &Client, view: &KeyspaceView) -> Result<KeyspaceSch
         keyspace.sequence = client.sequence(name).await?;
     }
     if view.kind == KeyspaceKind::Doc {
+        keyspace.controls = super::declarations::if_available(client.controls(name).await)?;
         keyspace.required = client.required(name).await?.into_iter().collect();
         keyspace.indexes = client.indexes(name).await?.into_iter().map(|index| index.paths).collect();
         keyspace.fields = client.field_rules(name).await?.rules.into();

@@ -1,0 +1,159 @@
+//! `polyarch history` and `polyarch keyspace history`: who has changed a document.
+
+use clap::Args;
+use polyarch_client::{Client, HistoryEntry, HistorySetting, LargeValue, PathChange};
+use serde_json::json;
+
+use super::record::RecordPlace;
+use crate::commands::announce;
+use crate::connection::{ConnectionArguments, SessionArguments};
+use crate::failure::Failure;
+use crate::terminal::{Output, printable_line, quoted};
+
+/// Show who has changed a document, newest first
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The keyspace needs a history; see `polyarch keyspace history`. Without an entry, the exit status is 1.
+
+With --json, one line per entry: {\"by\", \"changes\": [{\"path\", \"old\", \"new\", \"added\"}], \"expires\", \"gtid\", \
+\"key\", \"kind\", \"node\", \"time\"}
+
+Example:
+  polyarch history orders north/17")]
+pub(crate) struct History {
+    #[command(flatten)]
+    place: RecordPlace,
+    /// Only this many entries
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Print JSON lines
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+/// Show, start or end the history of a document keyspace
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each write of a document then also stores an entry with its login and its changes. The command creates the history \
+keyspace, and waits until every member has the setting.
+
+With --json: {\"keyspace\", \"into\", \"keep_ms\", \"history_of\"}, or for a change {\"gtid\", \"hlc\", \"token\"}
+
+Examples:
+  polyarch keyspace history orders --into order-history --keep 400d
+  polyarch keyspace history orders --off")]
+pub(crate) struct KeyspaceHistory {
+    /// The keyspace
+    name: String,
+    /// The keyspace for the entries
+    #[arg(long, value_name = "KEYSPACE")]
+    into: Option<String>,
+    /// Let new entries expire after this time, such as 400d [default: never]
+    #[arg(long, value_name = "TIME", value_parser = HistorySetting::parse_keep, requires = "into")]
+    keep: Option<u64>,
+    /// Store no more entries, and keep the existing ones
+    #[arg(long, conflicts_with_all = ["into", "keep"])]
+    off: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl KeyspaceHistory {
+    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+        let Self { name, into, keep, off, json } = self;
+        if into.is_some() || off {
+            let session = client.session();
+            let written = session.set_history(&name, into.map(|into| HistorySetting::new(into, keep))).await?;
+            return announce(&session, &written, json).await;
+        }
+        let controls = client.controls(&name).await?;
+        let mut output = Output::stdout();
+        match (controls.history, controls.history_of) {
+            (history, source) if json => {
+                let (into, keep_ms) = history.map(|history| (history.into, history.keep_ms)).unzip();
+                output.json(&json!({"keyspace": name, "into": into, "keep_ms": keep_ms, "history_of": source}))?;
+            }
+            (Some(history), _) => output.line(history)?,
+            (None, Some(source)) => output.line(format_args!("the history of {source}"))?,
+            (None, None) => output.line("no history")?,
+        }
+        output.flush()
+    }
+}
+
+impl History {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        connection.run(async |connection| {
+            let session = self.session.session(&connection.client)?;
+            let keyspace = self.history_keyspace(&session).await?;
+            let prefix = [self.place.key(), b"@"].concat();
+            // A scan would omit the entries outside the grants without an error.
+            session.get(&keyspace, self.place.key()).await?;
+            let mut scan = session.scan(&keyspace, &prefix).reverse();
+            let mut output = Output::stdout();
+            let mut count = 0;
+            while self.limit != Some(count)
+                && let Some((key, record)) = scan.next().await?
+            {
+                if HistoryEntry::document_of(&key) != Some(self.place.key()) {
+                    continue;
+                }
+                let entry: HistoryEntry = serde_json::from_slice(&record.siblings()[0].value)
+                    .map_err(|error| Failure::refused(format_args!("{} is not an entry: {error}", quoted(&key))))?;
+                if self.json {
+                    output.json(&entry)?;
+                } else {
+                    lines(&entry).iter().try_for_each(|line| output.line(printable_line(line)))?;
+                }
+                count += 1;
+            }
+            if count == 0 {
+                return Err(Failure::not_found(format_args!(
+                    "`{keyspace}` has no entry of {}",
+                    quoted(self.place.key())
+                )));
+            }
+            output.flush()
+        })
+    }
+
+    /// A history keyspace can be named itself, also after its history has ended.
+    async fn history_keyspace(&self, client: &Client) -> Result<String, Failure> {
+        let name = &self.place.keyspace;
+        let controls = client.controls(name).await?;
+        controls.history.map(|history| history.into).or(controls.history_of.map(|_| name.clone())).ok_or_else(|| {
+            Failure::refused(format_args!("keyspace `{name}` has no history"))
+                .hint("start one with `polyarch keyspace history`, or name the keyspace that has its earlier entries")
+        })
+    }
+}
+
+fn lines(entry: &HistoryEntry) -> Vec<String> {
+    let HistoryEntry { time, by, node, gtid, .. } = entry;
+    let mut lines = vec![format!("{time}  {} by {by} on server {node}  {gtid}", entry.kind.as_str())];
+    lines.extend(entry.changes.iter().map(change_line));
+    lines.extend(entry.expires.as_ref().map(|time| format!("  expires {}", time.as_deref().unwrap_or("never"))));
+    if lines.len() == 1 {
+        lines.push("  no value changed".to_owned());
+    }
+    lines
+}
+
+fn change_line(change: &PathChange) -> String {
+    let large = |value: &LargeValue| format!("({} bytes, hash {:.12})", value.bytes, value.blake3);
+    let old: Vec<String> =
+        change.old.iter().map(ToString::to_string).chain(change.old_large.iter().map(large)).collect();
+    let new = change.new.as_ref().map(ToString::to_string).or_else(|| change.new_large.as_ref().map(large));
+    let effect = match (new, &change.added) {
+        (Some(new), _) => format!("= {new}"),
+        (None, Some(added)) => format!("+= {added}"),
+        (None, None) if change.is_moved => "moved".to_owned(),
+        (None, None) => "removed".to_owned(),
+    };
+    let path = if change.path.is_empty() { "document" } else { &change.path };
+    let old = if old.is_empty() { String::new() } else { format!(", was {}", old.join(" and ")) };
+    format!("  {path} {effect}{old}{}", if change.leaves_conflict { ", in conflict" } else { "" })
+}
