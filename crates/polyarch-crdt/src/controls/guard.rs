@@ -1,10 +1,14 @@
 //! Guards: the changes of a document that only some logins may make. In doubt, a guard rejects.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::transition::{Transition, Version, document_of};
-use crate::document::{self, Declarations, EMPTY_OBJECT, ValueType, elements, member_path, parts, unescaped};
+use crate::document::{
+    self, ArrayForm, Declarations, EMPTY_OBJECT, Form, ValueType, elements, member_path, parts, unescaped,
+};
 use crate::expiry::NEVER;
 use crate::query::{Condition, DocumentSource, Evaluation, Filter, Parser, QueryPath, WrittenCondition};
 use crate::{Dot, FieldPath, Hlc, Origin, Record, Sibling};
@@ -61,8 +65,13 @@ impl Guard {
         if protected.is_empty() {
             protected.push(parse_path("")?);
         }
+        // A forbidden state must not be reached by writing its unprotected part last.
+        let becomes = clauses(&self.becomes)?;
+        if becomes.iter().any(|clause| protected.iter().any(|path| overlaps(path, &clause.path.as_str().into()))) {
+            protected.extend(becomes.iter().map(|clause| clause.path.clone()));
+        }
         protected.extend(when.iter().map(|clause| clause.path.clone()));
-        Ok(ParsedGuard { definition: self.clone(), when, protected, becomes: clauses(&self.becomes)? })
+        Ok(ParsedGuard { definition: self.clone(), when, protected, becomes })
     }
 }
 
@@ -103,7 +112,11 @@ impl ParsedGuard {
             return (rejects_deletes() || fixed.next().is_some()).then(String::new);
         }
         if !hold(&self.becomes, &write.after) {
-            let ended = fixed.find(|clause| !clause.holds(&write.after, write.declarations, subject));
+            let is_read =
+                |clause: &Clause, version: &Version<'_>| clause.holds_in([&*version.kept], write.declarations, subject);
+            let is_hidden = |clause| is_read(clause, &write.before) && !is_read(clause, &write.after);
+            let ended =
+                fixed.find(|clause| is_hidden(*clause) || !clause.holds(&write.after, write.declarations, subject));
             return ended.map(|clause| clause.path.as_str().to_owned());
         }
         self.protected.iter().find_map(|path| changed_path(write, path)).or(deadline_ms.map(|_| String::new()))
@@ -201,34 +214,53 @@ fn overlaps(path: &QueryPath, field: &FieldPath) -> bool {
 
 /// A changed path at or below `protected`. The documents are compared, so their stored form does not matter.
 fn changed_path(write: &Transition<'_>, protected: &QueryPath) -> Option<String> {
-    first_difference(protected.names(), write.before.shown(), write.after.shown()).or_else(|| {
-        let mut written = write.written.iter().filter(|field| overlaps(protected, field));
-        written.find(|field| write.may_hide_change(field)).map(|field| field.as_str().to_owned())
-    })
+    first_difference(write.declarations, "", protected.names(), [write.before.shown(), write.after.shown()]).or_else(
+        || {
+            let mut written = write.written.iter().filter(|field| overlaps(protected, field));
+            written.find(|field| write.may_hide_change(field)).map(|field| field.as_str().to_owned())
+        },
+    )
 }
 
-fn first_difference(names: &[String], before: Option<&Value>, after: Option<&Value>) -> Option<String> {
+/// `names` lead from `path` to the protected values.
+fn first_difference(
+    declarations: &Declarations,
+    path: &str,
+    names: &[String],
+    [before, after]: [Option<&Value>; 2],
+) -> Option<String> {
     if before.zip(after).map_or(before == after, |(before, after)| document::is_same_value(before, after)) {
         return None;
     }
-    let below = |name: &str| {
-        let path = first_difference(names.get(1..).unwrap_or_default(), child(before, name), child(after, name))?;
-        Some(member_path("", name) + &path)
-    };
-    let any = || before.into_iter().chain(after).flat_map(children).find_map(|name| below(&name));
-    match names.first() {
-        None => Some(any().unwrap_or_default()),
-        Some(name) if name == ANY => any(),
-        Some(name) => below(name),
+    let below = |path: &str, values| first_difference(declarations, path, names.get(1..).unwrap_or_default(), values);
+    if let Some(name) = names.first().filter(|name| *name != ANY) {
+        return below(&member_path(path, name), [child(before, name), child(after, name)]);
     }
+    let [old, new] = [before, after].map(|value| children(value, declarations.form(path)));
+    let mut all = old.keys().chain(new.keys().filter(|part| !old.contains_key(*part)));
+    let inner = all.find_map(|part| below(&format!("{path}{part}"), [old.get(part).copied(), new.get(part).copied()]));
+    inner.or_else(|| names.is_empty().then(|| path.to_owned()))
 }
 
-fn children(value: &Value) -> Vec<String> {
-    match value {
-        Value::Object(members) => members.keys().cloned().collect(),
-        Value::Array(items) => (0..items.len()).map(|index| index.to_string()).collect(),
-        _ => Vec::new(),
+/// The members or elements by their relative paths. Those of a list have their ids, so none can take another's place.
+fn children<'v>(value: Option<&'v Value>, form: Option<&Form>) -> BTreeMap<String, &'v Value> {
+    let items = match value {
+        Some(Value::Object(members)) => {
+            return members.iter().map(|(name, one)| (member_path("", name), one)).collect();
+        }
+        Some(Value::Array(items)) => items,
+        _ => return BTreeMap::new(),
+    };
+    let mut children = BTreeMap::new();
+    for (index, item) in items.iter().enumerate() {
+        let element = match form {
+            Some(Form::Array(form @ ArrayForm::List(_))) => form.id_of(item).map(|id| form.element("", id)),
+            _ => None,
+        };
+        let part = element.filter(|part| !children.contains_key(part)).unwrap_or_else(|| format!("/{index}"));
+        children.insert(part, item);
     }
+    children
 }
 
 fn child<'v>(value: Option<&'v Value>, name: &str) -> Option<&'v Value> {

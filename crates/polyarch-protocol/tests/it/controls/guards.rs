@@ -34,7 +34,8 @@ fn verdict(node: &mut Node, commit: Commit) -> String {
 
 #[test]
 fn a_guard_protects_its_paths_in_every_stored_form() {
-    for declarations in ["", "/items=@list:id /ship=@whole /total=@sum"] {
+    let declared = "/items=@list:id /ship=@whole /total=@sum";
+    for (declarations, price) in [("", "/items/0/price"), (declared, "/items/~[id]1/price")] {
         for (commit, expected) in [
             (patch(r#"{"total":9}"#), "/total"),
             (patch(r#"{"total":90.0,"note":"n"}"#), "allowed"),
@@ -42,9 +43,9 @@ fn a_guard_protects_its_paths_in_every_stored_form() {
             (patch(r#"{"stage":"open"}"#), "/stage"),
             (patch(r#"{"ship":7}"#), "/ship/city"),
             (patch(r#"{"ship":{"door":1}}"#), "allowed"),
-            (patch(r#"{"items":[{"id":1,"price":4}]}"#), "/items/0/price"),
+            (patch(r#"{"items":[{"id":1,"price":4}]}"#), price),
             (patch(r#"{"items":[{"id":1,"price":5,"packed":true}]}"#), "allowed"),
-            (over(set("/items/x", Some("1")), &Supersede::Nothing), "/items/0/price"),
+            (over(set("/items/x", Some("1")), &Supersede::Nothing), price),
             (put("[]"), "/total"),
             (delete(), ""),
             (with_ttl(Commit::default(), KEY, Some(5)), ""),
@@ -96,7 +97,8 @@ fn becomes_examines_the_result() {
     let discount = json!({"protect": ["/n"], "becomes": ["/n>20"]});
     let author = json!({"protect": ["/by"], "becomes": ["/by!={sub}"]});
     let of_paid = json!({"when": ["/stage=paid"], "protect": ["/n"], "becomes": ["/n>20"]});
-    let reopening = json!({"when": ["/stage=paid"], "becomes": ["/stage=open"]});
+    let retail = json!({"protect": ["/n"], "becomes": ["/n>10", "/kind=retail"]});
+    let reopening = json!({"when": ["/stage=paid"], "becomes": ["/stage none-of paid,shipped"]});
     for (definition, commit, expected) in [
         (&discount, set("+/n", Some("5")), "allowed"),
         (&discount, set("+/n", Some("6")), "/n"),
@@ -105,9 +107,12 @@ fn becomes_examines_the_result() {
         (&author, patch(r#"{"by":"ada"}"#), "allowed"),
         (&author, patch(r#"{"by":"Ada"}"#), "/by"),
         (&author, patch(r#"{"n":1}"#), "allowed"),
+        (&retail, patch(r#"{"kind":"retail"}"#), "/kind"),
+        (&of_paid, over(set("/stage", Some("1")), &Supersede::Nothing), "/stage"),
         (&of_paid, patch(r#"{"n":1}"#), "allowed"),
         (&of_paid, patch(r#"{"stage":"open"}"#), "/stage"),
         (&reopening, patch(r#"{"stage":"shipped"}"#), "allowed"),
+        (&reopening, delete(), ""),
         (&reopening, patch(r#"{"stage":"open"}"#), "/stage"),
     ] {
         let node = &mut guarded("/n=@sum /by=@text", definition.clone(), r#"{"n":15,"by":"bob","stage":"paid"}"#);
@@ -123,4 +128,14 @@ fn a_subject_is_only_text_and_a_deleted_document_can_be_created_again() {
     }
     write(node, "jwt:bob", delete()).unwrap();
     assert_eq!(verdict(node, put(r#"{"owner":"ada"}"#)), "allowed");
+}
+
+#[test]
+fn the_elements_of_a_list_can_change_places_but_not_prices() {
+    let order = |items: [(u8, u8); 2]| {
+        json!({"stage": "paid", "items": items.map(|(id, price)| json!({"id": id, "price": price}))}).to_string()
+    };
+    let node = &mut guarded("/items=@list:id", paid_is_final(), &order([(1, 90), (2, 5)]));
+    assert_eq!(verdict(node, put(&order([(2, 90), (1, 5)]))), "/items/~[id]1/price");
+    assert_eq!(verdict(node, put(&order([(2, 5), (1, 90)]))), "allowed");
 }
