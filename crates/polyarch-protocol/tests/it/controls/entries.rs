@@ -1,6 +1,7 @@
 //! The contents and the protection of entries.
 
 use polyarch_protocol::ReserveUse;
+use polyarch_protocol::commit::Idempotency;
 use polyarch_protocol::controls::HistoryEntry;
 use serde_json::json;
 
@@ -52,7 +53,11 @@ fn only_an_administrator_deletes_an_entry_and_no_login_writes_one() {
     let key = HistoryEntry::key_of(long.as_bytes(), written.dot.unwrap(), written.hlc.unwrap());
     let key = format!("h/{}", str::from_utf8(&key).unwrap());
     node.command(Command::SetHistory { keyspace: "d".into(), history: None }).unwrap();
+    let mut undo = commit_of(&key, Action::Delete);
+    let mark = u128::from(node.now.wall_ms) << 80 | u128::from(u16::from_be_bytes(Commit::UNDO_MARK)) << 64;
+    undo.idempotency = Some(Idempotency { key: mark, home: None, is_retry: false });
     for (name, commit) in [
+        ("admin", undo),
         ("max", commit_of(&key, Action::Delete)),
         ("max", with_ttl(Commit::default(), &key, Some(1))),
         ("admin", commit_of(&key, Action::Patch(r#"{"by":"bob"}"#.into()))),

@@ -42,9 +42,10 @@ impl<S: Storage> Editor<'_, S> {
         Ok(entries)
     }
 
-    /// An undo writes entries only to revert the truncation of their keyspace.
+    /// An undo writes entries only to revert the truncation of their keyspace. That of 0.7 would delete them.
     fn check_entry_write(&self, changes: &[&Change], login: &Login, kind: EntryKind) -> Result<(), Refusal> {
-        if kind == EntryKind::Undo || (login.is_admin && changes.iter().all(|change| change.effect.value().is_none())) {
+        let only_deletes = changes.iter().all(|change| change.effect.value().is_none());
+        if login.is_admin && only_deletes != (kind == EntryKind::Undo) {
             return Ok(());
         }
         Err(Refusal::HistoryEntry(self.view.catalog.name_of(changes[0].keyspace)))
