@@ -25,6 +25,9 @@ pub struct HistoryEntry {
     pub kind: EntryKind,
     /// The server that ran the write.
     pub node: u32,
+    /// The number of changes that are left out, because the entry would be too large.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<u64>,
     /// The timestamp of the write, in RFC 3339.
     pub time: String,
 }

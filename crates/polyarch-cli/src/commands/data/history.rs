@@ -135,6 +135,7 @@ fn lines(entry: &HistoryEntry) -> Vec<String> {
     let HistoryEntry { time, by, node, gtid, .. } = entry;
     let mut lines = vec![format!("{time}  {} by {by} on server {node}  {gtid}", entry.kind.as_str())];
     lines.extend(entry.changes.iter().map(change_line));
+    lines.extend(entry.omitted.map(|count| format!("  larger changes that are not recorded: {count}")));
     lines.extend(entry.expires.as_ref().map(|time| format!("  expires {}", time.as_deref().unwrap_or("never"))));
     if lines.len() == 1 {
         lines.push("  no value changed".to_owned());

@@ -94,3 +94,14 @@ fn entries_expire_also_after_a_truncation_and_expiry_makes_none() {
     node.run_ms(600_000);
     assert!(node.record(KEY).is_deleted() && entries(node).is_empty());
 }
+
+#[test]
+fn an_entry_that_is_too_large_keeps_its_small_changes() {
+    let node = &mut with_history("");
+    let padding = Value::from_iter((0..400).map(|member| (member.to_string(), 1)));
+    write(node, "ada", put(&json!({"a".repeat(4_000): padding, "total": 9}).to_string())).unwrap();
+    let entry = entries(node).remove(0);
+    let changes = entry["changes"].as_array().unwrap();
+    assert_eq!(changes.last(), Some(&json!({"path": "/total", "new": 9})));
+    assert!(entry["omitted"] == 401 - changes.len() && entry.to_string().len() < 1 << 20);
+}

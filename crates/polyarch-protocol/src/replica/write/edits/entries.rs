@@ -16,6 +16,8 @@ use crate::model::write_set::{Change, Effect};
 use crate::replica::write::catalog::system_change;
 use crate::replica::write::view::WriteView;
 
+/// It keeps an entry within the size of a value, so that an undo or an import can write it.
+const CHANGES_BYTES_MAX: usize = 768 << 10;
 /// An upper bound of an entry's changes, without its JSON and the document's key.
 const OVERHEAD_BYTES: usize = 384;
 /// The same for the record that makes the sweeper scan a keyspace.
@@ -59,7 +61,12 @@ impl Entries {
         }
         entry.key = String::from_utf8_lossy(document).into_owned();
         entry.node = view.config.server_id;
-        self.bytes += OVERHEAD_BYTES + 2 * document.len() + json(&entry).len();
+        let mut len = json(&entry).len();
+        if len > CHANGES_BYTES_MAX {
+            omit_largest_changes(&mut entry);
+            len = json(&entry).len();
+        }
+        self.bytes += OVERHEAD_BYTES + 2 * document.len() + len;
         self.pending.push(Pending { keyspace, document: document.clone(), entry, keep_ms });
         check_bytes(self.bytes)
     }
@@ -107,7 +114,20 @@ impl Entries {
     }
 }
 
-fn json(entry: &HistoryEntry) -> Vec<u8> {
+/// Large changes must not displace the small one that their author wants to hide.
+fn omit_largest_changes(entry: &mut HistoryEntry) {
+    let count = entry.changes.len();
+    entry.changes.sort_by_cached_key(|change| json(change).len());
+    let mut bytes = 0;
+    entry.changes.retain(|change| {
+        bytes += json(change).len();
+        bytes <= CHANGES_BYTES_MAX
+    });
+    entry.changes.sort_by(|one, other| one.path.cmp(&other.path));
+    entry.omitted = Some((count - entry.changes.len()) as u64).filter(|omitted| *omitted > 0);
+}
+
+fn json(entry: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(entry).expect("an entry has only JSON values")
 }
 
