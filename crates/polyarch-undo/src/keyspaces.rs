@@ -215,9 +215,9 @@ impl CatalogHistory {
             let had = controls(before, *old);
             let has = new.map(|id| controls(now, id)).unwrap_or_default();
             let misses_guard = had.guards.keys().any(|name| !has.guards.contains_key(name));
-            missing.extend(
-                (misses_guard || (had.history.is_some() && has.history.is_none())).then_some(Setting::Controls),
-            );
+            let misses_history = had.history.is_some() && has.history.is_none();
+            let misses_source = had.history_of.is_some() && has.history_of.is_none();
+            missing.extend((misses_guard || misses_history || misses_source).then_some(Setting::Controls));
         }
         let mut skipped = 0;
         for (server, mark) in keyspace.drops.iter().flat_map(|drop| self.id_marks_of(drop.id)) {

@@ -74,6 +74,12 @@ fn a_login_reads_only_the_entries_of_its_documents_and_changes_none() {
     ada.get(&other).fails(403, "forbidden");
     ada.put(&own, "{}").fails(403, "forbidden");
     ada.call("DELETE", &own, "").fails(403, "forbidden");
+
+    let run = |line: &str| sites.cluster.at(1, line).ok();
+    run("keyspace history orders --off");
+    let drop = run("keyspace drop orders-log --yes --json").json();
+    run(&format!("undo {} --yes", drop["gtid"].as_str().unwrap()));
+    assert_eq!(column(&ada.get("/keyspaces/orders-log/keys").ok()["items"], "key"), all[1..]);
 }
 
 #[test]

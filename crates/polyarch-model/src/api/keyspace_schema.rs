@@ -154,6 +154,7 @@ impl KeyspaceSchema {
                 return Err(differs(format!("a {own}"), format!("a {history}")));
             }
         }
+        result.controls.history_of = self.controls.history_of.clone().or_else(|| wanted.controls.history_of.clone());
         result.max_bytes = self.max_bytes.or(wanted.max_bytes);
         result.indexes.extend(wanted.indexes.iter().cloned());
         result.model.extend(&wanted.model);

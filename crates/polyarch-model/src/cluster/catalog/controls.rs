@@ -77,6 +77,11 @@ impl Catalog {
         self.controls.get(&id)?.history_of.as_deref()
     }
 
+    /// The same for the name of a dropped keyspace.
+    pub fn dropped_history_of(&self, name: &str) -> Option<&str> {
+        self.dropped_histories.get(name).map(String::as_str)
+    }
+
     /// The keyspace whose entries are being written to a keyspace.
     pub fn history_source(&self, id: KeyspaceId) -> Option<KeyspaceId> {
         self.controls.iter().find(|(_, controls)| controls.entries == Some(id)).map(|(source, _)| *source)
@@ -94,6 +99,9 @@ impl Catalog {
         let id = parts.next()?.parse().ok()?;
         let name = parts.next().unwrap_or_default();
         if self.kind(id) != Some(KeyspaceKind::Doc) {
+            if let (Some(dropped), SystemRecord::HistoryOf(source)) = (self.schema.dropped_name(id), record) {
+                self.dropped_histories.insert(dropped.to_owned(), source);
+            }
             return Some(());
         }
         let controls = self.controls.entry(id).or_default();

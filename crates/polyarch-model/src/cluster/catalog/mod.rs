@@ -75,6 +75,8 @@ pub struct Catalog {
     models: BTreeMap<KeyspaceId, ModelFields>,
     has_types: bool,
     controls: BTreeMap<KeyspaceId, StoredControls>,
+    /// The source of each dropped history keyspace, by name.
+    dropped_histories: BTreeMap<String, String>,
     indexes: BTreeMap<KeyspaceId, BTreeSet<Vec<String>>>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
     stored_rules: BTreeMap<String, StoredRule>,

@@ -326,14 +326,16 @@ impl Permissions {
     /// Visits the granted prefixes until `is_found`. The entries of a history also need a grant for their documents.
     ///
     /// An unknown id matches only `*`, because ids start with a digit and other patterns with a letter.
-    fn any_granted(&self, keyspace: &str, access: Access, mut is_found: impl FnMut(&Bytes) -> bool) -> bool {
+    fn any_granted(&self, keyspace: &str, access: Access, is_found: impl FnMut(&Bytes) -> bool) -> bool {
         let found = self.catalog.keyspace(keyspace);
         let mut prefixes = self.granted(found.map_or(keyspace, |(_, definition)| &definition.name), access);
-        let Some(source) = found.and_then(|(id, _)| self.catalog.history_of(id)) else { return prefixes.any(is_found) };
-        prefixes.any(|own| {
-            let documents = self.granted(source, Access::Read).filter(|one| HistoryEntry::is_prefix_of_documents(one));
-            documents.filter(|one| one.starts_with(own) || own.starts_with(one)).any(|one| is_found(one.max(own)))
-        })
+        let source = match found {
+            Some((id, _)) => self.catalog.history_of(id),
+            None => self.catalog.dropped_history_of(keyspace),
+        };
+        let Some(source) = source else { return prefixes.any(is_found) };
+        let documents = self.granted(source, Access::Read).filter(|one| HistoryEntry::is_prefix_of_documents(one));
+        intersection(prefixes, documents).into_iter().any(is_found)
     }
 
     fn granted<'a>(&'a self, name: &'a str, access: Access) -> impl Iterator<Item = &'a Bytes> {
@@ -353,8 +355,34 @@ impl Permissions {
     }
 }
 
+/// The prefixes of the keys that have a prefix of each list.
+fn intersection<'a>(one: impl Iterator<Item = &'a Bytes>, other: impl Iterator<Item = &'a Bytes>) -> Vec<&'a Bytes> {
+    let mut all: Vec<_> = one.map(|prefix| (prefix, 0)).chain(other.map(|prefix| (prefix, 1))).collect();
+    all.sort();
+    let mut covering: [Option<&Bytes>; 2] = [None; 2];
+    let mut common = Vec::new();
+    for (prefix, list) in all {
+        covering = covering.map(|outer| outer.filter(|outer| prefix.starts_with(outer)));
+        covering[list].get_or_insert(prefix);
+        common.extend(covering[1 - list].map(|_| prefix));
+    }
+    common
+}
+
 /// The start of a client's bytes, for a message.
 fn quoted(bytes: &[u8]) -> String {
     let start = &bytes[..bytes.len().min(128)];
     format!("`{}{}`", String::from_utf8_lossy(start).escape_debug(), if start == bytes { "" } else { "…" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_intersection_has_the_longer_of_two_nested_prefixes() {
+        let [one, other] =
+            [["a", "ab", "c/1", "d", "e"], ["ac", "b", "c/", "d", "f"]].map(|list| list.map(Bytes::from));
+        assert_eq!(intersection(one.iter(), other.iter()), [&other[0], &one[2], &one[3]]);
+    }
 }

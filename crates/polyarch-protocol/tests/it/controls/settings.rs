@@ -68,6 +68,7 @@ fn an_unsuitable_setting_is_rejected_with_its_cause() {
         (history("d", None), "another keyspace"),
         (Command::Drop { keyspace: "h".into() }, "--off"),
         (Command::Rename { keyspace: "h".into(), name: "i".into() }, "--off"),
+        (Command::Require { keyspace: "h".into(), members: vec!["/a".into()] }, "history keyspace"),
         (guard("a/b", json!({})), "a name starts"),
         (guard("g", json!({"protect": ["total"]})), "not a path"),
         (guard("g", json!({"when": ["/a={email}"]})), "placeholder"),

@@ -111,9 +111,9 @@ async fn checked_target(
     }
     if wanted.controls.history_of.is_some()
         && held.is_some_and(|held| held.controls.history_of != wanted.controls.history_of)
-        && client.scan(name, "").limit(1).next().await?.is_some()
+        && (own.controls.history_of.is_some() || client.scan(name, "").limit(1).next().await?.is_some())
     {
-        return Err(refused("it has other documents, so it cannot store this history"));
+        return Err(refused("it has documents or another history, so it cannot store this one"));
     }
     if !wanted.controls.is_empty() && !client.coordination().await?.is_some_and(|view| view.is_upgraded) {
         return Err(refused("a history or a guard needs a finished upgrade").hint("run `polyarch upgrade finish`"));

@@ -1,7 +1,7 @@
 //! Restores the settings of a keyspace that a selected write has dropped or truncated.
 
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Client, Error, FieldRules, KeyspaceId, Owner, Refusal};
+use polyarch_client::{Client, Error, FieldRules, KeyspaceId, KeyspaceSchema, Owner, Refusal, Schema};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_undo::{Dropped, SelectedKeyspace, Setting};
 
@@ -36,13 +36,7 @@ pub(super) async fn restore(keyspace: &mut SelectedKeyspace, client: &Client) ->
                 let Some(ownership) = catalog.ownership(*old) else { continue };
                 client.set_routing_policy(name, ownership.policy()).await?;
             }
-            Setting::Controls => {
-                let had = catalog.controls()[old].view();
-                let mut controls = client.controls(name).await?;
-                controls.guards = had.guards.into_iter().chain(controls.guards).collect();
-                client.set_controls(name, &controls).await?;
-                client.set_history(name, controls.history.or(had.history)).await?;
-            }
+            Setting::Controls => restore_controls(name, *old, catalog, client).await?,
             Setting::Ids(count) => _ = client.skip_ids(name, *count).await?,
             _ => return Err(Failure::refused(format_args!("cannot {}", setting.step()))),
         }
@@ -52,6 +46,19 @@ pub(super) async fn restore(keyspace: &mut SelectedKeyspace, client: &Client) ->
             client.keyspaces().await?.iter().find(|view| view.by_name && view.name == *name).map(|view| view.id);
     }
     Ok(())
+}
+
+async fn restore_controls(name: &str, old: KeyspaceId, catalog: &Catalog, client: &Client) -> Result<(), Error> {
+    let had = KeyspaceSchema::of(catalog, &old.to_string()).expect("the catalog precedes the drop");
+    if had.controls.history_of.is_some() {
+        let mut schema = Schema::default();
+        schema.keyspaces.entry(name.to_owned()).or_insert(had.bare()).controls = had.controls.clone();
+        return client.ensure_schema(&schema).await.map(drop);
+    }
+    let mut controls = client.controls(name).await?;
+    controls.guards = had.controls.guards.into_iter().chain(controls.guards).collect();
+    client.set_controls(name, &controls).await?;
+    client.set_history(name, controls.history.or(had.controls.history)).await.map(drop)
 }
 
 /// Documents that were written since the drop must not disappear unnoticed.

@@ -93,8 +93,12 @@ impl<S: Storage> CatalogEditor<'_, S> {
         if catalog.controls().contains_key(&target) || !catalog.declarations(target).required.is_empty() {
             return Ok(Some("has required fields, guards or a history"));
         }
-        let first = self.storage.records(target, b"", 1).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
-        Ok((!first.is_empty()).then_some("has documents"))
+        Ok(self.has_documents(target)?.then_some("has documents"))
+    }
+
+    pub(super) fn has_documents(&mut self, id: KeyspaceId) -> Result<bool, Refusal> {
+        let first = self.storage.records(id, b"", 1).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+        Ok(!first.is_empty())
     }
 
     /// Rejects the drop or the rename of a keyspace that receives entries.
@@ -105,11 +109,19 @@ impl<S: Storage> CatalogEditor<'_, S> {
         Err(KeyspaceSchema::refusal(name, &cause))
     }
 
-    /// As [`CatalogEditor::index_deletes`].
+    /// As [`CatalogEditor::index_deletes`]. A history keyspace keeps the last name of its source, because the log has
+    /// its entries after a drop too.
     pub(super) fn control_deletes(&mut self, id: KeyspaceId) -> Result<Vec<Change>, Refusal> {
-        let controls =
-            self.view.catalog.controls().get(&id).filter(|_| !self.view.catalog.certification().certifies(id));
-        self.system_deletes(controls.into_iter().flat_map(|controls| controls.records(id)).map(|(key, _)| key))
+        let catalog = self.view.catalog;
+        let Some(controls) = catalog.controls().get(&id).filter(|_| !catalog.certification().certifies(id)) else {
+            return Ok(Vec::new());
+        };
+        let keys = controls.records(id).into_iter().map(|(key, _)| key);
+        let mut changes = self.system_deletes(keys.filter(|key| *key != history_of_key(id)))?;
+        if let Some(entries) = controls.entries {
+            changes.extend(self.puts(catalog.controls()[&entries].records(entries))?);
+        }
+        Ok(changes)
     }
 
     /// The settings of a keyspace, for the one that replaces it.

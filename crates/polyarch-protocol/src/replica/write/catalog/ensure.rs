@@ -4,7 +4,7 @@ use super::schema::creation;
 use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
 use crate::catalog::KeyspaceSchema;
-use crate::cluster::catalog::{KeyspaceDefinition, ModelFields, SystemRecord, index_key, model_key};
+use crate::cluster::catalog::{KeyspaceDefinition, ModelFields, SystemRecord, history_of_key, index_key, model_key};
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
@@ -55,6 +55,12 @@ impl<S: Storage> CatalogEditor<'_, S> {
         }
         if target.model != held.model {
             records.push((model_key(id), SystemRecord::Model(target.model)));
+        }
+        if let Some(source) = target.controls.history_of.filter(|_| held.controls.history_of.is_none()) {
+            if self.has_documents(id)? {
+                return Err(KeyspaceSchema::refusal(name, "it has documents, so it cannot store a history"));
+            }
+            records.push((history_of_key(id), SystemRecord::HistoryOf(source)));
         }
         for paths in target.indexes.difference(&held.indexes) {
             records.push((index_key(id, paths), SystemRecord::Index(paths.clone())));

@@ -40,6 +40,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.admission.check_administrable()?;
         self.view.check_not_certified(name, FEATURE)?;
         let (id, definition) = self.view.definition(name)?;
+        if self.view.catalog.history_of(id).is_some() && !members.is_empty() {
+            return Err(Refusal::FieldRules("a history keyspace cannot have required fields".to_owned()));
+        }
         if definition.kind != KeyspaceKind::Doc {
             let keyspace = name.to_owned();
             return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action: FEATURE.to_owned() });
