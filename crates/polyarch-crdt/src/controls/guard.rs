@@ -68,7 +68,8 @@ impl Guard {
         // A forbidden state must not be reached by writing its unprotected part last.
         let becomes = clauses(&self.becomes)?;
         if becomes.iter().any(|clause| protected.iter().any(|path| overlaps(path, &clause.path.as_str().into()))) {
-            protected.extend(becomes.iter().map(|clause| clause.path.clone()));
+            // They are first, because an error names the first changed path.
+            protected.splice(..0, becomes.iter().map(|clause| clause.path.clone()));
         }
         protected.extend(when.iter().map(|clause| clause.path.clone()));
         Ok(ParsedGuard { definition: self.clone(), when, protected, becomes })

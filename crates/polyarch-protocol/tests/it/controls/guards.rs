@@ -113,7 +113,7 @@ fn becomes_examines_the_result() {
         (&of_paid, patch(r#"{"stage":"open"}"#), "/stage"),
         (&reopening, patch(r#"{"stage":"shipped"}"#), "allowed"),
         (&reopening, delete(), ""),
-        (&reopening, patch(r#"{"stage":"open"}"#), "/stage"),
+        (&reopening, patch(r#"{"a":1,"stage":"open"}"#), "/stage"),
     ] {
         let node = &mut guarded("/n=@sum /by=@text", definition.clone(), r#"{"n":15,"by":"bob","stage":"paid"}"#);
         assert_eq!(verdict(node, commit.clone()), expected, "{definition} {commit:?}");
