@@ -80,6 +80,10 @@ fn a_login_reads_only_the_entries_of_its_documents_and_changes_none() {
     let drop = run("keyspace drop orders-log --yes --json").json();
     run(&format!("undo {} --yes", drop["gtid"].as_str().unwrap()));
     assert_eq!(column(&ada.get("/keyspaces/orders-log/keys").ok()["items"], "key"), all[1..]);
+
+    run("delete orders-log --where /key=red/1 --yes");
+    assert_eq!(column(&sites.admin(1).get("/keyspaces/orders-log/keys").ok()["items"], "key"), all[..1]);
+    assert!(run("audit --action write").text().contains("delete of history entries"));
 }
 
 #[test]

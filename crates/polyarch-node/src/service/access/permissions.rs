@@ -89,6 +89,18 @@ impl Permissions {
         self.login.get_or_init(|| Arc::new(new()))
     }
 
+    /// The note for the audit trail, if an administrator deletes the entries of a history. It has no key, because that
+    /// may be what an erasure removes.
+    pub(crate) fn note_of_deleted_entries(&self, batch: &Batch) -> Option<String> {
+        if self.catalog.controls().is_empty() || !self.login().is_admin {
+            return None;
+        }
+        let mut deletes =
+            batch.edits().iter().filter(|edit| edit.only_deletes() && self.history_of(&edit.keyspace).is_some());
+        let first = deletes.next()?;
+        Some(format!("delete of history entries in {}: {}", first.keyspace, 1 + deletes.count()))
+    }
+
     /// The grants. Access that comes from a role appears as a grant on `*`.
     pub fn grants(&self) -> Vec<Grant> {
         let of_role = [Access::Write, Access::Read].into_iter().find(|access| self.has((*access).into()));

@@ -29,7 +29,7 @@ use super::redis::is_script_kill;
 use super::watch::Watch;
 use crate::channels::answers::Answer;
 use crate::channels::{Parsed, ToDriver};
-use crate::request::{Envelope, Read, Reply, Request};
+use crate::request::{Envelope, Read, Reply, Request, Write};
 use crate::tasks::long_work::work_on;
 use audits::Audits;
 use order::{Deferred, Due, Order, Sent, Start};
@@ -232,6 +232,11 @@ impl<T: Transport> Pipeline<T> {
                     self.client.usage.note_write(units * PERMIT_UNIT_BYTES);
                 }
                 self.order.push_sent(Sent { tag: tag.request, id, written_since, is_read, _permit: permit });
+                if let Request::Write(Write::Batch(batch)) = &mut envelope.request
+                    && let Some(note) = self.permissions.last().note_of_deleted_entries(batch)
+                {
+                    batch.audit_note = Some(note);
+                }
                 self.audits.send(tag.request, &envelope.request);
                 parsing::parse_ahead(&self.service.view, &envelope.request, &mut self.parsed);
                 self.unsent.push(submission::input(tag, envelope, self.permissions.last().login(), routes_writes));
