@@ -19,23 +19,28 @@ pub(crate) async fn keyspaces<H: History>(history: &H, drops: &[Dropped]) -> Res
     Ok(drops.iter().filter(is_history).map(|drop| drop.id).chain(present.iter().map(|one| one.id)).collect())
 }
 
-/// The write sets of the selected period and author. The log also has the entries that were deleted since.
-pub(crate) async fn authored<H: History>(
+/// Selects the write sets of the author, and returns the keyspaces that have writes without an entry in the period. The
+/// log also has the entries that were deleted since.
+pub(crate) async fn select_author<H: History>(
     history: &H,
     keyspaces: &BTreeSet<KeyspaceId>,
-    selection: &Selection,
-) -> Result<BTreeSet<Dot>, H::Error> {
-    let mut dots = BTreeSet::new();
-    let Some(author) = &selection.author else { return Ok(dots) };
+    selection: &mut Selection,
+) -> Result<BTreeSet<KeyspaceId>, H::Error> {
+    let mut unattributed = BTreeSet::new();
+    let Some(author) = selection.author.clone() else { return Ok(unattributed) };
     let is_entry = |change: &&Change| keyspaces.contains(&change.keyspace) && change.field.as_str().is_empty();
     let mut note = |WriteSet { dot, hlc, changes, .. }, _: &_| {
-        if selection.has_time(hlc)
-            && let Some(text) = changes.iter().filter(is_entry).find_map(|change| change.effect.value())
-        {
-            let entry = document::read(text);
-            dots.extend((entry["by"] == **author && entry["gtid"] == dot.to_string().as_str()).then_some(dot));
+        if !selection.has_time(hlc) {
+            return;
+        }
+        let Some(text) = changes.iter().filter(is_entry).find_map(|change| change.effect.value()) else {
+            return unattributed.extend(changes.iter().map(|change| change.keyspace));
+        };
+        let entry = document::read(text);
+        if entry["by"] == author.as_str() && entry["gtid"] == dot.to_string().as_str() {
+            selection.authored.insert(dot);
         }
     };
     history::read(history, &mut note).await?;
-    Ok(dots)
+    Ok(&unattributed - keyspaces)
 }

@@ -32,6 +32,8 @@ pub struct Replay {
     pub keys: BTreeMap<KeyName, KeyHistory>,
     /// The selected fields that no selected write has changed.
     pub unmatched_fields: Vec<SelectedField>,
+    /// If an author is selected: the keyspaces that have writes without an entry in the period.
+    pub unattributed: BTreeSet<KeyspaceId>,
     /// The writes of this run, which the caller adds.
     pub own: BTreeSet<Dot>,
     /// The write sets that the plan is based on. No later one is selected.
@@ -71,9 +73,10 @@ impl Replay {
     ) -> Result<Self, H::Error> {
         let mut catalogs = CatalogHistory::read(history).await?;
         let history_keyspaces = entries::keyspaces(history, &catalogs.drops).await?;
-        selection.authored = entries::authored(history, &history_keyspaces, &selection).await?;
+        let unattributed = entries::select_author(history, &history_keyspaces, &mut selection).await?;
         let mut replay = Self {
             history_keyspaces,
+            unattributed,
             drop_dots: catalogs.drop_dots(),
             causality: Causality::default(),
             keyspaces: catalogs.take_keyspaces(history, &selection).await?,

@@ -77,6 +77,8 @@ fn a_login_reads_only_the_entries_of_its_documents_and_changes_none() {
 
     let run = |line: &str| sites.cluster.at(1, line).ok();
     run("keyspace history orders --off");
+    ada.put(ORDER, "1").ok();
+    run("undo --by jwt:ada --since 1h --dry-run").says("which --by cannot select, in: orders");
     let drop = run("keyspace drop orders-log --yes --json").json();
     run(&format!("undo {} --yes", drop["gtid"].as_str().unwrap()));
     assert_eq!(column(&ada.get("/keyspaces/orders-log/keys").ok()["items"], "key"), all[1..]);

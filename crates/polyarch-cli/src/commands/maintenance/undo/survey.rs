@@ -10,7 +10,6 @@ use polyarch_undo::{Dropped, Replay, Selection, SurveyedWrite, is_revert};
 
 use super::history::History;
 use super::now_ms;
-use crate::commands::data::declarations::if_available;
 use crate::failure::Failure;
 use crate::terminal::{counted, moment, note};
 
@@ -70,11 +69,7 @@ pub(super) async fn note_unattributed(client: &Client, replay: &Replay) -> Resul
     let mut routed = Vec::new();
     for keyspace in &replay.keyspaces {
         let Some(id) = keyspace.id else { continue };
-        let controls = if_available(client.controls(&keyspace.name).await)?;
-        if controls.history_of.is_some() {
-            continue;
-        }
-        if author.is_some() && controls.history.is_none() {
+        if replay.unattributed.contains(&id) {
             unrecorded.push(&*keyspace.name);
         }
         if server_id.is_some() && (certified.contains(&id) || !client.ranges(&keyspace.name).await?.ranges.is_empty()) {
@@ -83,7 +78,7 @@ pub(super) async fn note_unattributed(client: &Client, replay: &Replay) -> Resul
     }
     if !unrecorded.is_empty() {
         note(&format!(
-            "--by does not find writes that changed only keyspaces without a history: {}",
+            "the period also has writes without an entry, which --by cannot select, in: {}",
             unrecorded.join(", ")
         ));
     }
