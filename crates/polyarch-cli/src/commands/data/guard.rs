@@ -132,7 +132,11 @@ impl Trial {
             let (guard, path) = violation.as_ref().map(|one| (&one.guard, &one.path)).unzip();
             output.json(&json!({"allowed": violation.is_none(), "guard": guard, "path": path}))?;
         } else if violation.is_none() {
-            output.line("allowed")?;
+            output.line(if self.login.starts_with("jwt:") {
+                "allowed, if the JWT grants the key"
+            } else {
+                "allowed"
+            })?;
         }
         output.flush()?;
         violation.map_or(Ok(()), |violation| Err(Failure::different(violation)))

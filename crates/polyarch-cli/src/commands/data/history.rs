@@ -8,7 +8,7 @@ use super::record::RecordPlace;
 use crate::commands::announce;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
-use crate::terminal::{Output, printable_line, quoted};
+use crate::terminal::{Output, note, printable_line, quoted};
 
 /// Show who has changed a document, newest first
 #[derive(Debug, Args)]
@@ -67,6 +67,9 @@ impl KeyspaceHistory {
         if into.is_some() || off {
             let session = client.session();
             let written = session.set_history(&name, into.map(|into| HistorySetting::new(into, keep))).await?;
+            if !off && !json && keep.is_none() {
+                note("new entries never expire; --keep limits their lifetime");
+            }
             return announce(&session, &written, json).await;
         }
         let controls = client.controls(&name).await?;
@@ -148,13 +151,15 @@ fn change_line(change: &PathChange) -> String {
     let old: Vec<String> =
         change.old.iter().map(ToString::to_string).chain(change.old_large.iter().map(large)).collect();
     let new = change.new.as_ref().map(ToString::to_string).or_else(|| change.new_large.as_ref().map(large));
+    let is_of_set = change.path.contains("/~[]");
     let effect = match (new, &change.added) {
+        (Some(_), _) if is_of_set => "added".to_owned(),
         (Some(new), _) => format!("= {new}"),
         (None, Some(added)) => format!("+= {added}"),
         (None, None) if change.is_moved => "moved".to_owned(),
         (None, None) => "removed".to_owned(),
     };
     let path = if change.path.is_empty() { "document" } else { &change.path };
-    let old = if old.is_empty() { String::new() } else { format!(", was {}", old.join(" and ")) };
+    let old = if old.is_empty() || is_of_set { String::new() } else { format!(", was {}", old.join(" and ")) };
     format!("  {path} {effect}{old}{}", if change.leaves_conflict { ", in conflict" } else { "" })
 }
