@@ -17,7 +17,7 @@ pub const FLOAT_BYTES_MAX: usize = 768;
 const PLACES_MAX: i64 = 340;
 
 /// A finite number. It is stored and printed without an exponent.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Decimal(BigDecimal);
 
@@ -73,6 +73,20 @@ impl Decimal {
     pub fn digits(&self) -> (String, i64) {
         let (digits, places) = self.0.normalized().into_bigint_and_exponent();
         (digits.to_string(), places)
+    }
+
+    /// The quotient, with at most this many decimal places. `None` for a division by zero.
+    pub fn divided(&self, divisor: u64, places: i64) -> Option<Self> {
+        // The library's division computes 100 digits, one at a time. These suffice to round for any 64-bit divisor.
+        let scale = places.max(self.0.fractional_digit_count()) + 21;
+        let (digits, _) = self.0.with_scale(scale).into_bigint_and_exponent();
+        Some(Self(BigDecimal::new(digits.checked_div(&divisor.into())?, scale)).rounded(places))
+    }
+
+    /// A bound for the length of its text, which is cheaper than printing it.
+    pub fn len_max(&self) -> usize {
+        let (digits, places) = self.0.as_bigint_and_scale();
+        (digits.bits() / 3 + places.unsigned_abs()) as usize + "-0.".len()
     }
 
     /// The number with at most this many decimal places.

@@ -6,6 +6,7 @@
 //! - `selection`: a checked query, with its keys and its order.
 //! - `plan`: the choice of indexes.
 //! - `run`: the work on one request, and the cursor that continues it.
+//! - `report`: the groups and measures of a report.
 //! - `index`: the entries of an index, their updates and searches.
 //! - `documents`: records as conditions see them.
 //! - `warnings`: the values that a query could not compare.
@@ -16,6 +17,7 @@
 mod documents;
 mod index;
 mod plan;
+mod report;
 mod run;
 mod selection;
 mod source;
@@ -28,6 +30,7 @@ pub use index::Index;
 pub use index::indexer::Indexer;
 pub use plan::proposed_keys;
 pub use plan::scans::Scans;
+pub use report::table::Table;
 pub use run::Run;
 pub use run::cursor::{Position, advance_forged_cursor};
 pub use selection::{Selection, within};

@@ -52,6 +52,17 @@ impl Warnings {
         }
     }
 
+    /// Records a time that is compared with a period as text, so that the zone of a report does not apply.
+    pub(crate) fn observe_in_zone(&mut self, path: &QueryPath, test: &Test, key: &[u8]) {
+        let is_time = |key: &[u8]| {
+            key.len() <= EXAMINED_BYTES_MAX && string_of_key(key).is_some_and(|text| spelling(&text).is_some())
+        };
+        let is_untyped_time = path.value_type().is_none() && test.compares(kind::STRING) && is_time(key);
+        if is_untyped_time && !test.bounds().into_iter().any(is_time) && cause(path, Usage::Test(test), key).is_none() {
+            self.add(path, WarningCause::TimeAsString);
+        }
+    }
+
     /// Records a cause that no order key shows.
     pub(crate) fn add(&mut self, path: &QueryPath, cause: WarningCause) {
         *self.of_path(path).causes.entry(cause).or_default() += 1;
@@ -81,7 +92,7 @@ impl Warnings {
         self.paths.iter().filter(|one| one.is_missing()).map(|one| one.path.clone()).collect()
     }
 
-    /// Records that a document outside the result has a path.
+    /// Records that a document has a path.
     pub(crate) fn confirm(&mut self, path: &QueryPath) {
         self.of_path(path).is_present = true;
     }

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::order::{ABSENT, PRESENT, folded, kind, successor, text_key};
 use super::period::{Interval, Periods};
-use super::{Condition, Operator, QueryPath};
+use super::{Condition, Operator, QueryPath, Zone};
 use crate::decimal::Decimal;
 use crate::document::{self, ValueType};
 
@@ -38,9 +38,14 @@ pub enum Test {
 
 impl Test {
     /// `declared` is the type as which the condition's value is read.
-    pub(super) fn of(condition: &Condition, path: &QueryPath, declared: Option<ValueType>) -> Result<Self, String> {
+    pub(super) fn of(
+        condition: &Condition,
+        path: &QueryPath,
+        declared: Option<ValueType>,
+        zone: Option<&Zone>,
+    ) -> Result<Self, String> {
         if declared == Some(ValueType::Time)
-            && let Some(periods) = periods_of(condition, path)?
+            && let Some(periods) = periods_of(condition, path, zone)?
         {
             return Ok(Self::During(periods));
         }
@@ -189,7 +194,7 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 }
 
 /// `None` if no value of a condition on a time is a period.
-fn periods_of(condition: &Condition, path: &QueryPath) -> Result<Option<Periods>, String> {
+fn periods_of(condition: &Condition, path: &QueryPath, zone: Option<&Zone>) -> Result<Option<Periods>, String> {
     let operator = condition.operator;
     let texts = match (operator, condition.value.as_deref()) {
         (Operator::Contains | Operator::Exists | Operator::Absent | Operator::Mistyped, _) | (_, None) => {
@@ -203,7 +208,7 @@ fn periods_of(condition: &Condition, path: &QueryPath) -> Result<Option<Periods>
     let mut intervals = Vec::new();
     let mut others = Vec::new();
     for text in texts {
-        match Interval::of_period(operator, text)? {
+        match Interval::of_period(operator, text, zone.map(|zone| &zone.0))? {
             Some(interval) => intervals.push(interval),
             None => others.push(text),
         }

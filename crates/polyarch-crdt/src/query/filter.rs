@@ -7,7 +7,7 @@ use super::parser::{
     ASSUMED_MAX, CONDITIONS_MAX, DEFAULTS_BYTES_MAX, DEPTH_MAX, ELEMENT_DEFAULT_BYTES_MAX, NESTED_MAX, VALUES_BYTES_MAX,
 };
 use super::steps::BYTES_PER_STEP;
-use super::{Condition, Document, DocumentSource, Evaluation, Parser, QueryPath, Test};
+use super::{Condition, Document, DocumentSource, Element, Evaluation, Parser, QueryPath, Test};
 use crate::document::{Declarations, printable};
 
 /// Why a query or an index is invalid.
@@ -93,23 +93,32 @@ impl Filter {
 
     /// Like [`Filter::matches`], within the steps of an evaluation. `observe` receives each comparison.
     pub fn matches_observed(&self, document: &Evaluation<'_>, observe: &mut Observer<'_>) -> bool {
-        document.exists() && self.holds(document, None, observe)
+        document.exists() && self.holds(document, &[], None, observe)
+    }
+
+    /// Whether the conditions hold if each of some nested lists has only its chosen element.
+    pub fn matches_elements(&self, document: &Evaluation<'_>, chosen: &[Element<'_>]) -> bool {
+        self.holds(document, chosen, None, &mut |_, _, _, _| {})
     }
 
     fn holds(
         &self,
         document: &Evaluation<'_>,
+        chosen: &[Element<'_>],
         element: Option<(&QueryPath, &Value)>,
         observe: &mut Observer<'_>,
     ) -> bool {
         document.steps().take(1)
-            && self.tests.iter().all(|(path, test)| passes(path, test, document, element, observe))
-            && self.choices.iter().all(|choice| choice.iter().any(|one| one.holds(document, element, observe)))
+            && self
+                .tests
+                .iter()
+                .all(|(path, test)| passes(path, test, document, path.innermost(chosen, element), observe))
+            && self.choices.iter().all(|choice| choice.iter().any(|one| one.holds(document, chosen, element, observe)))
             && self.elements.iter().all(|(above, inner)| {
                 let mut is_absent = true;
-                let is_found = document.any(above, element, &mut |value| {
+                let is_found = document.any(above, above.innermost(chosen, element), &mut |value| {
                     is_absent = false;
-                    inner.holds(document, Some((above, value)), observe)
+                    inner.holds(document, chosen, Some((above, value)), observe)
                 });
                 for (path, test) in inner.tests.iter().take_while(|_| is_absent) {
                     document.steps().take(1 + path.as_str().len() / BYTES_PER_STEP);

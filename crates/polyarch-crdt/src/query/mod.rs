@@ -1,5 +1,6 @@
 //! Conditions on the content of documents, and the order of their values.
 
+mod calendar;
 mod comparison;
 mod condition;
 mod evaluation;
@@ -12,6 +13,7 @@ mod period;
 mod source;
 mod steps;
 
+pub use calendar::{Period, Zone, unix_nanos};
 pub use comparison::Test;
 pub use condition::{Condition, Operator};
 pub use evaluation::Evaluation;
@@ -19,7 +21,7 @@ pub use filter::{Filter, QueryError};
 pub use order::typed_key;
 pub use order::{ABSENT, key_len, kind, order_key, string_of_key, successor};
 pub use parser::{CONDITIONS_MAX, Parser};
-pub use path::{Document, QueryPath};
+pub use path::{Document, Element, QueryPath};
 pub use period::{Periods, is_period};
 pub use source::DocumentSource;
 pub use steps::{STEPS_MAX, Steps};

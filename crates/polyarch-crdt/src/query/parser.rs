@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::condition::Nested;
-use super::{Condition, Filter, Operator, QueryError, QueryPath, Test, period};
+use super::{Condition, Filter, Operator, QueryError, QueryPath, Test, Zone, period};
 use crate::document::{self, Declarations};
 
 /// The most conditions of a query.
@@ -28,6 +28,7 @@ pub struct Parser<'a> {
     declarations: &'a Declarations,
     defaults: Vec<(QueryPath, Arc<Value>)>,
     nested: usize,
+    zone: Option<Zone>,
 }
 
 impl<'a> Parser<'a> {
@@ -36,7 +37,7 @@ impl<'a> Parser<'a> {
     /// # Errors
     /// If one of them is invalid, or they exceed a limit.
     pub fn new(declarations: &'a Declarations, defaults: &[(String, Bytes)]) -> Result<Self, QueryError> {
-        let mut parser = Self { declarations, defaults: Vec::new(), nested: 0 };
+        let mut parser = Self { declarations, defaults: Vec::new(), nested: 0, zone: None };
         let mut bytes = 0;
         for (path, text) in defaults {
             let parsed = QueryPath::parse(path)?;
@@ -48,6 +49,11 @@ impl<'a> Parser<'a> {
             parser.defaults.push((parsed, document::parse(text).map_err(|error| invalid(path, &error))?.into()));
         }
         Ok(parser)
+    }
+
+    /// Sets the zone of the periods that name none.
+    pub fn set_zone(&mut self, zone: Option<Zone>) {
+        self.zone = zone;
     }
 
     /// # Errors
@@ -97,7 +103,7 @@ impl<'a> Parser<'a> {
                 return Err(QueryError::UntypedZone(text.clone()));
             }
             _ => {
-                let test = Test::of(condition, &path, self.declarations.types.at(text))
+                let test = Test::of(condition, &path, self.declarations.types.at(text), self.zone.as_ref())
                     .map_err(|reason| invalid(text, &reason))?;
                 // An operator without a value asks about what is stored.
                 filter.tests.push((if condition.value.is_some() { path } else { path.without_defaults() }, test));

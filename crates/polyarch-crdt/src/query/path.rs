@@ -26,6 +26,9 @@ pub struct Document<'a> {
     pub merge: &'a dyn Fn(&FieldPath, &[Sibling]) -> Value,
 }
 
+/// A path that ends with `*`, and one of its values.
+pub type Element<'a> = (&'a QueryPath, &'a Value);
+
 /// A JSON Pointer in which `*` stands for any element or member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueryPath {
@@ -174,6 +177,13 @@ impl QueryPath {
     pub fn elements(&self) -> Option<&str> {
         let last = self.names.iter().rposition(|name| name == ANY)?;
         Some(self.text.match_indices('/').nth(last + 1).map_or(&self.text, |(end, _)| &self.text[..end]))
+    }
+
+    /// The innermost element that contains this path: one of the nested `chosen`, or `known`, which does contain it.
+    pub fn innermost<'a>(&self, chosen: &[Element<'a>], known: Option<Element<'a>>) -> Option<Element<'a>> {
+        let depth = known.map_or(0, |(above, _)| above.names.len());
+        let contains = |(above, _): &Element<'_>| above.names.len() > depth && self.names.starts_with(&above.names);
+        chosen.iter().copied().rfind(contains).or(known)
     }
 
     /// The values that a read of the document has at this path. It copies them without a limit, so a request uses an

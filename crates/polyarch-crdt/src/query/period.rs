@@ -91,8 +91,12 @@ impl Interval {
         Self { times: keys.clone(), dates: keys.clone(), assumes_utc: false, inner: keys.clone(), outer: keys }
     }
 
-    /// `None` if the JSON text is not a period.
-    pub(super) fn of_period(operator: Operator, json: &[u8]) -> Result<Option<Self>, String> {
+    /// `None` if the JSON text is not a period. `default` applies unless it names a zone.
+    pub(super) fn of_period(
+        operator: Operator,
+        json: &[u8],
+        default: Option<&TimeZone>,
+    ) -> Result<Option<Self>, String> {
         // On a command line, a year is a JSON number.
         let year = |_| serde_json::from_slice::<u16>(json).map(|year| year.to_string());
         let Ok(text) = serde_json::from_slice::<String>(json).or_else(year) else { return Ok(None) };
@@ -103,7 +107,7 @@ impl Interval {
             return zone
                 .map_or(Ok(None), |_| Err("a time zone can follow only a year, a month, a date or an hour".into()));
         };
-        let zone = zone.map(zone_named).transpose()?;
+        let zone = zone.map(zone_named).transpose()?.or_else(|| default.cloned());
         let [start, end] = limits.map(|limit| Boundary::at(limit, zone.as_ref()));
         let (start, end) = match operator {
             Operator::Less => (None, Some(start)),
@@ -178,7 +182,7 @@ fn split_zone(text: &str) -> (&str, Option<&str>) {
 }
 
 /// The host's zones can be missing, and can differ between nodes.
-fn zone_named(name: &str) -> Result<TimeZone, String> {
+pub(super) fn zone_named(name: &str) -> Result<TimeZone, String> {
     let zones = TimeZoneDatabase::bundled();
     // The parser would also accept `UTC+1`, which in POSIX is an hour behind UTC.
     let zone = if name.starts_with(['+', '-']) {
@@ -225,8 +229,8 @@ mod tests {
 
     #[test]
     fn a_year_can_be_a_number() {
-        let [number, text, other] =
-            ["2026", "\"2026\"", "20260"].map(|json| Interval::of_period(Operator::Equal, json.as_bytes()).unwrap());
+        let [number, text, other] = ["2026", "\"2026\"", "20260"]
+            .map(|json| Interval::of_period(Operator::Equal, json.as_bytes(), None).unwrap());
         assert!(number.is_some() && number == text && other.is_none());
     }
 }

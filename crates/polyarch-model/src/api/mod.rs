@@ -26,6 +26,7 @@ pub mod ranges;
 pub mod redis;
 pub mod redis_limit;
 mod refusal;
+mod report;
 pub mod response_size;
 pub mod rules;
 pub mod sites;

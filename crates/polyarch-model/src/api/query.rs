@@ -9,6 +9,7 @@ use crate::api::Refusal;
 use crate::api::documents::RecordRead;
 pub use crate::api::query_fault::QueryFault;
 pub use crate::api::query_warning::{QueryWarning, WarningCause};
+pub use crate::api::report::{Aggregate, Measured, ReportError, ReportRequest, ReportRow};
 use crate::codec;
 
 /// The most documents of a page.
@@ -55,6 +56,9 @@ pub struct Query {
     /// These need client protocol 5, which encodes them separately.
     #[serde(skip)]
     pub options: QueryOptions,
+    /// Asks for a report instead of documents or totals. It needs client protocol 6, which encodes it separately.
+    #[serde(skip)]
+    pub report: Option<Box<ReportRequest>>,
 }
 
 /// Further parts of a [`Query`].
@@ -91,6 +95,7 @@ impl Query {
             after: None,
             is_stale: false,
             options: QueryOptions::default(),
+            report: None,
         }
     }
 
@@ -102,8 +107,16 @@ impl Query {
         }
     }
 
+    /// Whether it asks for totals or a report.
+    pub fn is_aggregate(&self) -> bool {
+        self.totals.is_some() || self.report.is_some()
+    }
+
     /// The first client protocol that has all of it.
     pub(super) fn since(&self) -> u8 {
+        if self.report.is_some() {
+            return 6;
+        }
         let is_descending = self.sort.as_ref().is_some_and(|path| path.starts_with('-'));
         if is_descending || self.options != QueryOptions::default() { 5 } else { since(&self.conditions) }
     }
@@ -149,6 +162,9 @@ pub struct QueryPage {
     /// What this request could not compare or add. Client protocol 5 encodes these separately.
     #[serde(skip)]
     pub warnings: Vec<QueryWarning>,
+    /// On the last page of a report: its rows. Client protocol 6 encodes these separately.
+    #[serde(skip)]
+    pub rows: Vec<ReportRow>,
 }
 
 /// The stored documents with a value that does not fit the type of its path.

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use polyarch_crdt::query::QueryError;
 
 use crate::api::Refusal;
+use crate::api::report::ReportError;
 
 /// Why a node rejects a query. Released programs expect a [`Refusal::Malformed`], so its text ends with the code in
 /// brackets.
@@ -24,7 +25,14 @@ pub enum QueryFault {
 impl QueryFault {
     /// The fault that an error reports, if it is one of a query.
     pub fn of(refusal: &Refusal) -> Option<Self> {
-        let Refusal::Malformed(text) = refusal else { return None };
+        let text = match refusal {
+            Refusal::Malformed(text) => text,
+            Refusal::Report(ReportError::UnknownZone(_) | ReportError::SeparateLists(..) | ReportError::InvalidTop) => {
+                return Some(Self::Invalid);
+            }
+            Refusal::Report(_) => return Some(Self::Limit),
+            _ => return None,
+        };
         let (_, code) = text.strip_suffix(']')?.rsplit_once('[')?;
         [Self::Invalid, Self::Cursor, Self::MissingIndex, Self::Limit].into_iter().find(|one| one.code() == code)
     }

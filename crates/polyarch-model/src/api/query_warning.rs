@@ -42,6 +42,10 @@ pub enum WarningCause {
     TimeZone,
     /// A sum includes all elements of an array, although a condition is about some of them.
     AllElements,
+    /// A report groups by periods, and the values are not times.
+    NotATime,
+    /// A report without a zone has its periods in UTC, and the stored offsets would give other groups.
+    MissingZone,
 }
 
 impl WarningCause {
@@ -58,6 +62,8 @@ impl WarningCause {
             Self::Mistyped => "mistyped",
             Self::TimeZone => "time-zone",
             Self::AllElements => "all-elements",
+            Self::NotATime => "not-a-time",
+            Self::MissingZone => "missing-zone",
         }
     }
 }
@@ -103,7 +109,15 @@ impl QueryWarning {
             ),
             WarningCause::AllElements => format!(
                 "the sum of `{path}` includes all elements of each matching document, also those that do not meet the \
-                 conditions; group it by the member of the elements that the condition tests"
+                 conditions; a report (`polyarch report`, or `report` in a client) adds only the matching elements"
+            ),
+            WarningCause::NotATime => format!(
+                "{values} had neither a date nor a time with an offset, such as `2026-03-31T09:30:00+02:00`, and went \
+                 to the group null"
+            ),
+            WarningCause::MissingZone => format!(
+                "{values} had an offset that gives another period than UTC, in which the report was grouped; set its \
+                 zone, such as Europe/Paris or UTC"
             ),
             WarningCause::Mistyped => format!(
                 "{values} did not fit the declared type; `polyarch find{}` lists the documents",
@@ -118,6 +132,8 @@ fn spelling_advice(path: &str) -> String {
         "; for a descending order, write the `-` before the `/`".to_owned()
     } else if path.contains(',') {
         "; pass several paths one by one".to_owned()
+    } else if path.contains(':') {
+        "; a report (`polyarch report`) groups by :hour, :day, :week, :month or :year".to_owned()
     } else if path.contains('.') {
         format!("; a nested member is named `{}`", path.replace('.', "/"))
     } else {

@@ -18,7 +18,9 @@ use crate::api::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 use crate::api::keyspace_schema::KeyspaceSchema;
 use crate::api::logins::LoginReport;
 use crate::api::placements::PlacementView;
-use crate::api::query::{Condition, IndexReport, Query, QueryOptions, QueryPage, QueryWarning};
+use crate::api::query::{
+    Condition, IndexReport, Query, QueryOptions, QueryPage, QueryWarning, ReportRequest, ReportRow,
+};
 use crate::api::ranges::IdRequest;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
@@ -179,6 +181,7 @@ enum EncodedRequest<'a> {
         position: Option<Box<StatePosition>>,
         is_in_parts: bool,
     },
+    Report(Box<Query>, QueryOptions, Box<ReportRequest>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -220,6 +223,11 @@ enum EncodedResponse {
     PartialState(Box<StatePage>, Box<StatePosition>),
     /// The whole frame of another response.
     Compressed(Bytes),
+    Report(
+        Box<QueryPage>,
+        #[serde(deserialize_with = "codec::changes")] Vec<QueryWarning>,
+        #[serde(deserialize_with = "codec::large_items")] Vec<ReportRow>,
+    ),
 }
 
 impl RequestV3 {
@@ -241,7 +249,7 @@ impl ResponseV3 {
             Self::Documents(response, conflicts) => size_of(&(response, conflicts)),
             Self::Remnants(response, conflicts, remnants) => size_of(&(response, conflicts, remnants)),
             Self::State(page) => size_of(&(page, &page.order)),
-            Self::Query(page) => size_of(page),
+            Self::Query(page) => size_of(page) + page.rows.iter().map(size_of).sum::<usize>(),
             _ => 0,
         }
     }
@@ -310,6 +318,9 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         RequestV3::Frozen(frozen) => encode_frozen_request(request, frozen),
         RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
         RequestV3::Rules(query) => frame(Kind::RequestV3, request, &EncodedRequest::Rules(Cow::Borrowed(query))),
+        RequestV3::Query(query) if let Some(report) = query.report.clone() => {
+            frame(Kind::RequestV3, request, &EncodedRequest::Report(query.clone(), query.options.clone(), report))
+        }
         RequestV3::Query(query) if query.options != QueryOptions::default() => {
             frame(Kind::RequestV3, request, &EncodedRequest::ExtendedQuery(query.clone(), query.options.clone()))
         }
@@ -399,6 +410,9 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::Survey(survey) => RequestV3::Survey(survey),
         EncodedRequest::Query(query) => RequestV3::Query(Box::new(query.into_owned())),
         EncodedRequest::Indexes(keyspace) => RequestV3::Indexes { keyspace },
+        EncodedRequest::Report(query, options, report) => {
+            RequestV3::Query(Box::new(Query { options, report: Some(report), ..*query }))
+        }
         EncodedRequest::ExtendedQuery(query, options) => RequestV3::Query(Box::new(Query { options, ..*query })),
         EncodedRequest::ExtendedState(state, conditions, options) => {
             RequestV3::State(Box::new(StateRequest { conditions, options, ..*state }))
@@ -437,6 +451,11 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::Required(members) => EncodedResponse::Required(members),
         ResponseV3::Survey(page) => EncodedResponse::Survey(page),
         ResponseV3::Sequence(sequence) => EncodedResponse::Sequence(sequence),
+        ResponseV3::Query(mut page) if !page.rows.is_empty() => {
+            let warnings = take(&mut page.warnings);
+            let rows = take(&mut page.rows);
+            EncodedResponse::Report(page, warnings, rows)
+        }
         ResponseV3::Query(mut page) if !page.warnings.is_empty() => {
             let warnings = take(&mut page.warnings);
             EncodedResponse::WarnedQuery(page, warnings)
@@ -508,6 +527,9 @@ fn decode_expanding(frame: &[u8], expanded_bytes_max: usize) -> Result<ClientRes
             return decode_expanding(&decompress(&bytes, expanded_bytes_max).unwrap_or_default(), 0);
         }
         EncodedResponse::WarnedQuery(page, warnings) => ResponseV3::Query(Box::new(QueryPage { warnings, ..*page })),
+        EncodedResponse::Report(page, warnings, rows) => {
+            ResponseV3::Query(Box::new(QueryPage { warnings, rows, ..*page }))
+        }
         EncodedResponse::Query(page) => ResponseV3::Query(page),
         EncodedResponse::Indexes(report) => ResponseV3::Indexes(report),
         EncodedResponse::Values { values, is_aborted, written } => {

@@ -152,8 +152,10 @@ fn an_error_is_replaced_only_if_a_client_of_the_connection_may_not_know_it() {
         for (node, decoder) in [(&node(1), OF_0_2), (&node(2), OF_0_3), (&placed, OF_0_4), (&node(3), OF_0_4)] {
             assert_eq!(received(node, &refusal) == refusal, decoder.accepts(&frame), "{refusal:?}");
         }
-        assert_eq!(received(&node(4), &refusal) == refusal, refusal != Refusal::AlreadySaved);
-        assert_eq!(received(&node(5), &refusal), refusal);
+        let variant = postcard::to_allocvec(&refusal).unwrap()[0];
+        for (version, known) in [(4, 93), (5, 94), (6, u8::MAX)] {
+            assert_eq!(received(&node(version), &refusal) == refusal, variant < known, "{refusal:?}");
+        }
     }
 }
 

@@ -15,11 +15,15 @@ use polyarch_model::query::{GroupTotal, Query, QueryFault};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::report::table::Table;
+
 /// The forms of a cursor, of which its checksum has one: one that release 0.6 can continue, any other, and one that ends with
 /// the number of documents that it has yet to skip.
 const RELEASED: u8 = 1;
 const CURRENT: u8 = 2;
 const SKIPPING: u8 = 3;
+/// The form of a report's cursor: its position, and then its rows.
+const REPORTING: u8 = 4;
 /// The longest window of release 0.6.
 const RELEASED_WINDOW_BYTES_MAX: usize = 63;
 /// The size of the positions that a ranking keeps. With long values, a page gets shorter.
@@ -70,15 +74,14 @@ pub(crate) struct Cursor {
     /// How many more results are left out.
     #[serde(skip)]
     pub(crate) skip: u32,
+    #[serde(skip)]
+    pub(crate) table: Option<Table>,
 }
 
 impl Cursor {
     pub(crate) fn of(query: &Query, keyspace: KeyspaceId, types: &str) -> Result<Self, Refusal> {
         let Some(after) = &query.after else { return Ok(Self { skip: query.options.skip, ..Self::default() }) };
-        let body_of = |form| {
-            let (body, sum) = after.split_last_chunk()?;
-            (body.len() <= CURSOR_BYTES_MAX && *sum == checksum(form, query, keyspace, types, body)).then_some(body)
-        };
+        let body_of = |form| checked_body(form, query, keyspace, types);
         let cursor = if let Some(body) = body_of(SKIPPING) {
             postcard::from_bytes::<(Self, u32)>(body).ok().map(|(cursor, skip)| Self { skip, ..cursor })
         } else if is_key(query) {
@@ -97,8 +100,18 @@ impl Cursor {
         cursor.filter(is_valid).ok_or_else(invalid_cursor)
     }
 
+    /// Reads the cursor of a report into an empty table.
+    pub(crate) fn of_report(query: &Query, keyspace: KeyspaceId, types: &str, table: Table) -> Option<Self> {
+        if query.after.is_none() {
+            return Some(Self { table: Some(table), ..Self::default() });
+        }
+        let (after, rows) = postcard::take_from_bytes(checked_body(REPORTING, query, keyspace, types)?).ok()?;
+        Some(Self { after, table: Some(table.load(rows)?), ..Self::default() })
+    }
+
     pub(crate) fn into_bytes(self, query: &Query, keyspace: KeyspaceId, types: &str) -> Bytes {
         let (form, body) = match self.skip {
+            _ if let Some(table) = &self.table => (REPORTING, table.save(encode_unframed(&self.after).to_vec()).into()),
             0 if is_key(query) => return self.after.unwrap_or_default().key,
             0 => (if self.suits_released_nodes() { RELEASED } else { CURRENT }, encode_unframed(&self)),
             skip => (SKIPPING, encode_unframed(&(&self, skip))),
@@ -144,7 +157,13 @@ pub fn advance_forged_cursor(body: &[u8]) -> Option<Vec<u8>> {
 
 /// Whether the cursor of a query is the last key that was examined.
 fn is_key(query: &Query) -> bool {
-    query.sort.is_none() && query.totals.is_none()
+    query.sort.is_none() && !query.is_aggregate()
+}
+
+/// The query's cursor without its checksum, if it has this form.
+fn checked_body<'a>(form: u8, query: &'a Query, keyspace: KeyspaceId, types: &str) -> Option<&'a [u8]> {
+    let (body, sum) = query.after.as_ref()?.split_last_chunk()?;
+    (body.len() <= CURSOR_BYTES_MAX && *sum == checksum(form, query, keyspace, types, body)).then_some(body)
 }
 
 /// Detects mistakes. A forged cursor only changes its sender's result.
@@ -154,6 +173,7 @@ fn checksum(form: u8, query: &Query, keyspace: KeyspaceId, types: &str, body: &[
     hasher
         .update(&encode_unframed(&(form, keyspace, conditions, prefix, start, end, sort, is_reverse, totals)))
         .update(query.options.then_by.join("\0").as_bytes())
+        .update(&query.report.as_ref().map(encode_unframed).unwrap_or_default())
         .update(types.as_bytes())
         .update(body);
     *hasher.finalize().as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes")

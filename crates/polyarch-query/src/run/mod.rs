@@ -25,6 +25,7 @@ use crate::index::Index;
 use crate::plan::Plan;
 use crate::plan::lookup::ideal_index;
 use crate::plan::scans::Scans;
+use crate::report::tally::Tally;
 use crate::run::candidates::Candidates;
 use crate::run::cursor::{Cursor, Position, Ranking};
 use crate::selection::Selection;
@@ -183,6 +184,8 @@ impl Run {
         page.index = plan.as_ref().map(Plan::paths);
         if !self.is_finished {
             page.next = Some(cursor.into_bytes(&query, selection.keyspace, &selection.types()));
+        } else if let Some(table) = cursor.table {
+            page.rows = table.into_rows();
         } else if query.totals.is_some() {
             page.totals = cursor.groups.into_totals(selection.by.is_some(), selection.sum.is_some());
         }
@@ -285,7 +288,7 @@ impl Run {
             return Ok(Flow::Continue);
         }
         let after = after.filter(|after| after.value == window).map(|after| after.key.clone());
-        let expected = if self.query.totals.is_some() { usize::MAX } else { self.missing() };
+        let expected = if self.query.is_aggregate() { usize::MAX } else { self.missing() };
         let candidates = Candidates::new(Some(window.clone()), after, is_reverse, expected);
         self.pass = Some((candidates, window));
         Ok(Flow::Continue)
@@ -302,12 +305,19 @@ impl Run {
             return Ok(Flow::Continue);
         }
         let mut record = self.read(source, &position.key, record)?;
-        if self.query.totals.is_none() {
+        if !self.query.is_aggregate() {
             return self.offer(source, position, record);
         }
         let documents = Documents::of(source);
         let is_counted = documents.inspect_stored(&position.key, &mut record, self.now_ms, |document| {
-            totals::count(&self.selection, document, &mut self.cursor.groups, &mut self.warnings)
+            let Some((report, table)) = self.selection.report.as_ref().zip(self.cursor.table.as_mut()) else {
+                return totals::count(&self.selection, document, &mut self.cursor.groups, &mut self.warnings);
+            };
+            let matches = self.selection.matches(document, &mut self.warnings);
+            if matches {
+                Tally { report, filter: &self.selection.filter, document }.add_to(table, &mut self.warnings)?;
+            }
+            Ok(matches)
         });
         self.matches += u64::from(is_counted??);
         self.cursor.after = Some(position);

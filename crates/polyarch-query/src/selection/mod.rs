@@ -13,6 +13,8 @@ use polyarch_model::catalog::Catalog;
 use polyarch_model::client::Refusal;
 use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX, WarningCause};
 
+use crate::report::Report;
+use crate::report::table::Table;
 use crate::run::cursor::{Cursor, invalid_cursor};
 use crate::selection::order::Order;
 use crate::warnings::{Usage, Warnings};
@@ -33,6 +35,7 @@ pub struct Selection {
     pub(crate) grouped_elements: Option<QueryPath>,
     /// Whether a condition is about elements that the sum does not keep apart.
     pub(crate) sums_tested_elements: bool,
+    pub(crate) report: Option<Report>,
 }
 
 /// The keys that a query names and its client may read.
@@ -82,6 +85,8 @@ impl Selection {
     ) -> Result<Self, Refusal> {
         check_limits(query)?;
         let mut parser = Parser::new(catalog.declarations(keyspace), &query.options.defaults)?;
+        let report = query.report.as_ref().map(|request| Report::new(request, &parser)).transpose()?;
+        parser.set_zone(report.as_ref().and_then(|report| report.zone.clone()));
         let filter = parser.filter(&query.conditions)?;
         let order = Order::of(query, &parser)?;
         let fields = query.options.fields.iter().map(|text| parser.path(text)).collect::<Result<_, _>>()?;
@@ -97,7 +102,9 @@ impl Selection {
         });
         let fault = if summed.zip(grouped).is_some_and(|(summed, grouped)| !is_within(summed, grouped)) {
             "the paths of a sum and of its groups cannot both have `*`, unless the sum is inside the elements of the groups"
-        } else if query.totals.is_some() && (query.sort.is_some() || query.is_reverse || query.options.skip > 0) {
+        } else if query.totals.is_some() && report.is_some() {
+            "a query has either totals or a report"
+        } else if query.is_aggregate() && (query.sort.is_some() || query.is_reverse || query.options.skip > 0) {
             "totals cannot be sorted or skipped; they are in the order of their groups"
         } else {
             let range = KeyRange { prefixes, start: query.start.clone(), end: query.end.clone() };
@@ -112,6 +119,7 @@ impl Selection {
                 by,
                 grouped_elements,
                 sums_tested_elements,
+                report,
             });
         };
         Err(QueryFault::Invalid.because(fault))
@@ -130,6 +138,9 @@ impl Selection {
     pub(crate) fn matches(&self, document: &Evaluation<'_>, warnings: &mut Warnings) -> bool {
         self.filter.matches_observed(document, &mut |path, test, value, key| {
             warnings.observe(path, Usage::Test(test), key);
+            if self.report.as_ref().is_some_and(|report| report.zone.is_some()) {
+                warnings.observe_in_zone(path, test, key);
+            }
             if let (Test::During(periods), Some(value)) = (test, value)
                 && periods.depends_on_zone(value, key)
             {
@@ -168,7 +179,8 @@ impl Selection {
     pub(crate) fn types(&self) -> String {
         let tested = self.filter.tests().iter().map(|(path, _)| path);
         let declared = self.sum.iter().chain(tested).filter(|path| self.is_declared(path));
-        let paths = self.order.paths.iter().chain(&self.by).chain(declared);
+        let paths =
+            self.order.paths.iter().chain(&self.by).chain(declared).chain(self.report.iter().flat_map(Report::paths));
         let types: String =
             paths.filter_map(|path| Some(format!("{}={}", path.as_str(), path.value_type()?))).collect();
         // Release 0.7 reads a date as an instant, so it must not continue such totals.
@@ -181,6 +193,10 @@ impl Selection {
 
     /// Reads the cursor of a query. One of release 0.6 has other order keys for sums and for times in UTC.
     pub(crate) fn cursor(&self, query: &Query) -> Result<Cursor, Refusal> {
+        if let Some(request) = &query.report {
+            let table = Table::new(request, self.catalog.declarations(self.keyspace));
+            return Cursor::of_report(query, self.keyspace, &self.types(), table).ok_or_else(invalid_cursor);
+        }
         let read = |types: &str| Cursor::of(query, self.keyspace, types);
         let path = match (&self.order.paths[..], &self.by) {
             ([path], _) | (_, Some(path)) if !self.is_declared(path) && query.after.is_some() => path,

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document;
-use polyarch_model::query::{Condition, GroupTotal, Operator, PAGE_DOCUMENTS_MAX, Query, QueryPage, Totals};
+use polyarch_model::query::{
+    Condition, GroupTotal, Operator, PAGE_DOCUMENTS_MAX, Query, QueryPage, ReportRequest, Totals,
+};
 use serde_json::{Value, json};
 
 use super::oracle::text;
@@ -20,6 +22,14 @@ pub(super) fn query(route: &str, body: &Value) -> Query {
     query.is_reverse = body["reverse"] == true;
     query.limit = body["limit"].as_u64().map_or(PAGE_DOCUMENTS_MAX, |limit| limit as u32);
     query.totals = (route == "totals").then(|| Totals::new(string("sum"), string("by")));
+    if route == "report" {
+        let paths = |name: &str| list(name).iter().map(|path| text(path).to_owned()).collect();
+        let mut request = ReportRequest::of_measures(["sum", "avg", "min", "max"].map(paths));
+        request.by = paths("by");
+        request.zone = string("zone");
+        request.top = body["top"].as_u64().map(|top| top as u32);
+        query.report = Some(request.into());
+    }
     query.after = string("after").map(|cursor| cursor.chars().map(|byte| byte as u8).collect());
     query.options.skip = body["skip"].as_u64().unwrap_or(0) as u32;
     query.options.fields = list("fields").iter().map(|path| text(path).to_owned()).collect();

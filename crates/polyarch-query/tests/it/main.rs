@@ -12,6 +12,8 @@ mod oracle;
 mod pages;
 mod plans;
 mod properties;
+mod report_oracle;
+mod reports;
 mod results;
 mod source;
 mod times;

@@ -156,7 +156,7 @@ impl Refusal {
             Self::Forbidden { .. } => class("forbidden", Kind::Forbidden),
             Self::UnknownMember(_) => class("unknown-member", Kind::NotFound),
             Self::Stopping => class("stopping", Kind::Unavailable).retry(Retry::AnyNode).of_node(),
-            Self::Malformed(_) => class("malformed", Kind::Malformed),
+            Self::Malformed(_) | Self::Report(_) => class("malformed", Kind::Malformed),
             Self::Unreadable(_) => class("unreadable", Kind::Storage),
             Self::WritesStopped(_) => class("writes-stopped", Kind::ReadOnly).retry(Retry::AnyNode).of_node(),
             Self::RecordTooLong { .. } => class("record-too-long", Kind::Conflict),
@@ -256,7 +256,7 @@ mod tests {
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
         transaction-too-large delete-too-large watch script-stopped converting conversion-running
         conversion-cancelled certified-delete-too-large placement placement-not-permitted not-held placement-closed
-        changed documents-affected already-saved";
+        changed documents-affected already-saved malformed";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {

@@ -9,6 +9,7 @@ use polyarch_crdt::{ContextError, Dot, Origin};
 use polyarch_redis::CommandError;
 use serde::{Deserialize, Serialize};
 
+use crate::api::report::ReportError;
 use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
 use crate::ledger::review::Claim;
 use crate::text::plural;
@@ -615,6 +616,9 @@ pub enum Refusal {
          after each save, and apply further changes to that read"
     )]
     AlreadySaved,
+    /// A report is invalid, or exceeds a limit. Its code is that of [`Refusal::Malformed`], as for other queries.
+    #[error(transparent)]
+    Report(#[from] ReportError),
 }
 
 impl From<ContextError> for Refusal {

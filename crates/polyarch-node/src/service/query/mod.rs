@@ -88,7 +88,9 @@ impl QueryTask {
 impl Service {
     /// Responds with the next page of a query.
     pub(super) async fn query(self: Arc<Self>, query: Query, permissions: &Permissions) -> Result<QueryPage, Refusal> {
-        let until = Instant::now() + REQUEST_TIME_MAX;
+        let mut until = Instant::now() + REQUEST_TIME_MAX;
+        let is_report = query.report.is_some();
+        let has_rows = is_report && query.after.is_some();
         let found = self.resolve(&query.keyspace)?;
         let granted = within(permissions.prefixes(&query.keyspace, Access::Read), &query.prefix);
         self.await_first_builds(&found, &query, until).await;
@@ -100,6 +102,10 @@ impl Service {
             task.advance(&service, slice).map(|is_done| (task, is_done))
         });
         let (mut task, mut is_done) = starting.await?;
+        // Reading the rows of a cursor must not take all the time.
+        if has_rows {
+            until = Instant::now() + REQUEST_TIME_MAX;
+        }
         while !is_done && (Instant::now() < until || !task.run.has_begun()) {
             let service = self.clone();
             (task, is_done) = self
@@ -114,7 +120,12 @@ impl Service {
             });
             task = sampling.await?;
         }
-        let mut page = task.run.into_page(&self.indexes.scans);
+        let mut page = if is_report {
+            let service = self.clone();
+            self.in_slice(permissions, move |_| Ok(task.run.into_page(&service.indexes.scans))).await?
+        } else {
+            task.run.into_page(&self.indexes.scans)
+        };
         page.token = self.view.published().token;
         Ok(page)
     }

@@ -1,0 +1,185 @@
+//! The groups of a report. Documents, cursors and placements all add rows, and their order does not change the result.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::document::{self, Declarations, ValueType};
+use polyarch_crdt::query::{Period, order_key, typed_key, unix_nanos};
+use polyarch_crdt::totals::Amount as _;
+use polyarch_model::query::{Aggregate, Measured, ReportError, ReportRequest, ReportRow};
+use serde_json::Value;
+
+const GROUPS_MAX: usize = 100_000;
+/// A cursor has all groups, and must fit a request in Base64.
+const BYTES_MAX: usize = 8 << 20;
+/// More than the encoding of a count, a length and a variant needs.
+const OVERHEAD_BYTES: usize = 10;
+
+/// The rows of a report so far.
+#[derive(Debug, PartialEq)]
+pub struct Table {
+    by: Vec<Grouping>,
+    functions: Vec<Aggregate>,
+    top: Option<u32>,
+    rows: BTreeMap<Vec<u8>, ReportRow>,
+    bytes: usize,
+    /// The factor of its limits.
+    scale: usize,
+}
+
+#[derive(Debug, PartialEq)]
+enum Grouping {
+    Period(Period),
+    Value(Option<ValueType>),
+}
+
+impl Table {
+    pub(crate) fn new(request: &ReportRequest, declarations: &Declarations) -> Self {
+        let by = request.by.iter().map(|text| match Period::split(text) {
+            (_, Some(period)) => Grouping::Period(period),
+            (path, None) => Grouping::Value(declarations.type_of(path)),
+        });
+        let functions = request.measures.iter().map(|(function, _)| *function).collect();
+        Self { by: by.collect(), functions, top: request.top, rows: BTreeMap::new(), bytes: 0, scale: 1 }
+    }
+
+    /// A table for the rows of several placements, with ten times the limits of one. It needs all their rows, not only
+    /// the largest.
+    pub fn of_placements(request: &ReportRequest, declarations: &Declarations) -> Self {
+        Self { scale: 10, ..Self::new(request, declarations) }
+    }
+
+    /// Whether both take the same values for one group.
+    pub fn groups_like(&self, other: &Self) -> bool {
+        self.by == other.by
+    }
+
+    /// Adds a row to its group.
+    ///
+    /// # Errors
+    /// If the groups then exceed their limits.
+    pub fn add(&mut self, row: ReportRow) -> Result<(), ReportError> {
+        let group: Vec<Value> = row.group.iter().map(|text| document::read(text)).collect();
+        self.add_at(self.key(&group), row)
+    }
+
+    /// The rows in the order of their groups, or the largest first.
+    pub fn into_rows(mut self) -> Vec<ReportRow> {
+        if self.by.is_empty() && self.rows.is_empty() {
+            let mut row = ReportRow::default();
+            row.values = self.functions.iter().copied().map(initial).collect();
+            self.rows.insert(Vec::new(), row);
+        }
+        let mut rows: Vec<ReportRow> = self.rows.into_values().collect();
+        if let Some(top) = self.top {
+            if self.functions.is_empty() {
+                rows.sort_by_key(|row| Reverse(row.count));
+            } else {
+                rows.sort_by_cached_key(|row| Reverse(row.values.first().map(rank)));
+            }
+            rows.truncate(top as usize);
+        }
+        rows
+    }
+
+    pub(super) fn key(&self, group: &[Value]) -> Vec<u8> {
+        let keys = self.by.iter().zip(group).map(|(grouping, value)| match grouping {
+            Grouping::Value(declared) => typed_key(*declared, value),
+            // Its instant orders an hour, and its name distinguishes it from a date.
+            Grouping::Period(Period::Hour) => {
+                [ValueType::Time, ValueType::String].map(|declared| typed_key(Some(declared), value)).concat()
+            }
+            Grouping::Period(_) => order_key(value),
+        });
+        keys.flatten().collect()
+    }
+
+    pub(super) fn add_at(&mut self, key: Vec<u8>, row: ReportRow) -> Result<(), ReportError> {
+        match self.rows.entry(key) {
+            Entry::Vacant(entry) => self.bytes += bytes_of(entry.insert(row)),
+            Entry::Occupied(entry) => {
+                let total = entry.into_mut();
+                self.bytes -= bytes_of(total);
+                total.count = total.count.saturating_add(row.count);
+                // With a type, one group can have several spellings.
+                if row.group < total.group {
+                    total.group = row.group;
+                }
+                for ((function, total), value) in self.functions.iter().zip(&mut total.values).zip(row.values) {
+                    combine(*function, total, value);
+                }
+                self.bytes += bytes_of(total);
+            }
+        }
+        let groups_max = self.scale * GROUPS_MAX;
+        let bytes_max = self.scale * BYTES_MAX;
+        if self.rows.len() > groups_max || self.bytes > bytes_max {
+            return Err(ReportError::TooManyGroups { groups_max: groups_max as u64, bytes_max: bytes_max as u64 });
+        }
+        Ok(())
+    }
+
+    /// Appends its rows to a cursor.
+    pub(crate) fn save(&self, cursor: Vec<u8>) -> Vec<u8> {
+        self.rows.values().fold(cursor, |cursor, row| postcard::to_extend(row, cursor).expect("a row is serializable"))
+    }
+
+    /// Reads saved rows one by one, so that the limits also bound a forged cursor.
+    pub(crate) fn load(mut self, mut saved: &[u8]) -> Option<Self> {
+        while !saved.is_empty() {
+            let (row, rest) = postcard::take_from_bytes::<ReportRow>(saved).ok()?;
+            let has_form = row.group.len() == self.by.len() && row.values.len() == self.functions.len();
+            if !has_form || row.group.iter().any(|text| text.len() > ReportRequest::GROUP_BYTES_MAX) {
+                return None;
+            }
+            let len = self.rows.len();
+            self.add(row).ok().filter(|()| self.rows.len() > len)?;
+            saved = rest;
+        }
+        Some(self)
+    }
+}
+
+/// The result for no values.
+pub(super) fn initial(function: Aggregate) -> Measured {
+    if function == Aggregate::Sum { Measured::Number(Decimal::default()) } else { Measured::Empty }
+}
+
+pub(super) fn combine(function: Aggregate, total: &mut Measured, value: Measured) {
+    *total = match (function, &*total, &value) {
+        (_, _, Measured::Empty) => return,
+        (_, Measured::Empty, _) => value,
+        (Aggregate::Sum, Measured::Number(sum), Measured::Number(other)) => Measured::Number(sum.plus(other)),
+        (Aggregate::Avg, Measured::Average(sum, count), Measured::Average(other, more)) => {
+            Measured::Average(sum.plus(other), count.saturating_add(*more))
+        }
+        (Aggregate::Min, ..) if rank(&value) < rank(total) => value,
+        (Aggregate::Max, ..) if rank(&value) > rank(total) => value,
+        _ => return,
+    };
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Number(Option<Decimal>),
+    Time(Option<i128>, String),
+}
+
+fn rank(value: &Measured) -> Rank {
+    match value {
+        Measured::Time(text) => Rank::Time(unix_nanos(text), text.clone()),
+        _ => Rank::Number(value.number().map(Cow::into_owned)),
+    }
+}
+
+fn bytes_of(row: &ReportRow) -> usize {
+    let values = row.values.iter().map(|value| match value {
+        Measured::Number(number) | Measured::Average(number, _) => number.len_max(),
+        Measured::Time(text) => text.len(),
+        _ => 0,
+    });
+    row.group.iter().map(|text| text.len()).chain(values).map(|len| len + OVERHEAD_BYTES).sum()
+}

@@ -1,0 +1,165 @@
+//! What one matching document adds to a report. Each of its values counts at most once in a group.
+
+use std::collections::BTreeMap;
+
+use polyarch_crdt::document::{self, sums};
+use polyarch_crdt::query::{ABSENT, Element, Evaluation, Filter, Period, QueryPath, kind, unix_nanos};
+use polyarch_model::query::{Aggregate, Measured, ReportError, ReportRequest, ReportRow, WarningCause};
+use serde_json::Value;
+
+use super::table::{Table, combine, initial};
+use super::{Measure, Report, shared_len};
+use crate::warnings::{Usage, Warnings};
+
+/// The steps that add one value to a row.
+const VALUE_STEPS: usize = 12;
+
+pub(crate) struct Tally<'a> {
+    pub(crate) report: &'a Report,
+    pub(crate) filter: &'a Filter,
+    pub(crate) document: &'a Evaluation<'a>,
+}
+
+impl Tally<'_> {
+    pub(crate) fn add_to(&self, table: &mut Table, warnings: &mut Warnings) -> Result<(), ReportError> {
+        // For each group, the addresses of the last elements that were in it.
+        let mut visited = BTreeMap::new();
+        self.each(&self.report.lists, &[], &mut |chosen| {
+            let mut row = ReportRow::default();
+            let mut group = Vec::new();
+            for (path, period) in &self.report.by {
+                let value = self.group_value(path, *period, chosen, warnings);
+                let text = document::text(&value);
+                if text.len() > ReportRequest::GROUP_BYTES_MAX {
+                    return Err(ReportError::GroupTooLong(path.as_str().to_owned()));
+                }
+                self.document.steps().take(VALUE_STEPS + text.len());
+                row.group.push(text);
+                group.push(value);
+            }
+            let key = table.key(&group);
+            let addresses: Vec<_> = chosen.iter().map(|(_, value)| std::ptr::from_ref(*value)).collect();
+            // The group already has the values of the document, and of this many of the chosen elements.
+            let counted = visited.insert(key.clone(), addresses.clone()).map(|last| shared_len(&last, &addresses));
+            row.count = u64::from(counted.is_none());
+            row.values.reserve_exact(self.report.measures.len());
+            for measure in &self.report.measures {
+                let shared = measure.shared.min(chosen.len());
+                let is_new = counted.is_none_or(|counted| counted < shared);
+                row.values.push(if is_new {
+                    self.total(measure, &chosen[..shared], warnings)?
+                } else {
+                    Measured::Empty
+                });
+            }
+            table.add_at(key, row)
+        })
+    }
+
+    /// Visits each element of nested lists that meets the conditions, with the elements around it. If a list is empty,
+    /// it visits those alone.
+    fn each(
+        &self,
+        lists: &[QueryPath],
+        chosen: &[Element<'_>],
+        visit: &mut dyn FnMut(&[Element<'_>]) -> Result<(), ReportError>,
+    ) -> Result<(), ReportError> {
+        let Some(list) = lists.get(chosen.len()) else { return visit(chosen) };
+        let mut is_empty = true;
+        let mut result = Ok(());
+        self.document.any(list, chosen.last().copied(), &mut |element| {
+            is_empty = false;
+            let chosen = [chosen, &[(list, element)]].concat();
+            if self.filter.matches_elements(self.document, &chosen) {
+                result = self.each(lists, &chosen, visit);
+            }
+            result.is_err()
+        });
+        if is_empty { visit(chosen) } else { result }
+    }
+
+    /// Converts the one value at a path, unless it is absent or null. `convert` also receives its order key.
+    fn read<T>(
+        &self,
+        path: &QueryPath,
+        chosen: &[Element<'_>],
+        warnings: &mut Warnings,
+        convert: impl Fn(&Value, &[u8], &mut Warnings) -> Option<T>,
+    ) -> Option<T> {
+        let mut result = None;
+        let is_present = self.document.any_keyed(path, path.innermost(chosen, None), &mut |value, key| {
+            warnings.confirm(path);
+            if !value.is_null() {
+                result = convert(value, key, warnings);
+            }
+            true
+        });
+        if !is_present {
+            warnings.observe(path, Usage::Group, ABSENT);
+        }
+        result
+    }
+
+    fn group_value(
+        &self,
+        path: &QueryPath,
+        period: Option<Period>,
+        chosen: &[Element<'_>],
+        warnings: &mut Warnings,
+    ) -> Value {
+        let zone = self.report.zone.as_ref();
+        let value = self.read(path, chosen, warnings, |value, _, warnings| {
+            let Some(period) = period else {
+                if value.is_array() {
+                    warnings.add(path, WarningCause::Array);
+                }
+                return Some(document::normalized(value.clone()));
+            };
+            let text = value.as_str().unwrap_or_default();
+            let Some(name) = period.of(text, zone) else {
+                warnings.add(path, WarningCause::NotATime);
+                return None;
+            };
+            if zone.is_none() && period.differs_locally(text, &name) {
+                warnings.add(path, WarningCause::MissingZone);
+            }
+            Some(name.into())
+        });
+        value.unwrap_or_default()
+    }
+
+    fn total(
+        &self,
+        measure: &Measure,
+        chosen: &[Element<'_>],
+        warnings: &mut Warnings,
+    ) -> Result<Measured, ReportError> {
+        let mut total = initial(measure.function);
+        self.each(&measure.lists, chosen, &mut |chosen| {
+            let value = self.read(&measure.path, chosen, warnings, |value, key, warnings| {
+                let measured = measured(measure, value, key);
+                if measured.is_none() {
+                    warnings.observe(&measure.path, Usage::Sum, key);
+                }
+                measured
+            });
+            self.document.steps().take(VALUE_STEPS);
+            combine(measure.function, &mut total, value.unwrap_or(Measured::Empty));
+            Ok(())
+        })?;
+        Ok(total)
+    }
+}
+
+/// The result of a measure for one value, if it takes such values.
+fn measured(measure: &Measure, value: &Value, key: &[u8]) -> Option<Measured> {
+    match (measure.function, key[0]) {
+        _ if !measure.path.fits_key(key) => None,
+        (Aggregate::Avg, kind::NUMBER) => sums::amount_of(value).map(|number| Measured::Average(number, 1)),
+        (_, kind::NUMBER) => sums::amount_of(value).map(Measured::Number),
+        (Aggregate::Min | Aggregate::Max, _) => {
+            value.as_str().filter(|text| unix_nanos(text).is_some()).map(|text| Measured::Time(text.to_owned()))
+        }
+        _ => None,
+    }
+}
