@@ -52,9 +52,9 @@ pub use polyarch_node as node;
 pub use polyarch_client::schema_of;
 pub use polyarch_client::{
     Batch, Candidate, Client, Credentials, Document, Documents, Dot, Ensured, Error, FieldMerger, FieldRule, Filter,
-    Find, Hlc, Keyspace, KeyspaceKind, LiveView, NodeAddress, Profile, Record, Refusal, Registers, Scan, ScanStream,
-    Schema, SchemaError, SealedContext, Session, SiblingView, Siblings, StatusView, Supersede, Transaction, ValueType,
-    View, WriteConcern, Written, read_schema,
+    Find, Hlc, Keyspace, KeyspaceKind, LiveView, NodeAddress, Profile, Record, Refusal, Registers, ReportOptions, Scan,
+    ScanStream, Schema, SchemaError, SealedContext, Session, SiblingView, Siblings, StatusView, Supersede, Transaction,
+    ValueType, View, WriteConcern, Written, read_schema,
 };
 pub use polyarch_node::{Invitation, Node, NodeConfig, StartError, TestCluster};
 

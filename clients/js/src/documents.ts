@@ -18,6 +18,7 @@ import { checkArithmetic, type Types, withNumbers, withSpelling } from './number
 import { checkOptions, checkSurplus, type OptionNames, OPTIONS } from './options.js';
 import { foundPages, totals } from './queries.js';
 import type { QueryOptions, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
+import { report, type ReportOptions, type ReportRow } from './reports.js';
 import { readLane } from './queue.js';
 import type { Transport } from './transport.js';
 import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey, Record as KeyRecord } from './wire.js';
@@ -231,6 +232,16 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** The count and the sum for each value of the field `by`, in the order of those values. */
     totals(where: Where | Filter, options: TotalsOptions = {}): Promise<Total[]> {
         return totals(this.transport, this.keyspace, where, options);
+    }
+
+    /**
+     * Sums, averages, least and greatest values for each group, as with `{ by: 'paid:day', sum: 'total' }`. Under a
+     * `*`, only the elements that meet the conditions are grouped and measured.
+     */
+    report(where: Where | Filter, options: ReportOptions & { strings: true }): Promise<ReportRow<string>[]>;
+    report(where: Where | Filter, options?: ReportOptions): Promise<ReportRow[]>;
+    report(where: Where | Filter, options: ReportOptions = {}): Promise<ReportRow<unknown>[]> {
+        return report(this.transport, this.keyspace, where, options);
     }
 
     /**

@@ -62,6 +62,7 @@ export type {
     TotalsOptions,
     ValueType,
 } from './queries.js';
+export type { ReportOptions, ReportRow } from './reports.js';
 export type { Ensured, Model } from './schema.js';
 export type { StreamOptions } from './streams.js';
 export { Transaction } from './transaction.js';

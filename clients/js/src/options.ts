@@ -52,6 +52,13 @@ export const OPTIONS = {
     count: { known: [...RANGE, 'defaults'], rejected: { ...FILTERS, ...GROUPS } },
     sum: { known: [...RANGE, 'defaults'], rejected: { ...FILTERS, ...GROUPS, ...WINDOWS } },
     totals: { known: [...RANGE, 'sum', 'by', 'defaults'], rejected: { ...NOT_IN_LISTINGS, ...GROUPS } },
+    report: {
+        known: [...RANGE, 'by', 'zone', 'sum', 'avg', 'min', 'max', 'top', 'strings', 'defaults'],
+        rejected: {
+            ...NOT_IN_LISTINGS,
+            ...remedy('use `by`, `zone`, `avg` and `top`', ['groupBy', 'timeZone', 'timezone', 'average', 'limit']),
+        },
+    },
     live: {
         known: [...STREAM, 'stored', 'inPlace', 'where', 'defaults', 'key', 'sort', 'reverse', 'limit'],
         rejected: NOT_IN_LISTINGS,

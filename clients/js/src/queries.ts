@@ -12,6 +12,8 @@ import type { Request, Transport } from './transport.js';
 import type { FilterInput, FoundPage, QueryProgress, TotalsPage } from './wire.js';
 import { hasCode } from './writes.js';
 
+type Route = 'find' | 'totals' | 'report';
+
 /** The keys among which a query searches, and its defaults. */
 export type KeyRange = Pick<ScanOptions, 'prefix' | 'start' | 'end'> & { defaults?: Defaults };
 
@@ -118,35 +120,41 @@ export async function totals(
 ): Promise<Total[]> {
     const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.totals, where));
     const query = { ...selection, sum: optionalPath(options.sum), by: optionalPath(options.by) };
-    // The cursor carries the partial result.
-    let page = await post<TotalsPage>(transport, keyspace, 'totals', query);
-    while (page.next) page = await post<TotalsPage>(transport, keyspace, 'totals', { ...query, after: page.next });
-    return page.totals as Total[];
+    return (await lastPage<TotalsPage>(transport, keyspace, 'totals', query)).totals as Total[];
 }
 
-/** Explains the error with which a node of release 0.5 rejects the routes of queries and indexes. */
-export function throwQueryError(error: unknown): never {
+/** The page with the result of totals or a report. Until then, the cursor carries the partial result. */
+export async function lastPage<T>(transport: Transport, keyspace: string, route: Route, query: object): Promise<T> {
+    let page = await post<T & { next: string | null }>(transport, keyspace, route, query);
+    while (page.next) page = await post(transport, keyspace, route, { ...query, after: page.next });
+    return page;
+}
+
+/** Explains the error with which an older node rejects the routes of queries, indexes and reports. */
+export function throwQueryError(error: unknown, route?: Route): never {
     if (!hasCode(error, ['unknown-route'])) throw error;
-    const detail = 'the node has no queries or indexes; they need release 0.6 or later';
+    const detail = route === 'report'
+        ? 'the node has no reports; they need release 0.8 or later'
+        : 'the node has no queries or indexes; they need release 0.6 or later';
     throw new RejectedError({ code: error.code, status: error.status, detail });
 }
 
 async function post<T>(
     transport: Transport,
     keyspace: string,
-    route: 'find' | 'totals',
+    route: Route,
     body: object,
     beforeParse?: Request['beforeParse'],
 ): Promise<T> {
     const path = `/v1/keyspaces/${segment(keyspace)}/${route}`;
     const request: Request = { method: 'POST', path, body: stringify(body), beforeParse };
     const lane = readLane(keyspace, transport.options.stale);
-    const page = await transport.read<T & QueryProgress>(request, lane).catch(throwQueryError);
+    const page = await transport.read<T & QueryProgress>(request, lane).catch((error) => throwQueryError(error, route));
     for (const one of page.warnings ?? []) warnOnce(`${keyspace} ${one.code} ${one.path}`, one.message);
     return page;
 }
 
-function selectionOf(transport: Transport, where: Where | Filter, range: KeyRange): object {
+export function selectionOf(transport: Transport, where: Where | Filter, range: KeyRange): object {
     const { prefix, start, end } = range;
     const bounds = { ...bound('prefix', prefix), ...bound('start', start), ...bound('end', end) };
     const defaults = defaultsOf(range.defaults);

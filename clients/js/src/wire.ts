@@ -77,6 +77,19 @@ export interface FoundPage {
     examined: number;
 }
 
+export interface ReportRowObject {
+    group: unknown[];
+    count: number;
+    sum: unknown[];
+    avg: unknown[];
+    min: unknown[];
+    max: unknown[];
+}
+
+export interface ReportPage {
+    rows: ReportRowObject[] | null;
+}
+
 export interface TotalsPage {
     totals: unknown[] | null;
     next: string | null;

@@ -341,12 +341,13 @@ describe('a client', () => {
         const range = { prefix: 'a', start: Uint8Array.of(0), end: 'b' };
         await structured.findPage({ id: 1 }, { ...range, sort: 'id', reverse: true, context: false });
         await structured.totals({ id: 1 }, { ...range, sum: 'price', by: 'id' });
+        await structured.report({ id: 1 }, { ...range, avg: 'price', by: 'id', zone: 'UTC', top: 1, strings: true });
         const views = structured.live({ where: { id: 1 } });
         await views.next();
         await views.return();
         const document = await (await fetch(`${cluster.urls[0]}/v1/openapi.json`)).json();
         const routes = new Set(requests.map((request) => checkRequest(document, request)));
-        assert.equal(routes.size, 22, [...routes].join('\n'));
+        assert.equal(routes.size, 23, [...routes].join('\n'));
         const types = await readFile(`${process.env.POLYARCH_REPOSITORY}/clients/js/src/wire.ts`, 'utf8');
         assert.equal(checkInterfaces(document, types), types.split('export interface').length - 1);
     });

@@ -145,6 +145,16 @@ describe('documents', () => {
         assert.equal(await sliced.count({ customer: 'ada' }), 2);
     });
 
+    it('reports by periods and values, as numbers or exact strings', async () => {
+        const options = { by: ['at:day', 'customer'], zone: 'America/Lima', sum: 'id', max: ['total', 'at'] };
+        const [undated, dated] = await orders.report({ customer: 'ada' }, options);
+        assert.deepEqual([undated.group['at:day'], undated.sum.id, undated.max.at], [null, 2n ** 60n + 1n, null]);
+        assert.deepEqual([dated.group, dated.max.total], [{ 'at:day': '1969-12-31', customer: 'ada' }, 0.1]);
+        const largest = await orders.report({ customer: 'ada' }, { by: 'customer', avg: 'id', top: 1, strings: true });
+        assert.deepEqual(largest.map((row) => [row.count, row.avg.id]), [[2, `${2n ** 60n}.5`]]);
+        await assert.rejects(orders.report({}, { timeZone: 'UTC' }), /`zone`/);
+    });
+
     it('have exact sums, also by group', async () => {
         assert.equal(await orders.sum({ customer: 'ada' }, 'total'), 0.3);
         assert.equal(await orders.sum({}, 'id'), 2n ** 61n + 1n);

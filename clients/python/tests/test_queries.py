@@ -62,6 +62,22 @@ def keys(results):
     return "".join(key for key, _ in results)
 
 
+def test_a_report_is_exact_and_uses_the_names_and_defaults_of_a_model(admin, shop):
+    class Sale(pydantic.BaseModel, alias_generator=to_camel):
+        paid_at: datetime
+        net_total: float = 0.1
+
+    late = "2026-03-29T22:30:00Z"
+    shop.put_many({"a": {"paidAt": late}, "b": {"paidAt": late, "netTotal": 2**60}, "c": {"netTotal": 1}})
+    sales = admin.documents(shop.keyspace, Sale)
+    rows = sales.report(by="paid_at:day", zone="Europe/Paris", sum=["net_total"], max="paid_at", top=1)
+    total = {"net_total": 2**60 + Decimal("0.1")}
+    assert rows == [polyarch.ReportRow({"paid_at:day": "2026-03-30"}, 2, total, {}, {}, {"paid_at": late})]
+    assert sales.report(prefix="z", avg="net_total")[0].avg == {"net_total": None}
+    with pytest.raises(polyarch.Rejected, match="not a time zone"):
+        sales.report(zone="Paris")
+
+
 def test_each_operator_selects_its_documents(orders):
     for where, expected in [
         (None, "abcde"),

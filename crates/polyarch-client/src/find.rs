@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use polyarch_model::client::{RequestV3, ResponseV3, StateRequest};
 use polyarch_model::query::{
-    GroupTotal, PAGE_DOCUMENTS_MAX, Query, QueryFault, QueryPage, QueryWarning, Totals, WarningCause,
+    GroupTotal, PAGE_DOCUMENTS_MAX, Query, QueryFault, QueryPage, QueryWarning, ReportRow, Totals, WarningCause,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -17,6 +17,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::filter::{Filter, pointer};
 use crate::record::Record;
+use crate::report::ReportOptions;
 use crate::scan::{Convert, Page, ScanStream, shown};
 use crate::state::StateWatch;
 use crate::typed;
@@ -244,7 +245,32 @@ impl<T> Find<T> {
     /// # Errors
     /// As [`Find::next_page`], also if there are more than 10,000 groups.
     pub async fn totals(&mut self, sum: Option<&str>, by: Option<&str>) -> Result<Vec<GroupTotal>, Error> {
-        self.pages.totals(Totals::new(sum.map(pointer), by.map(pointer))).await
+        let mut query = self.pages.query.clone();
+        query.totals = Some(Totals::new(sum.map(pointer), by.map(pointer)));
+        Ok(self.pages.last_page(query, |_| {}).await?.totals)
+    }
+
+    /// Computes a report of the matching documents. Under a `*`, it has only the elements that meet the conditions.
+    /// The order, the limit and the position of the query do not affect it. The node must run 0.8 or later.
+    ///
+    /// # Errors
+    /// As [`Find::next_page`]. [`Refusal::Report`](crate::Refusal::Report) if the report is invalid or too large.
+    pub async fn report(&mut self, report: &ReportOptions) -> Result<Vec<ReportRow>, Error> {
+        self.report_with_progress(report, |_| {}).await
+    }
+
+    /// Like [`report`](Self::report). About once a second, `progress` receives the number of examined documents.
+    ///
+    /// # Errors
+    /// As [`Find::report`].
+    pub async fn report_with_progress(
+        &mut self,
+        report: &ReportOptions,
+        progress: impl FnMut(u64),
+    ) -> Result<Vec<ReportRow>, Error> {
+        let mut query = self.pages.query.clone();
+        query.report = Some(report.0.clone().into());
+        Ok(self.pages.last_page(query, progress).await?.rows)
     }
 
     /// The index and the work of the requests so far.
@@ -307,9 +333,8 @@ impl Pages {
         }
     }
 
-    async fn totals(&mut self, totals: Totals) -> Result<Vec<GroupTotal>, Error> {
-        let mut query = self.query.clone();
-        query.totals = Some(totals);
+    /// The page that has the totals or the rows of a query.
+    async fn last_page(&mut self, mut query: Query, mut progress: impl FnMut(u64)) -> Result<QueryPage, Error> {
         query.sort = None;
         query.options.skip = 0;
         query.is_reverse = false;
@@ -317,8 +342,9 @@ impl Pages {
         loop {
             let page = self.fetch(query.clone()).await?;
             if page.next.is_none() {
-                return Ok(page.totals);
+                return Ok(page);
             }
+            progress(self.plan.examined);
             query.after = page.next;
         }
     }

@@ -111,6 +111,7 @@ mod nodes;
 mod preference;
 mod profile;
 mod record;
+mod report;
 mod routes;
 mod scan;
 mod session;
@@ -188,8 +189,8 @@ pub use polyarch_model::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite,
 pub use polyarch_model::logins::{LoginReport, LoginView};
 pub use polyarch_model::placements::{HolderView, PlacementView};
 pub use polyarch_model::query::{
-    GroupTotal, IndexReport, IndexState, IndexSuggestion, IndexView, Misfits, Operator, QueryFault, QueryWarning,
-    WarningCause,
+    GroupTotal, IndexReport, IndexState, IndexSuggestion, IndexView, Measured, Misfits, Operator, QueryFault,
+    QueryWarning, ReportError, ReportRow, WarningCause,
 };
 pub use polyarch_model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_model::ranges::{RangesView, RoutingCounts};
@@ -209,3 +210,4 @@ pub use polyarch_transport::{
     Credentials, CredentialsError, Identity, KeyFingerprint, KeyFingerprintParseError, Obstacle, PeerRefusal,
     PlacementName, PlacementParseError, TransportConfig,
 };
+pub use report::ReportOptions;

@@ -36,6 +36,7 @@ gnrwoa 204 DELETE /login
 --rw-a 200 GET /keyspaces/{keyspace}/ranges
 --rw-a 200 POST /keyspaces/{keyspace}/find {}
 --rw-a 200 POST /keyspaces/{keyspace}/totals {}
+--rw-a 200 POST /keyspaces/{keyspace}/report {}
 --rwoa 200 GET /keyspaces/{keyspace}/indexes
 --rw-a 200 POST /read {"keys":[{"keyspace":"doc","key":"k"}]}
 --rw-a 200 POST /describe {"keys":[{"keyspace":"doc","key":"k"},{"keyspace":"redis-0","key":"k"}]}

@@ -38,7 +38,9 @@ fn check_isolation(node: &Api, keyspace: &str) {
         assert_eq!(column(&red.get(&format!("{keys}?prefix={prefix}")).ok()["items"], "key"), expected);
         let found = red.post(&format!("/keyspaces/{keyspace}/find"), json!({"prefix": prefix, "sort": "/n"})).ok();
         assert_eq!(column(&found["items"], "key"), expected);
+        let report = red.post(&format!("/keyspaces/{keyspace}/report"), json!({"prefix": prefix})).ok();
         let counted = red.post(&format!("/keyspaces/{keyspace}/totals"), json!({"prefix": prefix, "sum": "/n"})).ok();
+        assert_eq!(report["rows"][0]["count"], counted["totals"][0]["count"]);
         assert_eq!(
             json!([counted["totals"][0]["count"], counted["examined"]]),
             json!([expected.len(), expected.len()])

@@ -23,6 +23,7 @@ from ._core.conditions import (
     starts_with,
 )
 from ._core.elements import element_path
+from ._core.reports import ReportRow
 from ._core.schema import Ensured, json_schema
 from ._core.search import Misfits, Total
 from ._core.state import LiveEvent
@@ -83,6 +84,7 @@ __all__ = [
     "QueryWarning",
     "Rejected",
     "Remnant",
+    "ReportRow",
     "Resolvers",
     "SchemaWarning",
     "SessionBehind",

@@ -6,13 +6,14 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Generic, TypeAlias, cast
 
-from ._core import search, wire
+from ._core import reports, search, wire
 from ._core.calls import Form
 from ._core.codec import T
 from ._core.conditions import Where, compared_paths, conditions_of
 from ._core.defaults import query_defaults
 from ._core.effects import Emit, Steps
 from ._core.paths import path_of
+from ._core.reports import Fields, ReportRow
 from ._core.search import Search, Total
 from ._core.state import LiveEvent, LiveEvents, Selection
 from ._core.streams import Listing
@@ -181,6 +182,40 @@ class Queries(Register[F, T, V]):
         query = self._filter(where, prefix, start, end, by=by, **({} if sum is None else {"sum": sum}))
         return search.totals(self._scope, self.keyspace, query)
 
+    @operation
+    def report(
+        self,
+        where: Where | None = None,
+        *,
+        by: Fields = None,
+        zone: str | None = None,
+        sum: Fields = None,
+        avg: Fields = None,
+        min: Fields = None,
+        max: Fields = None,
+        top: int | None = None,
+        prefix: Key = "",
+        start: Key | None = "",
+        end: Key | None = "",
+    ) -> Steps[list[ReportRow]]:
+        """Sums, averages, least and greatest values for each group of the matching documents.
+
+            for row in orders.report(by=["paid:day", "shop"], zone="Europe/Paris", sum="total"):
+
+        A field of `by` can end with `:hour`, `:day`, `:week`, `:month` or `:year`. Periods are in `zone`, or in UTC.
+        `top` keeps the largest groups, by the first of `sum`, `avg`, `min`, `max` and the count.
+        Under a `*`, only the elements that meet the conditions are grouped and measured.
+        """
+        names = reports.listed(by)
+        groups = [(self._path(field), suffix) for field, suffix in map(reports.split_period, names)]
+        given = {"sum": sum, "avg": avg, "min": min, "max": max}
+        measures = {name: reports.listed(fields) for name, fields in given.items()}
+        paths = {name: [self._path(field) for field in fields] for name, fields in measures.items()}
+        read = [path for path, _ in groups] + [path for own in paths.values() for path in own]
+        query = self._filter(where, prefix, start, end, *read) | paths
+        query |= {"by": [path + suffix for path, suffix in groups], "zone": zone and str(zone), "top": top}
+        return reports.rows(self._scope, self.keyspace, query, names, measures)
+
     @iteration
     def live(
         self,
@@ -238,10 +273,12 @@ class Queries(Register[F, T, V]):
     def _decode_partial(self, item: Json) -> V:
         """Decodes selected fields, which no model describes."""
 
-    def _filter(self, where: Where | None, prefix: Key, start: Key | None, end: Key | None, **totals: str) -> Json:
+    def _filter(
+        self, where: Where | None, prefix: Key, start: Key | None, end: Key | None, *read: str, **totals: str
+    ) -> Json:
         conditions = conditions_of(where, self._path)
         paths: Json = {name: self._path(field) for name, field in totals.items()}
-        defaults = query_defaults(self._codec.model, [*compared_paths(conditions), *paths.values()])
+        defaults = query_defaults(self._codec.model, [*compared_paths(conditions), *read, *paths.values()])
         return {"where": conditions} | search.key_range(prefix, start, end) | paths | defaults
 
     def _order(self, sort: Sort, reverse: bool, skip: int = 0) -> Json:

@@ -13,7 +13,7 @@ pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerOb
 pub use conflict::ConflictObject;
 pub(crate) use document::CandidateObject;
 pub use document::{ConflictsObject, DocumentObject, RemnantObject};
-pub use query::{IndexObject, TotalObject};
+pub use query::{IndexObject, ReportRowObject, TotalObject};
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
 pub(crate) use record::{NameText, text_or_base64};
 pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};

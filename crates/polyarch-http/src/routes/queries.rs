@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use polyarch_model::client::{RequestV3, ResponseV3, StateOptions};
-use polyarch_model::query::{Condition, Operator, Query, QueryPage, QueryWarning, Totals};
+use polyarch_model::query::{Condition, Operator, Query, QueryPage, QueryWarning, ReportRequest, Totals};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -16,11 +16,14 @@ use super::lean::{Form, Items};
 use super::scans::{self, ListedKey};
 use super::{Reply, edits, json, json_text};
 use crate::call::{Call, invalid};
-use crate::json::TotalObject;
+use crate::json::{ReportRowObject, TotalObject};
 use crate::problem::Problem;
 
 pub(super) fn router() -> OpenApiRouter {
-    OpenApiRouter::new().routes(routes!(find_documents)).routes(routes!(total_documents))
+    OpenApiRouter::new()
+        .routes(routes!(find_documents))
+        .routes(routes!(total_documents))
+        .routes(routes!(report_documents))
 }
 
 /// A condition on a document. With a `*` in its path, it holds if it holds for any of the values.
@@ -204,6 +207,33 @@ with_selection! {
     }
 }
 
+with_selection! {
+    struct ReportInput {
+        /// The JSON Pointers of the groups. Each can end with `:hour`, `:day`, `:week`, `:month` or `:year`.
+        #[serde(default)]
+        by: Vec<String>,
+        /// The time zone of the periods in groups and conditions. Default: UTC.
+        zone: Option<String>,
+        /// The JSON Pointers of the sums.
+        #[serde(default)]
+        sum: Vec<String>,
+        /// Those of the averages.
+        #[serde(default)]
+        avg: Vec<String>,
+        /// Those of the least numbers or earliest times.
+        #[serde(default)]
+        min: Vec<String>,
+        /// Those of the greatest numbers or latest times.
+        #[serde(default)]
+        max: Vec<String>,
+        /// Only this many of the largest groups, by the first of `sum`, `avg`, `min`, `max` and `count`.
+        top: Option<u32>,
+        /// Return the measures as decimal strings, for a parser that would round numbers.
+        #[serde(default)]
+        strings: bool,
+    }
+}
+
 /// How far a query has come.
 #[derive(Serialize, ToSchema)]
 struct QueryProgress {
@@ -306,6 +336,41 @@ async fn total_documents(call: Call) -> Reply {
     let page = send(&call, query).await?;
     let totals = page.next.is_none().then(|| page.totals.iter().map(TotalObject::from).collect());
     json(&TotalsPage { totals, progress: QueryProgress::of(&page, &call.keyspace()?) })
+}
+
+#[derive(Serialize, ToSchema)]
+struct ReportPage {
+    /// Null until `next` is. The rows are in the order of their groups, or with `top` the largest first.
+    rows: Option<Vec<ReportRowObject>>,
+    #[serde(flatten)]
+    progress: QueryProgress,
+}
+
+/// Compute sums, averages, least and greatest values for groups of documents
+///
+/// Under a `*`, only the elements that meet the conditions are grouped and measured. The node works on a request for about
+/// a second. `next` then carries the rows so far.
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/report", tag = "queries",
+    request_body(content = ReportInput, example = json!({"by": ["/paid:day"], "zone": "Europe/Paris", "sum": ["/total"]})),
+    responses((status = 200, body = ReportPage)),
+)]
+async fn report_documents(call: Call) -> Reply {
+    let mut input: ReportInput = call.json()?;
+    let mut query = input.take_query(&call)?;
+    let mut request = ReportRequest::of_measures([input.sum, input.avg, input.min, input.max]);
+    request.by = input.by;
+    request.zone = input.zone;
+    request.top = input.top;
+    query.report = Some(request.clone().into());
+    let page = send(&call, query).await?;
+    let progress = QueryProgress::of(&page, &call.keyspace()?);
+    // Many rows take too long for the thread of the connections.
+    let printing = tokio::task::spawn_blocking(move || {
+        let rows = page.rows.into_iter().map(|row| ReportRowObject::new(&request, &row, input.strings));
+        json(&ReportPage { rows: page.next.is_none().then(|| rows.collect()), progress })
+    });
+    printing.await.map_err(|_| Problem::unexpected())?
 }
 
 pub(super) async fn send(call: &Call, query: Query) -> Result<QueryPage, Problem> {

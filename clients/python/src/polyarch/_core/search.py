@@ -75,17 +75,22 @@ class Search:
         return items
 
 
-def totals(scope: Scope, keyspace: str, query: Json) -> Steps[list[Total]]:
+def last_page(scope: Scope, keyspace: str, route: str, query: Json) -> Steps[tuple[Json, Json]]:
+    """The page with the result of totals or a report: as plain JSON, and with decimals."""
     cursor = None
     while True:
-        body = yield from send(scope, keyspace, "totals", query, cursor)
+        body = yield from send(scope, keyspace, route, query, cursor)
         page = json.loads(body)
         warn_once(keyspace, page)
         cursor = page["next"]
         if cursor is None:
             break
     # A sum can have more digits than a float, whereas a group must equal the value in a document.
-    exact = json.loads(body, parse_float=Decimal, parse_int=Decimal)
+    return page, json.loads(body, parse_float=Decimal, parse_int=Decimal)
+
+
+def totals(scope: Scope, keyspace: str, query: Json) -> Steps[list[Total]]:
+    page, exact = yield from last_page(scope, keyspace, "totals", query)
     return [
         Total(total.get("group"), total["count"], decimals.get("sum"), "group" in total)
         for total, decimals in zip(page["totals"], exact["totals"], strict=True)
@@ -114,7 +119,7 @@ def send(scope: Scope, keyspace: str, route: str, query: Json, cursor: str | Non
     if cursor is not None:
         body["after"] = cursor
     call = Call(scope, "read", "POST", f"/v1/keyspaces/{segment(keyspace)}/{route}", body, keyspaces=[keyspace])
-    with naming_the_release():
+    with naming_the_release(route):
         try:
             return (yield from call.send()).body
         except Rejected as error:
@@ -133,16 +138,17 @@ def drop_defaults(query: Json, error: Rejected) -> bool:
 
 
 @contextmanager
-def naming_the_release() -> Iterator[None]:
+def naming_the_release(route: str = "") -> Iterator[None]:
     """Explains the error of a node that does not have the routes of queries."""
     try:
         yield
     except Rejected as error:
         if error.code != "unknown-route":
             raise
-        raise too_old(error) from error
+        raise too_old(error, route) from error
 
 
-def too_old(error: Rejected) -> Rejected:
-    message = f"queries and indexes need nodes of release 0.6 or later; upgrade the node ({error})"
+def too_old(error: Rejected, route: str = "") -> Rejected:
+    feature, release = ("reports", "0.8") if route == "report" else ("queries and indexes", "0.6")
+    message = f"{feature} need nodes of release {release} or later; upgrade the node ({error})"
     return Rejected(message, error.code, error.status)
