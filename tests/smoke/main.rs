@@ -13,6 +13,7 @@ mod models;
 mod operations;
 mod registers;
 mod replication;
+mod reports;
 mod serde_forms;
 mod shared;
 mod typed;

@@ -30,6 +30,7 @@ use crate::commands::data::delete::Delete;
 use crate::commands::data::document::{Elements, Explain, Increment, Patch};
 use crate::commands::data::expiry::{Expire, Persist, Ttl};
 use crate::commands::data::find::FindCommand;
+use crate::commands::data::find::report::ReportCommand;
 use crate::commands::data::ids::{IdCommand, Insert};
 use crate::commands::data::index::Index;
 use crate::commands::data::keyspace::Keyspace;
@@ -143,6 +144,7 @@ Examples:
     Delete(Delete),
     Scan(ScanCommand),
     Find(FindCommand),
+    Report(ReportCommand),
     /// Add, list and remove the indexes that make `find` fast
     #[command(subcommand)]
     Index(Index),
@@ -294,6 +296,7 @@ impl Arguments {
             Command::Delete(delete) => delete.run(connection),
             Command::Scan(scan) => scan.run(connection),
             Command::Find(find) => find.run(connection),
+            Command::Report(report) => report.run(connection),
             Command::Schema(schema) => schema.run(connection),
             Command::Index(index) => index.run(connection),
             Command::Watch(watch) => watch.run(connection),

@@ -38,8 +38,8 @@ pub(crate) struct ConnectionArguments {
     /// Connect only to this node
     #[arg(long, global = true, value_name = "ADDR")]
     node: Option<NodeAddress>,
-    /// Use this placement instead of the root [default: the profile's]. `schema apply`, `user`, `export`, `undo` and the
-    /// totals of `find` take several, or a pattern such as 'shop-*'. For `certs`: the placements that a node may hold
+    /// Use this placement instead of the root [default: the profile's]. `schema apply`, `user`, `export`, `undo`, `report`
+    /// and the totals of `find` take several, or a pattern such as 'shop-*'. For `certs`: the placements that a node may hold
     #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     placement: Vec<PlacementPattern>,
     /// The one of several placements for which this process runs

@@ -1,5 +1,6 @@
 //! `polyarch find`: list or add up the documents that match conditions.
 
+pub(crate) mod report;
 mod several;
 
 use std::ffi::OsString;
@@ -8,12 +9,16 @@ use std::path::Path;
 
 use clap::Args;
 use polyarch_client::{Find, GroupTotal, QueryPlan, Record, Session};
+use polyarch_crdt::document;
 use polyarch_http::json::TotalObject;
+use polyarch_transfer::sheet::{DocumentSheet, Style};
 use serde::Serialize;
 
+use self::several::Summed as _;
 use super::expression::{OrderArguments, Paths, Term, filter_of};
 use super::filter::{Condition, parse_path};
 use super::scan::{note_conflicts, print_key, print_record};
+use crate::commands::spinner;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
@@ -44,7 +49,8 @@ Prints documents as `polyarch scan` does, also with --json. A query is not a sna
 (`polyarch index add`), it reads all documents and sorts at most 10,000.
 
 --count and --sum print their numbers. --by prints GROUP<TAB>COUNT for each group, and then any sum; GROUP is JSON, or \
-`absent`. With --json, one line per group: {\"group\", \"count\", \"sum\"}, without the keys that do not apply.
+`absent`. With --json, one line per group: {\"group\", \"count\", \"sum\"}, without the keys that do not apply. \
+`polyarch report` has more measures, periods and CSV.
 --explain with --json: {\"index\": [PATH..]|null, \"examined\", \"results\"}
 
 With --placement 'shop-*', the totals cover all those placements. If one is missing or a holder is away, a warning \
@@ -57,20 +63,8 @@ Examples:
   polyarch find orders /stage=sent --sum /total --by /shop
   polyarch find orders /customer=ada --explain")]
 pub(crate) struct FindCommand {
-    /// Name or id of a keyspace of the kind doc
-    keyspace: String,
-    /// Such as /customer=ada or '/total>=100'
-    #[arg(value_name = "CONDITION", value_parser = Term::parse)]
-    conditions: Vec<Term>,
-    /// Only keys that start with this prefix
-    #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
-    prefix: OsString,
-    /// Only keys greater than this one
-    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
-    after: Option<OsString>,
-    /// Only keys less than this one
-    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
-    before: Option<OsString>,
+    #[command(flatten)]
+    selection: SelectionArguments,
     #[command(flatten)]
     order: OrderArguments,
     /// Leave out this many of the first documents
@@ -91,6 +85,9 @@ pub(crate) struct FindCommand {
     /// Count and sum separately for each value at this path
     #[arg(long, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
     by: Option<String>,
+    /// The options of `report`, so that their error can name that command
+    #[arg(long = "zone", aliases = ["avg", "min", "max", "top"], hide = true)]
+    report_options: Vec<String>,
     /// Run the query, and print its index and the number of documents that it read instead of its results
     #[arg(long)]
     explain: bool,
@@ -98,11 +95,50 @@ pub(crate) struct FindCommand {
     coverage: CoverageArguments,
     #[command(flatten)]
     read: ReadArguments,
+    /// Print the documents as CSV for a spreadsheet. --csv=semicolon writes semicolons and decimal commas
+    #[arg(long, value_name = "STYLE", num_args = 0..=1, require_equals = true, default_missing_value = "comma")]
+    #[arg(conflicts_with_all = ["json", "keys_only", "explain"])]
+    csv: Option<Style>,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     session: SessionArguments,
+}
+
+#[derive(Debug, Args)]
+struct SelectionArguments {
+    /// Name or id of a keyspace of the kind doc
+    keyspace: String,
+    /// Such as /customer=ada or '/total>=100'
+    #[arg(value_name = "CONDITION", value_parser = Term::parse)]
+    conditions: Vec<Term>,
+    /// Only keys that start with this prefix
+    #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
+    prefix: OsString,
+    /// Only keys greater than this one
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    after: Option<OsString>,
+    /// Only keys less than this one
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    before: Option<OsString>,
+}
+
+impl SelectionArguments {
+    fn query(&self, session: &Session, conditions: &[Term]) -> Result<Find, Failure> {
+        let mut find = session.find(&self.keyspace, filter_of(conditions)?).prefix(self.prefix.as_bytes());
+        if let Some(after) = &self.after {
+            find = find.start([after.as_bytes(), b"\0"].concat());
+        }
+        if let Some(before) = &self.before {
+            find = find.end(before.as_bytes());
+        }
+        Ok(find)
+    }
+
+    fn warnings(&self, find: &Find) -> Vec<String> {
+        find.plan().warnings.iter().map(|warning| warning.message(&self.keyspace)).collect()
+    }
 }
 
 /// The arguments that ask for totals instead of documents.
@@ -118,13 +154,18 @@ struct PlanObject<'a> {
 impl FindCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         let has_totals = self.count || self.sum.is_some() || self.by.is_some();
+        if (has_totals && self.csv.is_some()) || !self.report_options.is_empty() {
+            return Err(
+                Failure::usage("`find` has only plain counts and sums").hint("`polyarch report` has these options")
+            );
+        }
         if connection.selects_several() && has_totals && !self.explain {
-            return self.run_in_several(connection);
+            return self.run_in_several(connection, self.coverage);
         }
         connection.run(async |connection| {
             let session = self.session.session(&self.read.client(&connection.client))?;
             let mut output = Output::stdout();
-            let find = self.order.apply(self.query(&session, &self.conditions)?);
+            let find = self.order.apply(self.query(&session, &self.selection.conditions)?);
             let mut find = find.skip(self.skip.unwrap_or(0)).fields(&Paths::all(&self.fields));
             let (results, has_matches) = if has_totals {
                 let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
@@ -138,9 +179,7 @@ impl FindCommand {
                 self.print_plan(find.plan(), results, &mut output)?;
             }
             output.flush()?;
-            for warning in &find.plan().warnings {
-                warn(&warning.message(&self.keyspace));
-            }
+            self.selection.warnings(&find).iter().for_each(|warning| warn(warning));
             if has_totals {
                 several::warn_of_absences(&connection.client).await;
             }
@@ -153,13 +192,7 @@ impl FindCommand {
     }
 
     fn query(&self, session: &Session, conditions: &[Term]) -> Result<Find, Failure> {
-        let mut find = session.find(&self.keyspace, filter_of(conditions)?).prefix(self.prefix.as_bytes());
-        if let Some(after) = &self.after {
-            find = find.start([after.as_bytes(), b"\0"].concat());
-        }
-        if let Some(before) = &self.before {
-            find = find.end(before.as_bytes());
-        }
+        let find = self.selection.query(session, conditions)?;
         // Only JSON records have contexts.
         Ok(if self.json && !self.keys_only { find } else { find.without_contexts() })
     }
@@ -168,17 +201,30 @@ impl FindCommand {
     async fn print_documents(&self, find: &mut Find, session: &Session, output: &mut Output) -> Result<u64, Failure> {
         let mut documents = 0;
         let mut conflicting = 0;
+        // The columns are known only after the last document.
+        let mut sheet = self.csv.map(DocumentSheet::new).transpose()?;
+        let progress = sheet.as_ref().map(|_| spinner("documents"));
         while let Some(page) = find.next_page().await? {
             documents += page.records.len() as u64;
             if self.explain {
                 continue;
             }
             for (key, record) in &page.records {
-                self.print_document(key, record, session, output)?;
+                match &mut sheet {
+                    Some(sheet) => record.values().try_for_each(|text| sheet.push(key, &document::read(text)))?,
+                    None => self.print_document(key, record, session, output)?,
+                }
                 conflicting += usize::from(!record.conflicts().is_empty());
+            }
+            if let Some(progress) = &progress {
+                progress.set_position(documents);
             }
             // The next match can take long to find.
             output.flush()?;
+        }
+        drop(progress);
+        if let Some(sheet) = sheet {
+            sheet.finish(&mut |line| Ok(output.line(line)?))?;
         }
         if !self.json && !self.keys_only {
             note_conflicts(conflicting, output)?;
@@ -234,14 +280,14 @@ impl FindCommand {
 
     /// Prints a note if documents match once one value, or each value, is read as a string.
     async fn note_other_reading(&self, session: &Session) -> Result<(), Failure> {
-        let others = self.conditions.iter().enumerate().filter_map(|(at, term)| match term {
+        let others = self.selection.conditions.iter().enumerate().filter_map(|(at, term)| match term {
             Term::Condition(one) => Some((at, one.with_strings()?)),
             _ => None,
         });
         let others: Vec<(usize, Condition)> = others.collect();
         let together = (others.len() > 1).then_some(&others[..]);
         for changes in others.chunks(1).chain(together) {
-            let mut conditions = self.conditions.clone();
+            let mut conditions = self.selection.conditions.clone();
             changes.iter().for_each(|(at, other)| conditions[*at] = Term::Condition(other.clone()));
             if self.query(session, &conditions)?.limit(1).next().await?.is_some() {
                 let words: Vec<String> =

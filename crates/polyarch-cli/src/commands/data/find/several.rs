@@ -1,8 +1,8 @@
-//! The totals of several placements.
+//! The totals or the report of several placements.
 
 use std::collections::BTreeMap;
 
-use polyarch_client::{Client, GroupTotal, PeerView, PlacementName, ValueType};
+use polyarch_client::{Client, GroupTotal, PlacementName, ValueType};
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document;
 use polyarch_crdt::query::typed_key;
@@ -11,7 +11,7 @@ use polyarch_crdt::totals::Amount;
 use super::FindCommand;
 use crate::commands::data::declarations::declarations_of;
 use crate::connection::ConnectionArguments;
-use crate::coverage::Coverage;
+use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
 use crate::placements::{Absences, for_each, selected};
 use crate::terminal::{Output, warn};
@@ -19,71 +19,93 @@ use crate::terminal::{Output, warn};
 /// The most groups of all placements together.
 const GROUPS_MAX: usize = 1_000_000;
 
-/// The result in one placement.
-struct Part {
-    totals: Vec<GroupTotal>,
-    group_type: Option<ValueType>,
-    warnings: Vec<String>,
-    away: Vec<PeerView>,
-}
-
 /// The groups by their order keys.
 #[derive(Default)]
-struct Sum {
+pub(super) struct Sum {
     groups: BTreeMap<Option<Vec<u8>>, GroupTotal>,
     /// The first placement, with the type of its groups.
     first: Option<(PlacementName, Option<ValueType>)>,
 }
 
-impl FindCommand {
-    pub(super) fn run_in_several(&self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+/// A command whose results in several placements add up to one.
+pub(super) trait Summed {
+    type Part;
+    type Sum: Default;
+
+    /// The result in one placement, with its warnings.
+    async fn part(&self, client: &Client) -> Result<(Self::Part, Vec<String>), Failure>;
+
+    fn add(sum: &mut Self::Sum, name: &PlacementName, part: Self::Part) -> Result<(), Failure>;
+
+    fn print(&self, sum: Self::Sum) -> Result<(), Failure>;
+
+    fn run_in_several(&self, mut connection: ConnectionArguments, wanted: CoverageArguments) -> Result<(), Failure> {
         let patterns = connection.take_patterns();
         connection.run(async |connection| {
             let names = selected(connection, &patterns).await?;
-            let mut sum = Sum::default();
+            let mut sum = Self::Sum::default();
             let mut coverage = Coverage::default();
             let mut absences = Absences::default();
             let mut failures = Vec::new();
-            let work = async |name: &PlacementName| self.part(&connection.client.placement(name)).await;
-            let take = |name: &PlacementName, part: Result<Part, Failure>| {
-                let Ok(part) = part.map_err(|failure| failures.push((name.clone(), failure))) else { return Ok(()) };
-                part.warnings.iter().for_each(|warning| warn(&format!("{name}: {warning}")));
-                absences.add(name, part.away);
-                sum.add(name, part.group_type, part.totals)
+            let work = async |name: &PlacementName| {
+                let client = connection.client.placement(name);
+                // First, so that a holder which returns meanwhile is still named.
+                let away = Absences::of(&client).await?;
+                Ok((away, self.part(&client).await?))
+            };
+            let take = |name: &PlacementName, part: Result<(_, (_, Vec<String>)), Failure>| {
+                let Ok((away, (part, warnings))) = part.map_err(|failure| failures.push((name.clone(), failure)))
+                else {
+                    return Ok(());
+                };
+                warnings.iter().for_each(|warning| warn(&format!("{name}: {warning}")));
+                absences.add(name, away);
+                Self::add(&mut sum, name, part)
             };
             for_each(&names, work, take).await?;
-            if sum.first.is_none() {
+            if failures.len() == names.len() {
                 let (name, failure) = failures.swap_remove(0);
                 return Err(failure.after(format_args!("placement `{name}`")));
             }
             for (name, failure) in failures {
                 coverage.keep::<()>(name, Err(failure))?;
             }
-            let mut output = Output::stdout();
-            self.print_totals(&Vec::from_iter(sum.groups.into_values()), &mut output)?;
-            output.flush()?;
+            self.print(sum)?;
             let away = absences.described(&connection.client).await;
             away.iter().for_each(|line| warn(line));
-            coverage.finish(self.coverage)?;
-            if !away.is_empty() && !self.coverage.allow_partial {
+            coverage.finish(wanted)?;
+            if !away.is_empty() && !wanted.allow_partial {
                 return Err(Failure::incomplete("the totals may be incomplete").hint("--allow-partial accepts that"));
             }
             Ok(())
         })
     }
+}
 
-    async fn part(&self, client: &Client) -> Result<Part, Failure> {
+impl Summed for FindCommand {
+    /// The type of the groups, and their totals.
+    type Part = (Option<ValueType>, Vec<GroupTotal>);
+    type Sum = Sum;
+
+    async fn part(&self, client: &Client) -> Result<(Self::Part, Vec<String>), Failure> {
         let session = self.session.session(&self.read.client(client))?;
-        // First, so that a holder which returns meanwhile is still named.
-        let away = Absences::of(client).await?;
-        let mut find = self.query(&session, &self.conditions)?;
+        let mut find = self.query(&session, &self.selection.conditions)?;
         let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
-        let warnings = find.plan().warnings.iter().map(|warning| warning.message(&self.keyspace)).collect();
         let mut group_type = None;
         if let Some(by) = &self.by {
-            group_type = declarations_of(client, &self.keyspace).await?.type_of(by);
+            group_type = declarations_of(client, &self.selection.keyspace).await?.type_of(by);
         }
-        Ok(Part { totals, group_type, warnings, away })
+        Ok(((group_type, totals), self.selection.warnings(&find)))
+    }
+
+    fn add(sum: &mut Sum, name: &PlacementName, (group_type, totals): Self::Part) -> Result<(), Failure> {
+        sum.add(name, group_type, totals)
+    }
+
+    fn print(&self, sum: Sum) -> Result<(), Failure> {
+        let mut output = Output::stdout();
+        self.print_totals(&Vec::from_iter(sum.groups.into_values()), &mut output)?;
+        output.flush()
     }
 }
 
@@ -96,10 +118,7 @@ impl Sum {
     ) -> Result<(), Failure> {
         let (first, first_type) = self.first.get_or_insert_with(|| (name.clone(), group_type));
         if *first_type != group_type {
-            return Err(Failure::refused(format_args!(
-                "the path of --by has different types in `{first}` and `{name}`"
-            ))
-            .hint("apply one schema to all placements"));
+            return Err(different_types(first, name));
         }
         for mut total in totals {
             let key = total.group.as_ref().map(|text| typed_key(group_type, &document::read(text)));
@@ -117,6 +136,11 @@ impl Sum {
         }
         Ok(())
     }
+}
+
+pub(super) fn different_types(one: &PlacementName, other: &PlacementName) -> Failure {
+    Failure::refused(format_args!("the path of --by has different types in `{one}` and `{other}`"))
+        .hint("apply one schema to all placements")
 }
 
 fn plus(one: &str, other: &str) -> Result<String, Failure> {

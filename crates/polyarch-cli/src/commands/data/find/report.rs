@@ -1,0 +1,198 @@
+//! `polyarch report`: sums, averages, least and greatest values, for each group of documents.
+
+use clap::Args;
+use polyarch_client::{Client, Measured, PlacementName, Refusal, ReportRow};
+use polyarch_crdt::document;
+use polyarch_http::json::ReportRowObject;
+use polyarch_protocol::query::ReportRequest;
+use polyarch_query::Table;
+use polyarch_transfer::sheet::{Cell, Style};
+
+use super::SelectionArguments;
+use super::several::{Summed, warn_of_absences};
+use crate::commands::data::declarations::declarations_of;
+use crate::commands::data::expression::Paths;
+use crate::commands::spinner;
+use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
+use crate::coverage::CoverageArguments;
+use crate::failure::Failure;
+use crate::terminal::{Output, printable_line, warn};
+
+/// Compute sums, averages, least and greatest values, by value or by period
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Conditions and paths are those of `polyarch find`. Under a *, only the elements that meet the conditions are grouped and \
+measured. --by and the measures can be repeated, or take several paths between commas.
+
+Prints a header, and then one row per group, with tabs between its values: the group as JSON, the count of its documents, \
+and the sums, averages, minima and maxima. Documents without a value are in the group null. With --json, one line per \
+group: {\"group\": [..], \"count\", \"sum\": [..], \"avg\": [..], \"min\": [..], \"max\": [..]}
+
+With --placement 'shop-*', the report covers all those placements. If one is missing or a holder is away, a warning \
+names it, and the exit status is 6.
+
+Examples:
+  polyarch report orders /paid=2026-03 --by /paid:day --zone Europe/Paris --sum /total,/tip --avg /total
+  polyarch report orders --by '/items/*/sku' --sum '/items/*/qty' --top 10
+  polyarch report orders --by /paid:month,/shop --sum /total --csv > months.csv")]
+pub(crate) struct ReportCommand {
+    #[command(flatten)]
+    selection: SelectionArguments,
+    /// Group by the values at this path, or by periods: PATH:hour, :day, :week, :month or :year
+    #[arg(long, value_name = "PATH", value_parser = Paths::parse)]
+    by: Vec<Paths>,
+    /// Time zone of the periods in groups and conditions, such as Europe/Paris or -05:00 [default: UTC]
+    #[arg(long, allow_hyphen_values = true)]
+    zone: Option<String>,
+    /// Exact sum of the numbers at this path
+    #[arg(long, value_name = "PATH", value_parser = Paths::parse)]
+    sum: Vec<Paths>,
+    /// Average of the numbers at this path
+    #[arg(long, value_name = "PATH", value_parser = Paths::parse)]
+    avg: Vec<Paths>,
+    /// Least number or earliest time at this path
+    #[arg(long, value_name = "PATH", value_parser = Paths::parse)]
+    min: Vec<Paths>,
+    /// Greatest number or latest time at this path
+    #[arg(long, value_name = "PATH", value_parser = Paths::parse)]
+    max: Vec<Paths>,
+    /// Only the N largest groups, by the first column after the count, or else by the count
+    #[arg(long, value_name = "N", requires = "by", value_parser = clap::value_parser!(u32).range(1..))]
+    top: Option<u32>,
+    /// Print CSV for a spreadsheet. --csv=semicolon writes semicolons and decimal commas
+    #[arg(long, value_name = "STYLE", num_args = 0..=1, require_equals = true, default_missing_value = "comma")]
+    csv: Option<Style>,
+    /// Print JSON lines
+    #[arg(long, conflicts_with = "csv")]
+    json: bool,
+    #[command(flatten)]
+    coverage: CoverageArguments,
+    #[command(flatten)]
+    read: ReadArguments,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+impl ReportCommand {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        if connection.selects_several() {
+            return self.run_in_several(connection, self.coverage);
+        }
+        connection.run(async |connection| {
+            let progress = spinner("documents read");
+            let report = self.rows(&connection.client, self.request(), |read| progress.set_position(read)).await;
+            drop(progress);
+            let (rows, warnings) = report?;
+            self.print_rows(&rows)?;
+            warnings.iter().for_each(|warning| warn(warning));
+            warn_of_absences(&connection.client).await;
+            Ok(())
+        })
+    }
+
+    fn request(&self) -> ReportRequest {
+        let paths = |lists: &Vec<Paths>| Paths::all(lists).into_iter().map(str::to_owned).collect();
+        let mut request = ReportRequest::of_measures([&self.sum, &self.avg, &self.min, &self.max].map(paths));
+        request.by = paths(&self.by);
+        request.zone.clone_from(&self.zone);
+        request.top = self.top;
+        request
+    }
+
+    /// The rows and the warnings of one placement.
+    async fn rows(
+        &self,
+        client: &Client,
+        request: ReportRequest,
+        progress: impl FnMut(u64),
+    ) -> Result<(Vec<ReportRow>, Vec<String>), Failure> {
+        let session = self.session.session(&self.read.client(client))?;
+        let mut find = self.selection.query(&session, &self.selection.conditions)?;
+        let rows = find.report_with_progress(&request.into(), progress).await?;
+        Ok((rows, self.selection.warnings(&find)))
+    }
+
+    fn print_rows(&self, rows: &[ReportRow]) -> Result<(), Failure> {
+        let request = self.request();
+        let mut names = request.by.clone();
+        names.push("count".to_owned());
+        names.extend(request.measures.iter().map(|(function, path)| format!("{}({path})", function.as_str())));
+        let mut output = Output::stdout();
+        if self.json {
+            rows.iter().try_for_each(|row| output.json(&ReportRowObject::new(&request, row, false)))?;
+        } else if let Some(style) = self.csv {
+            output.line(style.header(&names))?;
+            rows.iter().try_for_each(|row| output.line(csv_line(style, row)))?;
+        } else {
+            let header = names.iter().map(|name| printable_line(name)).collect();
+            print_columns(&Vec::from_iter([header].into_iter().chain(rows.iter().map(texts))), &mut output)?;
+        }
+        output.flush()
+    }
+}
+
+impl Summed for ReportCommand {
+    /// An empty table with the placement's types, and its rows.
+    type Part = (Table, Vec<ReportRow>);
+    type Sum = Option<(PlacementName, Table)>;
+
+    async fn part(&self, client: &Client) -> Result<(Self::Part, Vec<String>), Failure> {
+        // The largest group of all need not be among the largest of any placement.
+        let mut complete = self.request();
+        complete.top = None;
+        let (rows, warnings) = self.rows(client, complete, |_| {}).await?;
+        let declarations = declarations_of(client, &self.selection.keyspace).await?;
+        Ok(((Table::of_placements(&self.request(), &declarations), rows), warnings))
+    }
+
+    fn add(sum: &mut Self::Sum, name: &PlacementName, (empty, rows): Self::Part) -> Result<(), Failure> {
+        if let Some((first, _)) = sum.as_ref().filter(|(_, table)| !table.groups_like(&empty)) {
+            return Err(super::several::different_types(first, name));
+        }
+        let (_, table) = sum.get_or_insert((name.clone(), empty));
+        let added = rows.into_iter().try_for_each(|row| table.add(row));
+        added.map_err(|error| polyarch_client::Error::Refused(Refusal::Report(error)).into())
+    }
+
+    fn print(&self, sum: Self::Sum) -> Result<(), Failure> {
+        self.print_rows(&sum.map(|(_, table)| table.into_rows()).unwrap_or_default())
+    }
+}
+
+fn texts(row: &ReportRow) -> Vec<String> {
+    let group = row.group.iter().map(|text| String::from_utf8_lossy(text).into_owned());
+    let values =
+        row.values.iter().map(|value| if *value == Measured::Empty { "null".to_owned() } else { value.to_string() });
+    group.chain([row.count.to_string()]).chain(values).collect()
+}
+
+/// A terminal gets aligned columns instead of tabs.
+fn print_columns(lines: &[Vec<String>], output: &mut Output) -> Result<(), Failure> {
+    const WIDTH_MAX: usize = 40;
+    if !output.is_terminal() {
+        return lines.iter().try_for_each(|cells| output.line(cells.join("\t")));
+    }
+    let mut widths = vec![0; lines[0].len()];
+    for cells in lines {
+        for (width, cell) in widths.iter_mut().zip(cells) {
+            *width = cell.chars().count().clamp(*width, WIDTH_MAX);
+        }
+    }
+    lines.iter().try_for_each(|cells| {
+        let padded: Vec<String> = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        output.line(padded.join("  ").trim_end())
+    })
+}
+
+fn csv_line(style: Style, row: &ReportRow) -> String {
+    let group: Vec<_> = row.group.iter().map(|text| document::read(text)).collect();
+    let group = group.iter().map(|value| if value.is_null() { Cell::Absent } else { Cell::Json(value) });
+    let count = row.count.to_string();
+    let texts: Vec<String> = row.values.iter().map(Measured::to_string).collect();
+    let values = row.values.iter().zip(&texts).map(|(value, text)| match value {
+        Measured::Empty => Cell::Absent,
+        Measured::Time(_) => Cell::Text(text),
+        _ => Cell::Number(text),
+    });
+    style.row(group.chain([Cell::Number(&count)]).chain(values))
+}
