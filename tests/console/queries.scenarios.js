@@ -28,6 +28,29 @@ async function createOrders(cluster) {
 }
 
 export function queryScenarios(scenario, cluster) {
+    scenario('draws a report, and keeps it in the URL', async (open) => {
+        await cluster.api(1, 'PUT', '/keyspaces/takings', { kind: 'doc' });
+        const sales = [['28T23', 0.1], ['29T21', 0.2], ['30T22', -5]].map(([key, total]) => {
+            const value = JSON.stringify({ paid: `2026-03-${key}:30:00Z`, total, shop: markup('shop') });
+            return { keyspace: 'takings', key, value };
+        });
+        await cluster.write(1, ...sales);
+        const page = await open(1, dataPath({ keyspace: 'takings' }));
+        await link(page, 'Report').click();
+        await field(page, 'Group by').fill('/paid:day, /shop');
+        await field(page, 'Sum of').fill('/total');
+        await field(page, 'Time zone').fill('Paris');
+        await button(page, 'Run').click();
+        await see(page, 'is not a time zone');
+        await field(page, 'Time zone').fill('Europe/Paris');
+        await button(page, 'Run').click();
+        await see(region(page, 'Chart'), "<script>alert('shop')");
+        await page.reload();
+        await page.getByRole('img', { name: 'Bars of sum(/total) from 2026-03-29 to 2026-03-31' }).waitFor();
+        assert.deepEqual(await page.locator('td:last-child').allTextContents(), ['0.3', '-5']);
+        await look(page, 'report');
+    });
+
     scenario('lists documents as a table, and filters, sorts and counts them', async (open) => {
         await createOrders(cluster);
         const page = await open(1, dataPath({ keyspace }));

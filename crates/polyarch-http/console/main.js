@@ -13,6 +13,7 @@ import { indexesView } from './views/indexes.js';
 import { keyspaceView } from './views/keyspace.js';
 import { loadView } from './views/load.js';
 import { loginView } from './views/login.js';
+import { reportView } from './views/report.js';
 import { reviewView } from './views/review.js';
 import { rulesView } from './views/rules.js';
 import { sitesView } from './views/sites.js';
@@ -30,6 +31,7 @@ const ROUTES = [
     { path: '#/load', section: 'Load', open: loadView },
     { path: '#/data', section: 'Data', open: dataView },
     { path: '#/data/indexes', section: 'Data', open: indexesView },
+    { path: '#/data/report', section: 'Data', open: reportView },
     { path: '#/data/structure', section: 'Data', open: keyspaceView },
     { path: '#/conflicts', section: 'Conflicts', open: conflictsView },
     { path: '#/conflicts/review', section: 'Conflicts', open: reviewView },

@@ -30,6 +30,7 @@ export async function dataView(session, params, signal) {
     const hasStructure = hasDocuments && !keyspace.certified;
     const structure = withQuery('#/data/structure', { keyspace: name });
     const header = pageHeader('Data', 'Keyspaces, keys and values',
+        hasDocuments && h('a', { class: 'button', href: withQuery('#/data/report', { keyspace: name }) }, 'Report'),
         hasDocuments && h('a', { class: 'button', href: withQuery('#/data/indexes', { keyspace: name }) }, 'Indexes'),
         hasStructure && h('a', { class: 'button', href: structure }, `Structure of ${visible(keyspace.name)}`),
         isAdmin && button('New keyspace', newKeyspace));

@@ -22,6 +22,11 @@ const SPAN_SECONDS_MIN = 60;
 /** The bottom of a logarithmic scale, which stands for 0. */
 const FLOOR = 0.001;
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, exponent) => 2 ** exponent);
+export const AXIS = {
+    stroke: () => colour('muted'),
+    font: '11px Inter, system-ui, sans-serif',
+    ticks: { show: false },
+};
 
 /** @satisfies {Record<string, Chart>} */
 export const CHARTS = {
@@ -100,6 +105,15 @@ export function chartCard(chart, height, signal) {
         area.setAttribute('aria-label', `${title}: ${samples.length} samples, at most ${format(peak)}`);
         showLegend(plot);
     }
+    keepFitted(plot, area, height, signal);
+    return { element: card(title, legend, area), draw };
+}
+
+/**
+ * Follows the width of its area and the colour scheme, until `signal` ends the plot.
+ * @type {(plot: uPlot, area: HTMLElement, height: number, signal: AbortSignal) => void}
+ */
+export function keepFitted(plot, area, height, signal) {
     const resizes = new ResizeObserver(() => area.clientWidth > 0 && plot.setSize({ width: area.clientWidth, height }));
     resizes.observe(area);
     matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => plot.redraw(), { signal });
@@ -107,12 +121,10 @@ export function chartCard(chart, height, signal) {
         resizes.disconnect();
         plot.destroy();
     });
-    return { element: card(title, legend, area), draw };
 }
 
 /** @type {(chart: Chart) => Omit<uPlot.Options, 'width' | 'height'>} */
 function options({ lines, format, top, steps, threshold }) {
-    const axis = { stroke: () => colour('muted'), font: '11px Inter, system-ui, sans-serif', ticks: { show: false } };
     /** @type {uPlot.Series[]} */
     const series = lines.map(({ tone }) => ({
         stroke: () => colour(tone),
@@ -132,9 +144,9 @@ function options({ lines, format, top, steps, threshold }) {
             y: threshold ? { distr: 3, range: [FLOOR, top] } : { range: (_, __, max) => [0, Math.max(top, 1.1 * max)] },
         },
         axes: [
-            { ...axis, size: 22, space: 90, grid: { show: false }, values: times },
+            { ...AXIS, size: 22, space: 90, grid: { show: false }, values: times },
             {
-                ...axis,
+                ...AXIS,
                 size: 58,
                 space: 30,
                 grid: { stroke: () => colour('border'), width: 1 },
@@ -164,6 +176,6 @@ function times(_plot, seconds, _axis, _space, step) {
  * A canvas cannot use the variables of the style sheet.
  * @param {string} name
  */
-function colour(name) {
+export function colour(name) {
     return getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 }
