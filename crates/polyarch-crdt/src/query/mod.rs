@@ -1,5 +1,6 @@
 //! Conditions on the content of documents, and the order of their values.
 
+mod calendar;
 mod comparison;
 mod condition;
 mod evaluation;
@@ -13,6 +14,7 @@ mod source;
 mod steps;
 mod written;
 
+pub use calendar::{Period, Zone, unix_nanos};
 pub use comparison::Test;
 pub use condition::{Condition, Operator};
 pub use evaluation::Evaluation;
@@ -20,7 +22,7 @@ pub use filter::{Filter, QueryError};
 pub use order::typed_key;
 pub use order::{ABSENT, key_len, kind, order_key, string_of_key, successor};
 pub use parser::{CONDITIONS_MAX, Parser};
-pub use path::{Document, QueryPath};
+pub use path::{Document, Element, QueryPath};
 pub use period::{Periods, is_period};
 pub use source::DocumentSource;
 pub use steps::{STEPS_MAX, Steps};
