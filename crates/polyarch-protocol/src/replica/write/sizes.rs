@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::view::WriteView;
 use crate::api::Refusal;
 use crate::api::edit::EditRequest;
+use crate::cluster::catalog::Catalog;
 use crate::limits::{Limits, RedisLimits, wire};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
@@ -37,13 +38,7 @@ impl WriteView<'_> {
     }
 
     pub(super) fn check_key(&self, keyspace: &str, key: &[u8]) -> Result<(), Refusal> {
-        // The key of an entry is longer than that of its document, and must remain deletable.
-        if (self.config.limits.key_bytes_max..=wire::KEY_BYTES_MAX).contains(&key.len())
-            && self.keyspace_id(keyspace).is_ok_and(|id| self.catalog.history_of(id).is_some())
-        {
-            return Ok(());
-        }
-        check_key(&self.config.limits, key, || self.is_redis(keyspace))
+        check_key_in(&self.config.limits, self.catalog, keyspace, key)
     }
 
     pub(in crate::replica) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
@@ -78,6 +73,24 @@ impl WriteView<'_> {
         let len = self.length_of(changes);
         if len > max { Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }) } else { Ok(()) }
     }
+}
+
+#[inline]
+pub(in crate::replica) fn check_key_in(
+    limits: &Limits,
+    catalog: &Catalog,
+    keyspace: &str,
+    key: &[u8],
+) -> Result<(), Refusal> {
+    if (1..=limits.key_bytes_max).contains(&key.len()) {
+        return Ok(());
+    }
+    let id = catalog.keyspace(keyspace).map(|(id, _)| id);
+    // The key of an entry is longer than that of its document, and must remain deletable.
+    if (1..=wire::KEY_BYTES_MAX).contains(&key.len()) && id.is_some_and(|id| catalog.history_of(id).is_some()) {
+        return Ok(());
+    }
+    check_key(limits, key, || id.is_some_and(KeyspaceId::is_redis))
 }
 
 /// `is_redis` returns whether the key is in a `redis` keyspace.

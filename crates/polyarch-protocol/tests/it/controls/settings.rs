@@ -51,7 +51,9 @@ fn the_settings_follow_a_truncation_and_a_rename() {
     let node = &mut with_history("");
     node.command(guard("g", json!({"except": ["managers"]}))).unwrap();
     node.command(Command::Truncate { keyspace: "d".into() }).unwrap();
-    node.command(Command::Rename { keyspace: "d".into(), name: "e".into() }).unwrap();
+    let rename = node.ask_command(Command::Rename { keyspace: "d".into(), name: "e".into() });
+    node.run_ms(500);
+    node.written(rename).unwrap();
     let results = ["ada", "max"].map(|name| write(node, name, commit_of("e/k", Action::Put("{}".into()))).is_ok());
     assert_eq!((results, entries(node).len()), ([false, true], 1));
     assert_eq!(node.replica.catalog().history_of(node.place("h/k").unwrap().keyspace()), Some("e"));

@@ -18,7 +18,7 @@ use crate::model::range::{KeyRange, Owner, RoutingPolicy};
 use crate::replica::Now;
 use crate::replica::coordination::upgrade::check_feature;
 use crate::replica::coordination::writing_members;
-use crate::replica::write::sizes::check_key;
+use crate::replica::write::sizes::check_key_in;
 
 /// What happens to a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ impl Router<'_> {
     fn owners_of<'a>(&self, keys: impl IntoIterator<Item = (&'a str, &'a Bytes)>) -> Result<Owners, Refusal> {
         let mut owners = Owners::default();
         for (name, key) in keys {
-            check_key(&self.config.limits, key, || self.catalog.keyspace(name).is_some_and(|(id, _)| id.is_redis()))?;
+            check_key_in(&self.config.limits, self.catalog, name, key)?;
             let Some(ownership) = self.ownership(name)? else { continue };
             owners.add_key(self.config.server_id, ownership, name, key)?;
         }
