@@ -94,7 +94,7 @@ pub(in crate::replica) fn check_key_in(
 }
 
 /// `is_redis` returns whether the key is in a `redis` keyspace.
-pub(in crate::replica) fn check_key(limits: &Limits, key: &[u8], is_redis: impl Fn() -> bool) -> Result<(), Refusal> {
+fn check_key(limits: &Limits, key: &[u8], is_redis: impl Fn() -> bool) -> Result<(), Refusal> {
     let is_over = key.len() > limits.key_bytes_max;
     let max = if is_over && is_redis() { limits.redis_key_bytes_max() } else { limits.key_bytes_max };
     match key.len() {

@@ -20,20 +20,33 @@ impl<S: Storage> Editor<'_, S> {
         if documents.is_empty() {
             return Ok(());
         }
+        if let (1, Some(key)) = (documents.len(), documents.keys().next()) {
+            let keyspace = key.keyspace();
+            return self
+                .check_bound(key, changes.iter().filter(|one| one.keyspace == keyspace && one.key == key.key()));
+        }
         let mut runs: BTreeMap<RecordKey, Vec<&[Change]>> = BTreeMap::new();
         for run in changes.chunk_by(|one, next| one.key == next.key && one.keyspace == next.keyspace) {
             runs.entry(run[0].record_key()).or_default().push(run);
         }
         for (key, runs) in runs.iter().filter(|(key, _)| documents.contains_key(key)) {
-            let record = self.staged.shared_record(key)?;
-            let changes = runs.iter().copied().flatten();
-            let held =
-                record.fields().iter().flat_map(|field| field.siblings().iter().map(|one| (field.path(), &one.value)));
-            let put = changes.clone().filter_map(|change| Some((&change.field, change.effect.value()?)));
-            // Most documents are far from every limit.
-            if self.exceeded_limit(&DocumentSize::default(), &DocumentSize::at_most(key, held.chain(put))).is_some() {
-                self.check_document(key, &record, changes)?;
-            }
+            self.check_bound(key, runs.iter().copied().flatten())?;
+        }
+        Ok(())
+    }
+
+    fn check_bound<'c>(
+        &mut self,
+        key: &RecordKey,
+        changes: impl Iterator<Item = &'c Change> + Clone,
+    ) -> Result<(), Refusal> {
+        let record = self.staged.shared_record(key)?;
+        let held =
+            record.fields().iter().flat_map(|field| field.siblings().iter().map(|one| (field.path(), &one.value)));
+        let put = changes.clone().filter_map(|change| Some((&change.field, change.effect.value()?)));
+        // Most documents are far from every limit.
+        if self.exceeded_limit(&DocumentSize::default(), &DocumentSize::at_most(key, held.chain(put))).is_some() {
+            self.check_document(key, &record, changes)?;
         }
         Ok(())
     }
@@ -41,7 +54,7 @@ impl<S: Storage> Editor<'_, S> {
     fn check_document<'c>(
         &self,
         key: &RecordKey,
-        record: &'c Record,
+        record: &Record,
         changes: impl Iterator<Item = &'c Change>,
     ) -> Result<(), Refusal> {
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));

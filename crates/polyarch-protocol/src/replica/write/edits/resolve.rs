@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, counter, seeded_bug};
 
 use super::documents::{Documents, check_distinct_sums};
@@ -69,14 +70,14 @@ impl<S: Storage> Editor<'_, S> {
         };
         match (kind, action) {
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Put(value)) => {
-                changes.push(self.resolve_value(written_as, &target, Some(value), &supersede)?);
+                changes.push(self.resolve_value(written_as, target, Some(value), &supersede)?);
             }
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::SetFields(mut edits)) if matches!(&edits[..], [only] if only.path == FieldPath::opaque()) =>
             {
-                changes.push(self.resolve_value(written_as, &target, edits.remove(0).put, &supersede)?);
+                changes.push(self.resolve_value(written_as, target, edits.remove(0).put, &supersede)?);
             }
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Delete) => {
-                changes.push(self.resolve_value(written_as, &target, None, &supersede)?);
+                changes.push(self.resolve_value(written_as, target, None, &supersede)?);
             }
             (
                 KeyspaceKind::Doc,
@@ -115,11 +116,11 @@ impl<S: Storage> Editor<'_, S> {
     fn resolve_value(
         &mut self,
         kind: KeyspaceKind,
-        target: &EditTarget,
+        target: EditTarget,
         put: Option<Bytes>,
         supersede: &Supersede,
     ) -> Result<Change, Refusal> {
-        let record = self.visible_record(target)?;
+        let record = self.visible_record(&target)?;
         let path = FieldPath::opaque();
         let held = dots(&record, &path);
         let supersedes = match (supersede, kind) {
@@ -130,7 +131,7 @@ impl<S: Storage> Editor<'_, S> {
                     self.view.open_context(context, &target.record_key, self.view.config.limits.context_dots_max)?;
                 match kind {
                     KeyspaceKind::Lww => self.still_superseding([seen.dots(&path), &held].concat(), &record, &path),
-                    _ => self.superseding(seen.dots(&path).to_vec(), &seen, target, &record, &path),
+                    _ => self.superseding(seen.dots(&path).to_vec(), &seen, &target, &record, &path),
                 }
             }
         };
@@ -142,7 +143,7 @@ impl<S: Storage> Editor<'_, S> {
         if put.is_some() && kept_bytes > 0 && len > max {
             return Err(Refusal::RecordTooLong { len: len as u64, max: max as u64 });
         }
-        Ok(target.change(path, supersedes, put))
+        Ok(Change::of_field(target.keyspace, target.key, FieldWrite { path, supersedes, put }))
     }
 
     /// The dots that a write lists as superseded. `dots` are those that its writer has `seen` at the field, in order.
