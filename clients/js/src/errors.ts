@@ -19,12 +19,20 @@ export class RejectedError extends NoEffectError {
     readonly status: number;
     /** Why a node rejected a JWT, such as `expired` or `signature`. */
     readonly reason?: string;
+    /** The guard that forbids a write. Only such an error has `keyspace`, `key` and `path`. */
+    readonly guard?: string;
+    readonly keyspace?: string;
+    readonly key?: string;
+    /** The protected path that the write changes, which is empty for the whole document. */
+    readonly path?: string;
 
     constructor(problem: ProblemObject) {
         super(problem.detail);
         this.code = problem.code;
         this.status = problem.status;
         if (problem.reason) this.reason = problem.reason;
+        const { guard, keyspace, key, path } = problem;
+        if (guard !== undefined) Object.assign(this, { guard, keyspace, key, path });
     }
 }
 

@@ -146,6 +146,10 @@ export interface ProblemObject {
     status: number;
     detail: string;
     reason?: string;
+    guard?: string;
+    path?: string;
+    keyspace?: string;
+    key?: string;
 }
 
 export interface Keyspace {

@@ -10,7 +10,7 @@ import { sleep } from '../nodes.js';
 import type { BatchInput, EditInput } from '../wire.js';
 import { hasCode } from '../writes.js';
 import type { Database, Transaction } from './database.js';
-import { complete, hold } from './outcomes.js';
+import { causeOfRejection, complete, hold } from './outcomes.js';
 import { type Plan, plan } from './plan.js';
 import { isPermanent, StoreError } from './problems.js';
 import { type Entry, nextEntries, pendingOf, planEntries, UPLOAD_BYTES_MAX } from './queue.js';
@@ -206,11 +206,13 @@ export class Outbox {
         const [entry] = entries;
         const drafts = await Promise.all(entry.map(async ({ draft }) => (await tx.draft(draft))!));
         const isOutdated = error instanceof ConditionFailedError && drafts[0].rejections < REJECTIONS_MAX;
-        if (usesOrigin || isOutdated) {
+        const cause = causeOfRejection(error);
+        // A guard ignores the context, so an attempt without the origin's would only hide the cause.
+        if ((usesOrigin && cause.guard === undefined) || isOutdated) {
             for (const draft of drafts) await tx.putDraft({ ...draft, rejections: draft.rejections + 1 });
         } else if (drafts[0].steps[0].value === entry[0].step.value) {
             // Otherwise, a later edit can have corrected the value.
-            await hold(tx, entry, 'rejected', error.message);
+            await hold(tx, entry, cause);
         }
     }
 

@@ -3,6 +3,7 @@
 import { v4 as uuid } from 'uuid';
 import { isEqual } from '../difference.js';
 import { valueAt } from '../elements.js';
+import { RejectedError } from '../errors.js';
 import type { Transaction } from './database.js';
 import { withoutHolds } from './held.js';
 import { holdAll } from './plan.js';
@@ -10,12 +11,23 @@ import { type Entry, pendingOf } from './queue.js';
 import { type Draft, type Hold, sessionOf, type Step, type Upload } from './records.js';
 import { Schema } from './schema.js';
 
+type Cause = Pick<Hold, 'reason' | 'message' | 'guard' | 'guarded'>;
+
 export async function complete(tx: Transaction, uploads: Upload[]): Promise<void> {
     await Promise.all(uploads.map((upload) => completeOne(tx, upload)));
 }
 
-export function hold(tx: Transaction, entry: Entry, reason: Hold['reason'], message: string): Promise<void> {
-    return complete(tx, pendingOf([entry]).map((pending) => holdAll(pending, reason, message).upload));
+export function hold(tx: Transaction, entry: Entry, cause: Cause): Promise<void> {
+    const uploads = pendingOf([entry]).map((pending) => holdAll(pending, cause.reason, cause.message).upload);
+    for (const change of uploads.flatMap(({ holds }) => holds)) Object.assign(change, cause);
+    return complete(tx, uploads);
+}
+
+export function causeOfRejection(error: Error): Cause {
+    const cause: Cause = { reason: 'rejected', message: error.message };
+    if (!(error instanceof RejectedError) || error.guard === undefined) return cause;
+    const { guard, keyspace = '', key = '', path = '' } = error;
+    return { ...cause, guard, guarded: { keyspace, key, path } };
 }
 
 /** Holds the flight, and continues without anything that depends on the cluster's history. */
@@ -25,7 +37,8 @@ export async function reset(tx: Transaction): Promise<void> {
     for (const upload of flight?.uploads ?? []) {
         for (const step of (await tx.draft(upload))!.steps.filter((one) => one.position <= upload.position)) {
             const { value } = step.position === upload.position ? upload : step;
-            await hold(tx, [{ draft: (await tx.draft(upload))!, step: { ...step, value } }], 'unknown', message);
+            const entry = [{ draft: (await tx.draft(upload))!, step: { ...step, value } }];
+            await hold(tx, entry, { reason: 'unknown', message });
         }
     }
     for (const draft of await tx.drafts.getAll()) {

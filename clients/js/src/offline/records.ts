@@ -76,6 +76,8 @@ export interface Hold {
     after: unknown;
     reason: 'deleted' | 'contested' | 'rejected' | 'unknown';
     message: string;
+    guard?: string;
+    guarded?: Place & { path: string };
     /** The position of its batch. */
     batch?: number;
     default?: string;

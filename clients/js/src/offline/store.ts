@@ -65,6 +65,10 @@ export interface HeldChange {
     readonly after: Json | undefined;
     readonly reason: 'deleted' | 'contested' | 'rejected' | 'unknown';
     readonly message: string;
+    /** The guard that has rejected the upload with this change. */
+    readonly guard?: string;
+    /** What that guard protects. It can belong to another change of the same document or batch. */
+    readonly guarded?: { readonly keyspace: string; readonly key: string; readonly path: string };
     /** Equal for the changes of one batch, which are retried or dismissed together. */
     readonly batch?: number;
     /**

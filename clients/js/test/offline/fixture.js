@@ -12,8 +12,9 @@ const SETTINGS = `
 issuer = "login"
 audience = "tests"
 secret = "jwt.secret"
+groups_claim = "groups"
 read = ["orders"]
-write = ["jobs", "doc", "orders:{team}/", "private:{team}/", "marks:{sub}/", "later:{sub}/"]
+write = ["jobs", "doc", "invoices", "orders:{team}/", "private:{team}/", "marks:{sub}/", "later:{sub}/"]
 `;
 
 export async function startWithSchema(cluster) {
@@ -27,8 +28,8 @@ export async function startWithSchema(cluster) {
     await cluster.separate();
 }
 
-export function jwtOf(sub, seconds = 3600, team = undefined) {
-    const claims = { iss: 'login', aud: 'tests', sub, team, exp: Math.floor(Date.now() / 1000) + seconds };
+export function jwtOf(sub, seconds = 3600, team = undefined, groups = undefined) {
+    const claims = { iss: 'login', aud: 'tests', sub, team, groups, exp: Math.floor(Date.now() / 1000) + seconds };
     const parts = [{ alg: 'HS256' }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'));
     return [...parts, createHmac('sha256', SECRET).update(parts.join('.')).digest('base64url')].join('.');
 }

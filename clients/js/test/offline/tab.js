@@ -58,11 +58,11 @@ export async function race(context, initial, change, patch, options) {
     return { tab, held, read };
 }
 
-/** Lets the next write take effect, and disconnects before its response. */
-export function loseResponse(tab) {
+/** Lets the next selected write take effect, and disconnects before its response. */
+export function loseResponse(tab, selects = () => true) {
     return new Promise((resolve) => {
         tab.fault = async (url, init) => {
-            if (!isWrite(init)) return;
+            if (!isWrite(init) || !selects(init)) return;
             tab.fault = undefined;
             await fetch(url, init);
             tab.disconnect();

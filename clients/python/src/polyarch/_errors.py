@@ -39,7 +39,16 @@ class NoEffect(Error):
 
 
 class Rejected(NoEffect):
-    """A node rejected the request, and would reject it again. After status 429, a later call can succeed."""
+    """A node rejected the request, and would reject it again. After status 429, a later call can succeed.
+
+    If a guard forbids a write, `guard` is its name, and `keyspace`, `key` and `path` locate the forbidden change.
+    The path of the whole document is empty.
+    """
+
+    guard: str | None = None
+    keyspace: str | None = None
+    key: str | None = None
+    path: str | None = None
 
 
 class ConditionFailed(Rejected):

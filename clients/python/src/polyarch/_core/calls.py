@@ -483,7 +483,13 @@ def error_of(problem: dict[str, Any], uncertain: type[Error] = Unavailable) -> E
         kind = uncertain
     else:
         kind = Rejected
-    return kind(problem["detail"], code, status, problem.get("reason"))
+    error = kind(problem["detail"], code, status, problem.get("reason"))
+    if isinstance(error, Rejected) and "guard" in problem:
+        error.guard = problem["guard"]
+        error.keyspace = problem.get("keyspace")
+        error.key = problem.get("key")
+        error.path = problem.get("path")
+    return error
 
 
 def retry_after_seconds(response: Response, node: Node) -> float | None:

@@ -1,0 +1,116 @@
+// Guards and the history, as the client and the offline store meet them, against one node.
+
+import assert from 'node:assert/strict';
+import { after, before, describe, it } from 'node:test';
+import { connect } from 'polyarch';
+import { collect, DEADLINE_MS, eventually } from '../cluster.js';
+import { jwtOf } from './fixture.js';
+import { admin, cluster, loseResponse, open, race, start } from './tab.js';
+
+const SCHEMA = `
+[keyspaces.invoices]
+kind = "doc"
+history = { into = "invoice-history" }
+fields = { "/hours" = { merge = "sum" } }
+guards.paid-is-final = { when = ["/stage=paid"], protect = ["/total"], except = ["managers"] }
+guards.archive = { when = ["/stage=archived"] }
+`;
+const keyspace = 'invoices';
+const guard = 'paid-is-final';
+const PAID = { stage: 'paid', total: 90 };
+const lower = (invoice) => (invoice.total = 9);
+
+async function entriesOf(key) {
+    const entries = await collect(admin.documents('invoice-history').scan({ prefix: `${key}@` }));
+    return entries.map(([, entry]) => entry.value);
+}
+
+async function authorsOf(key) {
+    return (await entriesOf(key)).map(({ by }) => by);
+}
+
+async function expectGuarded(tab, ...expected) {
+    assert.deepEqual(await tab.flush(), expected.map(([path, value]) => [path, 'rejected', value]));
+    for (const change of await tab.store.held()) {
+        assert.deepEqual([change.guard, change.guarded], [guard, { keyspace, key: tab.key, path: '/total' }]);
+    }
+}
+
+describe('a keyspace with guards and a history', { timeout: 4 * DEADLINE_MS, concurrency: 4 }, () => {
+    before(async () => {
+        await start();
+        await admin.ensureSchema(SCHEMA);
+    });
+    after(() => cluster.remove());
+
+    it('names the guard and the change in the error, unlike a missing grant', async () => {
+        const db = connect(cluster.urls, { token: jwtOf('ada'), timeoutMs: DEADLINE_MS });
+        await db.documents(keyspace).put('paid', PAID);
+        await db.documents(keyspace).put('old', { stage: 'archived' });
+        const error = { name: 'RejectedError', code: 'forbidden', status: 403, keyspace };
+        const invoices = db.documents(keyspace);
+        await assert.rejects(invoices.edit('paid', lower), { ...error, guard, key: 'paid', path: '/total' });
+        await assert.rejects(invoices.delete('old'), { ...error, guard: 'archive', key: 'old', path: '' });
+        const ungranted = await db.documents('private').put('a', PAID).catch((thrown) => thrown);
+        assert.deepEqual([ungranted.code, ungranted.guard, ungranted.path], ['forbidden', undefined, undefined]);
+    });
+
+    for (const lost of ['no response', 'a rejection', 'an acknowledgement']) {
+        it(`holds a guarded change, and records each other change once, if ${lost} is lost`, async (context) => {
+            const tab = await open(context, PAID, { keyspace });
+            const others = [`${tab.name}/earlier`, `${tab.name}/later`];
+            const work = (key) => tab.jobs.edit(key, (invoice) => (invoice.hours += 2), { default: { hours: 0 } });
+            tab.disconnect();
+            await work(others[0]);
+            await tab.edit(lower);
+            await work(others[1]);
+            if (lost !== 'no response') {
+                const isGuarded = lost === 'a rejection';
+                const selects = ({ body }) => body.includes(others[0]) && body.includes(tab.key) === isGuarded;
+                await Promise.race([loseResponse(tab, selects), tab.flush().then(() => assert.fail('nothing lost'))]);
+            }
+            await expectGuarded(tab, ['/total', 9]);
+            await eventually(() => tab.shown().value.total, 90);
+            assert.deepEqual(await authorsOf(tab.key), ['owner']);
+            for (const key of others) {
+                assert.deepEqual((await tab.remote.get(key)).value, { hours: 2 });
+                assert.deepEqual(await authorsOf(key), ['jwt:ada']);
+            }
+        });
+    }
+
+    it('names the guard if the other writer has also changed the field', async (context) => {
+        const { tab, read } = await race(context, { total: 80 }, lower, PAID, { keyspace });
+        await expectGuarded(tab, ['/total', 9]);
+        assert.deepEqual([read.value.total, read.conflicts], [90, {}]);
+    });
+
+    it('holds the fields of an edit together, and retries each with the current groups', async (context) => {
+        const tab = await open(context, PAID, { keyspace });
+        await tab.edit((invoice) => Object.assign(invoice, { total: 9, note: 'Dented' }));
+        await expectGuarded(tab, ['/total', 9], ['/note', 'Dented']);
+        await (await tab.store.held())[1].retry();
+        await expectGuarded(tab, ['/total', 9]);
+        tab.token = jwtOf('ada', 3600, undefined, ['managers']);
+        await (await tab.store.held())[0].retry();
+        assert.deepEqual(await tab.flush(), []);
+        assert.deepEqual((await tab.read()).value, { title: 'Pump', stage: 'paid', total: 9, note: 'Dented' });
+        assert.deepEqual(await authorsOf(tab.key), ['owner', 'jwt:ada', 'jwt:ada']);
+    });
+
+    it('holds a batch completely, and names its guarded document', async (context) => {
+        const tab = await open(context, PAID, { keyspace });
+        const refund = `${tab.name}/refund`;
+        await tab.store.batch().edit(tab.jobs, tab.key, lower).update(tab.jobs, refund, () => ({ total: 81 })).commit();
+        await expectGuarded(tab, ['', { title: 'Pump', ...PAID, total: 9 }], ['', { total: 81 }]);
+        assert.deepEqual([(await tab.remote.get(refund)).exists, await authorsOf(refund)], [false, []]);
+    });
+
+    it('records an upload with a conflicting and another field as one entry', async (context) => {
+        const change = (invoice) => Object.assign(invoice, { total: 9, note: 'Dented' });
+        const { tab } = await race(context, { total: 80 }, change, { total: 90 }, { keyspace });
+        assert.deepEqual(await authorsOf(tab.key), ['owner', 'owner', 'jwt:ada']);
+        const { changes } = (await entriesOf(tab.key)).at(-1);
+        assert.deepEqual(changes.map((one) => [one.path, one.new]).sort(), [['/note', 'Dented'], ['/total', 9]]);
+    });
+});
