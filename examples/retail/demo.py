@@ -37,8 +37,9 @@ JWT_SETTINGS = f"""
 issuer = "{ISSUER}"
 audience = "{AUDIENCE}"
 secret = "jwt.secret"
-read = ["stock"]
-write = ["orders:{{shop}}/"]
+groups_claim = "groups"
+read = ["order-history:{{shop}}/"]
+write = ["stock", "orders:{{shop}}/"]
 """
 
 
@@ -87,6 +88,8 @@ def add_sample_data(admin: Database) -> None:
     for name in SERVER_IDS:
         account = Account(shop=name, password_hash=generate_password_hash(PASSWORD))
         everywhere.documents("accounts", Account).put(f"{name}@example.com", account)
+        manager = Account(shop=name, password_hash=generate_password_hash(PASSWORD), groups=["managers"])
+        everywhere.documents("accounts", Account).put(f"manager@{name}.example.com", manager)
 
 
 def create_front(cluster: Cluster, admins: dict[str, Database]) -> Flask:
@@ -125,8 +128,8 @@ def serve(cluster: Cluster, port: int, issuer: Issuer) -> None:
 
     app = DispatcherMiddleware(create_front(cluster, admins))
     for name in SERVER_IDS:
-        token = cluster.create_token(name, "--write=stock", f"--write=orders:{name}/", "--write=accounts")
-        shop = Shop(name, polyarch.connect(cluster.url(name), token=token))
+        token = cluster.create_token(name, "--read=stock", "--write=accounts")
+        shop = Shop(name, cluster.url(name), polyarch.connect(cluster.url(name), token=token))
         app.mounts[f"/{name}"] = create_app(shop, issuer)
     server = make_server("127.0.0.1", port, app, threaded=True)
     print(f"For commands in another terminal: export POLYARCH_PROFILE={cluster.directory / 'client.toml'}")

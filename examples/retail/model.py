@@ -33,6 +33,7 @@ class Order(BaseModel):
     note: str
     items: list[Item]
     total: int
+    paid: bool = False
 
 
 class Account(BaseModel):
@@ -40,3 +41,4 @@ class Account(BaseModel):
 
     shop: str
     password_hash: str
+    groups: list[str] = []

@@ -3,6 +3,7 @@
 import secrets
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Annotated
 from uuid import UUID
 
@@ -38,19 +39,20 @@ class Issuer:
     secret: str
     token_lifetime: timedelta
 
-    def issue_token(self, email: str, shop: str) -> str:
-        """A token with which the page calls the node. The node derives the grants from the claim `shop`."""
+    def issue_token(self, email: str, shop: str, groups: list[str]) -> str:
+        """An employee's token for the node, which derives the grants from `shop`. Guards check `groups`."""
         expiry = datetime.now(UTC) + self.token_lifetime
-        claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": email, "shop": shop, "exp": expiry}
+        claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": email, "shop": shop, "groups": groups, "exp": expiry}
         return jwt.encode(claims, self.secret, "HS256")
 
 
 @dataclass
 class Shop:
     name: str
+    url: str
     db: Database
 
-    def log_in(self, credentials: Credentials) -> None:
+    def log_in(self, credentials: Credentials) -> Account:
         # A stale read needs no majority, so logins work while the shop is cut off.
         accounts = self.db.with_options(stale=True).documents("accounts", Account)
         account = accounts.get(credentials.email).value
@@ -58,10 +60,12 @@ class Shop:
             abort(401, "The e-mail address or the password is wrong.")
         if account.shop != self.name:
             abort(403, "This account belongs to another shop.")
+        return account
 
-    def sell(self, sale: Sale) -> None:
-        stock = self.db.documents("stock", Product)
-        orders = self.db.documents("orders", Order)
+    def sell(self, sale: Sale, db: Database) -> None:
+        """`db` has the login of the employee, so that the history names the employee instead of this service."""
+        stock = db.documents("stock", Product)
+        orders = db.documents("orders", Order)
         key = f"{self.name}/{sale.id}"
         # The page chose the id, so a form that is submitted again finds its order.
         if orders.get(key).exists:
@@ -70,7 +74,7 @@ class Shop:
         total = sum(item.price * item.quantity for item in items)
         try:
             # The condition stops a concurrent duplicate. It can be local: only this node creates this shop's orders.
-            with self.db.batch(local=True) as batch:
+            with db.batch(local=True) as batch:
                 batch.require_absent(orders, key)
                 batch.put(orders, key, Order(created=datetime.now(UTC), note=sale.note, items=items, total=total))
                 for item in items:
@@ -125,7 +129,7 @@ def create_app(shop: Shop, issuer: Issuer) -> Flask:
     @app.post("/login")
     def log_in() -> ResponseReturnValue:
         credentials = Credentials.model_validate(request.json)
-        shop.log_in(credentials)
+        session["groups"] = shop.log_in(credentials).groups
         session["email"] = credentials.email
         return show_login()
 
@@ -136,11 +140,14 @@ def create_app(shop: Shop, issuer: Issuer) -> Flask:
 
     @app.post("/token")
     def issue_token() -> ResponseReturnValue:
-        return {"token": issuer.issue_token(session["email"], shop.name)}
+        return {"token": issuer.issue_token(session["email"], shop.name, session["groups"])}
 
     @app.post("/sales")
     def sell() -> ResponseReturnValue:
-        shop.sell(Sale.model_validate(request.json))
+        sale = Sale.model_validate(request.json)
+        token = partial(issuer.issue_token, session["email"], shop.name, ["sales"])
+        with polyarch.connect(shop.url, token=token) as db:
+            shop.sell(sale, db)
         return {}
 
     @app.post("/accounts")

@@ -112,6 +112,15 @@ export class Till {
         return this.section.getByRole('article').filter({ hasText: note });
     }
 
+    async pay(note) {
+        await button(this.order(note), 'Take payment').click();
+        await this.order(note).getByText('Paid', { exact: true }).waitFor();
+    }
+
+    discount(note) {
+        return button(this.order(note), '10 % off').click();
+    }
+
     pack(note, product) {
         return button(this.order(note).locator('form', { hasText: product }), 'Pack').click();
     }
@@ -123,6 +132,10 @@ export class Till {
 
     expectOrders(...notes) {
         return this.#expect('.note', notes);
+    }
+
+    expectChanges(...changes) {
+        return this.#expect('.changes li span', changes);
     }
 
     expectMessages(...messages) {

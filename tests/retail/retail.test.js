@@ -64,6 +64,7 @@ describe('the retail example', () => {
     });
 
     step('an order leaves the view when its items were packed at two nodes', async () => {
+        await north.pay('Before the cut');
         await north.pack('Before the cut', 'Coffee');
         await north.order('Before the cut').getByText('Packed').waitFor();
         const orders = await demo.documents('centre', 'orders');
@@ -162,6 +163,7 @@ describe('the retail example', () => {
 
         await centre.sell('After the expiry', { Honey: 2 });
         await north.expectStock('23 left', '18 left', '1 oversold');
+        await north.pay('North alone');
         await north.pack('North alone', 'Coffee');
         await north.pack('North alone', 'Teapot');
         await north.expectOrders();
@@ -197,6 +199,55 @@ describe('the retail example', () => {
         await centre.enterOrder('Too much', { Honey: 18 });
         await centre.button('Sell').click();
         await centre.expectMessages('Not enough Honey: 17 left.');
+    });
+
+    step('only a manager changes a paid order, and the page shows who changed what', async () => {
+        await centre.cutOff();
+        await centre.discount('Centre alone');
+        await centre.order('Centre alone').getByText('€63.45').waitFor();
+        await centre.pay('Centre alone');
+        await centre.button('Log out').click();
+        await centre.logIn('manager@centre.example.com', 'open-the-shop');
+        await centre.discount('Centre alone');
+        await centre.order('Centre alone').getByText('€57.11').waitFor();
+        await centre.button('Log out').click();
+        await centre.logIn();
+        await centre.discount('Centre alone');
+        await centre.expectMessages('This order is paid. Only a manager can change it.');
+        await centre.pack('Centre alone', 'Honey');
+        await centre.expectChanges(
+            'centre@example.com packed honey',
+            'manager@centre.example.com changed €63.45 to €57.11',
+            'centre@example.com took the payment',
+            'centre@example.com changed €70.50 to €63.45',
+            'centre@example.com sold it',
+            'centre@example.com sold it',
+        );
+        await centre.reconnect();
+    });
+
+    step("a cashier's token changes no paid order, stock or entry, and reads no other shop's entries", async () => {
+        async function send(method, keyspace, key, data) {
+            const url = `${demo.nodeUrl('centre')}/v1/keyspaces/${keyspace}/keys/${encodeURIComponent(key)}`;
+            const headers = { Authorization: `Bearer ${await issueToken('centre')}` };
+            const response = await fetch(url, { method, headers, body: JSON.stringify(data) });
+            return [response.status, (await response.json()).guard];
+        }
+        const orders = await demo.documents('centre', 'orders');
+        const { key, document } = orders.find((order) => order.document.note === 'Centre alone');
+        const [first, second] = document.items;
+        const lists = [[first], [first, { ...second, quantity: 9 }], [first, second, { id: 'teapot' }]];
+        for (const change of [{ paid: false }, ...lists.map((items) => ({ items }))]) {
+            assert.deepEqual(await send('PUT', 'orders', key, { ...document, ...change }), [403, 'paid-is-final']);
+        }
+        assert.deepEqual(await send('DELETE', 'orders', key), [403, 'paid-is-final']);
+        for (const name of ['coffee', 'cake']) {
+            assert.deepEqual(await send('PUT', 'stock', name, { name, price: 1 }), [403, 'only-sales']);
+        }
+        const entries = (await demo.cli('centre', 'scan', 'order-history')).split('\n');
+        const entryOf = (shop) => entries.find((line) => line.startsWith(shop)).split('\t')[0];
+        assert.deepEqual(await send('DELETE', 'order-history', entryOf('centre')), [403, undefined]);
+        assert.deepEqual(await send('GET', 'order-history', entryOf('north')), [403, undefined]);
     });
 
     step('Ctrl-C stops the nodes and deletes their data', async () => {

@@ -15,8 +15,12 @@ try {
     await north.sell('Gift wrap', { Honey: 2, Teapot: 1 });
     await centre.sell('Collect at noon', { Coffee: 6, Honey: 1 });
     await south.sell('Deliver on Friday', { Coffee: 2, Teapot: 1 });
+    await centre.discount('Collect at noon');
+    await centre.section.getByText('changed €').waitFor();
+    await north.pay('Gift wrap');
     await north.pack('Gift wrap', 'Honey');
     await north.order('Gift wrap').getByText('Packed').waitFor();
+    await north.section.getByText('packed honey').waitFor();
     for (const till of [north, centre]) await till.expectStock('34 left', '22 left', '2 left');
     await south.expectStock('38 left', '25 left', '2 left');
     const path = fileURLToPath(new URL('../../docs/retail.png', import.meta.url));

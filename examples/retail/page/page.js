@@ -3,16 +3,15 @@
 import { html } from 'htm/preact';
 import { render } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
-import { connect, elementPath } from 'polyarch';
+import { connect, elementPath, RejectedError } from 'polyarch';
+import { Changes } from './changes.js';
+import { money, orderNumber } from './format.js';
 import { call, useAction, useLive } from './hooks.js';
 
 /** @typedef {{name: string, url: string, isCut: boolean, password: string}} Site */
 /** @typedef {{name: string, price: number, available: number}} Product */
 /** @typedef {{id: string, name: string, quantity: number, packed: boolean}} Item */
-/** @typedef {{created: string, note: string, items: Item[], total: number}} Order */
-
-const EUROS = new Intl.NumberFormat('en', { style: 'currency', currency: 'EUR' });
-const money = (/** @type {number} */ cents) => EUROS.format(cents / 100);
+/** @typedef {{created: string, note: string, items: Item[], total: number, paid: boolean}} Order */
 
 /** @param {{site: Site, loggedIn: string | undefined}} props */
 function Shop({ site, loggedIn }) {
@@ -31,6 +30,7 @@ function Shop({ site, loggedIn }) {
         <form class="stack" onSubmit=${logIn.run}>
             <${Credentials} email="${site.name}@example.com" password=${site.password} />
             <button class="primary" disabled=${logIn.isBusy}>Log in</button>
+            <small>The manager is manager@${site.name}.example.com, with the same password.</small>
             ${logIn.message}
         </form>`;
     const till = html`
@@ -59,7 +59,10 @@ function Till({ site }) {
         const token = async () => (await call('POST', `/${site.name}/token`)).token;
         return connect(site.url, { token });
     }, [site]);
-    return html`<${Sale} site=${site} db=${db} /><${Orders} site=${site} db=${db} />`;
+    return html`
+        <${Sale} site=${site} db=${db} />
+        <${Orders} site=${site} db=${db} />
+        <${Changes} shop=${site.name} db=${db} />`;
 }
 
 /** @param {{site: Site, db: import('polyarch').Client}} props */
@@ -117,16 +120,36 @@ function Orders({ site, db }) {
 function OrderCard({ orders, orderKey, order }) {
     // The path names an item by its id, so two people can pack different items concurrently.
     const pack = useAction(({ id }) => orders.set(orderKey, `${elementPath('/items', 'id', id)}/packed`, true));
+    const pay = useAction(() => orders.set(orderKey, '/paid', true));
+    // Everyone has this button. The node decides who may use it.
+    const discount = useAction(async () => {
+        try {
+            await orders.edit(orderKey, (current) => (current.total = Math.round(0.9 * current.total)));
+        } catch (error) {
+            if (!(error instanceof RejectedError) || error.guard !== 'paid-is-final') throw error;
+            throw new Error('This order is paid. Only a manager can change it.', { cause: error });
+        }
+    });
     const items = order.items.map((item) => html`
         <form key=${item.id} class="item" onSubmit=${pack.run}>
             <input type="hidden" name="id" value=${item.id} />
             <span>${item.quantity} × ${item.name}</span>
-            <button class="link" disabled=${item.packed}>${item.packed ? 'Packed' : 'Pack'}</button>
+            <button class="link" hidden=${!order.paid} disabled=${item.packed}>
+                ${item.packed ? 'Packed' : 'Pack'}
+            </button>
         </form>`);
     return html`
         <article>
             <header><span class="note">${order.note || 'Order'}</span> <b>${money(order.total)}</b></header>
-            ${items} ${pack.message}
+            ${items}
+            <div class="payment">
+                <small>${orderNumber(orderKey)}</small>
+                <button class="link" onClick=${discount.run} disabled=${discount.isBusy}>10 % off</button>
+                <button class="link" onClick=${pay.run} disabled=${order.paid}>
+                    ${order.paid ? 'Paid' : 'Take payment'}
+                </button>
+            </div>
+            ${pack.message} ${pay.message} ${discount.message}
         </article>`;
 }
 
