@@ -87,9 +87,9 @@ export class Cluster {
         await this.cli(['user', 'password', name], `${PASSWORD}\n`);
     }
 
-    /** Sends a request to one node as `admin`. */
-    async api(id, method, path, body) {
-        const headers = { Authorization: `Bearer ${this.#token}`, 'Content-Type': 'application/json' };
+    /** Sends a request to one node, by default as `admin`. */
+    async api(id, method, path, body, token = this.#token) {
+        const headers = { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' };
         const response = await fetch(`${this.url(id)}/v1${path}`, { method, headers, body: JSON.stringify(body) });
         const text = await response.text();
         assert.ok(response.ok, `${method} ${path}: ${text}`);

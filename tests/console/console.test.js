@@ -8,6 +8,7 @@ import { Cluster, PASSWORD, eventually } from './cluster.js';
 import { nativeScenarios, redisScenarios } from './data.scenarios.js';
 import { documentScenarios } from './documents.scenarios.js';
 import { elementScenarios } from './elements.scenarios.js';
+import { historyScenarios } from './history.scenarios.js';
 import { queryScenarios } from './queries.scenarios.js';
 import { choose, closed, confirm, dataPath, look, markup, scenarios, see, tabAndPress } from './scenario.js';
 import { unsavedScenarios } from './unsaved.scenarios.js';
@@ -170,6 +171,7 @@ describe('the console', () => {
     describe('with queries', () => queryScenarios(scenario, cluster));
     describe('with unsaved text', () => unsavedScenarios(scenario, cluster));
     describe('for administrators', () => adminScenarios(scenario, cluster));
+    describe('with a history and guards', () => historyScenarios(scenario, cluster));
 
     scenario('edits counters and sets', async (open) => {
         const [counter, set] = [{ keyspace: 'counter', key: 'stock' }, { keyspace: 'set', key: 'tags' }];

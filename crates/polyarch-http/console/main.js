@@ -9,6 +9,7 @@ import { hasUnsavedText } from './lib/unsaved.js';
 import { clusterView } from './views/cluster.js';
 import { conflictsView } from './views/conflicts.js';
 import { dataView } from './views/data.js';
+import { guardsView } from './views/guards.js';
 import { indexesView } from './views/indexes.js';
 import { keyspaceView } from './views/keyspace.js';
 import { loadView } from './views/load.js';
@@ -29,6 +30,7 @@ const ROUTES = [
     { path: '#/cluster/sites', section: 'Cluster', open: sitesView },
     { path: '#/load', section: 'Load', open: loadView },
     { path: '#/data', section: 'Data', open: dataView },
+    { path: '#/data/guards', section: 'Data', open: guardsView },
     { path: '#/data/indexes', section: 'Data', open: indexesView },
     { path: '#/data/structure', section: 'Data', open: keyspaceView },
     { path: '#/conflicts', section: 'Conflicts', open: conflictsView },

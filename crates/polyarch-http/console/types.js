@@ -42,7 +42,7 @@
  * @typedef {{ paths: string[], state: string, entries: number | null, bytes: number | null }} Index
  * @typedef {{ key?: string, key_base64?: string }} Key
  * @typedef {{ value?: string, value_base64?: string }} Value Has neither member if the value is unknown.
- * @typedef {{ gtid: string, hlc: string | null, server_id: number }} Write
+ * @typedef {{ gtid: string, hlc: string | null, server_id: number, by?: string }} Write `Authors` sets `by`.
  * @typedef {Value & Write} Sibling
  * @typedef {Value & { path: string, rule: string | null, outcome: string, siblings: Sibling[] }} Field
  * @typedef {{ path: string, missing: string, value: string, fields: Record<string, Sibling[]> }} Remnant
@@ -69,6 +69,22 @@
 /** @typedef {Entry & { keyspace: string, conflicts: Conflict[], has_more: boolean }} Review */
 
 /**
+ * @typedef {{ name: string, when: string[], protect: string[], becomes: string[], except: string[] }} Guard
+ * @typedef {{
+ *     history: { into: string, keep_ms: number | null } | null, history_of: string | null, guards: Guard[],
+ * }} Controls
+ * @typedef {{ bytes: number, blake3: string }} Digest
+ * @typedef {{
+ *     path: string, old: string[], old_large?: Digest[], new?: string, new_large?: Digest, added?: string,
+ *     moved?: true, conflict?: true,
+ * }} Change Its values are JSON text, as `readEntries` returns them.
+ * @typedef {{
+ *     by: string, node: number, gtid: string, time: string, kind: string, expires?: string | null, changes: Change[],
+ *     omitted?: number,
+ * }} HistoryEntry
+ */
+
+/**
  * @typedef {Key & {
  *     type: string | null, length: number | null, has_more: boolean, expires_ms: number | null,
  * }} Description
@@ -87,7 +103,7 @@
 /**
  * @typedef {{ access: string, keyspace: string, prefix?: string, prefix_base64?: string }} Grant
  * @typedef {{
- *     name: string, role: string | null, grants: Grant[], has_password: boolean,
+ *     name: string, role: string | null, grants: Grant[], groups: string[], has_password: boolean,
  *     tokens: { id: string, label: string, created_ms: number }[],
  * }} Account
  */

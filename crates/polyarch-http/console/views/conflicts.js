@@ -5,6 +5,7 @@
 import { get, listKeyspaces, poll, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
 import { fieldText, isKnown, keyText, shortened, timeText, valueText, visible } from '../lib/format.js';
+import { Authors } from '../lib/history.js';
 import { button, input, select } from '../widgets/controls.js';
 import { badge, empty, failure, hint, loading, pageHeader, table } from '../widgets/layout.js';
 import { isOfRemnant, stateBadge } from '../widgets/values.js';
@@ -70,16 +71,24 @@ export async function conflictsView(session, params, signal) {
  */
 function conflictList(session, query, signal) {
     const [errors, content] = [h('div'), h('div', { class: 'card' }, loading())];
+    const authors = new Authors(signal);
     async function load() {
         /** @type {{ items: Conflict[], has_more: boolean }} */
         const { items, has_more } = await get('/conflicts', { ...query, limit: String(LISTED_MAX) });
+        render(items, has_more);
+        // Each author takes a request, so the list is shown first.
+        for (const conflict of items) await authors.annotate(conflict, conflict.values.slice(0, PREVIEWS_MAX));
+        render(items, has_more);
+    }
+    /** @type {(items: Conflict[], hasMore: boolean) => void} */
+    function render(items, hasMore) {
         const rows = items.map((conflict) => row(session, conflict));
         const none = query.state === QUEUE && !query.keyspace
             ? empty('Nothing to review', 'Conflicts that need a decision appear here. Select “All” for the others.')
             : empty('No matching conflicts', 'Select another state or keyspace.');
         update(content,
             rows.length > 0 ? table(['Key', 'State', 'Values', 'Latest write'], rows) : none,
-            has_more && hint('There are more conflicts. Filter by keyspace and key, or run ',
+            hasMore && hint('There are more conflicts. Filter by keyspace and key, or run ',
                 h('code', {}, 'polyarch conflicts list --all'), '.'));
     }
     const refresh = poll(signal, POLL_MS, load, (error) => {
@@ -99,7 +108,7 @@ function row(session, conflict) {
     const actor = state === 'merged' ? rule : settled_by?.reviewer ?? claims.map((claim) => claim.by).join(', ');
     const previews = values.slice(0, PREVIEWS_MAX).map((value) => h('p', {},
         h('code', {}, isKnown(value) ? shortened(valueText(value), 60) : value.gtid),
-        h('span', { class: 'hint' }, ` · ${session.nameOf(value.server_id)}`)));
+        h('span', { class: 'hint' }, ' · ', value.by && `${visible(value.by)} on `, session.nameOf(value.server_id))));
     const latestMs = Math.max(...[...values, settled_by].map((write) => parseInt(write?.hlc ?? '0', 10)));
     return {
         key: `${id} ${field} ${settled_by?.gtid}`,

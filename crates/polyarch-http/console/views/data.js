@@ -5,6 +5,7 @@
 import { listKeyspaces, send, withQuery } from '../lib/api.js';
 import { focus, h, show } from '../lib/dom.js';
 import { visible } from '../lib/format.js';
+import { NO_CONTROLS, readControls } from '../lib/history.js';
 import { button, dialog, input, labelled, select } from '../widgets/controls.js';
 import { badge, card, empty, hint, pageHeader } from '../widgets/layout.js';
 import { entryView } from './data/entry.js';
@@ -27,10 +28,14 @@ export async function dataView(session, params, signal) {
     const keyspace = keyspaces.find((keyspace) => keyspace.name === name);
     const { isAdmin } = session;
     const hasDocuments = keyspace?.kind === 'doc';
-    const hasStructure = hasDocuments && !keyspace.certified;
     const structure = withQuery('#/data/structure', { keyspace: name });
+    const controls = hasDocuments ? await readControls(keyspace.name) : NO_CONTROLS;
+    const hasStructure = hasDocuments && !keyspace.certified && !controls.history_of;
+    const hasControls = Boolean(controls.history ?? controls.history_of) || controls.guards.length > 0;
+    const guards = withQuery('#/data/guards', { keyspace: name });
     const header = pageHeader('Data', 'Keyspaces, keys and values',
         hasDocuments && h('a', { class: 'button', href: withQuery('#/data/indexes', { keyspace: name }) }, 'Indexes'),
+        hasControls && h('a', { class: 'button', href: guards }, 'History and guards'),
         hasStructure && h('a', { class: 'button', href: structure }, `Structure of ${visible(keyspace.name)}`),
         isAdmin && button('New keyspace', newKeyspace));
     const element = h('div', { class: 'stack' }, header);
@@ -41,7 +46,8 @@ export async function dataView(session, params, signal) {
     }
 
     const detail = h('div', { class: 'detail' });
-    const keys = keyspace && await keyList(session, keyspace, signal);
+    const mayWrite = session.mayWrite && !controls.history_of;
+    const keys = keyspace && await keyList(keyspace, mayWrite, signal);
     const missing = card('Keys', null, empty('Keyspace not found', 'Select one from the list.'));
     const browser = h('div', { class: 'browser' }, keyspaceList(keyspaces, keyspace), keys?.element ?? missing, detail);
     element.append(browser);
@@ -55,7 +61,7 @@ export async function dataView(session, params, signal) {
         const isNewQuery = keys.open(params, hasKey ? key : undefined);
         viewing.abort();
         viewing = new AbortController();
-        const options = { type: params.get('type'), signal: viewing.signal, listChanged: keys.changed };
+        const options = { type: params.get('type'), controls, signal: viewing.signal, listChanged: keys.changed };
         const back = h('a', { class: 'back', href: keys.link() }, `← Keys of ${visible(keyspace.name)}`);
         show(detail, hasKey && h('div', { class: 'stack' }, back, entryView(session, keyspace, key, options)));
         // The filter and the headings keep the focus.

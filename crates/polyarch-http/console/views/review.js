@@ -10,10 +10,11 @@
 import { keyLink, listKeyspaces, poll, readReview, send, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
 import { fieldText, isKnown, keyText, timeText, visible } from '../lib/format.js';
+import { Authors } from '../lib/history.js';
 import { button, dialog, toast } from '../widgets/controls.js';
 import { abandonedEdits, decisionForm } from '../widgets/decision.js';
 import { badge, card, hint, notice, pageHeader, reportIn } from '../widgets/layout.js';
-import { remnantsCard } from '../widgets/remnants.js';
+import { remnantValues, remnantsCard } from '../widgets/remnants.js';
 import { compared, documentFields, isOfRemnant, stateBadge, valueBlock, writer } from '../widgets/values.js';
 
 const POLL_MS = 2000;
@@ -29,6 +30,7 @@ export async function reviewView(session, params, signal) {
     const work = h('div', { class: 'review' }, h('div', { class: 'stack' }, decision, remnants, typed), around);
     /** @type {Editors} */
     const editors = new Map();
+    const authors = new Authors(signal);
     let shown = '';
     let context = first.context;
 
@@ -40,7 +42,9 @@ export async function reviewView(session, params, signal) {
         toast(outcome);
     }
     /** @param {Review} review */
-    function render(review) {
+    async function render(review) {
+        const writes = review.conflicts.flatMap(({ values, settled_by }) => [values, settled_by ?? []].flat());
+        if (isDocument) await authors.annotate(review, [...writes, ...remnantValues(review)]);
         const undecided = review.conflicts.filter(({ state }) => state === 'open' || state === 'claimed');
         const open = undecided.filter((conflict) => !isOfRemnant(conflict));
         const past = review.conflicts.filter((conflict) => !undecided.includes(conflict));
@@ -59,7 +63,7 @@ export async function reviewView(session, params, signal) {
         show(decision, open.length > 0 && decisionForm({ session, isDocument, editors }, open, resolve));
         show(typed, abandonedEdits(editors, decision));
     }
-    render(first);
+    await render(first);
     const refresh = poll(signal, POLL_MS, async () => render(await readReview(id)), reportIn(errors));
     const trial = withQuery('#/rules', { keyspace: first.keyspace, conflict: id });
     const header = pageHeader(`${visible(first.keyspace)}/${keyText(first)}`,
@@ -129,7 +133,7 @@ function pastConflict(session, conflict, act) {
 /** @type {(session: Session, conflict: Conflict) => string} */
 function outcomeText(session, { settled_by, rule }) {
     if (!settled_by) return `by the rule ${visible(rule ?? 'lww')}`;
-    const { reviewer, server_id, hlc } = settled_by;
+    const { reviewer, by, server_id, hlc } = settled_by;
     const time = hlc ? `, ${timeText(parseInt(hlc, 10))}` : '';
-    return `by ${visible(reviewer ?? 'a later write')} on ${session.nameOf(server_id)}${time}`;
+    return `by ${visible(reviewer ?? by ?? 'a later write')} on ${session.nameOf(server_id)}${time}`;
 }

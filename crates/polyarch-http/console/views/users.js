@@ -1,4 +1,4 @@
-// Users, their grants and their credentials.
+// Users, with their grants, groups and credentials.
 
 /** @import { Account, Grant } from '../types.js' */
 /** @import { OpenView } from '../lib/session.js' */
@@ -18,14 +18,14 @@ const ROLES = [
 
 /** @type {OpenView} */
 export async function usersView(session, _params, signal) {
-    const subtitle = 'Roles, grants and credentials';
+    const subtitle = 'Roles, grants, groups and credentials';
     if (!session.isAdmin) return restricted(pageHeader('Users', subtitle), 'admin');
     const errors = h('div');
     const content = h('div', { class: 'card' }, loading());
     async function load() {
         const rows = (await listUsers()).map((user) => row(user, user.name === session.user.name, changed));
         update(content, rows.length > 0
-            ? table(['User', 'Grants', 'Tokens', ''], rows)
+            ? table(['User', 'Grants', 'Groups', 'Tokens', ''], rows)
             : empty('No users', 'Select “New user” to create one.'));
     }
     /** @type {Changed} */
@@ -61,6 +61,7 @@ function row(user, isSelf, changed) {
     const cells = [
         [title, hint(user.has_password ? 'Has a password' : 'No password')],
         grants.length > 0 ? grants : hint(user.role === 'admin' ? 'All data' : 'None'),
+        groupList(user, changed),
         tokens.length > 0 ? h('div', { class: 'part' }, tokens) : hint('None'),
         h('div', { class: 'row actions' },
             button('Edit', () => editUser(user, changed), { 'aria-label': `Edit ${name}` }),
@@ -69,6 +70,30 @@ function row(user, isSelf, changed) {
             button('Remove', remove, { 'aria-label': `Remove ${name}`, class: 'danger' })),
     ];
     return { key: user.name, cells };
+}
+
+/** @type {(user: Account, changed: Changed) => HTMLElement} */
+function groupList(user, changed) {
+    const name = visible(user.name);
+    /** @type {(method: string, group: string) => Promise<void>} */
+    async function change(method, group) {
+        // The browser would resolve these in the URL, which then names the user instead of the group.
+        if (group === '.' || group === '..') throw new Error(`The console cannot change a group named \`${group}\`.`);
+        await send(method, `${pathOf(user.name)}/groups/${encodeURIComponent(group)}`);
+        await changed('The groups are saved.');
+    }
+    function add() {
+        const group = input({ required: true, placeholder: 'managers' });
+        dialog(`Add ${name} to a group`, 'Add', () => change('PUT', group.value.trim()), labelled('Group', group),
+            hint('A guard can exempt a group. A group grants no access.'));
+    }
+    const groups = user.groups.map((group) => {
+        const label = `Remove ${name} from ${visible(group)}`;
+        const remove = () => dialog(`${label}?`, 'Remove', () => change('DELETE', group));
+        return h('div', { class: 'row', 'data-key': group },
+            h('code', {}, visible(group)), button('✕', remove, { 'aria-label': label }));
+    });
+    return h('div', { class: 'row' }, groups, button('Add', add, { 'aria-label': `Add ${name} to a group` }));
 }
 
 /** @param {Grant} grant */

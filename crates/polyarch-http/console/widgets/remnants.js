@@ -28,6 +28,11 @@ export function remnantsCard(session, { remnants = [], context }, resolve) {
         h('ul', { class: 'list remnants' }, remnants.map((remnant) => remnantItem(session, remnant, decide))));
 }
 
+/** @param {Entry} entry */
+export function remnantValues({ remnants = [] }) {
+    return remnants.flatMap(({ fields }) => Object.values(fields).flat().slice(0, ROWS_MAX));
+}
+
 /**
  * What a dialog shows of the remnants that its action discards.
  * @param {Remnant[]} remnants

@@ -34,13 +34,13 @@ export function preview(value) {
 }
 
 /**
- * The member, time and GTID of a write.
+ * The author, member, time and GTID of a write.
  * @param {Session} session
  * @param {Write} write
  */
-export function writer(session, { server_id, hlc, gtid }) {
+export function writer(session, { server_id, hlc, gtid, by }) {
     return h('span', { class: 'writer' },
-        h('strong', {}, session.nameOf(server_id)),
+        h('strong', {}, by && `${visible(by)} on `, session.nameOf(server_id)),
         h('span', { class: 'hint' }, [hlc && timeText(parseInt(hlc, 10)), gtid].filter(Boolean).join(' · ')));
 }
 

@@ -1,6 +1,6 @@
 // One key: its type, length and deadline, and the part that shows and edits its content. It follows changes.
 
-/** @import { Description, Entry, Key, Keyspace } from '../../types.js' */
+/** @import { Controls, Description, Entry, Key, Keyspace } from '../../types.js' */
 /** @import { Session } from '../../lib/session.js' */
 /**
  * What the parts of the view share.
@@ -8,6 +8,7 @@
  * @property {Session} session
  * @property {Keyspace} keyspace
  * @property {Key & { keyspace: string }} place The members by which a request names the key.
+ * @property {boolean} mayWrite It is false for an entry of a history.
  * @property {() => Promise<void>} refresh Reads the key again.
  * @property {(outcome: string) => Promise<void>} changed Reports a write.
  */
@@ -20,16 +21,18 @@
  * @property {() => Promise<HTMLElement | undefined>} [placeholder] What to show while the first `load` takes long.
  * @property {() => () => Promise<boolean>} [remember] Returns a check of whether what is shown now has changed.
  */
-import { ApiError, describe, hasStatus, poll, readKey, send } from '../../lib/api.js';
+import { ApiError, describe, hasStatus, keyLink, poll, readKey, send } from '../../lib/api.js';
 import { bytesOf } from '../../lib/bytes.js';
 import { h, show, update } from '../../lib/dom.js';
 import { keyText, lengthText, shortened, timeText } from '../../lib/format.js';
+import { Authors, documentKeyOf } from '../../lib/history.js';
 import { button, toast } from '../../widgets/controls.js';
 import { badge, card, hint, loading, notice, reportIn } from '../../widgets/layout.js';
-import { remnantsCard } from '../../widgets/remnants.js';
+import { remnantValues, remnantsCard } from '../../widgets/remnants.js';
 import { COLLECTIONS, collectionPart } from './collection.js';
-import { conflictNotice, explanation, hasConflicts } from './explain.js';
+import { conflictNotice, explanation, hasConflicts, listedValues } from './explain.js';
 import { changeDeadline, deleteKey } from './lifetime.js';
+import { timeline } from './timeline.js';
 import { counterPart, valuePart } from './value.js';
 
 const POLL_MS = 2000;
@@ -40,10 +43,10 @@ const TITLE_LENGTH_MAX = 500;
  * @param {Session} session
  * @param {Keyspace} keyspace
  * @param {Key} key
- * @param {{ type: string | null, signal: AbortSignal, listChanged: () => unknown }} options
+ * @param {{ type: string | null, controls: Controls, signal: AbortSignal, listChanged: () => unknown }} options
  *     `type` is that of a new Redis key.
  */
-export function entryView(session, keyspace, key, { type: newType, signal, listChanged }) {
+export function entryView(session, keyspace, key, { type: newType, controls, signal, listChanged }) {
     const place = { keyspace: keyspace.name, ...key };
     const actions = h('div', { class: 'row' });
     const facts = h('div', { class: 'stack' });
@@ -51,8 +54,12 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
     const remnants = h('div');
     const explained = h('div');
     const [errors, countErrors] = [h('div'), h('div')];
+    const { history, history_of } = controls;
+    const mayWrite = session.mayWrite && !history_of;
+    const changes = history && timeline(session, history.into, key, signal);
+    const authors = history && new Authors(signal);
     /** @type {Target} */
-    const target = { session, keyspace, place, refresh: () => refresh(), changed };
+    const target = { session, keyspace, place, mayWrite, refresh: () => refresh(), changed };
     /** @type {State | undefined} */
     let state;
     /** @type {Description | undefined} */
@@ -82,6 +89,7 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
         const isFirst = !state;
         const hasNewType = state?.description.type !== description.type;
         const entry = shape === 'value' ? await read(keyspace.kind !== 'counter') : undefined;
+        if (entry) await authors?.annotate(place, [...remnantValues(entry), ...listedValues(entry, explains)]);
         if (!current || (current.shape !== shape && !current.part.isEdited?.())) {
             const single = keyspace.kind === 'counter' ? counterPart : valuePart;
             current = { shape, part: shape === 'value' ? single(target) : collectionPart(target, shape) };
@@ -124,20 +132,23 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
         const description = !entry && counted?.type === type ? counted : state.description;
         const shown = { description: { ...description, expires_ms }, entry };
         const remove = () => deleteKey(target, shown, current?.part.remember?.());
-        const mayChange = type !== null && session.mayWrite;
+        const mayChange = type !== null && mayWrite;
+        const mayDelete = type !== null && (mayWrite || session.isAdmin);
         const canExpire = keyspace.kind === 'redis' || !(keyspace.certified || /^(set|counter)$/.test(keyspace.kind));
         const canExplain = type !== null && !/^(set|counter)$/.test(keyspace.kind);
         update(actions,
             canExplain && button('Explain', toggle, { 'data-key': 'explain', 'aria-expanded': `${explains}` }),
             mayChange && canExpire && button('Deadline', () => changeDeadline(target, shown), { 'data-key': 'ttl' }),
-            mayChange && button('Delete', remove, { 'data-key': 'delete', class: 'danger' }));
+            mayDelete && button('Delete', remove, { 'data-key': 'delete', class: 'danger' }));
         const never = canExpire && hint('No deadline');
         const deadline = expires_ms ? badge(`Expires at ${timeText(expires_ms)}`, 'warn') : never;
         const absence = entry?.remnants ? 'This key does not exist, but has a remnant.' : 'This key does not exist.';
         update(facts,
             type === null
-                ? notice('info', `${absence}${session.mayWrite ? ' A write creates it.' : ''}`)
+                ? notice('info', `${absence}${mayWrite ? ' A write creates it.' : ''}`)
                 : h('div', { class: 'row' }, badge(type, 'info'), hint(lengthText(description)), deadline),
+            history_of && notice('plain', 'An entry of a history cannot be edited.',
+                h('a', { href: keyLink(history_of, documentKeyOf(key)) }, 'Open its document')),
             type !== null && stored && conflictNotice(target, stored));
         update(remnants, entry && remnantsCard(session, entry, resolve));
         update(explained, explains && canExplain && stored && explanation(session, stored));
@@ -157,6 +168,7 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
     async function changed(outcome) {
         await refresh();
         recount();
+        changes?.refresh();
         listChanged();
         toast(outcome);
     }
@@ -164,5 +176,6 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
     // Counting has its own poll, because it can wait for the index of a large collection.
     const recount = poll(signal, POLL_MS, count, reportIn(countErrors));
     const title = shortened(keyText(key), TITLE_LENGTH_MAX);
-    return h('div', { class: 'stack' }, card(title, actions, errors, countErrors, facts, body), remnants, explained);
+    return h('div', { class: 'stack' },
+        card(title, actions, errors, countErrors, facts, body), remnants, explained, changes?.elements);
 }

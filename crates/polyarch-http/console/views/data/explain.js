@@ -69,6 +69,17 @@ function outcomeBadge(entry, field, sibling) {
     return isUndecided(field) && badge(field.outcome === 'hidden' ? 'hidden' : 'conflict', 'warn');
 }
 
+/**
+ * The values that the page lists with their authors. A node's share of a sum can have many, so it has none.
+ * @type {(entry: Entry, explains: boolean) => Sibling[]}
+ */
+export function listedValues({ fields = [] }, explains) {
+    const conflicting = fields.filter(isUndecided).slice(0, ROWS_MAX).flatMap((field) => field.siblings);
+    const written = fields.filter((field) => !isOfChanges(field));
+    const explained = explains ? written.flatMap((field) => field.siblings).slice(0, ROWS_MAX) : [];
+    return [...conflicting, ...explained];
+}
+
 /** @param {Entry | undefined} entry */
 export function hasConflicts(entry) {
     return entry?.fields?.some(isUndecided) ?? false;

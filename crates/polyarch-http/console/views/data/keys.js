@@ -1,7 +1,6 @@
 // The list of a keyspace: its keys as folders, or the results of a query. Folders and prefixes are byte strings.
 
 /** @import { Description, Key, Keyspace } from '../../types.js' */
-/** @import { Session } from '../../lib/session.js' */
 /** @import { Page } from './pages.js' */
 /** @import { Previews } from './previews.js' */
 /** @import { Query } from './query.js' */
@@ -27,11 +26,11 @@ const REDIS_TYPES = ['string', 'hash', 'list', 'set', 'zset', 'stream'];
 const NO_QUERY = { where: '', sort: '', reverse: false };
 
 /**
- * @param {Session} session
  * @param {Keyspace} keyspace
+ * @param {boolean} mayWrite
  * @param {AbortSignal} signal
  */
-export async function keyList(session, keyspace, signal) {
+export async function keyList(keyspace, mayWrite, signal) {
     const hasDocuments = keyspace.kind === 'doc';
     const setting = `separator ${keyspace.id}`;
     const initial = sessionStorage.getItem(setting) ?? await likelySeparator(keyspace);
@@ -214,7 +213,7 @@ export async function keyList(session, keyspace, signal) {
         if (page && isListed && !isActive(page.listing.query)) return page.listing.folder;
         return separator.value ? selected.slice(0, selected.lastIndexOf(separator.value) + 1) : '';
     }
-    const create = session.mayWrite && button('New key', () => newKey(keyspace, keyOf(listing.folder).key ?? ''));
+    const create = mayWrite && button('New key', () => newKey(keyspace, keyOf(listing.folder).key ?? ''));
     const element = card('Keys', create,
         h('div', { class: 'filters' }, conditions?.element, h('div', { class: 'row bottom' }, filter, separator)),
         trail, count && h('div', { class: 'row spread results' }, count.element, status), list, footer);

@@ -23,7 +23,7 @@ const CHANGES_LISTED_MAX = 20;
  */
 export function valuePart(target) {
     const isDocument = target.keyspace.kind === 'doc';
-    if (!target.session.mayWrite) return readOnlyPart(isDocument);
+    if (!target.mayWrite) return readOnlyPart(isDocument);
     const editor = valueEditor({}, isDocument);
     const news = h('div', { class: 'stack', 'aria-live': 'polite' });
     const saveButton = submit('Save');
