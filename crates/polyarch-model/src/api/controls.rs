@@ -67,6 +67,8 @@ pub struct GuardViolation {
     pub key: Bytes,
     /// A protected path that the write changes. It is empty for a delete or a change of the deadline.
     pub path: String,
+    /// Whether the write deletes the document.
+    pub is_delete: bool,
     /// The groups that may make the write.
     #[serde(deserialize_with = "codec::changes")]
     pub except: Vec<String>,
@@ -169,7 +171,8 @@ impl GuardViolation {
     /// What is not permitted, and why.
     pub(crate) fn action(&self) -> String {
         let change = match &*self.path {
-            "" => "delete, or change the deadline of,".to_owned(),
+            "" if self.is_delete => "delete".to_owned(),
+            "" => "change the deadline of".to_owned(),
             path => format!("change `{:.256}` of", printable(path)),
         };
         let key = printable(&String::from_utf8_lossy(&self.key));

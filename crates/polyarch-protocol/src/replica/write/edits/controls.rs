@@ -78,6 +78,7 @@ impl<S: Storage> Editor<'_, S> {
                 violation.keyspace = view.catalog.name_of(*keyspace);
                 violation.key = key.clone();
                 violation.path = path;
+                violation.is_delete = write.is_delete();
                 violation.except.clone_from(&guard.definition().except);
                 return Err(Refusal::Guarded(violation));
             }
