@@ -273,6 +273,8 @@ fn print_field(field: &ExplainedField, is_redis: bool, authors: &Authors, output
         FieldOutcome::Hidden => format!("{name} is hidden by a write to a parent or child field"),
     };
     output.line(line)?;
+    // The total of a process has the additions of all its clients.
+    let authors = if rule == CHANGES_RULE { &Authors::default() } else { authors };
     field.siblings.iter().try_for_each(|sibling| output.line(format_args!("  {}", sibling_line(sibling, authors))))
 }
 
