@@ -46,6 +46,8 @@ pub enum WarningCause {
     NotATime,
     /// A report without a zone has its periods in UTC, and the stored offsets would give other groups.
     MissingZone,
+    /// A report omits a list of a matching document, because no single element meets all conditions.
+    NoElement,
 }
 
 impl WarningCause {
@@ -64,6 +66,7 @@ impl WarningCause {
             Self::AllElements => "all-elements",
             Self::NotATime => "not-a-time",
             Self::MissingZone => "missing-zone",
+            Self::NoElement => "no-element",
         }
     }
 }
@@ -118,6 +121,10 @@ impl QueryWarning {
             WarningCause::MissingZone => format!(
                 "{values} had an offset that gives another period than UTC, in which the report was grouped; set its \
                  zone, such as Europe/Paris or UTC"
+            ),
+            WarningCause::NoElement => format!(
+                "a document met the conditions only with different elements at `{path}`, so the report has none of \
+                 them; to require one element, use the operator `element` (`has` on the command line)"
             ),
             WarningCause::Mistyped => format!(
                 "{values} did not fit the declared type; `polyarch find{}` lists the documents",

@@ -14,6 +14,8 @@ use crate::warnings::{Usage, Warnings};
 /// The steps that add one value to a row.
 const VALUE_STEPS: usize = 12;
 
+type Visit<'a> = dyn FnMut(&[Element<'_>], &mut Warnings) -> Result<(), ReportError> + 'a;
+
 pub(crate) struct Tally<'a> {
     pub(crate) report: &'a Report,
     pub(crate) filter: &'a Filter,
@@ -24,7 +26,7 @@ impl Tally<'_> {
     pub(crate) fn add_to(&self, table: &mut Table, warnings: &mut Warnings) -> Result<(), ReportError> {
         // For each group, the addresses of the last elements that were in it.
         let mut visited = BTreeMap::new();
-        self.each(&self.report.lists, &[], &mut |chosen| {
+        self.each(&self.report.lists, &[], warnings, &mut |chosen, warnings| {
             let mut row = ReportRow::default();
             let mut group = Vec::new();
             for (path, period) in &self.report.by {
@@ -62,20 +64,29 @@ impl Tally<'_> {
         &self,
         lists: &[QueryPath],
         chosen: &[Element<'_>],
-        visit: &mut dyn FnMut(&[Element<'_>]) -> Result<(), ReportError>,
+        warnings: &mut Warnings,
+        visit: &mut Visit<'_>,
     ) -> Result<(), ReportError> {
-        let Some(list) = lists.get(chosen.len()) else { return visit(chosen) };
+        let Some(list) = lists.get(chosen.len()) else { return visit(chosen, warnings) };
         let mut is_empty = true;
+        let mut has_match = false;
         let mut result = Ok(());
         self.document.any(list, chosen.last().copied(), &mut |element| {
             is_empty = false;
             let chosen = [chosen, &[(list, element)]].concat();
             if self.filter.matches_elements(self.document, &chosen) {
-                result = self.each(lists, &chosen, visit);
+                has_match = true;
+                result = self.each(lists, &chosen, warnings, visit);
             }
             result.is_err()
         });
-        if is_empty { visit(chosen) } else { result }
+        if is_empty {
+            return visit(chosen, warnings);
+        }
+        if !has_match {
+            warnings.add(list, WarningCause::NoElement);
+        }
+        result
     }
 
     /// Converts the one value at a path, unless it is absent or null. `convert` also receives its order key.
@@ -135,7 +146,7 @@ impl Tally<'_> {
         warnings: &mut Warnings,
     ) -> Result<Measured, ReportError> {
         let mut total = initial(measure.function);
-        self.each(&measure.lists, chosen, &mut |chosen| {
+        self.each(&measure.lists, chosen, warnings, &mut |chosen, warnings| {
             let value = self.read(&measure.path, chosen, warnings, |value, key, warnings| {
                 let measured = measured(measure, value, key);
                 if measured.is_none() {
