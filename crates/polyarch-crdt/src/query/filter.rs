@@ -96,9 +96,13 @@ impl Filter {
         document.exists() && self.holds(document, &[], None, observe)
     }
 
-    /// Whether the conditions hold if each of some nested lists has only its chosen element.
+    /// Whether a matching document still matches if each of some nested lists has only its chosen element.
     pub fn matches_elements(&self, document: &Evaluation<'_>, chosen: &[Element<'_>]) -> bool {
-        self.holds(document, chosen, None, &mut |_, _, _, _| {})
+        let still_passes = self.tests.iter().all(|(path, test)| {
+            let element = path.innermost(chosen, None);
+            element.is_none() || passes(path, test, document, element, &mut |_, _, _, _| {})
+        });
+        document.steps().take(1) && still_passes && self.groups_hold(document, chosen, None, &mut |_, _, _, _| {})
     }
 
     fn holds(
@@ -113,7 +117,17 @@ impl Filter {
                 .tests
                 .iter()
                 .all(|(path, test)| passes(path, test, document, path.innermost(chosen, element), observe))
-            && self.choices.iter().all(|choice| choice.iter().any(|one| one.holds(document, chosen, element, observe)))
+            && self.groups_hold(document, chosen, element, observe)
+    }
+
+    fn groups_hold(
+        &self,
+        document: &Evaluation<'_>,
+        chosen: &[Element<'_>],
+        element: Option<(&QueryPath, &Value)>,
+        observe: &mut Observer<'_>,
+    ) -> bool {
+        self.choices.iter().all(|choice| choice.iter().any(|one| one.holds(document, chosen, element, observe)))
             && self.elements.iter().all(|(above, inner)| {
                 let mut is_absent = true;
                 let is_found = document.any(above, above.innermost(chosen, element), &mut |value| {

@@ -64,6 +64,13 @@ fn conditions_select_elements_and_no_value_counts_twice_in_a_group() {
 }
 
 #[test]
+fn a_condition_on_another_list_is_not_repeated_for_each_element() {
+    let documents = Documents::new();
+    documents.fill_from(&json!({"1": {"a": vec![1; 3_000], "b": Value::from_iter(0..3_000)}}));
+    check(&documents, &[(json!({"where": [{"path": "/b/*", "value": 2_999}], "sum": ["/a/*"]}), "1 3000")]);
+}
+
+#[test]
 fn values_that_a_report_cannot_use_cause_warnings() {
     let documents = Documents::new();
     documents.fill_from(&json!({
