@@ -139,10 +139,10 @@ fn spelling_advice(path: &str) -> String {
         "; for a descending order, write the `-` before the `/`".to_owned()
     } else if path.contains(',') {
         "; pass several paths one by one".to_owned()
-    } else if path.contains(':') {
-        "; a report (`polyarch report`) groups by :hour, :day, :week, :month or :year".to_owned()
     } else if path.contains('.') {
         format!("; a nested member is named `{}`", path.replace('.', "/"))
+    } else if path.contains(':') {
+        "; check its spelling. Only the groups of a report take :hour, :day, :week, :month or :year".to_owned()
     } else {
         "; check its spelling".to_owned()
     }

@@ -96,6 +96,17 @@ fn values_that_a_report_cannot_use_cause_warnings() {
 }
 
 #[test]
+fn a_missing_path_with_a_colon_gets_advice_on_its_spelling() {
+    let documents = Documents::new();
+    documents.fill_from(&json!({"1": {"at": "2026-03-01"}}));
+    for (path, advice) in [("/dc:a.b", "`/dc:a/b`"), ("/dc:a", "its spelling"), ("/at:day", "Only the groups")] {
+        let page = documents.try_page("report", &json!({"max": [path]})).unwrap();
+        let message = page.warnings[0].message("sales");
+        assert!(message.contains(advice), "{message}");
+    }
+}
+
+#[test]
 fn types_and_deadlines_apply_and_a_cursor_belongs_to_its_report() {
     let documents = Documents::new();
     documents.declare("/name", "@text");
