@@ -60,6 +60,12 @@ impl Output {
         }
     }
 
+    /// Prints a line of CSV. A terminal would show the header's byte order mark as an escape.
+    pub(crate) fn csv_line(&mut self, line: &str) -> Result<(), Failure> {
+        let shown = if self.is_terminal { line.trim_start_matches('\u{feff}') } else { line };
+        self.line(shown)
+    }
+
     /// Prints a line with bold, red or yellow text. All other escape sequences are escaped on a terminal.
     pub(crate) fn styled_line(&mut self, line: impl Display) -> Result<(), Failure> {
         match self.is_terminal {

@@ -91,6 +91,10 @@ fn control_characters_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
         assert!(text.contains(expected), "{arguments:?}: {text:?}");
         assert!(!text.contains(['\x1b', '\x07', '\u{9b}', '\u{202e}']), "{arguments:?}: {text:?}");
     }
+    for (name, header) in [("find", "key,"), ("report", "count")] {
+        let text = on_terminal(&cluster, &[name, "d", "--csv"], false);
+        assert!(text.contains(header) && !text.contains("feff"), "{text:?}");
+    }
     let object: Value = serde_json::from_str(&on_terminal(&cluster, &["get", "k", HOSTILE, "--json"], false)).unwrap();
     assert_eq!(object["siblings"][0]["value"], HOSTILE);
     let coloured = on_terminal(&cluster, &["conflicts", "list"], true);

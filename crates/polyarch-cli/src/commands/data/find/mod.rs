@@ -224,7 +224,7 @@ impl FindCommand {
         }
         drop(progress);
         if let Some(sheet) = sheet {
-            sheet.finish(&mut |line| Ok(output.line(line)?))?;
+            sheet.finish(&mut |line| Ok(output.csv_line(line)?))?;
         }
         if !self.json && !self.keys_only {
             note_conflicts(conflicting, output)?;

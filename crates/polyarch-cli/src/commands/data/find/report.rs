@@ -121,7 +121,7 @@ impl ReportCommand {
         if self.json {
             rows.iter().try_for_each(|row| output.json(&ReportRowObject::new(&request, row, false)))?;
         } else if let Some(style) = self.csv {
-            output.line(style.header(&names))?;
+            output.csv_line(&style.header(&names))?;
             rows.iter().try_for_each(|row| output.line(csv_line(style, row)))?;
         } else {
             let header = names.iter().map(|name| printable_line(name)).collect();
