@@ -46,6 +46,8 @@ pub enum WarningCause {
     NotATime,
     /// A report without a zone has its periods in UTC, and the stored offsets would give other groups.
     MissingZone,
+    /// A report omits a list of a matching document, because no single element meets all conditions.
+    NoElement,
 }
 
 impl WarningCause {
@@ -64,6 +66,7 @@ impl WarningCause {
             Self::AllElements => "all-elements",
             Self::NotATime => "not-a-time",
             Self::MissingZone => "missing-zone",
+            Self::NoElement => "no-element",
         }
     }
 }
@@ -119,6 +122,10 @@ impl QueryWarning {
                 "{values} had an offset that gives another period than UTC, in which the report was grouped; set its \
                  zone, such as Europe/Paris or UTC"
             ),
+            WarningCause::NoElement => format!(
+                "a document met the conditions only with different elements at `{path}`, so the report has none of \
+                 them; to require one element, use the operator `element` (`has` on the command line)"
+            ),
             WarningCause::Mistyped => format!(
                 "{values} did not fit the declared type; `polyarch find{}` lists the documents",
                 shell_words([keyspace, &format!("{} mistyped", self.path)])
@@ -132,10 +139,10 @@ fn spelling_advice(path: &str) -> String {
         "; for a descending order, write the `-` before the `/`".to_owned()
     } else if path.contains(',') {
         "; pass several paths one by one".to_owned()
-    } else if path.contains(':') {
-        "; a report (`polyarch report`) groups by :hour, :day, :week, :month or :year".to_owned()
     } else if path.contains('.') {
         format!("; a nested member is named `{}`", path.replace('.', "/"))
+    } else if path.contains(':') {
+        "; check its spelling. Only the groups of a report take :hour, :day, :week, :month or :year".to_owned()
     } else {
         "; check its spelling".to_owned()
     }

@@ -54,12 +54,20 @@ fn conditions_select_elements_and_no_value_counts_twice_in_a_group() {
             (json!({"where": [tea], "sum": sums, "prefix": "1"}), "1 1 5"),
             (json!({"where": [several], "sum": sums}), "2 14 12"),
             (json!({"where": [either], "sum": sums}), "2 7 12"),
-            (json!({"where": [tea, several], "by": ["/items/*/sku"], "sum": sums}), "tea 1 4 7"),
+            (json!({"where": [tea, several], "by": ["/items/*/sku"], "sum": sums}), "tea 1 4 7, no-element"),
+            (json!({"where": [tea, several], "sum": sums, "prefix": "1"}), "1 0 5, no-element"),
             (json!({"by": ["/items/*/with/*"], "sum": sums}), "null 1 11 5, x 1 6 7, y 1 2 7"),
             (json!({"where": [tea], "by": ["/tags/*"], "sum": sums}), "null 1 6 7, a 1 1 5"),
             (json!({"by": ["/items/*/sku"], "sum": ["/items/*/n"], "defaults": {"/items/*/n": 1}}), "jam 1 1, tea 2 3"),
         ],
     );
+}
+
+#[test]
+fn a_condition_on_another_list_is_not_repeated_for_each_element() {
+    let documents = Documents::new();
+    documents.fill_from(&json!({"1": {"a": vec![1; 3_000], "b": Value::from_iter(0..3_000)}}));
+    check(&documents, &[(json!({"where": [{"path": "/b/*", "value": 2_999}], "sum": ["/a/*"]}), "1 3000")]);
 }
 
 #[test]
@@ -85,6 +93,17 @@ fn values_that_a_report_cannot_use_cause_warnings() {
             (json!({"by": ["/a:day:value"]}), "null 3, [1] 1, array"),
         ],
     );
+}
+
+#[test]
+fn a_missing_path_with_a_colon_gets_advice_on_its_spelling() {
+    let documents = Documents::new();
+    documents.fill_from(&json!({"1": {"at": "2026-03-01"}}));
+    for (path, advice) in [("/dc:a.b", "`/dc:a/b`"), ("/dc:a", "its spelling"), ("/at:day", "Only the groups")] {
+        let page = documents.try_page("report", &json!({"max": [path]})).unwrap();
+        let message = page.warnings[0].message("sales");
+        assert!(message.contains(advice), "{message}");
+    }
 }
 
 #[test]
