@@ -1,0 +1,1 @@
+//! Keeps PostgreSQL tables equal to keyspaces.
