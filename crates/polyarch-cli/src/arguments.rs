@@ -34,6 +34,8 @@ use crate::commands::data::ids::{IdCommand, Insert};
 use crate::commands::data::index::Index;
 use crate::commands::data::keyspace::Keyspace;
 use crate::commands::data::merge::Merge;
+#[cfg(feature = "mirror")]
+use crate::commands::data::mirror::MirrorCommand;
 use crate::commands::data::ranges::Ranges;
 use crate::commands::data::record::{Get, Put};
 use crate::commands::data::scan::ScanCommand;
@@ -170,6 +172,9 @@ Examples:
     Batch(BatchCommand),
     Import(Import),
     Export(Export),
+    #[cfg(feature = "mirror")]
+    #[command(subcommand)]
+    Mirror(MirrorCommand),
     Status(Status),
     Alarms(Alarms),
     Doctor(Doctor),
@@ -231,6 +236,16 @@ impl Command {
         }))
     }
 
+    /// A service starts its own log.
+    fn is_service(&self) -> bool {
+        match self {
+            Self::Serve(_) | Self::Start(_) => true,
+            #[cfg(feature = "mirror")]
+            Self::Mirror(MirrorCommand::Run(_)) => true,
+            _ => false,
+        }
+    }
+
     /// Ignoring `--placement` would make a command act on the root.
     fn takes_placement(&self) -> bool {
         match self {
@@ -248,7 +263,7 @@ impl Command {
 
 impl Arguments {
     pub(crate) fn run(self, program: &str, args: &[OsString], node: NodeBuilder) -> Result<(), Failure> {
-        if !matches!(self.command, Command::Serve(_) | Command::Start(_)) {
+        if !self.command.is_service() {
             logging::start_if_asked()?;
         }
         // Several commands open a state store.
@@ -311,6 +326,8 @@ impl Arguments {
             Command::Batch(batch) => batch.run(connection),
             Command::Import(import) => import.run(connection),
             Command::Export(export) => export.run(connection, node),
+            #[cfg(feature = "mirror")]
+            Command::Mirror(mirror) => mirror.run(connection),
             Command::Status(status) => status.run(connection),
             Command::Alarms(alarms) => alarms.run(connection),
             Command::Doctor(doctor) => doctor.run(connection),

@@ -13,7 +13,7 @@ pub(crate) const COLUMNS_MAX: usize = 110;
 /// Each heading with its commands, in the order of the output.
 const GROUPS: &[(&str, &str)] = &[
     ("Data", "get put insert patch delete add remove increment batch expire persist ttl id"),
-    ("Queries and bulk data", "scan find watch import export"),
+    ("Queries and bulk data", "scan find watch import export mirror"),
     ("Keyspaces", "keyspace schema index merge ranges"),
     ("Conflicts", "conflicts review explain doctor"),
     ("Development", "dev demo bench"),
@@ -66,6 +66,7 @@ mod tests {
         let program = command_definition();
         let mut defined: Vec<&str> = program.get_subcommands().map(Command::get_name).chain(["help"]).collect();
         let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        listed.retain(|name| cfg!(feature = "mirror") || *name != "mirror");
         defined.sort_unstable();
         listed.sort_unstable();
         assert_eq!(listed, defined);

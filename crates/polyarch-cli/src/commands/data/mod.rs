@@ -18,6 +18,8 @@ pub(crate) mod index;
 pub(crate) mod keyspace;
 mod lua_rules;
 pub(crate) mod merge;
+#[cfg(feature = "mirror")]
+pub(crate) mod mirror;
 mod open_conflicts;
 pub(crate) mod ranges;
 pub(crate) mod record;

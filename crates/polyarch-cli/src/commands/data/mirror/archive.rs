@@ -1,0 +1,177 @@
+//! `polyarch mirror archive`.
+
+use std::io::{self, IsTerminal};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use polyarch_client::{Client, Filter, PlacementName};
+use polyarch_mirror::{Archive, Archived, MirrorError};
+use serde::Serialize;
+
+use super::{DatabaseArguments, take_patterns};
+use crate::commands::data::expression::{Term, filter_of};
+use crate::commands::spinner;
+use crate::connection::{Connection, ConnectionArguments};
+use crate::failure::Failure;
+use crate::placements::selected;
+use crate::terminal::{Output, answer, counted, note, warn};
+
+/// Move the documents that match conditions to the table KEYSPACE_archive
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Deletes each document after PostgreSQL has committed its row, and only if it is unchanged. The keyspace must have a required \
+field, or be certified. The command can be interrupted and repeated. The exit status is 6 if documents or placements \
+were left out.
+
+With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\"}
+
+Example:
+  polyarch mirror archive orders '/closed<2026-01-01' --placement 'shop-*' --dry-run")]
+pub(crate) struct ArchiveCommand {
+    /// Name of a keyspace of the kind doc
+    keyspace: String,
+    /// As for `find`, such as '/closed<2026-01-01'
+    #[arg(value_name = "CONDITION", value_parser = Term::parse, required = true)]
+    conditions: Vec<Term>,
+    #[command(flatten)]
+    database: DatabaseArguments,
+    /// Count the documents, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Default, Serialize)]
+struct Counts {
+    placement: String,
+    matching: u64,
+    archived: u64,
+    changed: u64,
+}
+
+impl ArchiveCommand {
+    pub(super) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+        let patterns = take_patterns(&mut connection);
+        connection.run(async |connection| {
+            let placements = if patterns.is_empty() {
+                vec![connection.client.placement_name().cloned()]
+            } else {
+                selected(connection, &patterns).await?.into_iter().map(Some).collect()
+            };
+            self.archive(connection, &placements).await
+        })
+    }
+
+    async fn archive(&self, connection: &Connection, placements: &[Option<PlacementName>]) -> Result<(), Failure> {
+        let filter = filter_of(&self.conditions)?;
+        let mut archive = Archive::open(&self.database.database()?, &self.keyspace).await?;
+        let mut failed = Vec::new();
+        // One placement's failure does not stop the others.
+        let mut leave_out = |placement: Option<&PlacementName>, error: MirrorError| {
+            let Some(name) = placement.filter(|_| placements.len() > 1) else { return Err(error) };
+            warn(&format!("{name}: {error}"));
+            failed.push(name.to_string());
+            Ok(())
+        };
+        let mut planned = Vec::new();
+        let progress = spinner("matching documents");
+        for placement in placements.iter().map(Option::as_ref) {
+            let client = connection.in_placement(placement).bulk_client();
+            match self.count(&archive, &client, filter.clone(), &progress).await {
+                Ok(counts) => planned.push((placement, counts)),
+                Err(error) => progress.suspend(|| leave_out(placement, error))?,
+            }
+        }
+        progress.finish_and_clear();
+        let total = progress.position();
+        self.confirm(total).await?;
+        let progress = progress_bar(total);
+        let mut changed = 0;
+        for (placement, mut counts) in planned {
+            let mut result = Ok(());
+            if !self.dry_run && counts.matching > 0 {
+                let count = |outcome| {
+                    counts.archived += u64::from(outcome == Archived::Moved);
+                    counts.changed += u64::from(outcome == Archived::Changed);
+                    progress.inc(1);
+                };
+                result = archive.run(&connection.in_placement(placement).bulk_client(), filter.clone(), count).await;
+            }
+            changed += counts.changed;
+            progress.suspend(|| self.print(&counts))?;
+            result.or_else(|error| progress.suspend(|| leave_out(placement, error)))?;
+        }
+        conclude(&failed, changed)
+    }
+
+    async fn count(
+        &self,
+        archive: &Archive,
+        client: &Client,
+        filter: Filter,
+        progress: &ProgressBar,
+    ) -> Result<Counts, MirrorError> {
+        archive.check(client).await?;
+        let mut find = client.find(&self.keyspace, filter);
+        let matching = find.count().await?;
+        progress.inc(matching);
+        for warning in &find.plan().warnings {
+            progress.suspend(|| warn(&warning.message(&self.keyspace)));
+        }
+        let placement = client.placement_name().map(ToString::to_string).unwrap_or_default();
+        Ok(Counts { placement, matching, ..Counts::default() })
+    }
+
+    async fn confirm(&self, total: u64) -> Result<(), Failure> {
+        if self.yes || self.dry_run || total == 0 {
+            return Ok(());
+        }
+        let documents = counted(total, "document");
+        let effect = format!("this moves {documents} of `{}` from all members to PostgreSQL", self.keyspace);
+        if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+            return Err(Failure::usage(format_args!("{effect}; nothing was changed")).hint("pass --yes to proceed"));
+        }
+        note(&format!("{effect}. Proceed? [y/N]"));
+        match answer().await?.unwrap_or_default().trim().to_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ => Err(Failure::usage("not confirmed; nothing was changed")),
+        }
+    }
+
+    fn print(&self, counts: &Counts) -> Result<(), Failure> {
+        let mut output = Output::stdout();
+        let place = if counts.placement.is_empty() { String::new() } else { format!("{}\t", counts.placement) };
+        if self.json {
+            output.json(counts)?;
+        } else if self.dry_run {
+            output.line(format_args!("{place}would archive {}", counted(counts.matching, "document")))?;
+        } else {
+            output.line(format_args!("{place}archived {}", counted(counts.archived, "document")))?;
+        }
+        output.flush()
+    }
+}
+
+fn progress_bar(total: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{bar:30} {human_pos}/{human_len} documents  {elapsed}");
+    ProgressBar::new(total).with_style(style.expect("the template is valid")).with_finish(ProgressFinish::AndClear)
+}
+
+fn conclude(failed: &[String], changed: u64) -> Result<(), Failure> {
+    let mut omissions = Vec::new();
+    if !failed.is_empty() {
+        omissions.push(format!("the command did not complete in {}", failed.join(", ")));
+    }
+    if changed > 0 {
+        omissions.push(format!("{} changed meanwhile, and stayed in the keyspace", counted(changed, "document")));
+    }
+    if omissions.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::incomplete(omissions.join("; ")).hint("the command can be repeated"))
+}

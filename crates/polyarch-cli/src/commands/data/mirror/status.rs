@@ -1,0 +1,75 @@
+//! `polyarch mirror status`.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use polyarch_mirror::StreamStatus;
+use polyarch_transport::PlacementPattern;
+use tokio::runtime::Builder;
+
+use super::DatabaseArguments;
+use crate::failure::Failure;
+use crate::terminal::{Output, counted, printable_line, warn};
+
+/// Show whether each table is current in each placement
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Reads only PostgreSQL. The states are current, behind, failing, stopped and unselected. The exit status is 1 if a stream is \
+behind, failing or stopped, or a table has a warning.
+
+With --json, for each stream: {\"keyspace\", \"placement\", \"state\", \"lag_seconds\", \"raw_rows\", \"error\", \"warning\"}
+
+Example:
+  polyarch mirror status --database postgresql://reports/retail")]
+pub(crate) struct Status {
+    #[command(flatten)]
+    database: DatabaseArguments,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Status {
+    pub(super) fn run(self, patterns: &[PlacementPattern]) -> Result<(), Failure> {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
+        let mut streams = runtime.block_on(polyarch_mirror::status(&self.database.database()?))?;
+        let is_match = |name| patterns.iter().any(|pattern| pattern.matches(&name));
+        streams.retain(|stream| patterns.is_empty() || stream.placement.parse().is_ok_and(is_match));
+        if streams.is_empty() {
+            return Err(Failure::not_found("no mirrored table was found")
+                .hint("check the database, --schema and --placement, or start `polyarch mirror run`"));
+        }
+        let mut output = Output::stdout();
+        for stream in &streams {
+            if self.json {
+                output.json(stream)?;
+            } else {
+                output.line(line(stream))?;
+            }
+        }
+        output.flush()?;
+        let warnings: BTreeSet<_> = streams.iter().filter_map(|stream| stream.warning.as_deref()).collect();
+        warnings.iter().for_each(|warning| warn(warning));
+        let late = streams.iter().filter(|stream| !matches!(&*stream.state, "current" | "unselected")).count();
+        if late > 0 {
+            let total = counted(streams.len() as u64, "stream");
+            return Err(Failure::alarming(format_args!("not current: {late} of {total}")));
+        }
+        if !warnings.is_empty() {
+            return Err(Failure::alarming("a table has a warning"));
+        }
+        Ok(())
+    }
+}
+
+fn line(stream: &StreamStatus) -> String {
+    let placement = if stream.placement.is_empty() { "(root)" } else { &stream.placement };
+    let mut cells = vec![stream.keyspace.clone(), placement.to_owned(), stream.state.clone()];
+    cells.extend(stream.lag_seconds.filter(|_| stream.state != "current").map(|lag| format!("lag {lag} s")));
+    if stream.raw_rows > 0 {
+        cells.push(counted(stream.raw_rows.unsigned_abs(), "raw row"));
+    }
+    cells.extend(stream.error.clone());
+    cells.iter().map(|cell| printable_line(cell)).collect::<Vec<_>>().join("\t")
+}

@@ -1,0 +1,162 @@
+//! Moves documents from a keyspace to a table.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use polyarch_client::{Bytes, Client, Error, Filter, PlacementName, Record, Refusal};
+
+use crate::error::MirrorError;
+use crate::postgres::catalog::{DOCUMENT_COLUMNS, Relation};
+use crate::postgres::database::Database;
+use crate::rows::{Rows, conflicts_json, key_text};
+use crate::source::check_kind;
+
+const PAGE_DOCUMENTS: u32 = 250;
+
+/// The table `KEYSPACE_archive`.
+pub struct Archive {
+    postgres: tokio_postgres::Client,
+    table: Relation,
+}
+
+/// What has happened to a matching document.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Archived {
+    /// It is in the table, and no longer in the keyspace.
+    Moved,
+    /// It was changed meanwhile, and stays in the keyspace.
+    Changed,
+}
+
+impl Archive {
+    /// Connects, and changes nothing.
+    ///
+    /// # Errors
+    /// If PostgreSQL is unreachable, or another table has the name.
+    pub async fn open(database: &Database, keyspace: &str) -> Result<Self, MirrorError> {
+        let table = Relation::new(database, keyspace, "_archive")?;
+        let postgres = database.connect().await?;
+        table.exists(&postgres).await?;
+        Ok(Self { postgres, table })
+    }
+
+    /// Checks that the keyspace can be archived in the client's placement.
+    ///
+    /// # Errors
+    /// [`MirrorError::NoDocuments`], [`MirrorError::NothingRequired`], or if no node responds.
+    pub async fn check(&self, client: &Client) -> Result<(), MirrorError> {
+        let keyspace = &self.table.keyspace;
+        let id = check_kind(client, keyspace).await?;
+        if client.required(keyspace).await?.iter().any(|path| path.rfind('/') == Some(0)) {
+            return Ok(());
+        }
+        // A certified keyspace has no late edits.
+        match client.certification().await {
+            Ok(view) if view.keyspaces.contains(&id) => Ok(()),
+            Ok(_) | Err(Error::Refused(_)) => Err(MirrorError::NothingRequired(keyspace.clone())),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Moves the matching documents of the client's placement, and passes each outcome to `count`. It first waits for
+    /// other runs on this table. It can be cancelled and repeated.
+    ///
+    /// # Errors
+    /// As for [`Archive::open`] and [`Archive::check`], or if a delete fails. No document is lost.
+    pub async fn run(
+        &mut self,
+        client: &Client,
+        filter: Filter,
+        mut count: impl FnMut(Archived),
+    ) -> Result<(), MirrorError> {
+        self.check(client).await?;
+        self.prepare().await?;
+        let placement = client.placement_name().map_or("", PlacementName::as_str);
+        let session = client.session();
+        let mut find = session.find(&self.table.keyspace, filter).page_records(PAGE_DOCUMENTS);
+        while let Some(page) = find.next_page().await? {
+            let added = self.append(placement, &page.records).await?;
+            // One write for each, because keys can have different owners, and one change must not keep the others.
+            let outcomes = join_all(page.records.iter().map(|(key, record)| self.delete(&session, key, record))).await;
+            let mut result = Ok(());
+            for ((key, record), outcome) in page.records.iter().zip(outcomes) {
+                if matches!(outcome, Ok(Archived::Changed)) && added.contains(&*key_text(key)) {
+                    self.withdraw(placement, key, record).await?;
+                }
+                result = result.and(outcome.map(&mut count));
+            }
+            result?;
+        }
+        Ok(())
+    }
+
+    async fn prepare(&mut self) -> Result<(), MirrorError> {
+        let Self { postgres, table } = self;
+        // Without the lock, one run could withdraw a row that another relies on.
+        postgres.execute("SELECT pg_advisory_lock($1)", &[&table.lock_key()]).await?;
+        if !table.exists(postgres).await? {
+            let statement = format!(
+                "CREATE TABLE {table} ({DOCUMENT_COLUMNS}, version text NOT NULL,
+                     archived_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (placement, key, version))"
+            );
+            table.create(postgres, &statement).await?.commit().await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the documents. Returns the keys of those that no interrupted run has stored.
+    async fn append(&mut self, placement: &str, records: &[(Bytes, Record)]) -> Result<BTreeSet<String>, MirrorError> {
+        let mut rows = Rows::default();
+        let mut versions = Vec::new();
+        for (key, record) in records {
+            rows.push(key, record);
+            versions.push(version(record));
+        }
+        let insert = format!(
+            "INSERT INTO {} (placement, key, doc, conflicts, raw, long_key, version)
+             SELECT $1, key, doc::jsonb, conflicts::jsonb, raw, long_key, version
+             FROM unnest($2::text[], $3::text[], $4::text[], $5::text[], $6::bytea[], $7::text[])
+                 AS received (key, doc, conflicts, raw, long_key, version)
+             ON CONFLICT (placement, key, version) DO NOTHING RETURNING key",
+            self.table
+        );
+        let Rows { keys, documents, conflicts, raw, long_keys } = &rows;
+        let transaction = self.postgres.transaction().await?;
+        let added =
+            transaction.query(&insert, &[&placement, keys, documents, conflicts, raw, long_keys, &versions]).await?;
+        transaction.commit().await?;
+        added.iter().map(|row| Ok(row.try_get(0)?)).collect()
+    }
+
+    async fn delete(&self, client: &Client, key: &[u8], record: &Record) -> Result<Archived, MirrorError> {
+        let keyspace = &self.table.keyspace;
+        let context = record.context().ok_or(MirrorError::NoContext)?.clone();
+        let batch = client.batch().local().if_unchanged(keyspace, key, context);
+        match batch.delete_with(keyspace, key, record.shown()).commit().await {
+            Ok(_) => Ok(Archived::Moved),
+            // If another client has deleted the document, the table has its only copy.
+            Err(Error::Refused(Refusal::Changed { .. })) => match client.get(keyspace, key).await? {
+                Some(_) => Ok(Archived::Changed),
+                None => Ok(Archived::Moved),
+            },
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Removes the row of a document that stays in the keyspace, so that no report counts it twice.
+    async fn withdraw(&self, placement: &str, key: &[u8], record: &Record) -> Result<(), MirrorError> {
+        let delete = format!("DELETE FROM {} WHERE (placement, key, version) = ($1, $2, $3)", self.table);
+        self.postgres.execute(&delete, &[&placement, &key_text(key), &version(record)]).await?;
+        Ok(())
+    }
+}
+
+/// It includes the GTID, because a key can be used again for an equal document.
+fn version(record: &Record) -> String {
+    let shown = &record.siblings()[0];
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&shown.value);
+    hasher.update(conflicts_json(record.conflicts()).unwrap_or_default().as_bytes());
+    format!("{}/{:.32}", shown.dot, hasher.finalize().to_hex().as_str())
+}

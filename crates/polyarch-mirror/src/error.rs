@@ -1,0 +1,87 @@
+use std::error::Error;
+use std::io;
+
+use polyarch_client::Watch;
+
+/// A failure of the mirror. No message contains the password.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MirrorError {
+    /// The URL, a variable or a file that they name is invalid.
+    #[error("invalid settings for PostgreSQL: {0}")]
+    Settings(String),
+    /// PostgreSQL is unreachable, or has rejected a statement.
+    #[error("PostgreSQL: {}", describe(.0))]
+    Postgres(#[from] tokio_postgres::Error),
+    /// PostgreSQL has not completed a login.
+    #[error("PostgreSQL did not respond to a new connection in time")]
+    ConnectTimeout,
+    /// A request to the nodes has failed.
+    #[error(transparent)]
+    Polyarch(#[from] polyarch_client::Error),
+    /// The database has this encoding instead of UTF-8.
+    #[error("the database has the encoding {0}, which cannot store all documents; create one with UTF8")]
+    Encoding(String),
+    /// PostgreSQL would shorten this name.
+    #[error("the name `{0}` is longer than PostgreSQL's limit of 63 bytes; choose a shorter one")]
+    LongName(String),
+    /// Another table or view has this name.
+    #[error("{0} exists, and the mirror has not created it for this keyspace; rename it, or pass another --schema")]
+    ForeignTable(String),
+    /// No keyspace of documents has this name.
+    #[error("no readable keyspace of the kind doc is named `{0}`; check `polyarch keyspace list` and --placement")]
+    NoDocuments(String),
+    /// The patterns select nothing.
+    #[error("no placement matches --placement; see `polyarch placement list`")]
+    NoPlacement,
+    /// The table has writes that no reachable node has.
+    #[error(
+        "no reachable node has all writes that the table has, so it keeps its rows. If those writes are lost, as after \
+         a restore, `polyarch mirror run --reload` accepts the loss"
+    )]
+    TableAhead,
+    /// The stored state is not the one that this process has written.
+    #[error("the table or its position was replaced, as by a restore or another mirror")]
+    Replaced,
+    /// This keyspace has no required field.
+    #[error(
+        "keyspace `{0}` requires no top-level field, so a late edit could bring back a part of an archived document; \
+         require one that never changes, as in `polyarch keyspace require {0} /id`. A certified keyspace needs \
+         the role `operate` instead"
+    )]
+    NothingRequired(String),
+    /// The node returns no contexts.
+    #[error("the node is still joining the cluster, and cannot check that a document is unchanged; retry later")]
+    NoContext,
+}
+
+impl MirrorError {
+    /// Whether the failure can end without a change of settings.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Postgres(error) => is_outage(error),
+            Self::Polyarch(error) => Watch::is_transient(error),
+            Self::ConnectTimeout | Self::TableAhead | Self::Replaced | Self::NoContext => true,
+            _ => false,
+        }
+    }
+}
+
+fn is_outage(error: &tokio_postgres::Error) -> bool {
+    if let Some(state) = error.code() {
+        // The classes of rejected logins, unknown databases, and missing privileges.
+        return !["28", "3D", "42"].iter().any(|class| state.code().starts_with(class));
+    }
+    // rustls reports a rejected certificate as invalid data.
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    error.is_closed() || cause.is_some_and(|cause| cause.kind() != io::ErrorKind::InvalidData)
+}
+
+/// Omits the server's details, which can quote documents.
+pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
+    match (error.as_db_error(), error.source()) {
+        (Some(error), _) => error.message().to_owned(),
+        (None, Some(cause)) => format!("{error}: {cause}"),
+        (None, None) => error.to_string(),
+    }
+}

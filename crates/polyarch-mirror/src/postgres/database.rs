@@ -1,0 +1,62 @@
+//! Connections to the database.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_postgres::{Client, Config};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::quoting::identifier;
+use super::settings::Settings;
+use super::tls;
+use crate::error::MirrorError;
+
+/// The timeout of tokio-postgres covers only the socket.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeouts release the locks of a mirror whose machine has vanished. `archive` relies on durable commits.
+const SESSION: &str = "
+    SET client_min_messages = warning;
+    SET default_transaction_isolation = 'read committed';
+    SET statement_timeout = 0;
+    SET idle_in_transaction_session_timeout = '5min';
+    SET tcp_keepalives_idle = 15;
+    SET tcp_keepalives_interval = 5;
+    SET tcp_keepalives_count = 3;
+    SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
+
+/// The address of a schema in PostgreSQL, with the login.
+#[derive(Clone)]
+pub struct Database {
+    config: Config,
+    tls: MakeRustlsConnect,
+    /// Quoted.
+    pub(super) schema: String,
+}
+
+impl Database {
+    /// Reads libpq's variables, which a URL overrides. It does not connect.
+    ///
+    /// # Errors
+    /// [`MirrorError::Settings`], or [`MirrorError::LongName`] for the schema.
+    pub fn from_environment(url: Option<&str>, schema: &str) -> Result<Self, MirrorError> {
+        let settings = Settings::read(url, |name| std::env::var(name).ok())?;
+        let (mode, tls) = tls::configure(&settings)?;
+        let mut config = settings.config()?;
+        config.ssl_mode(mode);
+        Ok(Self { config, tls, schema: identifier(schema)? })
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Client, MirrorError> {
+        let per_host = self.config.get_connect_timeout().copied().unwrap_or_default();
+        let limit = per_host.saturating_mul(self.config.get_hosts().len() as u32).saturating_add(LOGIN_TIMEOUT);
+        let connected = timeout(limit, self.config.connect(self.tls.clone())).await;
+        let (client, connection) = connected.map_err(|_| MirrorError::ConnectTimeout)??;
+        if let Some(encoding) = connection.parameter("server_encoding").filter(|encoding| *encoding != "UTF8") {
+            return Err(MirrorError::Encoding(encoding.to_owned()));
+        }
+        // It ends with the client, whose calls report its failure.
+        tokio::spawn(connection);
+        client.batch_execute(&format!("SET search_path = {}; {SESSION}", self.schema)).await?;
+        Ok(client)
+    }
+}

@@ -1,0 +1,14 @@
+//! The side of PostgreSQL.
+//!
+//! **Architecture Invariant:** keys and values are always parameters. Names and paths enter a statement only through
+//! `quoting`.
+
+pub(crate) mod catalog;
+pub(crate) mod database;
+pub(crate) mod pool;
+mod quoting;
+mod settings;
+pub(crate) mod status;
+pub(crate) mod table;
+mod tls;
+pub(crate) mod view;
