@@ -130,6 +130,14 @@ need_cargo_deb() {
     export PATH=$target/tools/bin:$PATH
 }
 
+# The tests start their own servers, so the package must not create and start its default one.
+need_postgresql() {
+    if command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null; then return; fi
+    [ "$(id -u)" -eq 0 ] || fail 'install this package first: postgresql'
+    install -D -m 644 /dev/stdin /etc/postgresql-common/createcluster.d/tests.conf <<< 'create_main_cluster = false'
+    install_packages postgresql
+}
+
 # Installs what the tests of .ci/run need.
 prepare_tests() {
     command -v cargo > /dev/null || fail 'cargo is missing: install the Rust version that Cargo.toml names'
@@ -144,6 +152,7 @@ prepare_tests() {
         invoke-rc.d nginx stop || true
         update-rc.d nginx disable || true
     fi
+    need_postgresql
     [ -e /usr/include/stdio.h ] || install_packages libc6-dev
     # The tests of full disks mount file systems in their own namespaces.
     if ! unshare -rm mount -t tmpfs tmpfs /tmp && ! unshare -m mount -t tmpfs tmpfs /tmp; then

@@ -34,6 +34,7 @@ mod import;
 mod jwt;
 mod kinds;
 mod lua_rules;
+mod mirror;
 mod ownership;
 mod packaging;
 mod pipeline;

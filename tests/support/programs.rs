@@ -33,6 +33,7 @@ pub(crate) fn send_signal(signal: &str, pid: u32) {
         "HUP" => libc::SIGHUP,
         "INT" => libc::SIGINT,
         "KILL" => libc::SIGKILL,
+        "QUIT" => libc::SIGQUIT,
         "STOP" => libc::SIGSTOP,
         "TERM" => libc::SIGTERM,
         _ => panic!("add SIG{signal} to this list"),

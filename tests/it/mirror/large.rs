@@ -1,0 +1,82 @@
+//! Long outages and large keyspaces.
+
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::testbed::{Testbed, WITHIN};
+use crate::support::{cpu_seconds, eventually, resident_kib};
+
+/// Each changed document has 2 kB. A placement keeps less of its log than the root.
+fn transfers_only_the_changes(changed: u32) {
+    let mut bed = Testbed::start(&["shop-1"]);
+    bed.add_shop("shop-1", &[1]);
+    bed.import("shop-1", 0..1_000, "");
+    let mirror = bed.run("orders --placement shop-*");
+    bed.wait_for_states(&["current"]);
+    drop(mirror);
+    bed.import("shop-1", 900..900 + changed, &"x".repeat(2_000));
+    bed.cluster.node(1).stop();
+    bed.cluster.node(1).serve();
+    let mirror = bed.run("orders --placement shop-*");
+    mirror.wait_for_log("is current");
+    assert_eq!([mirror.metric("listings_total"), mirror.metric("keys_total")], [0.0, changed.into()]);
+    assert_eq!(bed.wait_until_mirrored("shop-1") as u32, 900 + changed);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn differences_beyond_one_event_cause_no_listing() {
+    transfers_only_the_changes(3_000);
+}
+
+#[test]
+#[ignore = "long, and needs PostgreSQL; .ci/long runs it"]
+fn after_an_outage_with_100_mb_only_the_changes_are_transferred() {
+    transfers_only_the_changes(50_000);
+}
+
+#[test]
+#[ignore = "long, and needs PostgreSQL; .ci/long runs it"]
+fn streams_beyond_the_limit_of_connections_fail_alone() {
+    let mut bed = Testbed::start(&[""]);
+    bed.cluster.node(1).stop();
+    bed.cluster.node(1).set_environment("POLYARCH_LIMITS_CLIENT_CONNECTIONS_MAX", "12");
+    bed.cluster.node(1).serve();
+    let names: Vec<_> = (0..14).map(|number| format!("k{number}")).collect();
+    for name in &names {
+        bed.cluster.at(1, &format!("keyspace create {name} --kind doc")).ok();
+    }
+    let mirror = bed.run(&names.join(" "));
+    mirror.wait_for_log("limit of 12");
+    bed.postgres.wait_for("SELECT count(*) FROM polyarch_streams WHERE state = 'current'", "12");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL, and needs all cores; .ci/long runs it"]
+fn a_million_orders_load_in_bounded_memory() {
+    let mut bed = Testbed::start(&[""]);
+    for first in (0..1_000_000).step_by(50_000) {
+        let order = |id: u32| {
+            let items = json!([{"sku": format!("sku-{}", id % 997), "qty": 2}, {"sku": "bag", "qty": 1}]);
+            format!("{}\n", json!({"id": id, "total": "19.99", "closed": "2026-03-01T09:30:00Z", "items": items}))
+        };
+        let lines: String = (first..first + 50_000).map(order).collect();
+        bed.cluster.at_with_input(1, "import orders - --key-field id", lines.as_bytes()).ok();
+    }
+    let node = bed.cluster.node(1).pid().unwrap();
+    for arguments in ["orders", "orders --reload"] {
+        let start = Instant::now();
+        let node_before = cpu_seconds(node);
+        let mirror = bed.run(arguments);
+        let mut peak_kib = 0;
+        eventually("the listing", 10 * WITHIN, || {
+            peak_kib = peak_kib.max(resident_kib(mirror.process.id()));
+            mirror.log().contains("is current").then_some(())
+        });
+        let cpu = [cpu_seconds(mirror.process.id()), cpu_seconds(node) - node_before];
+        println!("{arguments}: {:.1?}, {peak_kib} KiB, CPU seconds of mirror and node {cpu:.1?}", start.elapsed());
+        assert!(peak_kib < 200 << 10, "{peak_kib} KiB");
+        assert_eq!(bed.postgres.sql("SELECT count(*) FROM orders"), "1000000");
+    }
+}
