@@ -14,7 +14,7 @@ x-node: &node
   stop_grace_period: 60s
   ulimits:
     nofile: 65536
-  logging:
+  logging: &logging
     driver: json-file
     options: {max-size: 20m, max-file: "5"}
   depends_on:
@@ -121,6 +121,22 @@ services:
     environment:
       POLYARCH_PROFILE: /etc/polyarch/certs/client.toml
     volumes: ["certs:/etc/polyarch/certs:ro", /tmp]
+
+  # Keeps tables in PostgreSQL current: `docker compose up --detach mirror`. docs/data/postgresql.md is the manual.
+  mirror:
+    <<: *container
+    profiles: [mirror]
+    restart: unless-stopped
+    stop_grace_period: 10s
+    logging: *logging
+    command: mirror run ${MIRROR_ARGUMENTS:-} --metrics 0.0.0.0:7410
+    # libpq's variables.
+    env_file:
+      - path: mirror.env
+        required: false
+    environment:
+      POLYARCH_PROFILE: /etc/polyarch/certs/client.toml
+    volumes: ["certs:/etc/polyarch/certs:ro"]
 
   # /tmp is a volume because backups and restores stage their archive there. `down` would orphan an anonymous one.
   node-1:

@@ -101,7 +101,9 @@ class Project:
 
     def up(self, names: list[str], should_wait: bool) -> None:
         names = names or [
-            name for name, service in self.services.items() if "restart" in service
+            name
+            for name, service in self.services.items()
+            if "restart" in service and "profiles" not in service
         ]
         self.run_dependencies(names)
         for name in names:
