@@ -34,7 +34,10 @@ CREATE OR REPLACE FUNCTION polyarch_time(value text) RETURNS timestamptz LANGUAG
 BEGIN
     IF value ~* '^[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:]{8}([.][0-9]+)?(Z|[-+][0-9:]{5})$' THEN
         -- Rounding to microseconds could change the day.
-        RETURN regexp_replace(value, '([.][0-9]{6})[0-9]+', E'\\1')::timestamptz;
+        IF value ~ '[0-9]{7}' THEN
+            value := left(value, 26) || ltrim(substr(value, 27), '0123456789');
+        END IF;
+        RETURN value::timestamptz;
     ELSIF value ~ '^[0-9]{4}-[0-9]{2}-[0-9]{2}$' THEN
         RETURN (value || 'T00:00:00Z')::timestamptz;
     END IF;
