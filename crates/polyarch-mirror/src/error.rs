@@ -13,6 +13,9 @@ pub enum MirrorError {
     /// PostgreSQL is unreachable, or has rejected a statement.
     #[error("PostgreSQL: {}", describe(.0))]
     Postgres(#[from] tokio_postgres::Error),
+    /// A connection to these hosts has failed.
+    #[error("PostgreSQL at {}: {}", .0, describe(.1))]
+    Connect(String, tokio_postgres::Error),
     /// PostgreSQL has not completed a login.
     #[error("PostgreSQL did not respond to a new connection in time")]
     ConnectTimeout,
@@ -59,7 +62,7 @@ impl MirrorError {
     /// Whether the failure can end without a change of settings.
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Postgres(error) => is_outage(error),
+            Self::Postgres(error) | Self::Connect(_, error) => is_outage(error),
             Self::Polyarch(error) => Watch::is_transient(error),
             Self::ConnectTimeout | Self::TableAhead | Self::Replaced | Self::NoContext => true,
             _ => false,

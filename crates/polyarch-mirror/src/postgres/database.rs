@@ -28,6 +28,7 @@ const SESSION: &str = "
 #[derive(Clone)]
 pub struct Database {
     config: Config,
+    hosts: String,
     tls: MakeRustlsConnect,
     /// Quoted.
     pub(super) schema: String,
@@ -43,14 +44,16 @@ impl Database {
         let (mode, tls) = tls::configure(&settings)?;
         let mut config = settings.config()?;
         config.ssl_mode(mode);
-        Ok(Self { config, tls, schema: identifier(schema)? })
+        let hosts = settings.get("host").unwrap_or_default().to_owned();
+        Ok(Self { config, hosts, tls, schema: identifier(schema)? })
     }
 
     pub(crate) async fn connect(&self) -> Result<Client, MirrorError> {
         let per_host = self.config.get_connect_timeout().copied().unwrap_or_default();
         let limit = per_host.saturating_mul(self.config.get_hosts().len() as u32).saturating_add(LOGIN_TIMEOUT);
         let connected = timeout(limit, self.config.connect(self.tls.clone())).await;
-        let (client, connection) = connected.map_err(|_| MirrorError::ConnectTimeout)??;
+        let connected = connected.map_err(|_| MirrorError::ConnectTimeout)?;
+        let (client, connection) = connected.map_err(|error| MirrorError::Connect(self.hosts.clone(), error))?;
         if let Some(encoding) = connection.parameter("server_encoding").filter(|encoding| *encoding != "UTF8") {
             return Err(MirrorError::Encoding(encoding.to_owned()));
         }
