@@ -3,6 +3,7 @@
 //! - [`import`]: writes the records of a file to a keyspace.
 //! - [`from_redis`]: copies the keys of a running Redis server.
 //! - [`export`]: reads the keys of a keyspace.
+//! - [`sheet`]: writes CSV for spreadsheets.
 //! - `formats`: recognizes and reads JSON, tables, and the dumps of other databases.
 //! - `database`: reads and writes the keys of a keyspace of kind `redis`.
 //! - [`json`]: splits and parses JSON input, also that of `polyarch batch`.
@@ -18,6 +19,7 @@ pub mod export;
 pub mod from_redis;
 pub mod import;
 pub mod json;
+pub mod sheet;
 pub mod text;
 
 mod database;

@@ -1,0 +1,84 @@
+//! The spelling of a value in a cell. An apostrophe precedes text that would be read as a formula or as another value.
+
+use polyarch_crdt::document::ValueType;
+use serde_json::Value;
+
+use super::Style;
+
+/// A spreadsheet rounds longer numbers.
+const DIGITS_MAX: usize = 15;
+const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
+/// A spreadsheet that expects another delimiter ignores the quotes, and starts a new cell after these.
+const BREAKS: [char; 3] = [';', '\t', '\n'];
+
+/// The content of a cell.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Cell<'a> {
+    /// No value.
+    Absent,
+    /// Text that stays text.
+    Text(&'a str),
+    /// An exact decimal with a point. Anything else is written as text.
+    Number(&'a str),
+    /// Any value. Arrays and objects are written as JSON.
+    Json(&'a Value),
+}
+
+impl Cell<'_> {
+    pub(super) fn spelling(self, style: Style) -> String {
+        match self {
+            Self::Absent => String::new(),
+            Self::Number(text) if is_number(text) && style == Style::Semicolon => text.replace('.', ","),
+            Self::Number(text) if is_number(text) => text.to_owned(),
+            Self::Number(text) | Self::Text(text) => text_spelling(text),
+            Self::Json(Value::String(text)) => text_spelling(text),
+            Self::Json(Value::Number(number)) => Cell::Number(&number.to_string()).spelling(style),
+            Self::Json(other) => guard_pieces(&other.to_string()),
+        }
+    }
+}
+
+fn text_spelling(text: &str) -> String {
+    if text.contains(|c: char| c < ' ' && !BREAKS.contains(&c)) {
+        return guard_pieces(&Value::from(text).to_string());
+    }
+    let is_special = |first: char| first.is_whitespace() || "'\"[{#\u{feff}".contains(first);
+    let needs_guard = text.chars().next().is_none_or(is_special)
+        || text.starts_with(FORMULA_SIGNS)
+        || ["true", "false", "null"].iter().any(|word| text.eq_ignore_ascii_case(word))
+        || resembles_number(text);
+    format!("{}{}", if needs_guard { "'" } else { "" }, guard_pieces(text))
+}
+
+/// Whether a spreadsheet could turn a code such as `007`, `1-2` or `12E3` into a number or a date.
+fn resembles_number(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_digit())
+        && text.chars().all(|c| c.is_ascii_digit() || " +-/.,:%$()eE".contains(c))
+        && !text.starts_with(['e', 'E', '/'])
+        && !ValueType::Time.fits(&text.into())
+}
+
+fn guard_pieces(text: &str) -> String {
+    let mut guarded = String::with_capacity(text.len());
+    for piece in text.split_inclusive(BREAKS) {
+        if !guarded.is_empty() && resembles_formula(piece) {
+            guarded.push('\'');
+        }
+        guarded.push_str(piece);
+    }
+    guarded
+}
+
+fn resembles_formula(piece: &str) -> bool {
+    piece.trim_start_matches(['\'', '"', ' ']).starts_with(FORMULA_SIGNS)
+}
+
+fn is_number(text: &str) -> bool {
+    text.parse::<serde_json::Number>().is_ok()
+}
+
+/// Whether a string is a number whose value a spreadsheet keeps.
+pub(super) fn is_short_decimal(text: &str) -> bool {
+    is_number(text) && !text.contains(['e', 'E']) && text.bytes().filter(u8::is_ascii_digit).count() <= DIGITS_MAX
+}

@@ -1,0 +1,119 @@
+//! Documents as a table: the column `key`, and one column for each field, named by its JSON Pointer.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
+
+use polyarch_crdt::document::member_path;
+use serde_json::Value;
+
+use super::Style;
+use super::cell::{Cell, is_short_decimal};
+use crate::error::TransferError;
+use crate::text::quoted;
+
+/// The column of values that have no members. No JSON Pointer has this name.
+pub(crate) const ROOT_COLUMN: &str = "~value";
+/// The end of a column's name if its numbers are stored as strings. No JSON Pointer has this end.
+pub(crate) const STRINGS_SUFFIX: &str = "~text";
+/// With the key, these are the columns of common spreadsheets.
+const FIELDS_MAX: usize = 16_383;
+
+/// Collects documents in a temporary file, because the last one can add a column.
+#[derive(Debug)]
+pub struct DocumentSheet {
+    style: Style,
+    columns: BTreeMap<String, Column>,
+    /// Two lines of JSON for each document: its key and its value.
+    spool: BufWriter<File>,
+}
+
+#[derive(Debug, Default)]
+struct Column {
+    has_numbers: bool,
+    has_decimal_strings: bool,
+}
+
+impl Column {
+    /// Whether its decimal strings need no apostrophe, so that a spreadsheet can add them.
+    fn is_of_strings(&self) -> bool {
+        self.has_decimal_strings && !self.has_numbers
+    }
+
+    fn name(&self, path: &str) -> String {
+        let name = if path.is_empty() { ROOT_COLUMN } else { path };
+        [name, if self.is_of_strings() { STRINGS_SUFFIX } else { "" }].concat()
+    }
+
+    fn cell<'a>(&self, value: Option<&'a Value>) -> Cell<'a> {
+        match value {
+            None => Cell::Absent,
+            Some(Value::String(text)) if self.is_of_strings() && is_short_decimal(text) => Cell::Number(text),
+            Some(value) => Cell::Json(value),
+        }
+    }
+}
+
+impl DocumentSheet {
+    /// An empty table.
+    pub fn new(style: Style) -> Result<Self, TransferError> {
+        let spool = BufWriter::new(tempfile::tempfile().map_err(spool_error)?);
+        Ok(Self { style, columns: BTreeMap::new(), spool })
+    }
+
+    /// Adds a row. Fails if the key is not UTF-8, or the table gets too many columns.
+    pub fn push(&mut self, key: &[u8], document: &Value) -> Result<(), TransferError> {
+        let refused = |cause: &str| TransferError::refused(format_args!("key {}: {cause}", quoted(key)));
+        let key = str::from_utf8(key).map_err(|_| refused("CSV needs UTF-8").hint("omit --csv"))?;
+        for (path, value) in fields(document) {
+            let column = self.columns.entry(path).or_default();
+            column.has_numbers |= value.is_number();
+            column.has_decimal_strings |= value.as_str().is_some_and(is_short_decimal);
+        }
+        if self.columns.len() > FIELDS_MAX {
+            let cause = format!("the documents have more than {FIELDS_MAX} different fields");
+            return Err(refused(&cause).hint("select the columns with `polyarch find --fields`, or omit --csv"));
+        }
+        writeln!(self.spool, "{}\n{document}", Value::from(key)).map_err(spool_error)
+    }
+
+    /// Passes the header and each row to `write`, without their line breaks.
+    pub fn finish(self, write: &mut dyn FnMut(&str) -> Result<(), TransferError>) -> Result<(), TransferError> {
+        let Self { style, mut columns, spool } = self;
+        if columns.is_empty() {
+            columns.insert(String::new(), Column::default());
+        }
+        let mut names = vec!["key".to_owned()];
+        names.extend(columns.iter().map(|(path, column)| column.name(path)));
+        write(&style.header(&names))?;
+        let mut spool = spool.into_inner().map_err(spool_error)?;
+        spool.rewind().map_err(spool_error)?;
+        let mut lines = BufReader::new(spool).lines();
+        while let (Some(key), Some(document)) = (lines.next(), lines.next()) {
+            let key: String = serde_json::from_str(&key.map_err(spool_error)?).map_err(spool_error)?;
+            let document: Value = serde_json::from_str(&document.map_err(spool_error)?).map_err(spool_error)?;
+            let fields = fields(&document);
+            let is_integer = is_short_decimal(&key) && !key.contains(['.', '-']);
+            let mut cells = vec![if is_integer { Cell::Number(&key) } else { Cell::Text(&key) }];
+            cells.extend(columns.iter().map(|(path, column)| column.cell(fields.get(path).copied())));
+            write(&style.row(cells))?;
+        }
+        Ok(())
+    }
+}
+
+fn fields(document: &Value) -> BTreeMap<String, &Value> {
+    let mut fields = BTreeMap::new();
+    let mut open = vec![(String::new(), document)];
+    while let Some((path, value)) = open.pop() {
+        match value.as_object().filter(|members| !members.is_empty()) {
+            Some(members) => open.extend(members.iter().map(|(name, member)| (member_path(&path, name), member))),
+            None => _ = fields.insert(path, value),
+        }
+    }
+    fields
+}
+
+fn spool_error(error: impl std::fmt::Display) -> TransferError {
+    TransferError::local(format_args!("cannot keep the table in $TMPDIR: {error}"))
+}
