@@ -76,6 +76,14 @@ impl Destination {
         write_json(&mut self.writer, object).map_err(|error| self.failure(&error))
     }
 
+    pub(super) fn write_line(&mut self, line: &str) -> Result<(), Failure> {
+        if self.is_terminal {
+            let mut output = Output::stdout();
+            return output.line(line).and_then(|()| output.flush());
+        }
+        writeln!(self.writer, "{line}").map_err(|error| self.failure(&error))
+    }
+
     pub(crate) fn finish(mut self) -> Result<(), Failure> {
         self.complete().map_err(|error| self.failure(&error))
     }

@@ -1,4 +1,4 @@
-//! `polyarch export`: write a keyspace as JSON Lines, from a node or from a backup.
+//! `polyarch export`: write a keyspace as JSON Lines or CSV, from a node or from a backup.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -11,9 +11,11 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::{Client, Error, KeyspaceKind, PlacementName, Record, Refusal, Survey, SurveySubject};
+use polyarch_crdt::document;
 use polyarch_node::{BackupReadError, BackupReader, NodeBuilder};
 use polyarch_transfer::export;
 use polyarch_transfer::json::{RedisLine, RedisPage};
+use polyarch_transfer::sheet::{DocumentSheet, Style};
 use serde::Serialize;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::spawn_blocking;
@@ -35,7 +37,7 @@ use crate::terminal::{PathOrStdio, counted, note, quoted};
 /// After a signal, how long to wait for a write to a pipe that may have no reader.
 const STALLED_WAIT: Duration = Duration::from_secs(1);
 
-/// Write all records of a keyspace as JSON Lines
+/// Write all records of a keyspace as JSON Lines or CSV
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\", \"deadline_ms\"}], \"context\"}
@@ -53,6 +55,8 @@ A keyspace of kind redis has these lines, where \"more\" means that the next lin
   {\"key\", \"redis_type\": \"zset\", \"deadline_ms\", \"elements\": [{\"name\", \"score\"}], \"more\"}
   {\"key\", \"redis_type\": \"stream\", \"deadline_ms\", \"items\", \"more\"}
 
+--csv writes the column `key` and one column for each field, without contexts and deadlines. `polyarch import` reads it.
+
 A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly.
 
 An export from a node may or may not include concurrent writes. For a consistent snapshot, make a backup and use \
@@ -64,6 +68,7 @@ show was written and deleted again after that point. It also has the writes that
 
 Examples:
   polyarch export notes notes.jsonl
+  polyarch export products products.csv --csv
   polyarch export notes | gzip > notes.jsonl.gz
   polyarch export notes --from-backup monday | polyarch import notes -
   polyarch export notes --from-backup monday.tar --from-backup tuesday.tar --until 14:03")]
@@ -73,6 +78,10 @@ pub(crate) struct Export {
     /// The file to write, or `-` for standard output. For several placements, the directory for each NAME.jsonl
     #[arg(default_value = "-")]
     file: OsString,
+    /// Write CSV for a spreadsheet. --csv=semicolon writes semicolons and decimal commas
+    #[arg(long, value_name = "STYLE", num_args = 0..=1, require_equals = true, default_missing_value = "comma")]
+    #[arg(conflicts_with = "from_backup")]
+    csv: Option<Style>,
     /// Read this backup instead of a node: a directory, a tar archive, or - for standard input. Repeat it for each
     /// increment
     #[arg(long, value_name = "BACKUP")]
@@ -102,7 +111,7 @@ impl Export {
 
     pub(crate) fn run(mut self, connection: ConnectionArguments, node: NodeBuilder) -> Result<(), Failure> {
         if let Some(placement) = &connection.part {
-            self.file.push(format!("/{placement}.jsonl"));
+            self.file.push(format!("/{placement}.{}", if self.csv.is_some() { "csv" } else { "jsonl" }));
         }
         let place = PathOrStdio::from(self.file.as_os_str());
         for backup in &self.from_backup {
@@ -113,14 +122,18 @@ impl Export {
             archive::check_is_no_backup(path).map_err(|failure| failure.hint(hint))?;
         }
         self.set_aside.as_deref().map_or(Ok(()), archive::check_is_no_backup)?;
-        if let Some(extension) = misleading_extension(&place) {
-            note(&format!("the export is uncompressed JSON Lines, although the file's name ends with .{extension}"));
+        if let Some(extension) =
+            misleading_extension(&place).filter(|extension| self.csv.is_none() || extension != "csv")
+        {
+            let format = if self.csv.is_some() { "CSV" } else { "JSON Lines" };
+            note(&format!("the export is uncompressed {format}, although the file's name ends with .{extension}"));
         }
         if self.from_backup.is_empty() {
             if self.stop.is_given() {
                 return Err(Failure::usage("--until and --before need --from-backup"));
             }
-            let exporter = Exporter::open(place)?;
+            let mut exporter = Exporter::open(place)?;
+            exporter.sheet = self.csv.map(DocumentSheet::new).transpose()?;
             return connection.run(async |connection| {
                 from_node(&self.read.client(&connection.client), &self.keyspace, exporter).await
             });
@@ -149,13 +162,26 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
         let session = client.session();
         let view = view_of(client, keyspace).await;
         let has_documents = view.as_ref().is_ok_and(|view| view.kind == KeyspaceKind::Doc);
+        let is_csv = exporter.sheet.is_some();
+        let is_set = view.as_ref().is_ok_and(|view| view.kind == KeyspaceKind::Set);
+        let mut expiring = 0;
         let mut in_conflict = 0;
-        let mut write = |key: &[u8], record: &Record, deadline_ms| {
+        let mut write = |key: &[u8], record: &Record, deadline_ms: Option<u64>| {
             in_conflict += u64::from(has_documents && !record.conflicts().is_empty());
+            if is_csv {
+                expiring += u64::from(deadline_ms.is_some());
+                if record.is_conflict() && !is_set {
+                    return Err(not_for_csv(key, "concurrent values").into());
+                }
+                return Ok(exporter.write_rows(key, record, has_documents)?);
+            }
             let line = RecordObject::exported(key, record).with_deadlines(std::iter::repeat(deadline_ms));
             Ok(exporter.write(key, &line)?)
         };
         match view {
+            Ok(view) if view.id.is_redis() && is_csv => {
+                return Err(Failure::usage("a Redis database is no table").hint("omit --csv"));
+            }
             Ok(view) if view.id.is_redis() => {
                 export::database(&session, &view, &mut |page| Ok(exporter.write_redis(page)?)).await?;
             }
@@ -169,6 +195,9 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
             Err(error) => return Err(error.into()),
         }
         exporter.finish()?;
+        if expiring > 0 {
+            note(&format!("omitted the deadlines of {}; an export without --csv keeps them", counted(expiring, "key")));
+        }
         if in_conflict > 0 {
             let documents = counted(in_conflict, "document");
             note(&format!("omitted the hidden values of open conflicts in {documents}; `polyarch backup` keeps them"));
@@ -183,6 +212,10 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
         ended = exported => ended,
         signal = stop_signals.next() => Err(stopped(signal)),
     }
+}
+
+fn not_for_csv(key: &[u8], content: &str) -> Failure {
+    Failure::refused(format_args!("key {} has {content}, which a cell cannot hold", quoted(key))).hint("omit --csv")
 }
 
 /// The export is complete, so an error does not fail it.
@@ -328,6 +361,8 @@ struct Exporter {
     destination: Destination,
     progress: ProgressBar,
     aside: Option<Aside>,
+    /// The rows of `--csv`, which are written at the end.
+    sheet: Option<DocumentSheet>,
 }
 
 /// The file of `--set-aside`, and the hashes of the keys that belong there.
@@ -364,11 +399,21 @@ impl Exporter {
         if !progress.is_hidden() {
             progress.enable_steady_tick(Duration::from_millis(100));
         }
-        Ok(Self { destination, progress, aside: None })
+        Ok(Self { destination, progress, aside: None, sheet: None })
     }
 
     fn write(&mut self, key: &[u8], record: &RecordObject) -> Result<(), Failure> {
         self.write_line(key, record, 1)
+    }
+
+    fn write_rows(&mut self, key: &[u8], record: &Record, is_document: bool) -> Result<(), Failure> {
+        let sheet = self.sheet.as_mut().expect("only --csv has rows");
+        for value in record.values() {
+            let text = str::from_utf8(value).map_err(|_| not_for_csv(key, "a binary value"))?;
+            sheet.push(key, &if is_document { document::read(value) } else { text.into() })?;
+        }
+        self.progress.inc(1);
+        Ok(())
     }
 
     fn write_redis(&mut self, page: &RedisPage) -> Result<(), Failure> {
@@ -387,7 +432,10 @@ impl Exporter {
         aside.destination.write(line)
     }
 
-    fn finish(self) -> Result<(), Failure> {
+    fn finish(mut self) -> Result<(), Failure> {
+        if let Some(sheet) = self.sheet {
+            sheet.finish(&mut |line| Ok(self.destination.write_line(line)?))?;
+        }
         let (records, is_stdout) = (self.progress.position(), self.destination.is_stdout());
         self.aside.map(|aside| aside.destination.finish()).transpose()?;
         self.destination.finish()?;
