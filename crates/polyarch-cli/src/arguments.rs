@@ -39,6 +39,7 @@ use crate::commands::data::record::{Get, Put};
 use crate::commands::data::scan::ScanCommand;
 use crate::commands::data::schema::SchemaCommand;
 use crate::commands::data::transfer::{Export, Import};
+use crate::commands::data::update::UpdateCommand;
 use crate::commands::data::watch::WatchCommand;
 use crate::commands::dev::Dev;
 use crate::commands::maintenance::backup::Backup;
@@ -141,6 +142,7 @@ Examples:
     #[command(subcommand)]
     Id(IdCommand),
     Delete(Delete),
+    Update(UpdateCommand),
     Scan(ScanCommand),
     Find(FindCommand),
     /// Add, list and remove the indexes that make `find` fast
@@ -225,6 +227,9 @@ impl Command {
             Self::Schema(SchemaCommand::Apply { file, .. }) if file.as_os_str() == "-" => Input::File,
             Self::User(user) if user.reads_password() => Input::Password,
             Self::Schema(SchemaCommand::Apply { .. }) | Self::User(_) => Input::Nothing,
+            Self::Update(update) => update.check_several().map(|()| Input::Nothing)?,
+            Self::Delete(delete) if delete.has_conditions() => delete.check_several().map(|()| Input::Nothing)?,
+            Self::Import(import) => import.check_several().map(|()| Input::Nothing)?,
             Self::Export(export) => export.create_directory().map(|()| Input::Nothing)?,
             Self::Undo(undo) => undo.check_several().map(|()| Input::Nothing)?,
             _ => return Ok(None),
@@ -292,6 +297,7 @@ impl Arguments {
             Command::Get(get) => get.run(connection),
             Command::Put(put) => put.run(connection),
             Command::Delete(delete) => delete.run(connection),
+            Command::Update(update) => update.run(connection),
             Command::Scan(scan) => scan.run(connection),
             Command::Find(find) => find.run(connection),
             Command::Schema(schema) => schema.run(connection),

@@ -38,7 +38,7 @@ pub(crate) struct ConnectionArguments {
     /// Connect only to this node
     #[arg(long, global = true, value_name = "ADDR")]
     node: Option<NodeAddress>,
-    /// Use this placement instead of the root [default: the profile's]. `schema apply`, `user`, `export`, `undo` and the
+    /// Use this placement instead of the root [default: the profile's]. `schema apply`, `user`, bulk changes, `export`, `undo` and the
     /// totals of `find` take several, or a pattern such as 'shop-*'. For `certs`: the placements that a node may hold
     #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     placement: Vec<PlacementPattern>,
@@ -152,7 +152,8 @@ impl ConnectionArguments {
     pub(crate) fn placement(&self) -> Result<Option<PlacementName>, Failure> {
         let invalid = || {
             Failure::usage(
-                "--placement takes one name here; only `schema apply`, `user`, `export`, `undo`, `certs` and the totals of \
+                "--placement takes one name here; only `schema apply`, `user`, `update`, `delete --where`, `import`, \
+                 `export`, `undo`, `certs` and the totals of \
                  `find` take several, or a pattern",
             )
         };

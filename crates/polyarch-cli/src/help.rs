@@ -13,7 +13,7 @@ pub(crate) const COLUMNS_MAX: usize = 110;
 /// Each heading with its commands, in the order of the output.
 const GROUPS: &[(&str, &str)] = &[
     ("Data", "get put insert patch delete add remove increment batch expire persist ttl id"),
-    ("Queries and bulk data", "scan find watch import export"),
+    ("Queries and bulk data", "scan find watch update import export"),
     ("Keyspaces", "keyspace schema index merge ranges"),
     ("Conflicts", "conflicts review explain doctor"),
     ("Development", "dev demo bench"),

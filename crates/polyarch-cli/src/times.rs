@@ -48,8 +48,11 @@ impl Period {
 /// The runs of one command in several placements get its start in this variable, so that `now` is the same for all.
 pub(crate) const START_VARIABLE: &str = "POLYARCH_COMMAND_START";
 
-fn start() -> Timestamp {
-    std::env::var(START_VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or_else(Timestamp::now)
+/// The start of the command.
+pub(crate) fn start() -> Timestamp {
+    static START: std::sync::OnceLock<Timestamp> = std::sync::OnceLock::new();
+    let inherited = || std::env::var(START_VARIABLE).ok()?.parse().ok();
+    *START.get_or_init(|| inherited().unwrap_or_else(Timestamp::now))
 }
 
 /// `now` is no limit, because every entry precedes it, also one to which a wrong clock gave a later time.

@@ -49,6 +49,13 @@ impl Batch {
         self
     }
 
+    /// Like [`Batch::idempotent`], with a key that was never sent before.
+    #[doc(hidden)]
+    pub fn first_attempt(mut self, key: Uuid) -> Self {
+        self.options.idempotency = Some(Idempotency { key: key.as_u128(), home: None, is_retry: false });
+        self
+    }
+
     /// Like [`Batch::idempotent`] with the caller's key, so that another process can repeat the batch too.
     ///
     /// The key must be a UUIDv7 of the last ten minutes, and is private to the client's name. Unless the keys have an

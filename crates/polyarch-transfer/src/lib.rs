@@ -3,6 +3,7 @@
 //! - [`import`]: writes the records of a file to a keyspace.
 //! - [`from_redis`]: copies the keys of a running Redis server.
 //! - [`export`]: reads the keys of a keyspace.
+//! - [`bulk`]: updates or deletes many keys.
 //! - [`sheet`]: writes CSV for spreadsheets.
 //! - `formats`: recognizes and reads JSON, tables, and the dumps of other databases.
 //! - `database`: reads and writes the keys of a keyspace of kind `redis`.
@@ -15,6 +16,7 @@
 //! **Architecture Invariant:** this crate depends on neither the node nor the gateways, so that it compiles in parallel
 //! with them. For the same reason, transfers take their callbacks as `dyn` and box their futures.
 
+pub mod bulk;
 pub mod export;
 pub mod from_redis;
 pub mod import;

@@ -12,22 +12,25 @@ fn a_key_with_another_value_is_left_alone_without_replace() {
         node.run(&format!("put {kind} equal 2"), "").ok();
         node.run(&format!("put {kind} other 30"), "").ok();
         let mut expected = json!({
-            "records": 4, "put": 1, "unchanged": 1, "newer": 0, "skipped": 2, "replaced": 0,
-            "invalid_contexts": 0, "repeated": 0, "dropped": 0, "expired": 0, "dry_run": true
+            "records": 3, "put": 1, "unchanged": 1, "newer": 0, "skipped": 1, "replaced": 0,
+            "invalid_contexts": 0, "repeated": 1, "dropped": 0, "expired": 0, "dry_run": true
         });
-        assert_eq!(node.run(&format!("import {kind} - --json --dry-run"), file).ok().json(), expected);
-        node.run(&format!("import {kind} - --replace --dry-run"), file)
+        assert_eq!(node.run(&format!("import {kind} - --json --dry-run --repeated first"), file).ok().json(), expected);
+        node.run(&format!("import {kind} - --replace --dry-run --repeated last"), file)
             .ok()
             .says("nothing was written")
             .says("the value of 1 key would be replaced: `other` (line 4)");
         assert_eq!(node.contents(kind), ["equal=2", "other=30"]);
 
         expected["dry_run"] = false.into();
-        let imported = node.run(&format!("import {kind} - --json"), file).ok();
-        assert_eq!(imported.says("`other` (line 4), `absent` (line 5)").json(), expected);
+        let imported = node.run(&format!("import {kind} - --json --repeated first"), file).ok();
+        assert_eq!(
+            imported.says("`other` (line 4)").says("earlier record with the same key: `absent` (line 5)").json(),
+            expected
+        );
         assert_eq!(node.contents(kind), ["absent=1", "equal=2", "other=30"]);
 
-        let replaced = node.run(&format!("import {kind} - --replace"), file).ok();
+        let replaced = node.run(&format!("import {kind} - --replace --repeated last"), file).ok();
         replaced.says("1 record overwritten by a later record with the same key: `absent` (line 5)");
         assert_eq!(node.contents(kind), ["absent=4", "equal=2", "other=3"]);
     }
@@ -54,7 +57,9 @@ fn an_export_of_another_kind_loses_nothing_silently() {
     assert_eq!(node.imported("mv", "", siblings.to_string()), ["k=late", "k=early"]);
 
     node.run("add set s a b c", "").ok();
-    node.run("import lww - --replace", node.run("export set", "").ok().stdout).ok().says("2 records overwritten");
+    let elements = node.run("export set", "").ok().stdout;
+    node.run("import lww - --replace", &elements).exits(2).says("an earlier record has the same key");
+    node.run("import lww - --replace --repeated last", &elements).ok().says("2 records overwritten");
 
     node.run("increment counter visits 10", "").ok();
     let counters = node.run("export counter", "").ok().stdout;

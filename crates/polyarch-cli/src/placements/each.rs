@@ -32,7 +32,7 @@ pub(crate) fn run(
     needs_all_sites: bool,
     json: bool,
 ) -> Result<(), Failure> {
-    let start = jiff::Timestamp::now().to_string();
+    let start = times::start().to_string();
     let patterns = connection.take_patterns();
     connection.run(async |connection| {
         let names = selected(connection, &patterns).await?;

@@ -27,7 +27,7 @@ pub(super) fn objects(
     selection: &Selection,
     sink: &mut impl Sink,
 ) -> Result<(), InputError> {
-    let mut is_first = true;
+    let mut number = 0;
     let mut consul = None;
     scanner.items(|piece| {
         if !piece.bytes.starts_with(b"{") {
@@ -36,7 +36,8 @@ pub(super) fn objects(
                 piece.error(format_args!("expected an object such as {{\"key\": .., \"value\": ..}}, found {found}"))
             );
         }
-        if std::mem::take(&mut is_first) && ConsulReader::recognizes(&piece) {
+        number += 1;
+        if number == 1 && ConsulReader::recognizes(&piece) {
             if selection.is_default() {
                 consul = Some(ConsulReader::new(sink));
             } else {
@@ -46,7 +47,7 @@ pub(super) fn objects(
         match &mut consul {
             Some(consul) => consul.read(&piece, sink),
             None if selection.is_default() => sink.record(piece.line, record(&piece)?),
-            None => sink.record(piece.line, selected(&piece, selection)?),
+            None => sink.record(piece.line, selected(&piece, selection, number)?),
         }
     })?;
     if let Some(consul) = consul {
@@ -85,7 +86,7 @@ fn record(piece: &Piece) -> Result<Entry, InputError> {
 }
 
 /// Reads a plain object, of which the user selected the key.
-fn selected(piece: &Piece, selection: &Selection) -> Result<Entry, InputError> {
+fn selected(piece: &Piece, selection: &Selection, number: u64) -> Result<Entry, InputError> {
     let object: &RawValue = piece.parse()?;
     let field = |name: &str| match member(piece, name)? {
         Some(value) => {
@@ -93,7 +94,8 @@ fn selected(piece: &Piece, selection: &Selection) -> Result<Entry, InputError> {
         }
         None => Err(piece.error(format_args!("the object has no field {}", quoted(name)))),
     };
-    let key = checked_key(unwrapped_key(field(selection.key_name())?)).map_err(|cause| piece.error(cause))?;
+    let part = |name| checked_key(unwrapped_key(field(name)?)).map_err(|cause| piece.error(cause));
+    let key = selection.key(&selection.key_names().map(part).collect::<Result<Vec<_>, _>>()?, number);
     let value = match selection.value_name() {
         Some(name) => literal(field(name)?),
         None => Content::of(object).map_err(|cause| piece.error(cause))?,
@@ -190,6 +192,9 @@ pub(super) fn etcd(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> 
             "header" | "count" => scanner.value().map(drop),
             _ => Err(unexpected(scanner.line(), &name, "an etcd dump")),
         })?;
+    }
+    if is_partial && sink.needs_all_keys() {
+        return Err(InputError::new(scanner.line(), "the dump has \"more\": true, and --prune needs all keys"));
     }
     if is_partial {
         sink.note("the dump has \"more\": true, so it contains only a part of the requested keys".to_owned());

@@ -143,7 +143,7 @@ enum MemberKind {
 
 impl FirstObject {
     fn add(&mut self, name: String, value: &[u8], selection: &Selection) {
-        self.has_key_field |= !selection.is_default() && name == selection.key_name();
+        self.has_key_field |= !selection.is_default() && selection.key_names().any(|key| key == name);
         if self.members.len() > MEMBERS_INSPECTED {
             return;
         }
@@ -223,7 +223,8 @@ impl FirstObject {
     }
 
     fn wrapper(&self, list: &Member, selection: &Selection) -> InputError {
-        let (key, list) = (quoted(selection.key_name()), quoted(&list.name));
+        let key = quoted(selection.key_names().next().unwrap_or("key"));
+        let list = quoted(&list.name);
         InputError::new(
             self.line,
             format_args!("the object has no field {key}, but it has an array of objects in {list}"),

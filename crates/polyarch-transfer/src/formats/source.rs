@@ -1,5 +1,8 @@
 //! What the readers of all import formats share.
 
+use bytes::Bytes;
+use polyarch_crdt::document::escaped;
+
 use crate::error::InputError;
 use crate::json::input::Entry;
 
@@ -7,24 +10,47 @@ use crate::json::input::Entry;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Selection {
-    /// The name of the key. Default: `key`.
-    pub key: Option<String>,
+    /// The names of the parts of the key. Default: `key`.
+    pub keys: Vec<String>,
+    /// The prefix of generated keys, which replace `keys`.
+    pub generated: Option<String>,
     /// The name of the value. Default: `value`, or the entire row or object if a key is selected.
     pub value: Option<String>,
 }
 
 impl Selection {
     pub(crate) fn is_default(&self) -> bool {
-        self.key.is_none() && self.value.is_none()
+        self.has_default_key() && self.value.is_none()
     }
 
-    pub(crate) fn key_name(&self) -> &str {
-        self.key.as_deref().unwrap_or("key")
+    fn has_default_key(&self) -> bool {
+        self.keys.is_empty() && self.generated.is_none()
+    }
+
+    pub(crate) fn key_names(&self) -> impl Iterator<Item = &str> {
+        self.keys.iter().map(String::as_str).chain(self.has_default_key().then_some("key"))
+    }
+
+    /// The columns or fields that each record needs.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.key_names().chain(self.value_name())
+    }
+
+    /// The key of the record with this number, counted from 1. Parts are escaped, so that different ones give different keys.
+    pub(crate) fn key(&self, parts: &[Bytes], number: u64) -> Bytes {
+        match (&self.generated, parts) {
+            (Some(prefix), _) => format!("{prefix}{number:09}").into(),
+            (None, [only]) => only.clone(),
+            (None, _) => {
+                let parts: Vec<String> = parts.iter().map(|part| escaped(&String::from_utf8_lossy(part))).collect();
+                parts.join("/").into()
+            }
+        }
     }
 
     /// `None` if the entire row or object is the value.
     pub fn value_name(&self) -> Option<&str> {
-        self.value.as_deref().or(self.key.is_none().then_some("value"))
+        self.value.as_deref().or(self.has_default_key().then_some("value"))
     }
 }
 
@@ -47,4 +73,9 @@ pub(crate) trait Sink {
 
     /// Reports how the file was interpreted.
     fn note(&mut self, message: String);
+
+    /// Whether a file that states that it is partial is an error.
+    fn needs_all_keys(&self) -> bool {
+        false
+    }
 }

@@ -1,7 +1,7 @@
 //! The import of a file. One thread reads the file and another writes, in these stages:
 //!
 //! - `shape`: converts each record for the kind of the keyspace.
-//! - `pipeline`: keeps a bounded number of records in flight, in file order for each key.
+//! - `pipeline`: keeps a bounded number of records in flight, in file order for each key. `repeats` finds repeated keys.
 //! - `target`: the rules for keys that already exist, and `merge` those of `--merge`.
 //! - `summary`: counts the outcomes.
 //!
@@ -9,6 +9,7 @@
 
 mod merge;
 mod pipeline;
+mod repeats;
 mod shape;
 mod stream;
 pub(crate) mod summary;
@@ -19,12 +20,14 @@ use std::io::BufRead;
 use futures_util::future::LocalBoxFuture;
 
 use self::pipeline::{Pipeline, read_ahead};
+pub use self::repeats::Repeated;
 pub use self::stream::merge_stream;
 pub use self::summary::Summary;
 pub use self::target::Target;
 use crate::error::TransferError;
 pub use crate::formats::source::{Dialect, Selection};
 pub use crate::formats::table::cells::Typing;
+pub use crate::formats::table::times::TimeOptions;
 pub use crate::formats::{Format, ReadOptions};
 
 /// The receiver of the notes and the progress of a running import.

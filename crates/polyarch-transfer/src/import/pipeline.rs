@@ -1,8 +1,8 @@
 //! The flow of an import: a thread that reads the file, and the writes in flight.
 
-use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::HashSet;
 use std::io::BufRead;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use super::Progress;
+use super::repeats::{EarlierRecords, KEYS_REMEMBERED_MAX, Repeated};
 use super::shape::{Shaped, exceeds_default_limits, shape};
 use super::summary::Summary;
 use super::target::{ELEMENTS_PER_WRITE, Outcome, Target};
@@ -33,8 +34,6 @@ const READ_AHEAD_RECORDS: usize = 256;
 const BUFFER_BYTES: usize = 32 << 20;
 /// The memory that a value takes in addition to its bytes.
 const VALUE_OVERHEAD_BYTES: usize = 128;
-/// The number of keys that are remembered to detect repetitions. They take about 70 MiB.
-const KEYS_REMEMBERED_MAX: usize = 3_000_000;
 
 /// The output of the reading thread.
 pub(super) enum Message {
@@ -77,6 +76,7 @@ pub(super) fn read_ahead(
         documents: Unwrapper::new(options.typing.clone()),
         sender,
         kind: target.kind,
+        needs_all_keys: target.present.is_some(),
         database: target.database,
         joiner: Joiner::default(),
         memory: Arc::new(Semaphore::new(BUFFER_BYTES)),
@@ -103,6 +103,7 @@ struct Queue {
     documents: Unwrapper,
     sender: mpsc::Sender<Message>,
     kind: KeyspaceKind,
+    needs_all_keys: bool,
     database: Option<DatabaseId>,
     joiner: Joiner,
     memory: Arc<Semaphore>,
@@ -165,6 +166,10 @@ fn has_passed(deadline_ms: u64) -> bool {
 }
 
 impl Sink for Queue {
+    fn needs_all_keys(&self) -> bool {
+        self.needs_all_keys
+    }
+
     fn record(&mut self, line: u64, entry: Entry) -> Result<(), InputError> {
         match (entry, self.database) {
             (Entry::Redis(page), Some(database)) => self.send_redis_key(line, database, page),
@@ -202,9 +207,9 @@ pub(super) struct Pipeline<'a> {
 }
 
 impl<'a> Pipeline<'a> {
-    pub(super) fn new(target: Target, file_name: String, progress: &'a mut dyn Progress) -> Self {
+    pub(super) fn new(mut target: Target, file_name: String, progress: &'a mut dyn Progress) -> Self {
         Self {
-            summary: Summary::new(&target),
+            summary: Summary::new(&mut target),
             target: Arc::new(target),
             file_name,
             progress,
@@ -231,7 +236,10 @@ impl<'a> Pipeline<'a> {
             };
             match message.expect("the reading thread sends `End` or `Failed` before it exits") {
                 Message::Record { job, dropped } => self.accept(job, dropped).await,
-                Message::Expired { values, line, key } => self.summary.expired.add(values, line, &key),
+                Message::Expired { values, line, key } => {
+                    self.note_listed(&key);
+                    self.summary.expired.add(values, line, &key);
+                }
                 Message::Note(message) => self.progress.note(&message),
                 Message::Failed(failure) => return Err(failure),
                 Message::End => break,
@@ -250,8 +258,15 @@ impl<'a> Pipeline<'a> {
         (self.summary, self.failed.map_or(ended, |(_, failure)| Err(failure)))
     }
 
+    fn note_listed(&mut self, key: &[u8]) {
+        if let Some(omitted) = &mut self.summary.omitted {
+            omitted.remove(key);
+        }
+    }
+
     async fn accept(&mut self, job: Job, dropped: u64) {
         let Job { record, first_line: line, .. } = &job;
+        self.note_listed(&record.key);
         self.summary.dropped.add(dropped, *line, &record.key);
         if self.target.is_dry_run && job.redis.is_none() && exceeds_default_limits(record, self.target.kind) {
             self.summary.oversized.add(1, *line, &record.key);
@@ -287,7 +302,7 @@ impl<'a> Pipeline<'a> {
         if self.failed.is_some() {
             return;
         }
-        let if_repeated = self.outcome_if_repeated(&job);
+        let ControlFlow::Continue(if_repeated) = self.check_repetition(&job) else { return };
         self.keys_in_flight.insert(job.record.key.clone());
         let target = Arc::clone(&self.target);
         self.jobs.spawn(async move {
@@ -306,24 +321,38 @@ impl<'a> Pipeline<'a> {
         });
     }
 
-    /// Accounts for an earlier record with the same key, which the node does not show to a dry run or to `--replace`.
-    fn outcome_if_repeated(&mut self, Job { record, redis, first_line, .. }: &Job) -> Option<Outcome> {
-        let Target { kind, replaces, is_dry_run, .. } = *self.target;
-        if self.target.missing_member(record).is_some() {
-            return None;
+    /// Breaks if an earlier record with the same key rules this one out. Otherwise returns the outcome that follows from
+    /// the earlier record, which the node does not show to a dry run or to `--replace`.
+    fn check_repetition(&mut self, job: &Job) -> ControlFlow<(), Option<Outcome>> {
+        let Job { record, redis, first_line: line, .. } = job;
+        let Target { kind, replaces, repeated, .. } = *self.target;
+        // Exported records merge as concurrent writes.
+        let is_merged = record.context.is_some() && !replaces && repeated.is_none();
+        if kind == KeyspaceKind::Set || redis.is_some() || is_merged || self.target.missing_member(record).is_some() {
+            return ControlFlow::Continue(None);
         }
-        if kind == KeyspaceKind::Set || redis.is_some() || !(replaces || (is_dry_run && record.context.is_none())) {
-            return None;
+        if self.earlier.clear_if_full() {
+            self.progress
+                .note(&format!("line {line}: the check for repeated keys starts again after {KEYS_REMEMBERED_MAX}"));
         }
-        Some(match (self.earlier.has_equal(record, replaces)?, replaces) {
-            (true, false) => Outcome::Unchanged,
-            (false, false) => Outcome::Skipped,
-            (false, true) => {
-                self.summary.repeated.add(1, *first_line, &record.key);
-                Outcome::Put
+        match (self.earlier.has_equal(record, repeated == Some(Repeated::Last)), repeated) {
+            (None, _) => ControlFlow::Continue(None),
+            (Some(true), _) => ControlFlow::Continue(Some(if replaces { Outcome::Put } else { Outcome::Unchanged })),
+            (Some(false), Some(choice)) => {
+                self.summary.repeated.add(1, *line, &record.key);
+                if choice == Repeated::Last {
+                    ControlFlow::Continue(Some(Outcome::Put))
+                } else {
+                    ControlFlow::Break(())
+                }
             }
-            (true, true) => Outcome::Put,
-        })
+            (Some(false), None) => {
+                let error = TransferError::local("an earlier record has the same key and another value")
+                    .hint("repeat --key-field for a key of several columns, or choose a record with --repeated");
+                self.failed = Some((*line, self.failure(error, &record.key, (*line, *line))));
+                ControlFlow::Break(())
+            }
+        }
     }
 
     /// Waits for one job; `false` if none is in flight.
@@ -353,28 +382,5 @@ impl<'a> Pipeline<'a> {
     fn failure(&self, error: TransferError, key: &[u8], (first, last): (u64, u64)) -> TransferError {
         let lines = if first == last { format!("line {first}") } else { format!("lines {first} to {last}") };
         error.at(format_args!("{}, {lines}: key {}", self.file_name, quoted(key)))
-    }
-}
-
-/// Hashes of the keys and values that the file has had so far. They affect only the report, never a write.
-#[derive(Default)]
-struct EarlierRecords {
-    hasher: RandomState,
-    values: HashMap<u64, u64>,
-}
-
-impl EarlierRecords {
-    /// Whether the earlier record with this key has the same values; `None` if there is no such record.
-    fn has_equal(&mut self, record: &InputRecord, replaces: bool) -> Option<bool> {
-        if self.values.len() == KEYS_REMEMBERED_MAX {
-            self.values.clear();
-        }
-        let key = self.hasher.hash_one(&record.key);
-        let values = self.hasher.hash_one(record.values.iter().map(|value| &value.value).collect::<Vec<_>>());
-        let earlier = self.values.get(&key).copied();
-        if replaces || earlier.is_none() {
-            self.values.insert(key, values);
-        }
-        earlier.map(|earlier| earlier == values)
     }
 }

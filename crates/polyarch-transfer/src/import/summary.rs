@@ -4,7 +4,9 @@ use polyarch_client::KeyspaceKind;
 use polyarch_model::plural;
 use serde::Serialize;
 
+use super::repeats::Repeated;
 use super::target::{Outcome, Target};
+use crate::bulk::omitted::Omitted;
 use crate::error::TransferError;
 use crate::text::quoted;
 
@@ -62,7 +64,7 @@ pub struct Summary {
     replaced: Option<Cases>,
     /// Records whose context the node rejected.
     pub(super) invalid_contexts: Cases,
-    /// Records that a later record with the same key replaced.
+    /// Records that yielded to another record with the same key.
     pub(super) repeated: Cases,
     /// Siblings that the keyspace cannot store.
     pub(super) dropped: Cases,
@@ -76,13 +78,27 @@ pub struct Summary {
     is_set: bool,
     #[serde(skip)]
     merges: bool,
+    #[serde(skip)]
+    keeps_first: bool,
+    /// Those of [`Target::present`] that the file has not had.
+    #[serde(skip)]
+    pub omitted: Option<Omitted>,
 }
 
 impl Summary {
-    pub(super) fn new(target: &Target) -> Self {
+    pub(super) fn new(target: &mut Target) -> Self {
+        let keeps_first = target.repeated == Some(Repeated::First);
         let (dry_run, is_set) = (target.is_dry_run, target.kind == KeyspaceKind::Set);
         let replaced = (dry_run || !target.replaces).then(Cases::default);
-        Self { dry_run, is_set, merges: target.merges, replaced, ..Self::default() }
+        Self {
+            dry_run,
+            is_set,
+            merges: target.merges,
+            replaced,
+            keeps_first,
+            omitted: target.present.take(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn noun(&self) -> &'static str {
@@ -132,6 +148,7 @@ impl Summary {
     /// One note for each way in which the keyspace differs from the file.
     pub fn notes(&self) -> impl Iterator<Item = String> {
         let verb = if self.dry_run { "would be" } else { "was" };
+        let yielded = if self.keeps_first { "ignored after an earlier" } else { "overwritten by a later" };
         let notes = [
             self.replaced.as_ref().and_then(|keys| keys.note("key", |n| format!("the value of {n} {verb} replaced"))),
             self.invalid_contexts.note("record", |n| {
@@ -145,7 +162,7 @@ impl Summary {
             self.rejected.note("document", |n| if self.has_misfits {
 format!("{n} rejected by a declaration; restoring a value that does not fit needs the role admin and a finished upgrade")
 } else { format!("{n} rejected because a required member is missing") }),
-            self.repeated.note("record", |n| format!("{n} overwritten by a later record with the same key")),
+            self.repeated.note("record", |n| format!("{n} {yielded} record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),
             self.expired.note("value", |n| format!("{n} omitted because the deadline has passed")),
             self.oversized.note("record", |n| format!("{n} too large for a node with the default limits")),

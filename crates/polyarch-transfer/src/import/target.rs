@@ -7,6 +7,8 @@ use polyarch_client::{
 };
 use polyarch_crdt::document::{self, Declarations};
 
+use super::repeats::Repeated;
+use crate::bulk::omitted::Omitted;
 use crate::database::lines::JoinedKey;
 use crate::error::TransferError;
 use crate::json::input::{InputRecord, InputValue};
@@ -32,6 +34,10 @@ pub struct Target {
     pub merges: bool,
     /// Whether to count the outcomes without writing.
     pub is_dry_run: bool,
+    /// The record that counts if the file repeats a key with another value. By default, that is an error.
+    pub repeated: Option<Repeated>,
+    /// The keys before the import, if the summary is to have those that the file omits.
+    pub present: Option<Omitted>,
 }
 
 /// The result of importing a record.
@@ -64,6 +70,8 @@ impl Target {
             replaces: false,
             merges: false,
             is_dry_run: false,
+            repeated: None,
+            present: None,
         }
     }
 

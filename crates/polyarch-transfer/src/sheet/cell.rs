@@ -1,13 +1,15 @@
 //! The spelling of a value in a cell. An apostrophe precedes text that would be read as a formula or as another value.
 
-use polyarch_crdt::document::ValueType;
+use polyarch_crdt::document::{self, ValueType};
 use serde_json::Value;
 
 use super::Style;
+use crate::text::quoted;
 
 /// A spreadsheet rounds longer numbers.
 const DIGITS_MAX: usize = 15;
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
+const NUMBER_SIGNS: &str = "+-/.,:%$€£¥()eE\u{2212}\u{ff0e}";
 /// A spreadsheet that expects another delimiter ignores the quotes, and starts a new cell after these.
 const BREAKS: [char; 3] = [';', '\t', '\n'];
 
@@ -46,15 +48,15 @@ fn text_spelling(text: &str) -> String {
     let is_special = |first: char| first.is_whitespace() || "'\"[{#\u{feff}".contains(first);
     let needs_guard = text.chars().next().is_none_or(is_special)
         || text.starts_with(FORMULA_SIGNS)
-        || ["true", "false", "null"].iter().any(|word| text.eq_ignore_ascii_case(word))
+        || is_word(text)
         || resembles_number(text);
     format!("{}{}", if needs_guard { "'" } else { "" }, guard_pieces(text))
 }
 
 /// Whether a spreadsheet could turn a code such as `007`, `1-2` or `12E3` into a number or a date.
 fn resembles_number(text: &str) -> bool {
-    text.contains(|c: char| c.is_ascii_digit())
-        && text.chars().all(|c| c.is_ascii_digit() || " +-/.,:%$()eE".contains(c))
+    text.contains(char::is_numeric)
+        && text.chars().all(|c| c.is_numeric() || c.is_whitespace() || NUMBER_SIGNS.contains(c))
         && !text.starts_with(['e', 'E', '/'])
         && !ValueType::Time.fits(&text.into())
 }
@@ -81,4 +83,42 @@ fn is_number(text: &str) -> bool {
 /// Whether a string is a number whose value a spreadsheet keeps.
 pub(super) fn is_short_decimal(text: &str) -> bool {
     is_number(text) && !text.contains(['e', 'E']) && text.bytes().filter(u8::is_ascii_digit).count() <= DIGITS_MAX
+}
+
+/// The text of a cell that cannot have another type, such as a key.
+pub(crate) fn text(cell: &str) -> String {
+    let mut text = String::with_capacity(cell.len());
+    for (index, piece) in cell.split_inclusive(BREAKS).enumerate() {
+        text.push_str(piece.strip_prefix('\'').filter(|_| index == 0 || resembles_formula(piece)).unwrap_or(piece));
+    }
+    if cell.starts_with('"') { serde_json::from_str(&text).unwrap_or(text) } else { text }
+}
+
+/// The value of a cell that is not empty.
+pub(crate) fn value(cell: &str, style: Style, is_of_strings: bool) -> Result<Value, String> {
+    let (mark, other, name) = if style == Style::Comma { ('.', ',', "point") } else { (',', '.', "comma") };
+    let number = cell.replace(mark, ".");
+    let json = match cell {
+        _ if is_number(&number) && !cell.contains(other) => {
+            if is_of_strings {
+                return Ok(number.into());
+            }
+            number
+        }
+        _ if !cell.starts_with('\'') && resembles_number(cell) => {
+            return Err(format!(
+                "{} needs to be a plain number with a decimal {name}, or text after an apostrophe; name other \
+                 spellings with --decimal-mark or --date-format",
+                quoted(cell)
+            ));
+        }
+        _ if is_word(cell) => cell.to_ascii_lowercase(),
+        _ if cell.starts_with(['[', '{']) => text(cell),
+        _ => return Ok(text(cell).into()),
+    };
+    document::parse(json.as_bytes()).map_err(|error| error.to_string())
+}
+
+fn is_word(text: &str) -> bool {
+    ["true", "false", "null"].iter().any(|word| text.eq_ignore_ascii_case(word))
 }

@@ -93,13 +93,18 @@ impl DocumentSheet {
             let key: String = serde_json::from_str(&key.map_err(spool_error)?).map_err(spool_error)?;
             let document: Value = serde_json::from_str(&document.map_err(spool_error)?).map_err(spool_error)?;
             let fields = fields(&document);
-            let is_integer = is_short_decimal(&key) && !key.contains(['.', '-']);
-            let mut cells = vec![if is_integer { Cell::Number(&key) } else { Cell::Text(&key) }];
+            let mut cells = vec![key_cell(&key)];
             cells.extend(columns.iter().map(|(path, column)| column.cell(fields.get(path).copied())));
-            write(&style.row(cells))?;
+            // Without the apostrophe, the row could be read as a repeated header.
+            let guard = if key == "key" { "'" } else { "" };
+            write(&[guard, &style.row(cells)].concat())?;
         }
         Ok(())
     }
+}
+
+fn key_cell(key: &str) -> Cell<'_> {
+    if is_short_decimal(key) && !key.contains(['.', '-']) { Cell::Number(key) } else { Cell::Text(key) }
 }
 
 fn fields(document: &Value) -> BTreeMap<String, &Value> {

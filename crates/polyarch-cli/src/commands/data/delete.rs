@@ -1,12 +1,15 @@
-//! `polyarch delete`: delete one key, or all keys with a prefix.
+//! `polyarch delete`: delete one key, all keys with a prefix, or the documents that match conditions.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use polyarch_transfer::bulk::Task;
 
+use super::bulk::{BulkOptions, new_run};
 use super::conditions::ConditionArguments;
+use super::expression::{Term, filter_of};
 use super::record::{Seen, key_not_found, not_empty};
 use super::text::kind_of;
 use super::write_flags::WriteArguments;
@@ -16,7 +19,10 @@ use crate::failure::Failure;
 use crate::json::DeletedObject;
 use crate::terminal::{Output, counted, note};
 
-/// Delete a key, or all keys with a prefix
+const KEY_ARGUMENTS: [&str; 8] =
+    ["key", "context", "if_absent", "if_unchanged", "if_value", "local", "idempotency_key", "deciding_member"];
+
+/// Delete a key, all keys with a prefix, or the documents that match conditions
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Deletes all values of the key on the node. With --context, deletes only the values that an earlier read returned; \
@@ -24,26 +30,36 @@ concurrent writes remain. If there is nothing to delete, the exit status is 1.
 
 --prefix deletes page by page. It is not atomic, is safe to repeat, and succeeds also if no key matches.
 
+--where takes the conditions of `polyarch find`. It prints a count and asks, and deletes a document only if it still \
+matches. It prints the `polyarch undo --run` that reverts it, and with --json the object of `polyarch update`.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if nothing was deleted.
 With --prefix and --json: {\"deleted\", \"token\"}
 
 Examples:
   polyarch delete notes hello
   polyarch delete locks job-7 --if-value worker-2
-  polyarch delete sessions --prefix guest/")]
+  polyarch delete sessions --prefix guest/
+  polyarch delete orders --where /stage=cancelled '/created<2026-01-01' --dry-run")]
 pub(crate) struct Delete {
     /// Keyspace name or id
     keyspace: String,
     /// The key; it must not be empty
-    #[arg(required_unless_present = "prefix", allow_negative_numbers = true)]
+    #[arg(required_unless_present_any = ["prefix", "filter"], allow_negative_numbers = true)]
     #[arg(value_parser = OsStringValueParser::new().try_map(not_empty))]
     key: Option<OsString>,
     /// Delete all keys that begin with this
     #[arg(long, allow_negative_numbers = true)]
-    #[arg(conflicts_with_all = ["key", "context", "if_absent", "if_unchanged", "if_value", "local", "idempotency_key"])]
-    #[arg(conflicts_with = "deciding_member")]
+    #[arg(conflicts_with_all = KEY_ARGUMENTS)]
     prefix: Option<OsString>,
-    /// Confirm an empty --prefix, which deletes every key
+    /// Delete the documents that match these conditions, and any --prefix
+    #[arg(long = "where", value_name = "CONDITION", num_args = 1.., value_parser = Term::parse)]
+    #[arg(conflicts_with_all = KEY_ARGUMENTS)]
+    filter: Vec<Term>,
+    /// List the keys that --where would delete, and change nothing
+    #[arg(long, requires = "filter", conflicts_with_all = KEY_ARGUMENTS)]
+    dry_run: bool,
+    /// Confirm --where, or an empty --prefix, which deletes every key
     #[arg(long, conflicts_with = "key")]
     yes: bool,
     #[command(flatten)]
@@ -55,7 +71,18 @@ pub(crate) struct Delete {
 }
 
 impl Delete {
+    pub(crate) fn has_conditions(&self) -> bool {
+        !self.filter.is_empty()
+    }
+
+    pub(crate) fn check_several(&self) -> Result<(), Failure> {
+        self.options().check_several()
+    }
+
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        if self.has_conditions() {
+            return self.delete_matches(connection);
+        }
         let Some(key) = self.key.as_deref().map(OsStrExt::as_bytes) else {
             return connection.run(async |connection| self.delete_prefix(connection).await);
         };
@@ -64,6 +91,22 @@ impl Delete {
             let batch = self.write.session(&connection.client)?.batch().delete_with(&self.keyspace, key, supersede);
             let written = self.write.commit_and_print(conditions.add_to(batch, &self.keyspace, key)).await?;
             written.dot.map(|_| ()).ok_or_else(|| key_not_found(&self.keyspace, key))
+        })
+    }
+
+    fn options(&self) -> BulkOptions {
+        BulkOptions { yes: self.yes, dry_run: self.dry_run, json: self.write.json }
+    }
+
+    fn delete_matches(&self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+        let filter = filter_of(&self.filter)?;
+        let concern = connection.take_write_concern();
+        connection.run(async |connection| {
+            let mut run = new_run(self.write.session(&connection.bulk_client())?, &self.keyspace, Task::Delete).await?;
+            run.filter = filter;
+            run.prefix = self.prefix.as_deref().unwrap_or_default().as_bytes().to_vec().into();
+            let report = self.options().execute(&run, async || Ok(())).await?;
+            self.options().conclude(&run, &report, concern).await
         })
     }
 

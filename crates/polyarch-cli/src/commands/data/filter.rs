@@ -105,7 +105,7 @@ pub(super) fn parse_path(text: &str) -> Result<String, String> {
 }
 
 /// Splits off a path that is written as a JSON string.
-fn split_quoted_path(text: &str) -> Result<(Option<String>, &str), &'static str> {
+pub(super) fn split_quoted_path(text: &str) -> Result<(Option<String>, &str), &'static str> {
     if !text.starts_with('"') {
         return Ok((None, text));
     }
@@ -126,7 +126,7 @@ fn value_json(operator: Operator, text: &str) -> Option<String> {
     }
 }
 
-fn json_or_string(text: &str) -> String {
+pub(super) fn json_or_string(text: &str) -> String {
     if serde_json::from_str::<IgnoredAny>(text).is_ok() { text.to_owned() } else { Value::from(text).to_string() }
 }
 

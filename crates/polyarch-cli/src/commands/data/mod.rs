@@ -1,6 +1,7 @@
 //! Commands that read and write data.
 
 pub(crate) mod batch;
+mod bulk;
 mod conditions;
 mod context;
 mod conversion;
@@ -26,9 +27,11 @@ mod required;
 pub(crate) mod scan;
 pub(crate) mod schema;
 mod size_limit;
+mod spelling;
 mod state;
 pub(crate) mod text;
 pub(crate) mod transfer;
 mod types;
+pub(crate) mod update;
 pub(crate) mod watch;
 mod write_flags;

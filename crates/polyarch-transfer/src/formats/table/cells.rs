@@ -4,12 +4,16 @@ use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document::{self, Declarations, ValueType, member_path};
 use serde_json::Value;
 
+use super::times::{TimeError, TimeOptions};
 use crate::text::quoted;
 
 /// Longer strings of digits are codes, such as the numbers of accounts.
 const INFERRED_DIGITS_MAX: usize = 15;
 /// The most columns that a note names.
 const NAMED_MAX: usize = 10;
+/// What databases print for a missing number, time or boolean.
+const NULL_MARKERS: [&str; 3] = ["\\N", "NULL", "null"];
+const CURRENCIES: [char; 5] = ['$', '€', '£', '¥', '₹'];
 
 /// What the user and the keyspace specify about types.
 #[derive(Debug, Clone, Default)]
@@ -21,8 +25,12 @@ pub struct Typing {
     pub infers: bool,
     /// The decimal mark of numbers, `.` or `,`.
     pub decimal_mark: Option<char>,
-    /// The offset of times that have none, such as `+01:00`.
-    pub utc_offset: Option<String>,
+    /// The formats and the zone of times.
+    pub times: TimeOptions,
+    /// The cells that stand for `null`, in any column.
+    pub nulls: Vec<String>,
+    /// The top-level members that the keyspace declares. A column gets the name that differs from its own only in case.
+    pub declared_names: Vec<String>,
 }
 
 /// Converts the cells of one column.
@@ -42,6 +50,10 @@ pub(super) struct Column {
     is_localized: bool,
     /// Whether a cell is a time or a date in another spelling than queries compare.
     has_printed_times: bool,
+    /// The sign of the first amount that had one.
+    currency: Option<char>,
+    /// What messages call it.
+    noun: &'static str,
 }
 
 impl Column {
@@ -57,6 +69,8 @@ impl Column {
             marks: [false; 2],
             is_localized: false,
             has_printed_times: false,
+            currency: None,
+            noun: "column",
         }
     }
 
@@ -71,6 +85,9 @@ impl Column {
     /// An empty cell of another type than a string is `null`.
     pub(super) fn value(&mut self, cell: &str, typing: &Typing) -> Result<Value, String> {
         let text = cell.trim();
+        if typing.nulls.iter().any(|marker| marker == text) {
+            return Ok(Value::Null);
+        }
         let value = match self.declared {
             None => {
                 self.observe(text, typing);
@@ -78,36 +95,43 @@ impl Column {
             }
             Some(ValueType::Text | ValueType::String) => return Ok(cell.into()),
             Some(_) if text.is_empty() && !self.is_lenient => return Ok(Value::Null),
-            Some(ValueType::Boolean) => {
-                boolean(text).or_else(|| ["0", "1"].contains(&text).then_some(text == "1")).map(Value::from)
-            }
-            Some(ValueType::Time) => time(text, typing.utc_offset.as_deref()),
-            Some(_) if typing.decimal_mark.is_none() && self.is_ambiguous(text) => {
-                return Err(format!(
-                    "column {}: {} can have a decimal mark or a separator of thousands; name the decimal mark with \
-                     --decimal-mark",
-                    quoted(&self.name),
-                    quoted(text)
-                ));
-            }
+            Some(_) if NULL_MARKERS.contains(&text) => return Ok(Value::Null),
+            Some(ValueType::Boolean) => declared_boolean(text).map(Value::from),
+            Some(ValueType::Time) => typing.times.read(text).ok().map(Value::from),
             Some(_) => {
-                self.note_mark(text);
-                plain_number(text, typing.decimal_mark).as_deref().and_then(exact_number)
+                self.number(text, typing).map_err(|cause| format!("{} {}: {cause}", self.noun, quoted(&self.name)))?
             }
         };
         match (value, self.declared) {
             (Some(value), Some(declared)) if declared.fits(&value) => Ok(value),
-            (_, Some(declared)) if !self.is_lenient => Err(self.misfit(declared, text)),
+            (_, Some(declared)) if !self.is_lenient => Err(self.misfit(declared, text, typing)),
             _ => Ok(cell.into()),
         }
     }
 
-    fn misfit(&self, declared: ValueType, text: &str) -> String {
-        let has_no_offset = declared == ValueType::Time && time(text, Some("Z")).is_some();
-        let remedy = if has_no_offset { ". Name the offset of such times with --utc-offset" } else { "" };
+    fn number(&mut self, cell: &str, typing: &Typing) -> Result<Option<Value>, String> {
+        let currency = cell.chars().find(|sign| CURRENCIES.contains(sign));
+        if currency.is_some_and(|sign| *self.currency.get_or_insert(sign) != sign) {
+            return Err(format!("{} has another currency than the earlier rows", quoted(cell)));
+        }
+        let text = without_currency(cell);
+        if typing.decimal_mark.is_none() && self.is_ambiguous(&text) {
+            let remedy = "name the decimal mark with --decimal-mark";
+            return Err(format!("{} can have a decimal mark or a separator of thousands; {remedy}", quoted(cell)));
+        }
+        self.note_mark(&text);
+        Ok(plain_number(&text, typing.decimal_mark).as_deref().and_then(exact_number))
+    }
+
+    fn misfit(&self, declared: ValueType, text: &str, typing: &Typing) -> String {
+        let remedy = match typing.times.read(text) {
+            Err(error) if declared == ValueType::Time => error.remedy(),
+            _ => "If that means no value, name it with --null",
+        };
         let expected = declared.description();
         format!(
-            "column {} has the type {declared}, so it needs {expected}; found {}{remedy}",
+            "{} {} has the type {declared}, so it needs {expected}; found {}. {remedy}",
+            self.noun,
             quoted(&self.name),
             quoted(text)
         )
@@ -128,7 +152,7 @@ impl Column {
     }
 
     fn observe(&mut self, text: &str, typing: &Typing) {
-        self.has_printed_times = self.has_printed_times || is_printed_time(text);
+        self.has_printed_times = self.has_printed_times || is_printed_time(text) || typing.times.has_format(text);
         if text.is_empty() || self.suggested == Some(ValueType::String) {
             return;
         }
@@ -145,12 +169,23 @@ impl Column {
         let own = match text {
             _ if boolean(text).is_some() => ValueType::Boolean,
             _ if !is_dotted && plain_number(text, typing.decimal_mark).is_some_and(is_quantity) => ValueType::Number,
-            _ if time(text, typing.utc_offset.as_deref()).is_some() => ValueType::Time,
+            _ if matches!(typing.times.read(text), Ok(_) | Err(TimeError::Ambiguous)) => ValueType::Time,
             _ => ValueType::String,
         };
         self.suggested =
             Some(if self.suggested.is_none_or(|earlier| earlier == own) { own } else { ValueType::String });
     }
+}
+
+/// A stored value with another type. A string is read like a cell.
+pub(crate) fn converted(path: &str, value: Value, wanted: ValueType, typing: &Typing) -> Result<Value, String> {
+    let text = match &value {
+        Value::String(text) if wanted != ValueType::Time || !wanted.fits(&value) => text.clone(),
+        _ if wanted.fits(&value) => return Ok(value),
+        Value::Number(_) | Value::Bool(_) if !wanted.is_numeric() => value.to_string(),
+        _ => return Err(wanted.error(path, &value).to_string()),
+    };
+    Column { declared: Some(wanted), noun: "field", ..Column::new(path, false, b',', typing) }.value(&text, typing)
 }
 
 /// A file has one decimal mark. With both, `1.200` was probably meant as a thousand and more.
@@ -192,8 +227,7 @@ pub(super) fn time_notes(columns: &[Column], typing: &Typing) -> impl Iterator<I
             stay(names) + "; import the file again with --replace --infer-types"
         }
     });
-    let remedy =
-        "; --infer-types converts a column of times such as 2026-03-01 09:30, with their own offset or --utc-offset";
+    let remedy = "; --infer-types converts them if --date-format names their format, and --zone any missing offset";
     readable.into_iter().chain(others.map(|names| stay(names) + remedy))
 }
 
@@ -226,6 +260,22 @@ fn plain_number(text: &str, mark: Option<char>) -> Option<String> {
     ((groups.len() == 1 || is_grouped) && Decimal::is_valid(plain.as_bytes())).then_some(plain)
 }
 
+/// An amount such as `-$5.00`, `($5.00)` or `5,00 €` as a signed number.
+fn without_currency(text: &str) -> String {
+    let negated = text.strip_prefix(['-', '\u{2212}']).or_else(|| text.strip_prefix('(')?.strip_suffix(')'));
+    let amount = negated.unwrap_or(text);
+    let number = amount.strip_prefix(CURRENCIES).or_else(|| amount.strip_suffix(CURRENCIES)).unwrap_or(amount);
+    [if negated.is_some() { "-" } else { "" }, number.trim()].concat()
+}
+
+fn declared_boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "t" | "yes" | "y" | "1" => Some(true),
+        "false" | "f" | "no" | "n" | "0" => Some(false),
+        _ => None,
+    }
+}
+
 fn boolean(text: &str) -> Option<bool> {
     text.to_ascii_lowercase().parse().ok()
 }
@@ -243,18 +293,6 @@ fn is_printed_time(text: &str) -> bool {
         _ => false,
     };
     is_date && (clock.is_empty() || clock.contains(':')) && (text.contains(' ') || !ValueType::Time.fits(&text.into()))
-}
-
-/// Databases print a space before the time of day, and offsets such as `+01`, ` -0400` and ` UTC`.
-fn time(text: &str, offset: Option<&str>) -> Option<Value> {
-    let mut text = text.replacen(' ', "T", 1).replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
-    if matches!(text.as_bytes(), [.., b'+' | b'-', a, b, c, d] if [a, b, c, d].into_iter().all(u8::is_ascii_digit)) {
-        text.insert(text.len() - 2, ':');
-    }
-    let ends = ["", ":00"]
-        .into_iter()
-        .flat_map(|seconds| [seconds.to_owned(), format!("{seconds}{}", offset.unwrap_or_default())]);
-    ends.map(|end| Value::from(format!("{text}{end}"))).find(|value| ValueType::Time.fits(value))
 }
 
 #[cfg(test)]
@@ -299,13 +337,6 @@ mod tests {
     }
 
     #[test]
-    fn a_time_needs_an_offset_of_its_own_or_a_stated_one() {
-        assert_eq!(time("2026-03-01 09:30:00+01", None), Some("2026-03-01T09:30:00+01:00".into()));
-        assert_eq!(time("2026-03-01 09:30", Some("Z")), Some("2026-03-01T09:30:00Z".into()));
-        assert_eq!([time("2026-03-01 09:30:00", None), time("03/01/2026", Some("Z"))], [None, None]);
-    }
-
-    #[test]
     fn the_times_of_databases_are_converted_and_those_of_spreadsheets_are_reported() {
         let printed = "2025-05-13 10:00:00.000Z||2025-05-13 09:55:16 -0400|2025-05-13 10:00:00 UTC|2025-05-13";
         let converted =
@@ -318,7 +349,7 @@ mod tests {
                 let mut column = Column::new("a", false, b',', &typing);
                 assert_eq!(column.value(cell, &typing).unwrap(), cell);
                 assert_eq!(
-                    time_notes(&[column], &typing).filter(|note| note.contains("--utc-offset")).count(),
+                    time_notes(&[column], &typing).filter(|note| note.contains("--zone")).count(),
                     notes,
                     "{cell}"
                 );

@@ -38,7 +38,9 @@ impl Header {
                 Err(InputError::new(line, cause).hint("select one with --delimiter"))
             }
             [first, others @ ..] => {
-                if dialect.header_line.is_none() {
+                if dialect.header_line.is_none() && selection.names().next().is_none() {
+                    first.check_is_first(others, sample)?;
+                } else if dialect.header_line.is_none() {
                     first.check_is_only(others, sample)?;
                     first.check_title(sample, has_quotes)?;
                 }
@@ -52,7 +54,7 @@ impl Header {
             let has = |name: &str| row.iter().any(|cell| is_named(name_of(cell).trim_matches('"'), name));
             let names = || row.iter().filter(|cell| !cell.trim_ascii().is_empty());
             let plain = |cell| name_of(cell).trim_matches(['"', '\u{feff}']).to_lowercase();
-            (has(selection.key_name()) && selection.value_name().is_none_or(has)).then(|| Self {
+            selection.names().all(has).then(|| Self {
                 offset: offset_of(&row, sample),
                 delimiter,
                 is_single_column: names().count() == 1,
@@ -76,8 +78,7 @@ impl Header {
         let found: Vec<Self> =
             found.filter(|header| header.offset == 0).map(|header| Self { offset: start, ..header }).collect();
         if found.is_empty() {
-            let wanted: Vec<String> =
-                [selection.key_name()].into_iter().chain(selection.value_name()).map(quoted).collect();
+            let wanted: Vec<String> = selection.names().map(quoted).collect();
             let error = InputError::new(line, format_args!("this line is not a header with {}", wanted.join(" and ")));
             return Err(error.hint("--header-line counts from 1, and the header must be in the first 256 KiB"));
         }
@@ -86,6 +87,16 @@ impl Header {
 
     fn line(&self, sample: &[u8]) -> u64 {
         line_at(&sample[..self.offset])
+    }
+
+    /// Without a known name, only a first row that is as wide as the others is certainly the header.
+    fn check_is_first(&self, others: &[Self], sample: &[u8]) -> Result<(), InputError> {
+        let is_wider = |other: &Self| other.delimiter == self.delimiter && other.names.len() > self.names.len();
+        if sample[..self.offset].trim_ascii().is_empty() && !others.iter().any(is_wider) {
+            return Ok(());
+        }
+        let error = InputError::new(1, "the file is ambiguous: its first row is either the header or a title");
+        Err(error.hint("name the header's line with --header-line"))
     }
 
     /// Fails if another row could be the header. A repetition of this row is no alternative.
@@ -164,15 +175,19 @@ fn no_header(sample: &[u8], delimiters: &[u8], selection: &Selection) -> InputEr
         let cause = format!("the columns are ambiguous: no header has both `key` and `value`; this row has {found}");
         return InputError::new(line, cause).hint(
             "if the row is a header, use --key-field NAME to import each row as a document, and add --value-field NAME \
-             to import only one column. Otherwise add the header `key,value`",
+             to import only one column. Without a key column, use --generate-keys. Otherwise add the header `key,value`",
         );
     }
-    let wanted: Vec<String> = [selection.key_name()].into_iter().chain(selection.value_name()).map(quoted).collect();
+    let wanted: Vec<String> = selection.names().map(quoted).collect();
     InputError::new(line, format_args!("no header has {}; this row has {found}", wanted.join(" and ")))
 }
 
 pub(super) fn name_of(cell: &[u8]) -> &str {
     str::from_utf8(cell).unwrap_or_default().trim()
+}
+
+pub(super) fn is_total(cell: &[u8]) -> bool {
+    ["total", "grand total", "sum"].iter().any(|word| name_of(cell).trim_end_matches(':').eq_ignore_ascii_case(word))
 }
 
 pub(super) fn is_named(column: &str, name: &str) -> bool {

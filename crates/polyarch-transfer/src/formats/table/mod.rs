@@ -3,6 +3,8 @@
 pub(crate) mod cells;
 mod header;
 mod rows;
+mod sheet;
+pub(crate) mod times;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -14,7 +16,7 @@ use polyarch_model::plural;
 use serde::Serializer as _;
 
 use self::cells::{Column, Typing, check_marks, numeric_names, remedy, time_notes};
-use self::header::{Header, is_named, line_at, name_of};
+use self::header::{Header, is_named, is_total, line_at, name_of};
 use self::rows::Rows;
 use super::source::{Dialect, Selection, Sink};
 use crate::error::InputError;
@@ -95,6 +97,9 @@ fn read_rows(
     if sample.trim_ascii().is_empty() && input.fill_buf().is_ok_and(<[u8]>::is_empty) {
         return Ok(Vec::new());
     }
+    if let Some(delimiter) = sheet::delimiter(&sample).filter(|_| selection.is_default()) {
+        return sheet::read(sample.as_slice().chain(input), delimiter, typing, sink).map(|()| Vec::new());
+    }
     let header = Header::find(&sample, dialect, selection)?;
     let (title, rest) = sample.split_at(header.offset);
     let mut rows =
@@ -102,7 +107,8 @@ fn read_rows(
     let mut cells = ByteRecord::new();
     let Some(line) = rows.next(&mut cells)? else { return Ok(Vec::new()) };
     let mut columns = Columns::new(&cells, selection).map_err(|cause| InputError::new(line, cause))?;
-    let typed = |(at, name): (usize, &String)| Column::new(name, at == columns.key, header.delimiter, typing);
+    columns.adopt_declared_names(typing, sink);
+    let typed = |(at, name): (usize, &String)| Column::new(name, columns.keys.contains(&at), header.delimiter, typing);
     columns.types = types.unwrap_or_else(|| columns.names.iter().enumerate().map(typed).collect());
     if !title.trim_ascii().is_empty() {
         sink.note(format!("the header is on line {line}; the lines above it are not imported"));
@@ -157,7 +163,10 @@ struct Columns {
     /// Up to the last column that has a name.
     names: Vec<String>,
     types: Vec<Column>,
-    key: usize,
+    selection: Selection,
+    /// The number of records so far.
+    records: u64,
+    keys: Vec<usize>,
     /// `None` if each row becomes a document.
     value: Option<usize>,
     /// The oddities that have been reported; each is reported once.
@@ -176,18 +185,50 @@ impl Columns {
     fn new(header: &ByteRecord, selection: &Selection) -> Result<Self, String> {
         let mut names: Vec<String> = header.iter().map(|cell| name_of(cell).to_owned()).collect();
         while names.pop_if(|name| name.is_empty()).is_some() {}
-        let key = column(&names, selection.key_name())?;
+        let keys = selection.key_names().map(|name| column(&names, name)).collect::<Result<_, _>>()?;
         let value = selection.value_name().map(|name| column(&names, name)).transpose()?;
+        if value.is_none() {
+            sheet::check_is_other(&names)?;
+        }
         let mut unique = BTreeSet::new();
         match names.iter().find(|name| value.is_none() && !name.is_empty() && !unique.insert(*name)) {
             Some(name) => Err(duplicate(name)),
-            None => Ok(Self { names, types: Vec::new(), key, value, noted: BTreeSet::new() }),
+            None => Ok(Self {
+                names,
+                types: Vec::new(),
+                selection: selection.clone(),
+                records: 0,
+                keys,
+                value,
+                noted: BTreeSet::new(),
+            }),
+        }
+    }
+
+    /// The first column of the key, or else of the table.
+    fn first_key(&self) -> usize {
+        self.keys.first().copied().unwrap_or(0)
+    }
+
+    /// Some databases print all names in upper case.
+    fn adopt_declared_names(&mut self, typing: &Typing, sink: &mut impl Sink) {
+        for declared in &typing.declared_names {
+            if let Ok(at) = column(&self.names, declared)
+                && !typing.declared_names.contains(&self.names[at])
+            {
+                sink.note(format!(
+                    "reading column {} as the declared field {}",
+                    quoted(&self.names[at]),
+                    quoted(declared)
+                ));
+                self.names[at].clone_from(declared);
+            }
         }
     }
 
     /// Whether a row repeats the header, as in concatenated files. Fails if it has the names in another order.
     fn is_header(&mut self, cells: &ByteRecord, line: u64, sink: &mut impl Sink) -> Result<bool, InputError> {
-        let key = &self.names[self.key];
+        let Some(key) = self.names.get(self.first_key()) else { return Ok(false) };
         if !cells.iter().any(|cell| name_of(cell).eq_ignore_ascii_case(key)) {
             return Ok(false);
         }
@@ -219,7 +260,13 @@ impl Columns {
         }
         self.note_oddities(cells, line, sink);
         let cell = |column: usize| Content::Text(Bytes::copy_from_slice(&cells[column]));
-        let key = checked_key(cell(self.key)).map_err(|cause| InputError::new(line, cause))?;
+        let is_null = |at: &&usize| typing.nulls.iter().any(|marker| marker == name_of(&cells[**at]));
+        if let Some(at) = self.keys.iter().chain(&self.value).find(is_null) {
+            return Err(InputError::new(line, format_args!("column {} cannot be null", quoted(&self.names[*at]))));
+        }
+        let parts: Result<Vec<Bytes>, _> = self.keys.iter().map(|at| checked_key(cell(*at))).collect();
+        self.records += 1;
+        let key = self.selection.key(&parts.map_err(|cause| InputError::new(line, cause))?, self.records);
         let content = match self.value {
             Some(column) => cell(column),
             None => self.document(cells, typing).map_err(|cause| InputError::new(line, cause))?,
@@ -241,18 +288,20 @@ impl Columns {
     }
 
     fn note_oddities(&mut self, cells: &ByteRecord, line: u64, sink: &mut impl Sink) {
-        let Self { names, key, value, noted, .. } = self;
-        let is_ignored = |at: &usize| value.map_or(names[*at].is_empty(), |value| ![*key, value].contains(at));
+        let first = &cells[self.first_key()];
+        let Self { names, keys, value, noted, .. } = self;
+        let is_ignored = |at: &usize| value.map_or(names[*at].is_empty(), |value| value != *at && !keys.contains(at));
         let ignored = || (0..names.len()).filter(is_ignored);
         if ignored().any(|at| !cells[at].is_empty()) && noted.insert(Oddity::IgnoredColumns) {
             let name = |at: usize| if names[at].is_empty() { format!("column {}", at + 1) } else { quoted(&names[at]) };
             sink.note(format!("columns that are not imported: {}", ignored().map(name).collect::<Vec<_>>().join(", ")));
         }
-        let is_total = |word: &&str| name_of(&cells[*key]).trim_end_matches(':').eq_ignore_ascii_case(word);
-        if ["total", "grand total", "sum"].iter().any(is_total) && noted.insert(Oddity::Total) {
+        if is_total(first) && noted.insert(Oddity::Total) {
             sink.note(format!("line {line} looks like a row of totals and is imported as a record"));
         }
-        if name_of(&cells[*key]).len() < cells[*key].len() && noted.insert(Oddity::SpaceAroundKey) {
+        if let Some(key) = keys.iter().find(|at| name_of(&cells[**at]).len() < cells[**at].len())
+            && noted.insert(Oddity::SpaceAroundKey)
+        {
             sink.note(format!("line {line}: the white space around {} is part of the key", quoted(&cells[*key])));
         }
     }

@@ -8,24 +8,35 @@ use clap::{Args, ValueEnum};
 use futures_util::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Error, KeyspaceKind, Refusal, Session, ValueType};
+use polyarch_client::{Error, KeyspaceKind, Refusal, Session};
+use polyarch_crdt::document::unescaped;
 use polyarch_transfer::TransferError;
+use polyarch_transfer::bulk::{Omitted, Task};
 use polyarch_transfer::from_redis::{self, Address};
-use polyarch_transfer::import::{self, Format, Progress, ReadOptions, Summary, Target};
+use polyarch_transfer::import::{self, Format, Progress, ReadOptions, Repeated, Summary, Target};
 use polyarch_transfer::text::{Encoding, parse_encoding};
 use serde::Serialize;
 
-use crate::commands::data::declarations::declarations_of;
+use crate::commands::data::bulk::{BulkOptions, Report, can_ask, new_run};
+use crate::commands::data::declarations::{declarations_of, if_available};
+use crate::commands::data::spelling::SpellingArguments;
 use crate::commands::data::text::view_of;
 use crate::connection::ConnectionArguments;
 use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, PathOrStdio, counted, note};
 
-const FILE_ARGUMENTS: [&str; 14] = [
+const FILE_ARGUMENTS: [&str; 21] = [
     "infer_types",
     "decimal_mark",
-    "utc_offset",
+    "zone",
+    "null",
+    "date_format",
+    "ambiguous_time",
+    "generate_keys",
+    "repeated",
+    "prune",
+    "yes",
     "merge",
     "keyspace",
     "file",
@@ -51,11 +62,11 @@ are recognized; use --encoding for other encodings.
   array     [{\"key\": \"a\", \"value\": \"one\"}, ..]
   map       {\"a\": \"one\", \"b\": \"two\"}
   json      any JSON format in this list, recognized from the content
-  csv, tsv  a table whose header has the columns `key` and `value`
+  csv, tsv  a table whose header has the columns `key` and `value`, or the output of --csv
   etcd      the output of `etcdctl get \"\" --prefix --write-out json`
   couchdb   the response to `_all_docs?include_docs=true`
   consul    the output of `consul kv export`
-For other tables and objects, use --key-field.
+For other tables and objects, use --key-field or --generate-keys.
 
 A document is a JSON object, a counter is an integer, and a set is an array or one element per record.
 
@@ -68,6 +79,10 @@ rejected and left out. With the role admin, an exported value is restored even i
 --merge undoes a delete while applications keep writing. It adds missing keys, fields and members, and changes no \
 value. It names every key that keeps another value than the file has, and counts it as skipped and left out. If it \
 is repeated, it also brings back what applications have deleted or popped since the first run.
+
+--prune deletes the keys that the file omits, after it has imported a complete file that is not empty. It prints their \
+count and asks. Use it with --replace, for keyspaces that only this import writes. With --json, \"pruned\" has the \
+object of `polyarch update`.
 
 An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat. If it \
 leaves out a key, the exit status is 6, unless you use --allow-partial. Without --replace or --merge, a skipped record of a file \
@@ -83,7 +98,7 @@ With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"rep
   rejected          the document contradicts a declaration; present only if there are any
   replaced          keys whose value was overwritten; with --replace, null except in a dry run
   invalid_contexts  exported elsewhere, and treated as records without a context
-  repeated          overwritten by a later record of the file with the same key
+  repeated          ignored or overwritten because of --repeated
   dropped           siblings that the keyspace cannot store
   expired           values whose deadline has passed
 
@@ -105,6 +120,8 @@ Examples:
   polyarch import --from-redis redis://127.0.0.1:6379
   polyarch import notes notes.csv
   polyarch import profiles people.csv --key-field email --dry-run
+  polyarch import lines lines.csv --key-field order --key-field product --null NULL --zone Europe/Berlin
+  polyarch import products catalogue.csv --key-field sku --replace --prune
   polyarch import stock items.json.gz --key-field sku --value-field count
   polyarch export notes | polyarch --profile other.toml import notes - --replace")]
 pub(crate) struct Import {
@@ -123,9 +140,16 @@ pub(crate) struct Import {
     /// The file's encoding, such as windows-1251, shift_jis or utf-16le [default: recognized from the content]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
-    /// The column or field with the key; each row or object is imported as a JSON document
+    /// The column or field with the key; each row or object is imported as a JSON document. Repeat it for a key of
+    /// several parts, which are joined with /
     #[arg(long, value_name = "NAME")]
-    key_field: Option<String>,
+    key_field: Vec<String>,
+    /// Number the rows or objects, as PREFIX000000001. Use another prefix for each file
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["key_field", "merge"])]
+    generate_keys: Option<String>,
+    /// The record that counts if the file has different ones with one key; `last` needs --replace [default: it is an error]
+    #[arg(long, value_name = "WHICH", value_parser = ["first", "last"])]
+    repeated: Option<String>,
     /// The column or field with the value; the others are not imported
     #[arg(long, value_name = "NAME")]
     value_field: Option<String>,
@@ -144,18 +168,20 @@ pub(crate) struct Import {
     /// Store columns of numbers, booleans and times as such, and unwrap MongoDB's Extended JSON. Declared types always apply
     #[arg(long)]
     infer_types: bool,
-    /// The decimal mark in a table's numbers [default: recognized; a number such as 1,234 is an error]
-    #[arg(long, value_name = "CHAR", value_parser = [".", ","])]
-    decimal_mark: Option<String>,
-    /// The offset of a table's times that have none, such as Z or +01:00
-    #[arg(long, value_name = "OFFSET", allow_hyphen_values = true, value_parser = parse_offset)]
-    utc_offset: Option<String>,
+    #[command(flatten)]
+    spelling: SpellingArguments,
     /// Overwrite keys that have another value
     #[arg(long)]
     replace: bool,
     /// Add the missing fields and members to existing keys, and name every key that keeps another value
     #[arg(long, conflicts_with = "replace")]
     merge: bool,
+    /// Afterwards, delete the keys that the file omits
+    #[arg(long)]
+    prune: bool,
+    /// Do not ask before --prune deletes
+    #[arg(long, requires = "prune")]
+    yes: bool,
     /// Exit with status 0 even if keys are left out
     #[arg(long)]
     allow_partial: bool,
@@ -167,7 +193,22 @@ pub(crate) struct Import {
     json: bool,
 }
 
+#[derive(Serialize)]
+struct ImportObject<'a> {
+    #[serde(flatten)]
+    summary: &'a Summary,
+    pruned: &'a Report,
+}
+
 impl Import {
+    /// Checks the options of a run in several placements.
+    pub(crate) fn check_several(&self) -> Result<(), Failure> {
+        if !self.file.as_ref().is_some_and(|file| file != "-" && std::path::Path::new(file).is_file()) {
+            return Err(Failure::usage("an import into several placements needs a regular file as FILE"));
+        }
+        if self.prune { self.prune_options().check_several() } else { Ok(()) }
+    }
+
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match (&self.from_redis, &self.keyspace, &self.file) {
             (Some(url), ..) => self.import_redis(url, connection),
@@ -179,23 +220,60 @@ impl Import {
     }
 
     fn import_file(&self, keyspace: &str, place: &PathOrStdio, connection: ConnectionArguments) -> Result<(), Failure> {
+        if self.prune && self.prune_options().asks() && !can_ask() {
+            return Err(Failure::usage("--prune deletes keys, and cannot ask without a terminal; nothing was changed")
+                .hint("check it with --dry-run, and then pass --yes"));
+        }
+        if self.repeated.as_deref() == Some("last") && !self.replace {
+            return Err(Failure::usage("--repeated last overwrites values, so it needs --replace"));
+        }
         let (input, file_bytes) = place.open()?;
         connection.run(async |connection| {
-            let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
             let session = connection.bulk_client().session();
-            let target = self.target(&session, keyspace).await?;
+            let mut options = self.options();
+            let target = self.target(&session, keyspace, &mut options).await?;
+            let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
             let mut progress = TerminalProgress(progress_bar(file_bytes));
             let input = Box::new(progress.0.wrap_read(input));
             let stop = stopped(&mut stop_signals);
-            let (summary, ended) = import::run(input, place.name(), self.options(), target, &mut progress, stop).await;
+            let (summary, ended) = import::run(input, place.name(), options, target, &mut progress, stop).await;
             progress.0.finish_and_clear();
             let mut ended = ended.map_err(Failure::from);
             if let Some(concern) = connection.write_concern.filter(|_| ended.is_ok() && !self.dry_run) {
                 // Unchanged records were not written, and may be from an earlier import whose concern was not met.
                 ended = session.await_replication(concern).await.map_err(Failure::from);
             }
+            if self.prune && ended.is_ok() {
+                return self.prune(session, keyspace, summary).await;
+            }
             self.report(&summary, ended)
         })
+    }
+
+    fn prune_options(&self) -> BulkOptions {
+        BulkOptions { yes: self.yes, dry_run: self.dry_run, json: self.json }
+    }
+
+    async fn prune(&self, session: Session, keyspace: &str, mut summary: Summary) -> Result<(), Failure> {
+        summary.notes().for_each(|text| note(&text));
+        note(&summary.total());
+        if summary.records == 0 {
+            return Err(Failure::usage("the file has no records, so --prune has deleted nothing")
+                .hint("`polyarch keyspace truncate` deletes all keys"));
+        }
+        self.check_is_complete(&summary).map_err(|failure| failure.after("--prune has deleted nothing"))?;
+        let run = new_run(session, keyspace, Task::Prune(summary.omitted.take().unwrap_or_default())).await?;
+        let pruned = self.prune_options().execute(&run, async || Ok(())).await?;
+        if self.json {
+            let mut output = Output::stdout();
+            output.json(&ImportObject { summary: &summary, pruned: &pruned }).and_then(|()| output.flush())?;
+        }
+        if self.allow_partial { Ok(()) } else { pruned.check_is_complete() }
+    }
+
+    /// A generated key that has another value belongs to another file, so its record is missing.
+    fn check_is_complete(&self, summary: &Summary) -> Result<(), Failure> {
+        Ok(summary.check_is_complete(self.replace || self.generate_keys.is_some(), self.allow_partial)?)
     }
 
     fn import_redis(&self, url: &str, mut connection: ConnectionArguments) -> Result<(), Failure> {
@@ -220,15 +298,14 @@ impl Import {
         })
     }
 
-    async fn target(&self, session: &Session, keyspace: &str) -> Result<Target, Failure> {
+    async fn target(&self, session: &Session, keyspace: &str, options: &mut ReadOptions) -> Result<Target, Failure> {
         let (kind, database) = match (view_of(session, keyspace).await, DatabaseId::named(keyspace)) {
             (Ok(view), _) => (view.kind, DatabaseId::named(&view.name).filter(|_| view.id.is_redis() && view.by_name)),
             // The first Redis command creates the keyspace.
             (Err(Error::Refused(Refusal::UnknownKeyspace(_))), Some(database)) => (KeyspaceKind::Lww, Some(database)),
             (Err(error), _) => return Err(error.into()),
         };
-        if matches!(kind, KeyspaceKind::Counter | KeyspaceKind::Set) && self.options().selection.value_name().is_none()
-        {
+        if matches!(kind, KeyspaceKind::Counter | KeyspaceKind::Set) && options.selection.value_name().is_none() {
             let kind = kind.as_str();
             return Err(Failure::usage(format_args!("--key-field produces documents, but this is a {kind} keyspace"))
                 .hint("select the column or field with the values with --value-field NAME"));
@@ -236,7 +313,20 @@ impl Import {
         let mut target = Target::new(session, keyspace, kind);
         if kind == KeyspaceKind::Doc {
             target.declarations = declarations_of(session, keyspace).await?;
+            let settings = if_available(session.field_rules(keyspace).await.map(|view| view.rules.rules))?;
+            let patterns =
+                settings.iter().map(|setting| &setting.pattern).chain(target.declarations.required.patterns());
+            options.typing.declared_names =
+                patterns.filter_map(|pattern| pattern.split('/').nth(1)).map(unescaped).collect();
         }
+        if self.prune {
+            if database.is_some() || matches!(kind, KeyspaceKind::Counter | KeyspaceKind::Set) {
+                return Err(Failure::usage("--prune needs a keyspace of the kind doc, lww or mv; nothing was changed"));
+            }
+            target.present = Some(Omitted::all(session, keyspace).await?);
+        }
+        target.repeated =
+            self.repeated.as_ref().map(|name| if name == "first" { Repeated::First } else { Repeated::Last });
         target.database = database;
         target.replaces = self.replace;
         target.merges = self.merge;
@@ -248,14 +338,14 @@ impl Import {
         let mut options = ReadOptions::default();
         options.format = self.format.map(|FormatName(format, ..)| format);
         options.encoding = self.encoding;
-        options.selection.key = self.key_field.clone();
+        options.selection.keys = self.key_field.clone();
+        options.selection.generated = self.generate_keys.clone();
         options.selection.value = self.value_field.clone();
         options.dialect.delimiter = self.delimiter;
         options.dialect.has_quotes = (self.quotes || self.no_quotes).then_some(self.quotes);
         options.dialect.header_line = self.header_line;
+        options.typing = self.spelling.typing();
         options.typing.infers = self.infer_types;
-        options.typing.decimal_mark = self.decimal_mark.as_ref().and_then(|mark| mark.parse().ok());
-        options.typing.utc_offset = self.utc_offset.clone();
         options
     }
 
@@ -264,7 +354,7 @@ impl Import {
         match ended {
             Ok(()) => {
                 self.print_total(summary, &summary.total())?;
-                Ok(summary.check_is_complete(self.replace, self.allow_partial)?)
+                self.check_is_complete(summary)
             }
             Err(failure @ Failure::Reported { status: Status::Usage, .. }) if summary.records == 0 => Err(failure),
             Err(failure) if self.dry_run => Err(failure.after(summary.stopped())),
@@ -337,11 +427,6 @@ fn stopped(signals: &mut StopSignals) -> LocalBoxFuture<'_, TransferError> {
         let signal = signals.next().await;
         Failure::stopped(signal, signal.name()).into()
     })
-}
-
-fn parse_offset(text: &str) -> Result<String, &'static str> {
-    let is_offset = !text.starts_with('.') && ValueType::Time.fits(&format!("2000-01-01T00:00:00{text}").into());
-    if is_offset { Ok(text.to_owned()) } else { Err("expected Z, or an offset such as +01:00") }
 }
 
 fn parse_delimiter(text: &str) -> Result<u8, &'static str> {

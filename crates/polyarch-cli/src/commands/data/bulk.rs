@@ -1,0 +1,217 @@
+//! What `update`, `delete --where` and `import --prune` share: the question, the progress bar and the report.
+
+use std::cell::RefCell;
+use std::io::{self, IsTerminal};
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use polyarch_client::{Session, WriteConcern};
+use polyarch_transfer::bulk::{Outcome, Run, RunId, Task};
+use serde::Serialize;
+
+use super::text::view_of;
+use crate::failure::Failure;
+use crate::signals::{StopSignal, StopSignals};
+use crate::terminal::{Output, answer, counted, escaped, note, printable_line, quoted, warn};
+use crate::times;
+
+/// The most skipped keys that notes name, and that JSON has.
+const NOTED_MAX: usize = 10;
+const LISTED_MAX: usize = 1_000;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct BulkOptions {
+    pub(super) yes: bool,
+    pub(super) dry_run: bool,
+    pub(super) json: bool,
+}
+
+/// The result of a pass; also the object that `--json` prints.
+#[derive(Default, Serialize)]
+pub(super) struct Report {
+    changed: u64,
+    unchanged: u64,
+    skipped: u64,
+    skipped_keys: Vec<SkippedKey>,
+    /// After a rename, the number of documents that still have an old path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) remaining: Option<u64>,
+    /// `None` unless it has written.
+    run: Option<String>,
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct SkippedKey {
+    key: String,
+    reason: String,
+}
+
+pub(super) async fn new_run(session: Session, keyspace: &str, task: Task) -> Result<Run, Failure> {
+    let id = view_of(&session, keyspace).await?.id;
+    let mut run = Run::new(session, keyspace, task, RunId::starting_at(times::start()));
+    run.is_certified = run.session.certification().await.is_ok_and(|state| state.keyspaces.contains(&id));
+    Ok(run)
+}
+
+pub(super) fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+impl BulkOptions {
+    pub(super) fn asks(self) -> bool {
+        !self.yes && !self.dry_run
+    }
+
+    /// Checks the options of a run in several placements.
+    pub(super) fn check_several(self) -> Result<(), Failure> {
+        if self.asks() {
+            return Err(Failure::usage("a change in several placements does not ask; nothing was changed")
+                .hint("check it with --dry-run, and then pass --yes"));
+        }
+        if !self.dry_run {
+            // The output of each placement appears only at its end.
+            note(&format!(
+                "`polyarch undo --run {}` with the same --placement reverts this run",
+                RunId::starting_at(times::start())
+            ));
+        }
+        Ok(())
+    }
+
+    /// Counts, asks, runs `prepare`, and writes.
+    pub(super) async fn execute(
+        self,
+        run: &Run,
+        prepare: impl AsyncFnOnce() -> Result<(), Failure>,
+    ) -> Result<Report, Failure> {
+        let mut signals = StopSignals::listen()?.and_hang_up()?;
+        let (verb, noun) = words(&run.task);
+        let steps = async {
+            let total = count(run).await?;
+            if self.dry_run || !self.yes {
+                let planned = self.pass(run, total, true).await?;
+                note(&format!("would {verb} {}", planned.counts(noun)));
+                if self.dry_run || planned.changed == 0 {
+                    return Ok(planned);
+                }
+                confirm(verb).await?;
+            }
+            prepare().await?;
+            if total > 0 {
+                note(&format!("`polyarch undo --run {}` reverts this run", run.id));
+            }
+            let report = self.pass(run, total, false).await?;
+            note(&format!("{verb}d {}", report.counts(noun)));
+            Ok(report)
+        };
+        let stopped =
+            |signal: StopSignal| Failure::stopped(signal, signal.name()).hint("repeat the command to finish it");
+        tokio::select! {
+            ended = steps => ended,
+            signal = signals.next() => Err(stopped(signal)),
+        }
+    }
+
+    async fn pass(self, run: &Run, total: u64, only_plans: bool) -> Result<Report, Failure> {
+        let style = ProgressStyle::with_template("{bar:40} {human_pos}/{human_len}  {eta} left")
+            .expect("the template is valid");
+        let progress = ProgressBar::new(total).with_style(style).with_finish(ProgressFinish::AndClear);
+        let report = RefCell::new(Report { dry_run: self.dry_run, ..Report::default() });
+        let record = |key: &[u8], outcome| {
+            progress.inc(1);
+            if self.dry_run && !self.json && matches!(outcome, Outcome::Changed) {
+                let mut output = Output::stdout();
+                progress.suspend(|| output.line(escaped(key)).and_then(|()| output.flush()))?;
+            }
+            report.borrow_mut().count(key, outcome);
+            Ok(())
+        };
+        let ended = run.pass(only_plans, &record).await;
+        drop(progress);
+        let mut report = report.into_inner();
+        for SkippedKey { key, reason } in report.skipped_keys.iter().take(NOTED_MAX) {
+            note(&printable_line(&format!("skipped {}: {reason}", quoted(key))));
+        }
+        if only_plans || report.changed == 0 {
+            return Ok(ended.map(|()| report)?);
+        }
+        let stopped = format!("stopped after {}", counted(report.changed, words(&run.task).1));
+        ended.map_err(|error| Failure::from(error).after(stopped).or_hint("the command is safe to repeat"))?;
+        report.run = Some(run.id.to_string());
+        Ok(report)
+    }
+
+    /// Prints the report, and waits for the copies of this run's and of earlier writes.
+    pub(super) async fn conclude(
+        self,
+        run: &Run,
+        report: &Report,
+        concern: Option<WriteConcern>,
+    ) -> Result<(), Failure> {
+        if let Some(concern) = concern.filter(|_| !self.dry_run) {
+            run.session.await_replication(concern).await?;
+        }
+        if self.json {
+            let mut output = Output::stdout();
+            output.json(report).and_then(|()| output.flush())?;
+        }
+        report.check_is_complete()
+    }
+}
+
+impl Report {
+    fn count(&mut self, key: &[u8], outcome: Outcome) {
+        match outcome {
+            Outcome::Changed => self.changed += 1,
+            Outcome::Skipped(reason) => {
+                self.skipped += 1;
+                if self.skipped_keys.len() < LISTED_MAX {
+                    self.skipped_keys.push(SkippedKey { key: escaped(key), reason });
+                }
+            }
+            _ => self.unchanged += 1,
+        }
+    }
+
+    fn counts(&self, noun: &str) -> String {
+        let others =
+            [(self.unchanged, "unchanged"), (self.skipped, "skipped")].into_iter().filter(|(count, _)| *count > 0);
+        others.fold(counted(self.changed, noun), |text, (count, state)| format!("{text}, {count} {state}"))
+    }
+
+    pub(super) fn check_is_complete(&self) -> Result<(), Failure> {
+        if self.skipped == 0 {
+            return Ok(());
+        }
+        Err(Failure::incomplete(format_args!("skipped {}", counted(self.skipped, "key")))
+            .hint("fix the causes above, and repeat the command"))
+    }
+}
+
+fn words(task: &Task) -> (&'static str, &'static str) {
+    match task {
+        Task::Update(_) => ("change", "document"),
+        Task::Prune(_) => ("delete", "omitted key"),
+        _ => ("delete", "document"),
+    }
+}
+
+async fn count(run: &Run) -> Result<u64, Failure> {
+    if let Task::Prune(omitted) = &run.task {
+        return Ok(omitted.count());
+    }
+    let mut query = run.query();
+    let count = query.count().await?;
+    query.plan().warnings.iter().for_each(|warning| warn(&warning.message(&run.keyspace)));
+    Ok(count)
+}
+
+async fn confirm(verb: &str) -> Result<(), Failure> {
+    let declined = Failure::usage(format_args!("not confirmed; nothing was {verb}d"));
+    if !can_ask() {
+        return Err(declined.hint("pass --yes to proceed, or --dry-run to list the keys"));
+    }
+    note("proceed? [y/N]");
+    let answer = answer().await?.unwrap_or_default().trim().to_lowercase();
+    if matches!(answer.as_str(), "y" | "yes") { Ok(()) } else { Err(declined) }
+}

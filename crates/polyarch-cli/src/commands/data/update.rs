@@ -1,0 +1,196 @@
+//! `polyarch update`: change the documents that match conditions.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use clap::{ArgGroup, Args};
+use polyarch_client::{FieldRule, Filter};
+use polyarch_crdt::document::{self, UnknownType};
+use polyarch_transfer::bulk::{Existing, Operation, Run, Task, Update};
+use serde_json::Value;
+
+use super::bulk::{BulkOptions, new_run};
+use super::declarations::declarations_of;
+use super::expression::{Term, filter_of};
+use super::filter::{json_or_string, parse_path, split_quoted_path};
+use super::spelling::SpellingArguments;
+use crate::connection::{ConnectionArguments, SessionArguments};
+use crate::failure::Failure;
+use crate::terminal::{counted, note, printable_line, shell_word};
+
+/// Set, remove, rename or convert fields in all documents that match conditions
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("operation").required(true).multiple(true))]
+#[command(after_help = "\
+Conditions, paths and values are those of `polyarch find`, so * is any element or member. Each operation can be \
+repeated for other paths. The command prints a count and asks. A document is written only if it still matches.
+
+A run is not atomic, and is safe to repeat. It prints the `polyarch undo --run` that reverts it. If it skips a document, \
+as for an open conflict in a changed field, it names the cause and the exit status is 6.
+
+--rename gives the new path the declared forms of the old one. Repeat it when cut-off sites are back: it then adds \
+their changes of sums and their new elements. The rename of a sum needs the member with the lowest server id, and that \
+of a set or list every member.
+
+With --json: {\"changed\", \"unchanged\", \"skipped\", \"skipped_keys\": [{\"key\", \"reason\"}], \"remaining\", \"run\", \"dry_run\"}
+  skipped_keys  the first 1,000
+  remaining     after a rename, the documents that still have an old path
+
+Examples:
+  polyarch update orders /stage=new '/created<2026-01-01' --set /stage=expired --unset /token
+  polyarch update products --rename /qty=/stock --dry-run
+  polyarch update orders --fill /currency=EUR --yes
+  polyarch update orders --convert '/items/*/price=number' --convert /paid=time --date-format %d.%m.%Y")]
+pub(crate) struct UpdateCommand {
+    /// Name or id of a keyspace of the kind doc
+    keyspace: String,
+    /// Such as /customer=ada or '/total>=100' [default: all documents]
+    #[arg(value_name = "CONDITION", value_parser = Term::parse)]
+    conditions: Vec<Term>,
+    /// Only keys that start with this prefix
+    #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
+    prefix: OsString,
+    /// Write this value. A sum is overwritten, as by a stocktake
+    #[arg(long, value_name = "PATH=VALUE", group = "operation", value_parser = parse_value)]
+    set: Vec<(String, Value)>,
+    /// Write this value where the path is absent
+    #[arg(long, value_name = "PATH=VALUE", group = "operation", value_parser = parse_value)]
+    fill: Vec<(String, Value)>,
+    /// Remove this path
+    #[arg(long, value_name = "PATH", group = "operation", value_parser = parse_field)]
+    unset: Vec<String>,
+    /// Move a value to another path
+    #[arg(long, value_name = "OLD=NEW", group = "operation", value_parser = parse_rename)]
+    rename: Vec<(String, Operation)>,
+    /// Convert values to number, integer, time, string or boolean; without =TYPE, to the declared type
+    #[arg(long, value_name = "PATH=TYPE", group = "operation", value_parser = parse_conversion)]
+    convert: Vec<(String, Operation)>,
+    /// If the new path of a rename has another value: `keep` it, `replace` it, or `add` two sums [default: skip the document]
+    #[arg(long, value_name = "CHOICE", requires = "rename")]
+    existing: Option<Existing>,
+    /// Rename a set or list although members do not respond. Elements that they have removed come back
+    #[arg(long, requires = "rename")]
+    force: bool,
+    #[command(flatten)]
+    spelling: SpellingArguments,
+    /// List the keys that would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+impl UpdateCommand {
+    pub(crate) fn check_several(&self) -> Result<(), Failure> {
+        self.options().check_several()
+    }
+
+    pub(crate) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+        let filter = filter_of(&self.conditions)?;
+        let concern = connection.take_write_concern();
+        connection.run(async |connection| {
+            let session = self.session.session(&connection.bulk_client())?;
+            let update = Update::new(self.operations(), declarations_of(&session, &self.keyspace).await?);
+            let mut update = update.map_err(|cause| Failure::usage(cause).after("nothing was changed"))?;
+            update.existing = self.existing;
+            update.typing = self.spelling.typing();
+            let moves_elements = update.moves_elements();
+            let forms = update.new_forms.clone();
+            let mut run = new_run(session, &self.keyspace, Task::Update(Box::new(update))).await?;
+            run.filter = filter;
+            run.prefix = self.prefix.as_bytes().to_vec().into();
+            if moves_elements && !self.force && !run.is_certified {
+                let hint = "the rename would bring back elements that another member has removed; --force accepts that";
+                run.session.synchronize().await.map_err(|error| Failure::from(error).hint(hint))?;
+            }
+            for (pattern, form) in &forms {
+                note(&printable_line(&format!("the rename declares {pattern}={form}")));
+            }
+            let declare = async || {
+                for (pattern, form) in forms {
+                    let assignment = FieldRule { pattern, rule: form.to_string(), is_unlawful: false };
+                    run.session.add_field_rule(&self.keyspace, assignment).await?;
+                }
+                Ok(())
+            };
+            let mut report = self.options().execute(&run, declare).await?;
+            if !self.rename.is_empty() && !self.dry_run {
+                report.remaining = Some(self.count_remaining(&run).await?);
+            }
+            self.options().conclude(&run, &report, concern).await
+        })
+    }
+
+    fn options(&self) -> BulkOptions {
+        BulkOptions { yes: self.yes, dry_run: self.dry_run, json: self.json }
+    }
+
+    fn operations(&self) -> Vec<(String, Operation)> {
+        let mut operations = [&self.rename[..], &self.convert].concat();
+        operations.extend(self.set.iter().cloned().map(|(path, value)| (path, Operation::Set(value))));
+        operations.extend(self.fill.iter().cloned().map(|(path, value)| (path, Operation::Fill(value))));
+        operations.extend(self.unset.iter().cloned().map(|path| (path, Operation::Unset)));
+        operations
+    }
+
+    /// Reports the documents that still have an old path, also those that do not match the conditions.
+    async fn count_remaining(&self, run: &Run) -> Result<u64, Failure> {
+        let paths = self.rename.iter().map(|(path, _)| path);
+        let filter = Filter::new().any_of(paths.clone().map(|path| Filter::new().exists(path)));
+        let count = run.session.find(&self.keyspace, filter).prefix(&run.prefix).count().await?;
+        if count == 0 {
+            note("no document on this node has an old path; repeat the command after late writes of other sites");
+            return Ok(0);
+        }
+        let conditions: Vec<String> = paths.map(|path| shell_word(Path::new(&format!("{path} exists")))).collect();
+        let command = format!("polyarch find {} {}", self.keyspace, conditions.join(" or "));
+        note(&printable_line(&format!(
+            "an old path remains in {}; `{command}` lists them",
+            counted(count, "document")
+        )));
+        Ok(count)
+    }
+}
+
+fn parse_field(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Err("expected the path of a field, such as /address/city".to_owned());
+    }
+    parse_path(text)
+}
+
+/// Divides an argument at the first `=` after its path.
+fn split(text: &str) -> Result<(String, Option<&str>), String> {
+    let (quoted_path, rest) = split_quoted_path(text)?;
+    let (bare, value) = rest.split_once('=').map_or((rest, None), |(path, value)| (path, Some(value)));
+    if bare.ends_with(['+', '-', ' ']) {
+        return Err("only = can follow the path; write a path with such an end as a JSON string".to_owned());
+    }
+    Ok((parse_field(&(quoted_path.unwrap_or_default() + bare))?, value))
+}
+
+fn parse_value(text: &str) -> Result<(String, Value), String> {
+    let (path, value) = split(text)?;
+    let value = value.ok_or("expected PATH=VALUE, as in /stage=paid")?;
+    // A mistake in an array or an object must not write a string to every document.
+    let json = if value.starts_with(['[', '{']) { value.to_owned() } else { json_or_string(value) };
+    Ok((path, document::parse(json.as_bytes()).map_err(|error| error.to_string())?))
+}
+
+fn parse_rename(text: &str) -> Result<(String, Operation), String> {
+    let (path, new) = split(text)?;
+    Ok((path, Operation::Rename(parse_field(new.ok_or("expected OLD=NEW, as in /qty=/stock")?)?)))
+}
+
+fn parse_conversion(text: &str) -> Result<(String, Operation), String> {
+    let (path, name) = split(text)?;
+    let wanted = name.map(str::parse).transpose().map_err(|error: UnknownType| error.to_string())?;
+    Ok((path, Operation::Convert(wanted)))
+}

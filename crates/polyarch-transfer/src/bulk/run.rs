@@ -1,0 +1,244 @@
+//! Reads the selected keys page by page, and writes each on the condition that it is as it was read.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
+use polyarch_client::{
+    Action, Edit, Error, Filter, Find, Record, Refusal, RefusalKind, SealedContext, Session, Supersede,
+};
+use polyarch_crdt::document;
+
+use super::omitted::Omitted;
+use super::rename::{Obstacle, only_additions};
+use super::run_id::RunId;
+use super::update::Update;
+use crate::error::TransferError;
+
+const KEYS_PER_WRITE: usize = 100;
+const ATTEMPTS_MAX: u32 = 12;
+/// It grows with each attempt, because the deciding member can have a write that has not reached the node.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// What a run does to its keys.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Task {
+    /// Changes the matching documents.
+    Update(Box<Update>),
+    /// Deletes the matching documents.
+    Delete,
+    /// Deletes these keys.
+    Prune(Omitted),
+}
+
+/// What has happened to a key, or would in a dry run.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// It was written.
+    Changed,
+    /// It needs no write, or no longer matches.
+    Unchanged,
+    /// It was left alone, for this reason.
+    Skipped(String),
+}
+
+/// Receives the outcome of each key. Its error ends the run.
+type Report<'a> = &'a dyn Fn(&[u8], Outcome) -> Result<(), TransferError>;
+
+/// One change of many keys.
+#[non_exhaustive]
+pub struct Run {
+    /// It reads and writes.
+    pub session: Session,
+    /// The keyspace's name or id.
+    pub keyspace: String,
+    /// The change.
+    pub task: Task,
+    /// The mark of its writes.
+    pub id: RunId,
+    /// The conditions on documents.
+    pub filter: Filter,
+    /// The prefix of the documents' keys.
+    pub prefix: Bytes,
+    /// Whether each key needs its own write, because an undo reverts a certified write completely or not at all.
+    pub is_certified: bool,
+    writes: Cell<u32>,
+}
+
+struct Write {
+    key: Bytes,
+    action: Action,
+    read: SealedContext,
+}
+
+impl Run {
+    /// A run over all keys.
+    pub fn new(session: Session, keyspace: &str, task: Task, id: RunId) -> Self {
+        let keyspace = keyspace.to_owned();
+        Self {
+            session,
+            keyspace,
+            task,
+            id,
+            filter: Filter::new(),
+            prefix: Bytes::new(),
+            is_certified: false,
+            writes: Cell::new(0),
+        }
+    }
+
+    /// The query of its documents.
+    pub fn query(&self) -> Find {
+        self.session.find(&self.keyspace, self.filter.clone()).prefix(&self.prefix)
+    }
+
+    /// Makes one pass over the keys.
+    pub fn pass<'a>(&'a self, is_dry_run: bool, report: Report<'a>) -> LocalBoxFuture<'a, Result<(), TransferError>> {
+        Box::pin(async move {
+            let mut query = self.query();
+            let mut scan = self.session.scan(&self.keyspace, "");
+            loop {
+                let page = match self.task {
+                    Task::Prune(_) => scan.next_page().await?,
+                    _ => query.next_page().await?,
+                };
+                let Some(page) = page else { return Ok(()) };
+                let plans =
+                    try_join_all(page.records.iter().map(|(key, record)| self.plan(key, record, report))).await?;
+                let writes: Vec<Write> = plans.into_iter().flatten().collect();
+                if is_dry_run {
+                    writes.iter().try_for_each(|write| report(&write.key, Outcome::Changed))?;
+                    continue;
+                }
+                let chunks = writes.chunks(if self.is_certified { 1 } else { KEYS_PER_WRITE });
+                // All writes in flight end before an error is returned, so that they are counted.
+                join_all(chunks.map(|chunk| self.write_together(chunk, report)))
+                    .await
+                    .into_iter()
+                    .collect::<Result<(), _>>()?;
+            }
+        })
+    }
+
+    /// Returns the write of a key, or reports why it has none.
+    async fn plan(&self, key: &Bytes, record: &Record, report: Report<'_>) -> Result<Option<Write>, TransferError> {
+        let action = match &self.task {
+            Task::Delete => Ok(Action::Delete),
+            Task::Update(update) => self.plan_update(update, key, record).await?,
+            Task::Prune(omitted) => match omitted.is_unchanged(key, record) {
+                None => return Ok(None),
+                Some(true) => Ok(Action::Delete),
+                Some(false) => Err(Outcome::Skipped("it was written during the import".to_owned())),
+            },
+        };
+        let read = record.context().cloned().ok_or(Error::Refused(Refusal::NotJoined))?;
+        match action {
+            Ok(action) => Ok(Some(Write { key: key.clone(), action, read })),
+            Err(outcome) => report(key, outcome).map(|()| None),
+        }
+    }
+
+    async fn plan_update(
+        &self,
+        update: &Update,
+        key: &[u8],
+        record: &Record,
+    ) -> Result<Result<Action, Outcome>, Error> {
+        let before = document::read(record.single_value()?);
+        let mut additions = None;
+        loop {
+            match update.edits(&before, record.conflicts(), additions.as_deref()) {
+                Ok(edits) if edits.is_empty() => return Ok(Err(Outcome::Unchanged)),
+                Ok(edits) => return Ok(Ok(Action::SetFields(edits))),
+                Err(Obstacle::Cause(cause)) => return Ok(Err(Outcome::Skipped(cause))),
+                // If the explanation is newer than the read, the write's condition fails.
+                Err(Obstacle::NeedsExplanation) => {
+                    additions = Some(only_additions(&self.session.explain(&self.keyspace, key).await?.fields));
+                }
+            }
+        }
+    }
+
+    async fn write_together(&self, writes: &[Write], report: Report<'_>) -> Result<(), TransferError> {
+        match self.commit(writes).await {
+            Ok(()) => writes.iter().try_for_each(|write| report(&write.key, Outcome::Changed)),
+            Err(error) if concerns_keys(&error) => {
+                join_all(writes.iter().map(|write| self.write_alone(write, report))).await.into_iter().collect()
+            }
+            Err(error) => Err(self.explained(error)),
+        }
+    }
+
+    async fn write_alone(&self, first: &Write, report: Report<'_>) -> Result<(), TransferError> {
+        let key = &first.key;
+        let mut replanned = None;
+        for attempt in 0..ATTEMPTS_MAX {
+            match self.commit(std::slice::from_ref(replanned.as_ref().unwrap_or(first))).await {
+                Ok(()) => return report(key, Outcome::Changed),
+                Err(Error::Refused(refusal)) if refusal.kind() == RefusalKind::ConditionFailed => {}
+                Err(error) if concerns_keys(&error) => return report(key, Outcome::Skipped(error.to_string())),
+                Err(error) => return Err(self.explained(error)),
+            }
+            tokio::time::sleep(RETRY_DELAY * attempt).await;
+            let Some(record) = self.read_again(key).await? else { return report(key, Outcome::Unchanged) };
+            replanned = self.plan(key, &record, report).await?;
+            if replanned.is_none() {
+                return Ok(());
+            }
+        }
+        report(key, Outcome::Skipped("it changed before each attempt; repeat the command".to_owned()))
+    }
+
+    /// `None` if the key no longer matches.
+    async fn read_again(&self, key: &[u8]) -> Result<Option<Record>, Error> {
+        if matches!(self.task, Task::Prune(_)) {
+            return self.session.get(&self.keyspace, key).await;
+        }
+        let mut query = self.query().start(key).end([key, b"\0"].concat());
+        Ok(query.next().await?.map(|(_, record)| record))
+    }
+
+    async fn commit(&self, writes: &[Write]) -> Result<(), Error> {
+        let mut batch = self.session.batch().local();
+        for Write { key, action, read } in writes {
+            // With a context, a number would be added to a sum, and so count once for each site that runs the command.
+            let edit = Edit {
+                keyspace: self.keyspace.clone(),
+                key: key.clone(),
+                action: action.clone(),
+                supersede: Supersede::Held,
+            };
+            batch = batch.edit(edit).if_unchanged(&self.keyspace, key, read.clone());
+        }
+        self.writes.update(|writes| writes.wrapping_add(1));
+        let key = self.id.idempotency_key(self.writes.get());
+        batch = if self.needs_deciding_member() { batch.idempotency_key(key) } else { batch.first_attempt(key) };
+        batch.commit().await.map(drop)
+    }
+
+    fn needs_deciding_member(&self) -> bool {
+        matches!(&self.task, Task::Update(update) if update.needs_deciding_member())
+    }
+
+    fn explained(&self, error: Error) -> TransferError {
+        let is_unavailable = error.refusal().is_some_and(|refusal| refusal.kind() == RefusalKind::Unavailable);
+        if is_unavailable && self.needs_deciding_member() {
+            return TransferError::from(error)
+                .hint("one member runs all renames of sums, sets and lists, so that no change counts twice");
+        }
+        error.into()
+    }
+}
+
+/// Whether the writes of other keys can still succeed.
+fn concerns_keys(error: &Error) -> bool {
+    use RefusalKind::{ConditionFailed, Forbidden, Invalid, Misdirected, TooLarge};
+    match error.refusal() {
+        None | Some(Refusal::Forbidden { .. } | Refusal::IdempotencyUnavailable(_)) => false,
+        Some(Refusal::SeveralOwners { .. } | Refusal::NoOwner { .. } | Refusal::RecordTooLong { .. }) => true,
+        Some(refusal) => matches!(refusal.kind(), ConditionFailed | Forbidden | Invalid | Misdirected | TooLarge),
+    }
+}
