@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use clap::Args;
 use polyarch_client::Dot;
+use polyarch_transfer::bulk::RunId;
 use polyarch_undo::{SelectedField, Selection};
 
 use super::now_ms;
@@ -13,14 +14,19 @@ use crate::failure::Failure;
 use crate::terminal::{moment, quoted};
 use crate::times::parse_stop_time;
 
+/// More GTIDs than the audit trail keeps.
+const DESCRIBED_MAX: usize = 1_000;
 /// A period may end with the current minute.
 const UNTIL_AHEAD_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Args)]
 pub(super) struct SelectionArguments {
     /// The writes to revert, as `log find` prints them
-    #[arg(value_name = "GTID", required_unless_present = "since", conflicts_with_all = ["since", "until"])]
+    #[arg(value_name = "GTID", required_unless_present_any = ["since", "runs"], conflicts_with_all = ["since", "until"])]
     gtids: Vec<Dot>,
+    /// Revert the run of `update`, `delete --where` or `import --prune` that printed this id. Can be repeated
+    #[arg(long = "run", value_name = "ID", conflicts_with_all = ["gtids", "since", "until"])]
+    pub(super) runs: Vec<RunId>,
     /// Revert the writes from this time on, as in `log find`. Needs --until
     #[arg(long, value_name = "TIME", value_parser = parse_stop_time, requires = "until")]
     since: Option<u64>,
@@ -88,6 +94,6 @@ pub(super) fn description(selection: &Selection) -> String {
     words.extend(
         selection.period.iter().map(|period| format!("{} to {}", moment(*period.start()), moment(*period.end()))),
     );
-    words.extend(selection.gtids.iter().map(Dot::to_string));
+    words.extend(selection.gtids.iter().take(DESCRIBED_MAX).map(Dot::to_string));
     words.join(" ")
 }

@@ -2,7 +2,7 @@
 //!
 //! [`polyarch_undo`] plans the reverts. This module has its input and output:
 //!
-//! - `arguments` has the selection, and `survey` warns of what that leaves out.
+//! - `arguments` has the selection, `runs` adds the writes of bulk changes, and `survey` warns of what that leaves out.
 //! - `history` has the write sets of a chain of backups and of one node's log.
 //! - `settings` restores dropped keyspaces.
 //! - `rounds` runs `write` for each key and replays the new write sets, until no difference is left.
@@ -13,6 +13,7 @@ mod history;
 mod old_values;
 mod report;
 mod rounds;
+mod runs;
 mod settings;
 mod survey;
 mod write;
@@ -106,7 +107,7 @@ impl Undo {
     /// Checks the options of a run in several placements.
     pub(crate) fn check_several(&self) -> Result<(), Failure> {
         let selection = self.selection.parse()?;
-        if selection.period.is_none() {
+        if selection.period.is_none() && self.selection.runs.is_empty() {
             return Err(Failure::usage("a GTID belongs to one placement; for several, use --since and --until"));
         }
         if !self.yes && !self.dry_run {
@@ -184,7 +185,7 @@ impl Undo {
     async fn plan(
         &self,
         connection: &Connection,
-        selection: Selection,
+        mut selection: Selection,
         chain: Option<BackupChain>,
     ) -> Result<Planned, Failure> {
         let (node, status) = connection.member_status().await?;
@@ -198,6 +199,7 @@ impl Undo {
         let log_start = client.log_start().await?;
         let is_member_missing = !self.synchronize(&client).await?;
         let mut history = History::fetch(&client, node, log_start, chain).await?;
+        selection.gtids.extend(runs::writes_of(&self.selection.runs, &history).await?);
         survey::check_reach(&history, &selection)?;
         let mut survey = Survey::default();
         let mut replay = Replay::of(&mut history, selection, &mut |write| survey.note(write)).await?;
