@@ -93,11 +93,13 @@ pub(super) fn note_misfits(keyspace: &str, path: &str, misfits: &Misfits) {
         return;
     }
     let keys: Vec<String> = misfits.keys.iter().map(quoted).collect();
+    let mistyped = shell_word(Path::new(&format!("{path} mistyped")));
     note(&printable_line(&format!(
-        "`{path}` does not fit its type in {}, such as {}; `polyarch find {keyspace} {}` lists them",
+        "`{path}` does not fit its type in {}, such as {}; `polyarch find {keyspace} {mistyped}` lists them, and \
+         `polyarch update {keyspace} {mistyped} --convert {}` repairs them",
         counted(misfits.count, "document"),
         keys.join(", "),
-        shell_word(Path::new(&format!("{path} mistyped")))
+        shell_word(Path::new(path))
     )));
 }
 

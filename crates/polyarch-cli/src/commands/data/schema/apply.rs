@@ -3,6 +3,7 @@
 //! Each call is atomic, and the next run finds what remains. Rules come before their assignments.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use clap::Args;
 use polyarch_client::redis::DatabaseId;
@@ -15,7 +16,7 @@ use crate::commands::data::forms::survey;
 use crate::commands::data::types::note_misfits;
 use crate::commands::spinner;
 use crate::failure::Failure;
-use crate::terminal::{Output, counted, note, printable_line, quoted, warn};
+use crate::terminal::{Output, counted, note, printable_line, quoted, shell_word, warn};
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct ApplyOptions {
@@ -195,7 +196,7 @@ impl Applying<'_> {
         }
         let is_due = self.announce_part(name, &plan, Part::Required)?;
         if is_due || (has_documents && !target.required.is_subset(&held.required)) {
-            self.require(name, Vec::from_iter(target.required.clone())).await?;
+            self.require(name, held, target).await?;
         }
         if self.announce_part(name, &plan, Part::Indexes)? {
             for paths in held.indexes.difference(&target.indexes) {
@@ -235,7 +236,10 @@ impl Applying<'_> {
         Ok(())
     }
 
-    async fn require(&mut self, name: &str, members: Vec<String>) -> Result<(), Failure> {
+    async fn require(&mut self, name: &str, held: &KeyspaceSchema, target: &KeyspaceSchema) -> Result<(), Failure> {
+        let members = Vec::from_iter(target.required.clone());
+        let fill = |path| format!("--fill {}", shell_word(Path::new(&format!("{path}=VALUE"))));
+        let fills: Vec<String> = target.required.difference(&held.required).map(fill).collect();
         let result = if self.options.dry_run {
             let incomplete = survey(self.client, Survey::new(name, SurveySubject::Incomplete(members))).await?;
             incomplete.check_unaffected().map_err(Error::Refused)
@@ -245,9 +249,10 @@ impl Applying<'_> {
         match result {
             Err(Error::Refused(Refusal::DocumentsAffected { count, key })) => self.remaining.push(format!(
                 "the required members of `{name}` are unchanged, because reads would omit parts of {}, such as {}. Complete \
-                 them, or run `polyarch keyspace require` with --force",
+                 them with `polyarch update {name} {}`, or run `polyarch keyspace require` with --force",
                 counted(count, "document"),
-                quoted(&key)
+                quoted(&key),
+                fills.join(" ")
             )),
             result => result?,
         }
