@@ -10,6 +10,7 @@ mod backup_chains;
 mod backup_mistakes;
 mod backup_stream;
 mod bad_days;
+mod bulk;
 mod certified;
 mod cli;
 mod client_api;

@@ -1,6 +1,7 @@
 //! `import`, `export`, `batch` and documents, with files as other programs write them.
 
 mod batch;
+mod databases;
 mod deadlines;
 mod documents;
 mod existing_keys;
