@@ -26,4 +26,4 @@ pub use path::{Document, Element, QueryPath};
 pub use period::{Periods, is_period};
 pub use source::DocumentSource;
 pub use steps::{STEPS_MAX, Steps};
-pub use written::WrittenCondition;
+pub use written::{WrittenCondition, json_or_string, split_quoted_path};

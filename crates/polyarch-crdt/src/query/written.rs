@@ -103,7 +103,10 @@ impl WrittenCondition {
 }
 
 /// Splits off a path that is written as a JSON string.
-fn split_quoted_path(text: &str) -> Result<(Option<String>, &str), &'static str> {
+///
+/// # Errors
+/// If that string is invalid.
+pub fn split_quoted_path(text: &str) -> Result<(Option<String>, &str), &'static str> {
     if !text.starts_with('"') {
         return Ok((None, text));
     }
@@ -124,7 +127,8 @@ fn value_json(operator: Operator, text: &str) -> Option<String> {
     }
 }
 
-fn json_or_string(text: &str) -> String {
+/// The JSON text of a value that is written as JSON, or as a string without quotes.
+pub fn json_or_string(text: &str) -> String {
     if serde_json::from_str::<IgnoredAny>(text).is_ok() { text.to_owned() } else { Value::from(text).to_string() }
 }
 

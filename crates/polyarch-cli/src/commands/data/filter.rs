@@ -2,7 +2,7 @@
 
 use polyarch_client::Filter;
 use polyarch_crdt::query::QueryPath;
-pub(crate) use polyarch_crdt::query::WrittenCondition as Condition;
+pub(crate) use polyarch_crdt::query::{WrittenCondition as Condition, json_or_string, split_quoted_path};
 
 pub(super) fn with_condition(filter: Filter, written: &Condition) -> Filter {
     let condition = written.condition();

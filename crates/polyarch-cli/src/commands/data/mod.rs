@@ -2,6 +2,7 @@
 
 pub(crate) mod authors;
 pub(crate) mod batch;
+mod bulk;
 mod conditions;
 mod context;
 mod conversion;
@@ -31,9 +32,11 @@ mod required;
 pub(crate) mod scan;
 pub(crate) mod schema;
 mod size_limit;
+mod spelling;
 mod state;
 pub(crate) mod text;
 pub(crate) mod transfer;
 mod types;
+pub(crate) mod update;
 pub(crate) mod watch;
 mod write_flags;

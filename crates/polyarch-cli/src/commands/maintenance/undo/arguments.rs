@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use clap::{ArgGroup, Args};
 use polyarch_client::Dot;
+use polyarch_transfer::bulk::RunId;
 use polyarch_undo::{SelectedField, Selection};
 
 use super::now_ms;
@@ -13,6 +14,8 @@ use crate::failure::Failure;
 use crate::terminal::{moment, quoted};
 use crate::times::parse_stop_time;
 
+/// More GTIDs than the audit trail keeps.
+const DESCRIBED_MAX: usize = 1_000;
 /// A period may end with the current minute.
 const UNTIL_AHEAD_MS_MAX: u64 = 60_000;
 
@@ -20,8 +23,11 @@ const UNTIL_AHEAD_MS_MAX: u64 = 60_000;
 #[command(group = ArgGroup::new("bounds").multiple(true))]
 pub(super) struct SelectionArguments {
     /// The writes to revert, as `log find` prints them
-    #[arg(value_name = "GTID", required_unless_present = "since", conflicts_with_all = ["since", "until", "by", "from_node"])]
+    #[arg(value_name = "GTID", required_unless_present_any = ["since", "runs"], conflicts_with_all = ["since", "bounds"])]
     gtids: Vec<Dot>,
+    /// Revert the run of `update`, `delete --where` or `import --prune` that printed this id. Can be repeated
+    #[arg(long = "run", value_name = "ID", conflicts_with_all = ["gtids", "since", "bounds"])]
+    pub(super) runs: Vec<RunId>,
     /// Revert the writes from this time on, as in `log find`. Needs --until, --by or --from-node
     #[arg(long, value_name = "TIME", value_parser = parse_stop_time, requires = "bounds")]
     since: Option<u64>,
@@ -99,6 +105,6 @@ pub(super) fn description(selection: &Selection) -> String {
     );
     words.extend(selection.author.iter().map(|login| format!("by {}", quoted(login))));
     words.extend(selection.server_id.map(|server_id| format!("from node {server_id}")));
-    words.extend(selection.gtids.iter().map(Dot::to_string));
+    words.extend(selection.gtids.iter().take(DESCRIBED_MAX).map(Dot::to_string));
     words.join(" ")
 }
