@@ -106,4 +106,8 @@ fn the_same_update_at_two_cut_off_sites_counts_once_and_keeps_an_edit() {
     converge(&cluster);
     assert_eq!(cluster.at(1, "get shop 000000").ok().json(), json!({"qty": 48, "remark": "old", "price": 9.5}));
     cluster.at(1, "update shop --unset /remark --yes").exits(6).says("`000001`: `/remark` has an open conflict");
+    for line in ["update shop /remark!=x --set /seen=true --yes", "delete shop --where /price=9.5 --yes"] {
+        cluster.at(1, line).exits(6).says("`000001`: `/remark` has an open conflict");
+    }
+    assert_eq!(cluster.at(1, "get shop 000001").ok().json().get("seen"), None);
 }

@@ -11,9 +11,10 @@ use polyarch_client::{
 use polyarch_crdt::document;
 
 use super::omitted::Omitted;
+use super::places::overlap;
 use super::rename::{Obstacle, only_additions};
 use super::run_id::RunId;
-use super::update::Update;
+use super::update::{Update, conflict_cause};
 use crate::error::TransferError;
 
 const KEYS_PER_WRITE: usize = 100;
@@ -61,6 +62,8 @@ pub struct Run {
     pub id: RunId,
     /// The conditions on documents.
     pub filter: Filter,
+    /// The paths that the conditions read. An update skips a document with a conflict there.
+    pub condition_paths: Vec<String>,
     /// The prefix of the documents' keys.
     pub prefix: Bytes,
     /// Whether each key needs its own write, because an undo reverts a certified write completely or not at all.
@@ -84,6 +87,7 @@ impl Run {
             task,
             id,
             filter: Filter::new(),
+            condition_paths: Vec::new(),
             prefix: Bytes::new(),
             is_certified: false,
             writes: Cell::new(0),
@@ -126,7 +130,10 @@ impl Run {
     /// Returns the write of a key, or reports why it has none.
     async fn plan(&self, key: &Bytes, record: &Record, report: Report<'_>) -> Result<Option<Write>, TransferError> {
         let action = match &self.task {
-            Task::Delete => Ok(Action::Delete),
+            Task::Delete => match record.conflicts().first() {
+                Some(conflict) => Err(Outcome::Skipped(conflict_cause(conflict.path.as_str()))),
+                None => Ok(Action::Delete),
+            },
             Task::Update(update) => self.plan_update(update, key, record).await?,
             Task::Prune(omitted) => match omitted.is_unchanged(key, record) {
                 None => return Ok(None),
@@ -148,10 +155,13 @@ impl Run {
         record: &Record,
     ) -> Result<Result<Action, Outcome>, Error> {
         let before = document::read(record.single_value()?);
+        let mut conflicting = record.conflicts().iter().map(|conflict| conflict.path.as_str());
+        let disputed = conflicting.find(|path| self.condition_paths.iter().any(|read| overlap(read, path)));
         let mut additions = None;
         loop {
             match update.edits(&before, record.conflicts(), additions.as_deref()) {
                 Ok(edits) if edits.is_empty() => return Ok(Err(Outcome::Unchanged)),
+                Ok(_) if let Some(path) = disputed => return Ok(Err(Outcome::Skipped(conflict_cause(path)))),
                 Ok(edits) => return Ok(Ok(Action::SetFields(edits))),
                 Err(Obstacle::Cause(cause)) => return Ok(Err(Outcome::Skipped(cause))),
                 // If the explanation is newer than the read, the write's condition fails.

@@ -134,7 +134,7 @@ impl Update {
             let mut paths = std::iter::once(path.as_str()).chain(path.ancestors());
             let shown = paths.find(|path| member_at(before, path).is_some()).unwrap_or_default();
             if member_at(before, shown) != member_at(&after, shown) {
-                return Err(format!("{} has an open conflict; resolve it first", quoted(path.as_str())).into());
+                return Err(conflict_cause(path.as_str()).into());
             }
         }
         if let Some(path) = self.declarations.required.missing("", &after) {
@@ -179,4 +179,8 @@ impl Update {
         }
         Ok(document)
     }
+}
+
+pub(super) fn conflict_cause(path: &str) -> String {
+    format!("{} has an open conflict; resolve it first", quoted(path))
 }

@@ -31,7 +31,8 @@ concurrent writes remain. If there is nothing to delete, the exit status is 1.
 --prefix deletes page by page. It is not atomic, is safe to repeat, and succeeds also if no key matches.
 
 --where takes the conditions of `polyarch find`. It prints a count and asks, and deletes a document only if it still \
-matches. It prints the `polyarch undo --run` that reverts it, and with --json the object of `polyarch update`.
+matches and has no open conflict. It prints the `polyarch undo --run` that reverts it, \
+and with --json the object of `polyarch update`.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if nothing was deleted.
 With --prefix and --json: {\"deleted\", \"token\"}

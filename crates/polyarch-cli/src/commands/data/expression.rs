@@ -49,6 +49,25 @@ pub(super) fn filter_of(terms: &[Term]) -> Result<Filter, Failure> {
     alternatives(&mut terms.iter(), 0).map(joined).map_err(Failure::usage)
 }
 
+/// The paths that the conditions read. For `has`, that is the whole array.
+pub(super) fn paths_of(terms: &[Term]) -> Vec<String> {
+    let mut paths = Vec::new();
+    let mut terms = terms.iter();
+    while let Some(term) = terms.next() {
+        match term {
+            Term::Condition(written) => paths.push(written.condition().path),
+            Term::Has(path) => {
+                paths.push(path.clone());
+                // Skips its parentheses, whose errors `filter_of` reports.
+                terms.next();
+                let _ = alternatives(&mut terms, 1);
+            }
+            _ => {}
+        }
+    }
+    paths
+}
+
 /// Reads up to the closing parenthesis, or at depth 0 to the end.
 fn alternatives(terms: &mut std::slice::Iter<'_, Term>, depth: usize) -> Result<Vec<Filter>, &'static str> {
     if depth > DEPTH_MAX {
@@ -152,5 +171,11 @@ mod tests {
     #[test]
     fn a_comma_divides_paths_and_can_be_in_a_name() {
         assert_eq!(Paths::parse("/last, first,-/b,/c").unwrap().0, ["/last, first", "-/b", "/c"]);
+    }
+
+    #[test]
+    fn conditions_on_an_element_read_its_array() {
+        let terms = ["/items has", "(", "/n=1", ")", "or", "/stage=new"].map(|text| Term::parse(text).unwrap());
+        assert_eq!(paths_of(&terms), ["/items", "/stage"]);
     }
 }

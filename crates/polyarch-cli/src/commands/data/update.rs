@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::bulk::{BulkOptions, new_run};
 use super::declarations::declarations_of;
-use super::expression::{Term, filter_of};
+use super::expression::{Term, filter_of, paths_of};
 use super::filter::{json_or_string, parse_path, split_quoted_path};
 use super::spelling::SpellingArguments;
 use crate::connection::{ConnectionArguments, SessionArguments};
@@ -27,7 +27,7 @@ Conditions, paths and values are those of `polyarch find`, so * is any element o
 repeated for other paths. The command prints a count and asks. A document is written only if it still matches.
 
 A run is not atomic, and is safe to repeat. It prints the `polyarch undo --run` that reverts it. If it skips a document, \
-as for an open conflict in a changed field, it names the cause and the exit status is 6.
+as for an open conflict in a changed or tested field, it names the cause and the exit status is 6.
 
 --rename gives the new path the declared forms of the old one. Repeat it when cut-off sites are back: it then adds \
 their changes of sums and their new elements. The rename of a sum needs the member with the lowest server id, and that \
@@ -105,6 +105,7 @@ impl UpdateCommand {
             let forms = update.new_forms.clone();
             let mut run = new_run(session, &self.keyspace, Task::Update(Box::new(update))).await?;
             run.filter = filter;
+            run.condition_paths = paths_of(&self.conditions);
             run.prefix = self.prefix.as_bytes().to_vec().into();
             if moves_elements && !self.force && !run.is_certified {
                 let hint = "the rename would bring back elements that another member has removed; --force accepts that";
