@@ -11,7 +11,7 @@ const DIGITS_MAX: usize = 15;
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
 const NUMBER_SIGNS: &str = "+-/.,:%$€£¥()eE\u{2212}\u{ff0e}";
 /// A spreadsheet that expects another delimiter ignores the quotes, and starts a new cell after these.
-const BREAKS: [char; 3] = [';', '\t', '\n'];
+const BREAKS: [char; 4] = [',', ';', '\t', '\n'];
 
 /// The content of a cell.
 #[derive(Debug, Clone, Copy)]
@@ -64,7 +64,9 @@ fn resembles_number(text: &str) -> bool {
 fn guard_pieces(text: &str) -> String {
     let mut guarded = String::with_capacity(text.len());
     for piece in text.split_inclusive(BREAKS) {
-        if !guarded.is_empty() && resembles_formula(piece) {
+        let ends = [',', ']'];
+        let is_element = guarded.ends_with(',') && piece.ends_with(ends) && is_number(piece.trim_end_matches(ends));
+        if !guarded.is_empty() && !is_element && resembles_formula(piece) {
             guarded.push('\'');
         }
         guarded.push_str(piece);

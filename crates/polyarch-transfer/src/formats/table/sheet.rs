@@ -176,12 +176,12 @@ mod tests {
             documents.push((format!("k{index}"), json!({"strings": text, "mixed": text, "list": [text]})));
             documents.extend((!text.is_empty()).then(|| (text.clone(), json!(text))));
         }
-        for (style, delimiter) in [(Style::Comma, b','), (Style::Semicolon, b';')] {
+        for style in [Style::Comma, Style::Semicolon] {
             let text = written(style, &documents);
             let found = read_back(&text).unwrap();
             assert_eq!(found.len(), documents.len());
             found.iter().zip(&documents).for_each(|(found, document)| assert_eq!(found, document));
-            for delimiter in [delimiter, b';', b'\t'] {
+            for delimiter in *b",;\t" {
                 let reader = csv::ReaderBuilder::new().delimiter(delimiter).flexible(true).from_reader(text.as_bytes());
                 for row in reader.into_records().map(Result::unwrap) {
                     let is_formula = |cell: &str| {
@@ -214,5 +214,11 @@ mod tests {
         ] {
             assert!(read_back(text).unwrap_err().cause.contains(cause), "{text}");
         }
+    }
+
+    #[test]
+    fn negative_elements_need_no_apostrophe() {
+        let documents = [("k".to_owned(), json!({"a": [1, -2, -3], "b": "x,-1+1,y"}))];
+        assert_eq!(written(Style::Semicolon, &documents), "key;/a;/b\nk;\"[1,-2,-3]\";\"x,'-1+1,y\"");
     }
 }
