@@ -8,6 +8,8 @@ use crate::text::quoted;
 
 /// A spreadsheet rounds longer numbers.
 const DIGITS_MAX: usize = 15;
+/// Excel shows and saves larger numbers with an exponent.
+const WHOLE_DIGITS_MAX: usize = 11;
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
 const NUMBER_SIGNS: &str = "+-/.,:%$€£¥()eE\u{2212}\u{ff0e}";
 /// A spreadsheet that expects another delimiter ignores the quotes, and starts a new cell after these.
@@ -84,7 +86,19 @@ fn is_number(text: &str) -> bool {
 
 /// Whether a string is a number whose value a spreadsheet keeps.
 pub(super) fn is_short_decimal(text: &str) -> bool {
-    is_number(text) && !text.contains(['e', 'E']) && text.bytes().filter(u8::is_ascii_digit).count() <= DIGITS_MAX
+    let digits = |part: &str| part.bytes().filter(u8::is_ascii_digit).count();
+    let whole = text.split('.').next().unwrap_or_default();
+    is_number(text) && !text.contains(['e', 'E']) && digits(text) <= DIGITS_MAX && digits(whole) <= WHOLE_DIGITS_MAX
+}
+
+/// Rejects a number such as `4.00638E+12`. An export writes exponents only for JSON numbers, and in lower case.
+pub(crate) fn check_is_unrounded(cell: &str, is_text: bool) -> Result<(), String> {
+    let has_exponent = if is_text { cell.contains(['e', 'E']) } else { cell.contains("E+") };
+    if has_exponent && is_number(&cell.replace(',', ".")) {
+        let remedy = "write all its digits, or text after an apostrophe";
+        return Err(format!("{} looks like a number that a spreadsheet has rounded; {remedy}", quoted(cell)));
+    }
+    Ok(())
 }
 
 /// The text of a cell that cannot have another type, such as a key.
@@ -98,6 +112,7 @@ pub(crate) fn text(cell: &str) -> String {
 
 /// The value of a cell that is not empty.
 pub(crate) fn value(cell: &str, style: Style, is_of_strings: bool) -> Result<Value, String> {
+    check_is_unrounded(cell, is_of_strings)?;
     let (mark, other, name) = if style == Style::Comma { ('.', ',', "point") } else { (',', '.', "comma") };
     let number = cell.replace(mark, ".");
     let json = match cell {

@@ -106,7 +106,9 @@ fn entry(columns: &[Column], cells: &ByteRecord, style: Style, typing: &Typing) 
     if &cells[0] == b"key" && cells[1].starts_with(b"/") {
         return Err("the row is another header; import each table separately".to_owned());
     }
-    let key = checked_key(Content::Text(cell::text(&String::from_utf8_lossy(&cells[0])).into()))?;
+    let key = String::from_utf8_lossy(&cells[0]);
+    cell::check_is_unrounded(&key, true)?;
+    let key = checked_key(Content::Text(cell::text(&key).into()))?;
     let empty = Value::Object(Map::new());
     let mut document = empty.clone();
     for (column, text) in columns.iter().zip(cells.iter().skip(1)).filter(|(_, text)| !text.is_empty()) {
@@ -220,5 +222,14 @@ mod tests {
     fn negative_elements_need_no_apostrophe() {
         let documents = [("k".to_owned(), json!({"a": [1, -2, -3], "b": "x,-1+1,y"}))];
         assert_eq!(written(Style::Semicolon, &documents), "key;/a;/b\nk;\"[1,-2,-3]\";\"x,'-1+1,y\"");
+    }
+
+    #[test]
+    fn a_long_code_is_text_and_a_rounded_one_is_rejected() {
+        let documents = [("400638133393".to_owned(), json!({"ean": "4006381333931"}))];
+        assert_eq!(written(Style::Comma, &documents), "key,/ean\n'400638133393,'4006381333931");
+        for text in ["key,/a\n4.00638E+12,1", "key;/a~text\nk;4,00638E+12", "key,/a\nk,4.00638E+12"] {
+            assert!(read_back(text).unwrap_err().cause.contains("rounded"), "{text}");
+        }
     }
 }
