@@ -12,6 +12,20 @@ const DIGITS_MAX: usize = 15;
 const WHOLE_DIGITS_MAX: usize = 11;
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
 const NUMBER_SIGNS: &str = "+-/.,:%$€£¥()eE\u{2212}\u{ff0e}";
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
 /// A spreadsheet that expects another delimiter ignores the quotes, and starts a new cell after these.
 const BREAKS: [char; 4] = [',', ';', '\t', '\n'];
 
@@ -51,7 +65,8 @@ fn text_spelling(text: &str) -> String {
     let needs_guard = text.chars().next().is_none_or(is_special)
         || text.starts_with(FORMULA_SIGNS)
         || is_word(text)
-        || resembles_number(text);
+        || resembles_number(text)
+        || resembles_date(text);
     format!("{}{}", if needs_guard { "'" } else { "" }, guard_pieces(text))
 }
 
@@ -61,6 +76,16 @@ fn resembles_number(text: &str) -> bool {
         && text.chars().all(|c| c.is_numeric() || c.is_whitespace() || NUMBER_SIGNS.contains(c))
         && !text.starts_with(['e', 'E', '/'])
         && !ValueType::Time.fits(&text.into())
+}
+
+/// Whether a spreadsheet in English could turn a code such as `MAR1` or `10 AM` into a date or a time.
+fn resembles_date(text: &str) -> bool {
+    let is_of_dates = |word: &str| {
+        let word = word.to_ascii_lowercase();
+        word == "am" || word == "pm" || (word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(&word)))
+    };
+    let mut words = text.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty());
+    text.contains(char::is_numeric) && text.contains(char::is_alphabetic) && words.all(is_of_dates)
 }
 
 fn guard_pieces(text: &str) -> String {

@@ -232,4 +232,10 @@ mod tests {
             assert!(read_back(text).unwrap_err().cause.contains("rounded"), "{text}");
         }
     }
+
+    #[test]
+    fn a_code_that_resembles_a_date_is_text() {
+        let documents = [("MAR1".to_owned(), json!({"a": "1-Jan", "b": "10 AM", "c": "May", "d": "1 May Road"}))];
+        assert_eq!(written(Style::Comma, &documents), "key,/a,/b,/c,/d\n'MAR1,'1-Jan,'10 AM,May,1 May Road");
+    }
 }
