@@ -33,7 +33,7 @@ fn a_second_application_changes_nothing() {
         ("/a", to("/b"), json!({"a": {"x": 1, "y": 2}, "b": {"x": 1.0}}), json!({"b": {"x": 1.0, "y": 2}})),
         ("/l/*/a", to("/l/*/b"), json!({"l": [{"a": 1}, {}]}), json!({"l": [{"b": 1}, {}]})),
         ("/tags", to("/labels"), json!({"tags": [1, 2], "labels": [2]}), json!({"labels": [2, 1]})),
-        ("/total", Convert(None), json!({"total": "($1,234.50)"}), json!({"total": -1234.5})),
+        ("/total", Convert(None), json!({"total": "(1,234.50)"}), json!({"total": -1234.5})),
         ("/l/*", Convert(Some(ValueType::Boolean)), json!({"l": ["t", 0, ""]}), json!({"l": [true, false, null]})),
         ("/zip", Convert(Some(ValueType::String)), json!({"zip": 8001}), json!({"zip": "8001"})),
     ] {
@@ -97,4 +97,17 @@ fn only_additions_are_added_without_a_choice() {
         let expected: Option<Value> = counted.map(|stock| json!({"stock": stock}));
         assert_eq!(update.applied(&both, Some(&[])).ok(), expected);
     }
+}
+
+#[test]
+fn a_conversion_guesses_neither_the_decimal_mark_nor_the_currency() {
+    let mut update = update(&[("/a", Convert(Some(ValueType::Number))), ("/total", Convert(None))]).unwrap();
+    update.currency = Some('€');
+    for (amount, cause) in [("1.200", "--decimal-mark"), ("1.200 €", "--decimal-mark"), ("$5", "--currency")] {
+        let result = update.applied(&json!({"a": amount}), None);
+        assert!(matches!(&result, Err(Obstacle::Cause(text)) if text.contains(cause)), "{amount}: {result:?}");
+    }
+    update.typing.decimal_mark = Some(',');
+    let before = json!({"a": "1.200 €", "total": "1.250"});
+    assert_eq!(update.applied(&before, None), Ok(json!({"a": 1200, "total": "1.250"})));
 }

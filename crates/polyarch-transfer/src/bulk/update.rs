@@ -39,13 +39,21 @@ pub struct Update {
     pub existing: Option<Existing>,
     /// How conversions read strings.
     pub typing: Typing,
+    /// The currency sign that conversions drop. An amount with another is skipped.
+    pub currency: Option<char>,
 }
 
 impl Update {
     /// Fails with the cause if the operations cannot be repeated safely, or contradict the declarations.
     pub fn new(operations: Vec<(String, Operation)>, declarations: Declarations) -> Result<Self, String> {
-        let mut update =
-            Self { operations, declarations, new_forms: Vec::new(), existing: None, typing: Typing::default() };
+        let mut update = Self {
+            operations,
+            declarations,
+            new_forms: Vec::new(),
+            existing: None,
+            typing: Typing::default(),
+            currency: None,
+        };
         update.check_paths()?;
         for (path, operation) in &update.operations {
             update.check_operation(path, operation)?;
@@ -159,9 +167,12 @@ impl Update {
                     }
                     (Operation::Unset, _) | (_, None) => {}
                     (Operation::Fill(_), Some(old)) => places::put(parent, rest, old)?,
-                    (Operation::Convert(wanted), Some(old)) => {
-                        let wanted = wanted.or(self.declarations.type_of(path)).expect("`new` has checked it");
-                        places::put(parent, rest, converted(path, old, wanted, &self.typing)?)?;
+                    (Operation::Convert(named), Some(mut value)) => {
+                        let wanted = named.or(self.declarations.type_of(path)).expect("`new` has checked it");
+                        if named.is_some() || !wanted.fits(&value) {
+                            value = converted(path, value, wanted, &self.typing, self.currency)?;
+                        }
+                        places::put(parent, rest, value)?;
                     }
                     (Operation::Rename(to), Some(mut value)) => {
                         let new_rest = split_wildcards(to).1;

@@ -66,6 +66,9 @@ pub(crate) struct UpdateCommand {
     /// Convert values to number, integer, time, string or boolean; without =TYPE, to the declared type
     #[arg(long, value_name = "PATH=TYPE", group = "operation", value_parser = parse_conversion)]
     convert: Vec<(String, Operation)>,
+    /// The currency sign that --convert drops, such as € [default: skip amounts that have one]
+    #[arg(long, value_name = "SIGN", requires = "convert")]
+    currency: Option<char>,
     /// If the new path of a rename has another value: `keep` it, `replace` it, or `add` two sums [default: skip the document]
     #[arg(long, value_name = "CHOICE", requires = "rename")]
     existing: Option<Existing>,
@@ -100,6 +103,7 @@ impl UpdateCommand {
             let update = Update::new(self.operations(), declarations_of(&session, &self.keyspace).await?);
             let mut update = update.map_err(|cause| Failure::usage(cause).after("nothing was changed"))?;
             update.existing = self.existing;
+            update.currency = self.currency;
             update.typing = self.spelling.typing();
             let moves_elements = update.moves_elements();
             let forms = update.new_forms.clone();

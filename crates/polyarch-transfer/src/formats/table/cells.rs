@@ -140,7 +140,7 @@ impl Column {
     /// `1,234` is a thousand in English, and little more than one in German.
     fn is_ambiguous(&self, text: &str) -> bool {
         let readings = ['.', ','].map(|mark| plain_number(text, Some(mark)));
-        let expects_point = self.is_comma_separated || self.marks[0];
+        let expects_point = (self.is_comma_separated && self.currency != Some('€')) || self.marks[0];
         (!expects_point || text.contains(',')) && matches!(&readings, [Some(one), Some(other)] if one != other)
     }
 
@@ -178,14 +178,26 @@ impl Column {
 }
 
 /// A stored value with another type. A string is read like a cell.
-pub(crate) fn converted(path: &str, value: Value, wanted: ValueType, typing: &Typing) -> Result<Value, String> {
+pub(crate) fn converted(
+    path: &str,
+    value: Value,
+    wanted: ValueType,
+    typing: &Typing,
+    currency: Option<char>,
+) -> Result<Value, String> {
     let text = match &value {
         Value::String(text) if wanted != ValueType::Time || !wanted.fits(&value) => text.clone(),
         _ if wanted.fits(&value) => return Ok(value),
         Value::Number(_) | Value::Bool(_) if !wanted.is_numeric() => value.to_string(),
         _ => return Err(wanted.error(path, &value).to_string()),
     };
-    Column { declared: Some(wanted), noun: "field", ..Column::new(path, false, b',', typing) }.value(&text, typing)
+    // The first amount cannot choose the currency, because a repetition would start with another.
+    let other = text.chars().find(|sign| CURRENCIES.contains(sign) && Some(*sign) != currency);
+    if let Some(sign) = other.filter(|_| wanted.is_numeric()) {
+        return Err(format!("field {} has {}; --currency '{sign}' drops the sign", quoted(path), quoted(&text)));
+    }
+    // This delimiter implies no decimal mark.
+    Column { declared: Some(wanted), noun: "field", ..Column::new(path, false, b';', typing) }.value(&text, typing)
 }
 
 /// A file has one decimal mark. With both, `1.200` was probably meant as a thousand and more.
@@ -355,5 +367,12 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn euros_imply_no_decimal_point() {
+        let typing = Typing::default();
+        let mut column = Column::new("a", false, b',', &typing);
+        assert!(column.number("€1.200", &typing).unwrap_err().contains("--decimal-mark"));
     }
 }
