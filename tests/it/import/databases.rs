@@ -75,6 +75,7 @@ fn only_a_complete_and_confirmed_import_prunes() {
             "key,value\n",
             "key,value\na,1\n\"b",
             r#"{"header":{"revision":1},"kvs":[{"key":"YQ==","value":"MQ=="}],"more":true}"#,
+            r#"{"total_rows":2,"offset":0,"rows":[{"id":"a","doc":1}]}"#,
         ] {
             prune(" --yes", incomplete).exits(2);
         }

@@ -207,18 +207,26 @@ pub(super) fn couchdb(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) 
     sink.note("reading a CouchDB dump".to_owned());
     let mut absent = 0;
     let mut designs = 0;
+    let mut present = 0;
+    let mut total = 0;
     while scanner.peek()?.is_some() {
         scanner.object(|scanner, name| match name.as_str() {
             "rows" => scanner.array(|scanner| {
                 let piece = scanner.value()?;
                 let mut entry = couchdb_row(&piece)?;
                 absent += u64::from(entry.is_none());
+                present += u64::from(entry.is_some());
                 designs += u64::from(entry.take_if(|entry| entry.key().starts_with(b"_design/")).is_some());
                 entry.map_or(Ok(()), |entry| sink.record(piece.line, entry))
             }),
-            "total_rows" | "offset" | "update_seq" => scanner.value().map(drop),
+            "total_rows" => scanner.value().map(|piece| total = piece.parse::<u64>().unwrap_or(0)),
+            "offset" | "update_seq" => scanner.value().map(drop),
             _ => Err(unexpected(scanner.line(), &name, "a CouchDB dump")),
         })?;
+    }
+    if present < total && sink.needs_all_keys() {
+        let cause = format!("the dump has {present} of {total} rows, and --prune needs all keys");
+        return Err(InputError::new(scanner.line(), cause));
     }
     if designs > 0 {
         sink.note(format!("skipped {} under `_design/`, with views instead of data", plural(designs, "document")));
