@@ -22,6 +22,7 @@ fn no_order_line_is_dropped() {
     node.run("import doc - --generate-keys m-", table).ok();
     node.run("import doc - --generate-keys m-", table).ok().says("4 unchanged");
     node.run("import doc - --generate-keys m-", "other,file\n1,2\n").exits(6);
+    node.run("import doc - --generate-keys n- --prune --yes", table).exits(2).says("cannot be used with");
     node.run("import doc - --generate-keys n-", format!("Sales\n{table}")).exits(2).says("--header-line");
 }
 

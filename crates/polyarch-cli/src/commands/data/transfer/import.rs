@@ -145,7 +145,7 @@ pub(crate) struct Import {
     #[arg(long, value_name = "NAME")]
     key_field: Vec<String>,
     /// Number the rows or objects, as PREFIX000000001. Use another prefix for each file
-    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["key_field", "merge"])]
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["key_field", "merge", "prune"])]
     generate_keys: Option<String>,
     /// The record that counts if the file has different ones with one key; `last` needs --replace [default: it is an error]
     #[arg(long, value_name = "WHICH", value_parser = ["first", "last"])]
