@@ -93,3 +93,16 @@ fn one_run_and_one_undo_cover_several_placements() {
     undo(&cluster, &reports[0], " --placement shop-*");
     assert_eq!(sum(), "2\n");
 }
+
+#[test]
+fn a_marked_stocktake_keeps_later_sales() {
+    let cluster = shop(1);
+    load(&cluster, "shop", &numbered(1, |_| json!({"qty": 3})));
+    for _ in 0..2 {
+        cluster
+            .polyarch(["update", "shop", "/counted none-of 2027", "--set=/qty=10", "--set=/counted=2027", "--yes"])
+            .ok();
+        cluster.at(1, "increment shop 000000 -2 --field /qty").ok();
+    }
+    assert_contents(&cluster, "shop", &numbered(1, |_| json!({"qty": 6, "counted": 2027})));
+}

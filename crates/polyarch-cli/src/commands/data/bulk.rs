@@ -136,7 +136,7 @@ impl BulkOptions {
             return Ok(ended.map(|()| report)?);
         }
         let stopped = format!("stopped after {}", counted(report.changed, words(&run.task).1));
-        ended.map_err(|error| Failure::from(error).after(stopped).or_hint("the command is safe to repeat"))?;
+        ended.map_err(|error| Failure::from(error).after(stopped).or_hint("repeat the command to finish it"))?;
         report.run = Some(run.id.to_string());
         Ok(report)
     }

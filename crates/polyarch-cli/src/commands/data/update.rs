@@ -26,8 +26,11 @@ use crate::terminal::{counted, note, printable_line, shell_word};
 Conditions, paths and values are those of `polyarch find`, so * is any element or member. Each operation can be \
 repeated for other paths. The command prints a count and asks. A document is written only if it still matches.
 
-A run is not atomic, and is safe to repeat. It prints the `polyarch undo --run` that reverts it. If it skips a document, \
+A run is not atomic, and can be repeated. It prints the `polyarch undo --run` that reverts it. If it skips a document, \
 as for an open conflict in a changed or tested field, it names the cause and the exit status is 6.
+
+A repeated --set overwrites later writes, such as the sales after a stocktake. To prevent that, mark the finished \
+documents: '/counted none-of 2027' --set /stock=10 --set /counted=2027
 
 --rename gives the new path the declared forms of the old one. Repeat it when cut-off sites are back: it then adds \
 their changes of sums and their new elements. The rename of a sum needs the member with the lowest server id, and that \
