@@ -48,6 +48,11 @@ fn element_path(array: &str, item: &Value, declarations: &Declarations) -> Strin
     }
 }
 
+/// Whether the object directly above a path without `*` exists.
+pub(super) fn has_parent(value: &Value, path: &str) -> bool {
+    path.rsplit_once('/').and_then(|(outer, _)| value.pointer(outer)).is_some_and(Value::is_object)
+}
+
 /// Removes the value at a path without `*`.
 pub(super) fn take(value: &mut Value, path: &str) -> Result<Option<Value>, String> {
     let Some((outer, name)) = path.rsplit_once('/') else { return Ok(Some(value.take())) };

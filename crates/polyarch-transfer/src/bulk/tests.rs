@@ -28,6 +28,9 @@ fn a_second_application_changes_nothing() {
     for (path, operation, before, after) in [
         ("/a/b", Set(json!(1)), json!({"a": null}), json!({"a": {"b": 1}})),
         ("/l/*/b", Fill(json!(1)), json!({"l": [{}, {"b": null}]}), json!({"l": [{"b": 1}, {"b": null}]})),
+        ("/a/b", Fill(json!(1)), json!({"a": null}), json!({"a": null})),
+        ("/a/b", Fill(json!(1)), json!({}), json!({})),
+        ("/a/b", Fill(json!(1)), json!({"a": {}}), json!({"a": {"b": 1}})),
         ("/m/*/b", Unset, json!({"m": {"x": {"b": 1}, "y": 2}}), json!({"m": {"x": {}, "y": 2}})),
         ("/a~1b", to("/c/d"), json!({"a/b": null}), json!({"c": {"d": null}})),
         ("/a", to("/b"), json!({"a": {"x": 1, "y": 2}, "b": {"x": 1.0}}), json!({"b": {"x": 1.0, "y": 2}})),

@@ -16,7 +16,7 @@ use crate::text::quoted;
 pub enum Operation {
     /// Writes this value. A sum is overwritten.
     Set(Value),
-    /// Writes this value if the path is absent.
+    /// Writes this value if the path is absent from an object that exists.
     Fill(Value),
     /// Removes the value.
     Unset,
@@ -162,6 +162,7 @@ impl Update {
             let (pattern, rest) = split_wildcards(path);
             for (outer, parent) in places::expand(&mut document, pattern, &self.declarations) {
                 match (operation, places::take(parent, rest)?) {
+                    (Operation::Fill(_), None) if !places::has_parent(parent, rest) => {}
                     (Operation::Set(value), _) | (Operation::Fill(value), None) => {
                         places::put(parent, rest, value.clone())?;
                     }

@@ -57,7 +57,7 @@ pub(crate) struct UpdateCommand {
     /// Write this value. A sum is overwritten, as by a stocktake
     #[arg(long, value_name = "PATH=VALUE", group = "operation", value_parser = parse_value)]
     set: Vec<(String, Value)>,
-    /// Write this value where the path is absent
+    /// Write this value where the path is absent, if the object above it exists
     #[arg(long, value_name = "PATH=VALUE", group = "operation", value_parser = parse_value)]
     fill: Vec<(String, Value)>,
     /// Remove this path
