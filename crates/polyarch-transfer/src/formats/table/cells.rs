@@ -169,7 +169,9 @@ impl Column {
         let own = match text {
             _ if boolean(text).is_some() => ValueType::Boolean,
             _ if !is_dotted && plain_number(text, typing.decimal_mark).is_some_and(is_quantity) => ValueType::Number,
-            _ if matches!(typing.times.read(text), Ok(_) | Err(TimeError::Ambiguous)) => ValueType::Time,
+            _ if matches!(typing.times.read(text), Ok(_) | Err(TimeError::Ambiguous | TimeError::SeveralFormats)) => {
+                ValueType::Time
+            }
             _ => ValueType::String,
         };
         self.suggested =

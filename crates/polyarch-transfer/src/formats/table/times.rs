@@ -8,7 +8,7 @@ use polyarch_crdt::document::ValueType;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct TimeOptions {
-    /// Formats of `strptime`. The first that fits applies.
+    /// Formats of `strptime`. Those that fit a text must agree.
     pub formats: Vec<String>,
     /// The zone of times without an offset.
     pub zone: Option<TimeZone>,
@@ -20,6 +20,7 @@ pub struct TimeOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimeError {
     Format,
+    SeveralFormats,
     NoZone,
     Ambiguous,
 }
@@ -28,6 +29,7 @@ impl TimeError {
     pub(super) fn remedy(self) -> &'static str {
         match self {
             Self::Format => "Name another format with --date-format, such as '%d.%m.%Y %H:%M'",
+            Self::SeveralFormats => "Two formats read it differently; pass only one of them to --date-format",
             Self::NoZone => "Name the zone or offset of such times with --zone",
             Self::Ambiguous => "The zone's clocks repeat or skip this time; choose with --ambiguous-time",
         }
@@ -41,8 +43,11 @@ impl TimeOptions {
 
     /// A time in RFC 3339, or a date.
     pub(super) fn read(&self, text: &str) -> Result<String, TimeError> {
-        let formatted = self.formats.iter().find_map(|format| iso_text(&strtime::parse(format, text).ok()?));
-        let text = formatted.unwrap_or_else(|| compact(text));
+        let mut readings = self.formats.iter().filter_map(|format| iso_text(&strtime::parse(format, text).ok()?));
+        let text = readings.next().unwrap_or_else(|| compact(text));
+        if readings.any(|other| other != text) {
+            return Err(TimeError::SeveralFormats);
+        }
         let completed = |end: &str| {
             let mut spellings = [text.clone(), format!("{text}:00")].into_iter();
             spellings.find(|spelling| ValueType::Time.fits(&format!("{spelling}{end}").into()))
@@ -65,11 +70,14 @@ impl TimeOptions {
 }
 
 fn iso_text(parsed: &BrokenDownTime) -> Option<String> {
+    // `%Y` also accepts a year with two digits.
+    if parsed.year().is_some_and(|year| year < 100) {
+        return None;
+    }
     if let Ok(instant) = parsed.to_timestamp() {
         return Some(instant.display_with_offset(parsed.offset().unwrap_or(Offset::UTC)).to_string());
     }
-    // `%Y` also accepts a year with two digits.
-    let date = parsed.to_date().ok().filter(|date| date.year() >= 100 && parsed.iana_time_zone().is_none())?;
+    let date = parsed.to_date().ok().filter(|_| parsed.iana_time_zone().is_none())?;
     Some(if parsed.hour().is_some() { parsed.to_datetime().ok()?.to_string() } else { date.to_string() })
 }
 
@@ -115,5 +123,14 @@ mod tests {
         options.ambiguous = Some(Disambiguation::Later);
         assert_eq!(options.read("2026-10-25 02:30").unwrap(), "2026-10-25T02:30:00+01:00");
         assert_eq!(options.read("2026-03-29 02:30").unwrap(), "2026-03-29T01:30:00Z");
+    }
+
+    #[test]
+    fn a_short_year_and_formats_that_disagree_are_errors() {
+        let formats = ["%d.%m.%Y %H:%M %z", "%d/%m/%Y", "%m/%d/%Y"].map(str::to_owned).to_vec();
+        let options = TimeOptions { formats, ..TimeOptions::default() };
+        assert_eq!(options.read("22.02.18 10:00 +0100"), Err(TimeError::Format));
+        assert_eq!(options.read("01/02/2026"), Err(TimeError::SeveralFormats));
+        assert_eq!(options.read("02/02/2026").unwrap(), "2026-02-02");
     }
 }
