@@ -5,7 +5,7 @@ use std::io::BufRead;
 
 use csv::ByteRecord;
 use polyarch_crdt::FieldPath;
-use polyarch_crdt::document::{self, DOCUMENT_DEPTH_MAX, unescaped};
+use polyarch_crdt::document::{self, DOCUMENT_DEPTH_MAX, ValueType, unescaped};
 use serde_json::{Map, Value};
 
 use super::cells::Typing;
@@ -35,8 +35,9 @@ impl Column {
         if typing.nulls.iter().any(|marker| marker == text) {
             return Ok(Value::Null);
         }
+        let declared = || typing.declarations.as_ref().and_then(|all| all.type_of(&self.path));
         // A spreadsheet saves dates in the spelling of its language.
-        if typing.times.has_format(text) {
+        if typing.times.has_format(text) && (text.parse::<f64>().is_err() || declared() == Some(ValueType::Time)) {
             let time = typing.times.read(text).map(Value::from);
             return time.map_err(|error| format!("cannot read the time {}. {}", quoted(text), error.remedy()));
         }
@@ -237,5 +238,16 @@ mod tests {
     fn a_code_that_resembles_a_date_is_text() {
         let documents = [("MAR1".to_owned(), json!({"a": "1-Jan", "b": "10 AM", "c": "May", "d": "1 May Road"}))];
         assert_eq!(written(Style::Comma, &documents), "key,/a,/b,/c,/d\n'MAR1,'1-Jan,'10 AM,May,1 May Road");
+    }
+
+    #[test]
+    fn a_format_of_digits_applies_only_to_a_declared_time() {
+        let mut declarations = document::Declarations::NONE;
+        declarations.types = [("/at".parse().unwrap(), ValueType::Time)].into_iter().collect();
+        let mut typing = Typing { declarations: Some(declarations), ..Typing::default() };
+        typing.times.formats.push("%s".to_owned());
+        let mut documents: Vec<(String, Value)> = Vec::new();
+        read("key,/at,/n\nk,86400,5".as_bytes(), b',', &typing, &mut documents).unwrap();
+        assert_eq!(documents[0].1, json!({"at": "1970-01-02T00:00:00+00:00", "n": 5}));
     }
 }
