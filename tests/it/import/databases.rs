@@ -40,6 +40,7 @@ fn typed_columns_are_read_as_databases_print_them() {
     assert_eq!(node.contents("doc"), expected);
     node.run("import doc - --key-field id", "id,unitPrice\n3,$5\n4,5 €\n").exits(2).says("another currency");
     node.run("import doc - --key-field id --null NULL", "id,a\nNULL,1\n").exits(2).says("cannot be null");
+    node.run("import doc - --key-field id --null NULL", r#"{"id":5}"#).ok().says("apply only to tables");
 }
 
 #[test]

@@ -73,6 +73,10 @@ pub(crate) fn read(input: impl BufRead, options: &ReadOptions, sink: &mut impl S
         None | Some(Format::Json) => recognize(&mut lookahead, selection, format.is_some())?,
         Some(format) => *format,
     };
+    if typing.has_spellings() && !matches!(format, Format::Csv | Format::Tsv) {
+        let names = "--null, --decimal-mark, --date-format and --zone";
+        sink.note(format!("{names} apply only to tables; `polyarch update --convert` converts imported JSON"));
+    }
     let input = Cursor::new(lookahead.seen).chain(lookahead.input);
     match format {
         Format::Csv => table::read(input, *dialect, selection, typing, sink),

@@ -33,6 +33,16 @@ pub struct Typing {
     pub declared_names: Vec<String>,
 }
 
+impl Typing {
+    /// Whether the user has stated how cells are spelled.
+    pub(crate) fn has_spellings(&self) -> bool {
+        self.decimal_mark.is_some()
+            || !self.nulls.is_empty()
+            || !self.times.formats.is_empty()
+            || self.times.zone.is_some()
+    }
+}
+
 /// Converts the cells of one column.
 #[derive(Debug, Clone)]
 pub(super) struct Column {

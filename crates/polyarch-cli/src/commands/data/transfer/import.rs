@@ -67,6 +67,7 @@ are recognized; use --encoding for other encodings.
   couchdb   the response to `_all_docs?include_docs=true`
   consul    the output of `consul kv export`
 For other tables and objects, use --key-field or --generate-keys.
+--null, --decimal-mark, --date-format and --zone apply only to tables.
 
 A document is a JSON object, a counter is an integer, and a set is an array or one element per record.
 
