@@ -25,10 +25,15 @@ impl RunId {
         self.0 / 1_000_000
     }
 
-    /// Whether this run has written a write set.
-    pub fn has_written(self, write_set: &WriteSet) -> bool {
-        let mut receipts = write_set.changes.iter().filter(|change| change.keyspace == KeyspaceId::RECEIPTS);
-        receipts.any(|receipt| receipt.effect.value().is_some() && receipt.key.get(6..12) == Some(&self.mark()))
+    /// The number of a write set among this run's attempts, from 1. `None` for that of another writer.
+    pub fn number_of(self, write_set: &WriteSet) -> Option<u32> {
+        let receipts = write_set.changes.iter().filter(|change| change.keyspace == KeyspaceId::RECEIPTS);
+        receipts.filter(|receipt| receipt.effect.value().is_some()).find_map(|receipt| self.number_in(&receipt.key))
+    }
+
+    fn number_in(self, key: &[u8]) -> Option<u32> {
+        let number = key.get(6..)?.strip_prefix(&self.mark())?;
+        number.first_chunk::<4>().copied().map(u32::from_be_bytes)
     }
 
     /// The time (6 bytes), the mark (6) and the number of the write (4).
@@ -57,5 +62,16 @@ impl FromStr for RunId {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
         id.map(Self).ok_or("expected the 16 hexadecimal digits that the command printed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_has_the_number_of_its_write_only_for_its_run() {
+        let key = RunId(7).idempotency_key(1).into_bytes();
+        assert_eq!([7, 8].map(|id| RunId(id).number_in(&key)), [Some(1), None]);
     }
 }

@@ -18,8 +18,19 @@ pub(super) async fn writes_of(runs: &[RunId], history: &History) -> Result<Vec<D
                 .hint("pass a backup from before the run with --from-backup, or try another --node"));
         }
         let earlier = dots.len();
-        let mut select = |write_set: WriteSet| dots.extend(run.has_written(&write_set).then_some(write_set.dot));
+        let mut has_first = false;
+        let mut select = |write_set: WriteSet| {
+            if let Some(number) = run.number_of(&write_set) {
+                has_first |= number == 1;
+                dots.push(write_set.dot);
+            }
+        };
         history.read_log(&mut select).await?;
+        // The id has the time of another clock than the log. But the node can also have rejected the first write.
+        if dots.len() > earlier && !has_first && history.unselectable_until_ms.is_some() {
+            let remedy = "compare the counts, or pass a backup from before the run with --from-backup";
+            warn(&format!("the log may begin inside run {run}, so that only a part is reverted; {remedy}"));
+        }
         if dots.len() == earlier && runs.len() > 1 {
             warn(&format!("run {run} has no writes here"));
         }
