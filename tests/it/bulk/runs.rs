@@ -106,3 +106,11 @@ fn a_marked_stocktake_keeps_later_sales() {
     }
     assert_contents(&cluster, "shop", &numbered(1, |_| json!({"qty": 6, "counted": 2027})));
 }
+
+#[test]
+fn a_rename_that_changes_nothing_declares_nothing() {
+    let cluster = shop(1);
+    load(&cluster, "shop", &numbered(1, |_| json!({"a": 1})));
+    cluster.at(1, "update shop --rename /qty=/stock --yes").ok();
+    assert!(!cluster.at(1, "schema export shop").ok().text().contains("stock"));
+}

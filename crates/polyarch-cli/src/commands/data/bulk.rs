@@ -88,12 +88,16 @@ impl BulkOptions {
         let (verb, noun) = words(&run.task);
         let steps = async {
             let total = count(run).await?;
-            if self.dry_run || !self.yes {
+            // No undo removes a declaration, so it needs a document that changes.
+            let declares = matches!(&run.task, Task::Update(update) if !update.new_forms.is_empty());
+            if self.dry_run || !self.yes || declares {
                 let planned = self.pass(run, total, true).await?;
                 note(&format!("would {verb} {}", planned.counts(noun)));
                 if self.dry_run || planned.changed == 0 {
                     return Ok(planned);
                 }
+            }
+            if self.asks() {
                 confirm(verb).await?;
             }
             prepare().await?;
