@@ -81,6 +81,7 @@ fn only_a_complete_and_confirmed_import_prunes() {
         ] {
             prune(" --yes", incomplete).exits(2);
         }
+        assert_eq!(prune(" --yes --json", "key,value\n").exits(2).json()["records"], 0);
         assert_eq!(node.contents(kind), ["a=1", "b=2"]);
         let report = prune(" --yes --json", file).ok().json();
         assert_eq!(node.contents(kind), ["a=5", "c=3"]);

@@ -83,7 +83,7 @@ is repeated, it also brings back what applications have deleted or popped since 
 
 --prune deletes the keys that the file omits, after it has imported a complete file that is not empty. It prints their \
 count and asks. Use it with --replace, for keyspaces that only this import writes. With --json, \"pruned\" has the \
-object of `polyarch update`.
+object of `polyarch update`, or null if the deletion did not finish.
 
 An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat. If it \
 leaves out a key, the exit status is 6, unless you use --allow-partial. Without --replace or --merge, a skipped record of a file \
@@ -198,7 +198,7 @@ pub(crate) struct Import {
 struct ImportObject<'a> {
     #[serde(flatten)]
     summary: &'a Summary,
-    pruned: &'a Report,
+    pruned: Option<&'a Report>,
 }
 
 impl Import {
@@ -258,18 +258,24 @@ impl Import {
     async fn prune(&self, session: Session, keyspace: &str, mut summary: Summary) -> Result<(), Failure> {
         summary.notes().for_each(|text| note(&text));
         note(&summary.total());
+        let pruned = self.delete_omitted(session, keyspace, &mut summary).await;
+        if self.json {
+            let mut output = Output::stdout();
+            output.json(&ImportObject { summary: &summary, pruned: pruned.as_ref().ok() })?;
+            output.flush()?;
+        }
+        let pruned = pruned?;
+        if self.allow_partial { Ok(()) } else { pruned.check_is_complete() }
+    }
+
+    async fn delete_omitted(&self, session: Session, keyspace: &str, summary: &mut Summary) -> Result<Report, Failure> {
         if summary.records == 0 {
             return Err(Failure::usage("the file has no records, so --prune has deleted nothing")
                 .hint("`polyarch keyspace truncate` deletes all keys"));
         }
-        self.check_is_complete(&summary).map_err(|failure| failure.after("--prune has deleted nothing"))?;
+        self.check_is_complete(summary).map_err(|failure| failure.after("--prune has deleted nothing"))?;
         let run = new_run(session, keyspace, Task::Prune(summary.omitted.take().unwrap_or_default())).await?;
-        let pruned = self.prune_options().execute(&run, async || Ok(())).await?;
-        if self.json {
-            let mut output = Output::stdout();
-            output.json(&ImportObject { summary: &summary, pruned: &pruned }).and_then(|()| output.flush())?;
-        }
-        if self.allow_partial { Ok(()) } else { pruned.check_is_complete() }
+        self.prune_options().execute(&run, async || Ok(())).await
     }
 
     /// A generated key that has another value belongs to another file, so its record is missing.
