@@ -91,7 +91,7 @@ fn control_characters_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
         assert!(text.contains(expected), "{arguments:?}: {text:?}");
         assert!(!text.contains(['\x1b', '\x07', '\u{9b}', '\u{202e}']), "{arguments:?}: {text:?}");
     }
-    for (name, header) in [("find", "key,"), ("report", "count")] {
+    for (name, header) in [("find", "key,"), ("export", "key,"), ("report", "count")] {
         let text = on_terminal(&cluster, &[name, "d", "--csv"], false);
         assert!(text.contains(header) && !text.contains("feff"), "{text:?}");
     }

@@ -79,7 +79,7 @@ impl Destination {
     pub(super) fn write_line(&mut self, line: &str) -> Result<(), Failure> {
         if self.is_terminal {
             let mut output = Output::stdout();
-            return output.line(line).and_then(|()| output.flush());
+            return output.csv_line(line).and_then(|()| output.flush());
         }
         writeln!(self.writer, "{line}").map_err(|error| self.failure(&error))
     }
