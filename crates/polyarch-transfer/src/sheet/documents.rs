@@ -24,6 +24,7 @@ const FIELDS_MAX: usize = 16_383;
 pub struct DocumentSheet {
     style: Style,
     columns: BTreeMap<String, Column>,
+    order: Vec<String>,
     /// Two lines of JSON for each document: its key and its value.
     spool: BufWriter<File>,
 }
@@ -58,7 +59,12 @@ impl DocumentSheet {
     /// An empty table.
     pub fn new(style: Style) -> Result<Self, TransferError> {
         let spool = BufWriter::new(tempfile::tempfile().map_err(spool_error)?);
-        Ok(Self { style, columns: BTreeMap::new(), spool })
+        Ok(Self { style, columns: BTreeMap::new(), order: Vec::new(), spool })
+    }
+
+    /// Orders the columns like these paths, in which `*` is any element or member.
+    pub fn ordered_by(self, paths: &[&str]) -> Self {
+        Self { order: paths.iter().copied().map(str::to_owned).collect(), ..self }
     }
 
     /// Adds a row. Fails if the key is not UTF-8, or the table gets too many columns.
@@ -79,10 +85,12 @@ impl DocumentSheet {
 
     /// Passes the header and each row to `write`, without their line breaks.
     pub fn finish(self, write: &mut dyn FnMut(&str) -> Result<(), TransferError>) -> Result<(), TransferError> {
-        let Self { style, mut columns, spool } = self;
+        let Self { style, mut columns, order, spool } = self;
         if columns.is_empty() {
             columns.insert(String::new(), Column::default());
         }
+        let mut columns = Vec::from_iter(columns);
+        columns.sort_by_cached_key(|(path, _)| order.iter().position(|field| selects(field, path)));
         let mut names = vec!["key".to_owned()];
         names.extend(columns.iter().map(|(path, column)| column.name(path)));
         write(&style.header(&names))?;
@@ -101,6 +109,10 @@ impl DocumentSheet {
         }
         Ok(())
     }
+}
+
+fn selects(field: &str, column: &str) -> bool {
+    field.split('/').zip(column.split('/')).all(|(wanted, name)| wanted == name || wanted == "*")
 }
 
 fn key_cell(key: &str) -> Cell<'_> {

@@ -202,7 +202,8 @@ impl FindCommand {
         let mut documents = 0;
         let mut conflicting = 0;
         // The columns are known only after the last document.
-        let mut sheet = self.csv.map(DocumentSheet::new).transpose()?;
+        let sheet = self.csv.map(DocumentSheet::new).transpose()?;
+        let mut sheet = sheet.map(|sheet| sheet.ordered_by(&Paths::all(&self.fields)));
         let progress = sheet.as_ref().map(|_| spinner("documents"));
         while let Some(page) = find.next_page().await? {
             documents += page.records.len() as u64;
