@@ -1,7 +1,7 @@
 //! Updates and deletes of many keys.
 //!
 //! - `update`: the new value of one document; pure. `places` expands paths, and `rename` joins an old and a new path.
-//! - `forms`: the declarations that a rename needs; pure.
+//! - `forms` and `guards`: the declarations that a rename needs; pure.
 //! - `run`: reads pages, and writes each key on the condition that it is unchanged.
 //! - `omitted`: the keys that an import has not listed.
 //! - `run_id`: the mark by which an undo finds the writes of a run.
@@ -10,6 +10,7 @@
 //! each sold one of 10 and then moved the sum, both would write 9, and nothing would show the lost sale.
 
 mod forms;
+mod guards;
 pub(crate) mod omitted;
 mod places;
 mod rename;

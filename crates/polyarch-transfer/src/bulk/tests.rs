@@ -1,4 +1,4 @@
-use polyarch_client::OpenConflict;
+use polyarch_client::{Controls, OpenConflict};
 use polyarch_crdt::document::{Declarations, ValueType};
 use serde_json::{Value, json};
 
@@ -113,4 +113,17 @@ fn a_conversion_guesses_neither_the_decimal_mark_nor_the_currency() {
     update.typing.decimal_mark = Some(',');
     let before = json!({"a": "1.200 €", "total": "1.250"});
     assert_eq!(update.applied(&before, None), Ok(json!({"a": 1200, "total": "1.250"})));
+}
+
+#[test]
+fn a_guarded_path_is_renamed_only_to_a_guarded_one() {
+    let guard = json!({"when": ["/stage=paid"], "protect": ["/a/b", "/c"], "becomes": ["/by!={sub}"]});
+    let mut controls = Controls::default();
+    controls.guards.insert("final".to_owned(), serde_json::from_value(guard).unwrap());
+    let check = |old: &str, new: &str| update(&[(old, to(new))]).unwrap().check_guards(&controls);
+    for old in ["/stage", "/by", "/a", "/a/b", "/a/b/c"] {
+        assert!(check(old, "/new").unwrap_err().contains("`final`"), "{old}");
+        assert_eq!(check(old, "/c"), Ok(()));
+    }
+    assert_eq!(check("/a/other", "/new"), Ok(()));
 }

@@ -11,7 +11,7 @@ use polyarch_transfer::bulk::{Existing, Operation, Run, Task, Update};
 use serde_json::Value;
 
 use super::bulk::{BulkOptions, new_run};
-use super::declarations::declarations_of;
+use super::declarations::{declarations_of, if_available};
 use super::expression::{Term, filter_of, paths_of};
 use super::filter::{json_or_string, parse_path, split_quoted_path};
 use super::spelling::SpellingArguments;
@@ -105,6 +105,12 @@ impl UpdateCommand {
             let session = self.session.session(&connection.bulk_client())?;
             let update = Update::new(self.operations(), declarations_of(&session, &self.keyspace).await?);
             let mut update = update.map_err(|cause| Failure::usage(cause).after("nothing was changed"))?;
+            let controls = if_available(session.controls(&self.keyspace).await)?;
+            update.check_guards(&controls).map_err(|cause| {
+                Failure::refused(cause)
+                    .after("nothing was changed")
+                    .hint("first add a copy of the guard with the new path")
+            })?;
             update.existing = self.existing;
             update.currency = self.currency;
             update.typing = self.spelling.typing();
