@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::io::{self, IsTerminal};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::{Session, WriteConcern};
+use polyarch_client::{Controls, Session, WriteConcern};
 use polyarch_transfer::bulk::{Outcome, Run, RunId, Task};
 use serde::Serialize;
 
+use super::declarations::if_available;
 use super::text::view_of;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
@@ -53,6 +54,12 @@ pub(super) async fn new_run(session: Session, keyspace: &str, task: Task) -> Res
     Ok(run)
 }
 
+pub(super) fn note_unchecked_guards(controls: &Controls) {
+    if !controls.guards.is_empty() {
+        note("a dry run does not check guards; `polyarch guard try` checks one write");
+    }
+}
+
 pub(super) fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
@@ -87,6 +94,11 @@ impl BulkOptions {
         let mut signals = StopSignals::listen()?.and_hang_up()?;
         let (verb, noun) = words(&run.task);
         let steps = async {
+            let controls = if_available(run.session.controls(&run.keyspace).await)?;
+            // An import has printed the note before it prunes.
+            if self.dry_run && !matches!(run.task, Task::Prune(_)) {
+                note_unchecked_guards(&controls);
+            }
             let total = count(run).await?;
             // No undo removes a declaration, so it needs a document that changes.
             let declares = matches!(&run.task, Task::Update(update) if !update.new_forms.is_empty());

@@ -17,7 +17,7 @@ use polyarch_transfer::import::{self, Format, Progress, ReadOptions, Repeated, S
 use polyarch_transfer::text::{Encoding, parse_encoding};
 use serde::Serialize;
 
-use crate::commands::data::bulk::{BulkOptions, Report, can_ask, new_run};
+use crate::commands::data::bulk::{BulkOptions, Report, can_ask, new_run, note_unchecked_guards};
 use crate::commands::data::declarations::{declarations_of, if_available};
 use crate::commands::data::spelling::SpellingArguments;
 use crate::commands::data::text::view_of;
@@ -319,6 +319,9 @@ impl Import {
         }
         let mut target = Target::new(session, keyspace, kind);
         if kind == KeyspaceKind::Doc {
+            if self.dry_run {
+                note_unchecked_guards(&if_available(session.controls(keyspace).await)?);
+            }
             target.declarations = declarations_of(session, keyspace).await?;
             let settings = if_available(session.field_rules(keyspace).await.map(|view| view.rules.rules))?;
             let patterns =
