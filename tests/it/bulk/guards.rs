@@ -27,3 +27,12 @@ fn a_dry_run_says_that_it_checks_no_guards() {
     }
     cluster.at(1, "update orders --rename /total=/amount --dry-run").exits(3).says("guard `final`");
 }
+
+#[test]
+fn an_administrator_deletes_entries_without_an_undo() {
+    let cluster = orders();
+    let deleted = cluster.at(1, "delete log --where /kind=write --yes --json").ok();
+    assert_eq!(deleted.json()["changed"], 3);
+    assert!(deleted.json()["run"].is_null() && !deleted.stderr.contains("undo"));
+    assert_eq!(cluster.at(1, "find log --count").ok().text(), "0\n");
+}

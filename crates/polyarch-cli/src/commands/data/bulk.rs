@@ -36,7 +36,7 @@ pub(super) struct Report {
     /// After a rename, the number of documents that still have an old path.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) remaining: Option<u64>,
-    /// `None` unless it has written.
+    /// `None` unless it has writes that an undo reverts.
     run: Option<String>,
     dry_run: bool,
 }
@@ -78,7 +78,7 @@ impl BulkOptions {
         if !self.dry_run {
             // The output of each placement appears only at its end.
             note(&format!(
-                "`polyarch undo --run {}` with the same --placement reverts this run",
+                "`polyarch undo --run {}` with the same --placement reverts this run, except in a history",
                 RunId::starting_at(times::start())
             ));
         }
@@ -113,10 +113,12 @@ impl BulkOptions {
                 confirm(verb).await?;
             }
             prepare().await?;
-            if total > 0 {
+            let is_revertible = controls.history_of.is_none();
+            if total > 0 && is_revertible {
                 note(&format!("`polyarch undo --run {}` reverts this run", run.id));
             }
-            let report = self.pass(run, total, false).await?;
+            let mut report = self.pass(run, total, false).await?;
+            report.run = (report.changed > 0 && is_revertible).then(|| run.id.to_string());
             note(&format!("{verb}d {}", report.counts(noun)));
             Ok(report)
         };
@@ -144,7 +146,7 @@ impl BulkOptions {
         };
         let ended = run.pass(only_plans, &record).await;
         drop(progress);
-        let mut report = report.into_inner();
+        let report = report.into_inner();
         for SkippedKey { key, reason } in report.skipped_keys.iter().take(NOTED_MAX) {
             note(&printable_line(&format!("skipped {}: {reason}", quoted(key))));
         }
@@ -153,7 +155,6 @@ impl BulkOptions {
         }
         let stopped = format!("stopped after {}", counted(report.changed, words(&run.task).1));
         ended.map_err(|error| Failure::from(error).after(stopped).or_hint("repeat the command to finish it"))?;
-        report.run = Some(run.id.to_string());
         Ok(report)
     }
 
