@@ -42,6 +42,14 @@ impl TransferError {
         Self::Refused(message.to_string())
     }
 
+    /// The error of one write among many. A guard's own message would read as if none of them was made.
+    pub(crate) fn of_one_key(error: polyarch_client::Error) -> Self {
+        if let Some(polyarch_client::Refusal::Guarded(violation)) = error.refusal() {
+            return Self::Refused(violation.to_string().replace("; nothing was written", ""));
+        }
+        error.into()
+    }
+
     pub(crate) fn at(self, place: impl Display) -> Self {
         Self::At(Box::new(self), place.to_string())
     }

@@ -189,7 +189,9 @@ impl Run {
             match self.commit(std::slice::from_ref(replanned.as_ref().unwrap_or(first))).await {
                 Ok(()) => return report(key, Outcome::Changed),
                 Err(Error::Refused(refusal)) if refusal.kind() == RefusalKind::ConditionFailed => {}
-                Err(error) if concerns_keys(&error) => return report(key, Outcome::Skipped(error.to_string())),
+                Err(error) if concerns_keys(&error) => {
+                    return report(key, Outcome::Skipped(TransferError::of_one_key(error).to_string()));
+                }
                 Err(error) => return Err(self.explained(error)),
             }
             tokio::time::sleep(RETRY_DELAY * attempt).await;
@@ -247,7 +249,7 @@ impl Run {
 fn concerns_keys(error: &Error) -> bool {
     use RefusalKind::{ConditionFailed, Forbidden, Invalid, Misdirected, TooLarge};
     match error.refusal() {
-        None | Some(Refusal::Forbidden { .. } | Refusal::IdempotencyUnavailable(_)) => false,
+        None | Some(Refusal::Forbidden { .. } | Refusal::HistoryEntry(_) | Refusal::IdempotencyUnavailable(_)) => false,
         Some(Refusal::SeveralOwners { .. } | Refusal::NoOwner { .. } | Refusal::RecordTooLong { .. }) => true,
         Some(refusal) => matches!(refusal.kind(), ConditionFailed | Forbidden | Invalid | Misdirected | TooLarge),
     }

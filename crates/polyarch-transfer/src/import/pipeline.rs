@@ -309,7 +309,7 @@ impl<'a> Pipeline<'a> {
             let Job { record, redis, first_line, last_line, memory } = job;
             let outcome = match redis {
                 Some(joined) => target.import_redis(*joined).await.map(|outcome| (outcome, false)),
-                None => target.import(&record).await.map_err(TransferError::from),
+                None => target.import(&record).await.map_err(TransferError::of_one_key),
             };
             drop(memory);
             let records = if target.kind == KeyspaceKind::Set { record.values.len() as u64 } else { 1 };
