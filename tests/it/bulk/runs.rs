@@ -114,3 +114,12 @@ fn a_rename_that_changes_nothing_declares_nothing() {
     cluster.at(1, "update shop --rename /qty=/stock --yes").ok();
     assert!(!cluster.at(1, "schema export shop").ok().text().contains("stock"));
 }
+
+#[test]
+fn a_mistaken_command_changes_nothing_and_names_the_mistake() {
+    let cluster = shop(1);
+    let documents = numbered(3, |n| json!({"id": n.to_string()}));
+    load(&cluster, "shop", &documents);
+    cluster.at(1, "update shop --set /a=1 --zone Europe/Paris --yes").exits(2).says("[Europe/Paris]");
+    assert_contents(&cluster, "shop", &documents);
+}

@@ -8,6 +8,7 @@ use crate::failure::Failure;
 
 /// More than a node accepts. It bounds the recursion.
 const DEPTH_MAX: usize = 16;
+pub(super) const ZONE_HINT: &str = "a condition names its own zone, as in '/paid=2026-03[Europe/Paris]'";
 
 /// One argument of an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]

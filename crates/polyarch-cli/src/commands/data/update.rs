@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::bulk::{BulkOptions, new_run};
 use super::declarations::{declarations_of, if_available};
-use super::expression::{Term, filter_of, paths_of};
+use super::expression::{Term, ZONE_HINT, filter_of, paths_of};
 use super::filter::{json_or_string, parse_path, split_quoted_path};
 use super::spelling::SpellingArguments;
 use crate::connection::{ConnectionArguments, SessionArguments};
@@ -100,6 +100,14 @@ impl UpdateCommand {
 
     pub(crate) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {
         let filter = filter_of(&self.conditions)?;
+        if self.spelling.typing().times.zone.is_some() {
+            if self.convert.is_empty() {
+                return Err(Failure::usage("--zone applies only to --convert; nothing was changed").hint(ZONE_HINT));
+            }
+            if !self.conditions.is_empty() {
+                note(&format!("--zone applies only to --convert; {ZONE_HINT}"));
+            }
+        }
         let concern = connection.take_write_concern();
         connection.run(async |connection| {
             let session = self.session.session(&connection.bulk_client())?;

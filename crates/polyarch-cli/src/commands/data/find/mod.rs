@@ -15,7 +15,7 @@ use polyarch_transfer::sheet::{DocumentSheet, Style};
 use serde::Serialize;
 
 use self::several::Summed as _;
-use super::expression::{OrderArguments, Paths, Term, filter_of};
+use super::expression::{OrderArguments, Paths, Term, ZONE_HINT, filter_of};
 use super::filter::{Condition, parse_path};
 use super::scan::{note_conflicts, print_key, print_record};
 use crate::commands::spinner;
@@ -155,9 +155,8 @@ impl FindCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         let has_totals = self.count || self.sum.is_some() || self.by.is_some();
         if (has_totals && self.csv.is_some()) || !self.report_options.is_empty() {
-            return Err(
-                Failure::usage("`find` has only plain counts and sums").hint("`polyarch report` has these options")
-            );
+            return Err(Failure::usage("`find` has only plain counts and sums")
+                .hint(format_args!("`polyarch report` has these options; {ZONE_HINT}")));
         }
         if connection.selects_several() && has_totals && !self.explain {
             return self.run_in_several(connection, self.coverage);
