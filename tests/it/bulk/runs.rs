@@ -121,5 +121,8 @@ fn a_mistaken_command_changes_nothing_and_names_the_mistake() {
     let documents = numbered(3, |n| json!({"id": n.to_string()}));
     load(&cluster, "shop", &documents);
     cluster.at(1, "update shop --set /a=1 --zone Europe/Paris --yes").exits(2).says("[Europe/Paris]");
+    for condition in ["/id none-of 1,2", "/di none-of a", "/id!=1"] {
+        cluster.polyarch(["delete", "shop", "--where", condition, "--yes"]).exits(2).says("can select every document");
+    }
     assert_contents(&cluster, "shop", &documents);
 }

@@ -4,11 +4,12 @@ use std::cell::RefCell;
 use std::io::{self, IsTerminal};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::{Controls, Session, WriteConcern};
+use polyarch_client::{Controls, QueryWarning, Session, WarningCause, WriteConcern};
 use polyarch_transfer::bulk::{Outcome, Run, RunId, Task};
 use serde::Serialize;
 
 use super::declarations::if_available;
+use super::expression::Term;
 use super::text::view_of;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
@@ -89,6 +90,7 @@ impl BulkOptions {
     pub(super) async fn execute(
         self,
         run: &Run,
+        conditions: &[Term],
         prepare: impl AsyncFnOnce() -> Result<(), Failure>,
     ) -> Result<Report, Failure> {
         let mut signals = StopSignals::listen()?.and_hang_up()?;
@@ -99,7 +101,7 @@ impl BulkOptions {
             if self.dry_run && !matches!(run.task, Task::Prune(_)) {
                 note_unchecked_guards(&controls);
             }
-            let total = count(run).await?;
+            let total = count(run, conditions, self).await?;
             // No undo removes a declaration, so it needs a document that changes.
             let declares = matches!(&run.task, Task::Update(update) if !update.new_forms.is_empty());
             if self.dry_run || !self.yes || declares {
@@ -213,13 +215,22 @@ fn words(task: &Task) -> (&'static str, &'static str) {
     }
 }
 
-async fn count(run: &Run) -> Result<u64, Failure> {
+async fn count(run: &Run, conditions: &[Term], options: BulkOptions) -> Result<u64, Failure> {
     if let Task::Prune(omitted) = &run.task {
         return Ok(omitted.count());
     }
     let mut query = run.query();
     let count = query.count().await?;
     query.plan().warnings.iter().for_each(|warning| warn(&warning.message(&run.keyspace)));
+    let selects_too_many = |warning: &QueryWarning| {
+        // An update can test the marker that it is about to write.
+        let is_marker = warning.cause == WarningCause::MissingPath && matches!(run.task, Task::Update(_));
+        !is_marker && conditions.iter().any(|term| term.negates(&warning.path))
+    };
+    if options.yes && !options.dry_run && count > 0 && query.plan().warnings.iter().any(selects_too_many) {
+        return Err(Failure::usage("with this warning, != or none-of can select every document; nothing was changed")
+            .hint("correct the condition, or omit --yes and confirm the count"));
+    }
     Ok(count)
 }
 

@@ -106,7 +106,7 @@ impl Delete {
             let mut run = new_run(self.write.session(&connection.bulk_client())?, &self.keyspace, Task::Delete).await?;
             run.filter = filter;
             run.prefix = self.prefix.as_deref().unwrap_or_default().as_bytes().to_vec().into();
-            let report = self.options().execute(&run, async || Ok(())).await?;
+            let report = self.options().execute(&run, &self.filter, async || Ok(())).await?;
             self.options().conclude(&run, &report, concern).await
         })
     }

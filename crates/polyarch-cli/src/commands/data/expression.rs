@@ -2,6 +2,7 @@
 
 use clap::Args;
 use polyarch_client::{Filter, Find};
+use polyarch_crdt::query::Operator;
 
 use super::filter::{Condition, parse_path, with_condition};
 use crate::failure::Failure;
@@ -23,6 +24,13 @@ pub(super) enum Term {
 }
 
 impl Term {
+    /// Whether it is a `!=` or a `none-of` on this path. Inside `has`, it has only the end of the path.
+    pub(super) fn negates(&self, path: &str) -> bool {
+        let Self::Condition(written) = self else { return false };
+        let condition = written.condition();
+        matches!(condition.operator, Operator::NotEqual | Operator::NoneOf) && path.ends_with(&condition.path)
+    }
+
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         match text {
             "and" | "AND" => Ok(Self::And),

@@ -142,7 +142,7 @@ impl UpdateCommand {
                 }
                 Ok(())
             };
-            let mut report = self.options().execute(&run, declare).await?;
+            let mut report = self.options().execute(&run, &self.conditions, declare).await?;
             if !self.rename.is_empty() && !self.dry_run {
                 report.remaining = Some(self.count_remaining(&run).await?);
             }

@@ -275,7 +275,7 @@ impl Import {
         }
         self.check_is_complete(summary).map_err(|failure| failure.after("--prune has deleted nothing"))?;
         let run = new_run(session, keyspace, Task::Prune(summary.omitted.take().unwrap_or_default())).await?;
-        self.prune_options().execute(&run, async || Ok(())).await
+        self.prune_options().execute(&run, &[], async || Ok(())).await
     }
 
     /// A generated key that has another value belongs to another file, so its record is missing.
