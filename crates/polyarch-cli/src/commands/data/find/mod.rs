@@ -225,6 +225,10 @@ impl FindCommand {
         drop(progress);
         if let Some(sheet) = sheet {
             sheet.finish(&mut |line| Ok(output.csv_line(line)?))?;
+            if !self.fields.is_empty() {
+                output.flush()?;
+                note("`import --replace` of this table would remove all other fields of its documents");
+            }
         }
         if !self.json && !self.keys_only {
             note_conflicts(conflicting, output)?;
