@@ -56,8 +56,9 @@ fn an_export_as_csv_is_imported_unchanged() {
             assert_eq!(node.imported(kind, "", table), node.contents(kind));
         }
     }
+    node.run("put doc blank {}", "").ok();
     let selected = node.run("find doc --csv --fields /z,/a/b,/n", "").ok().says("would remove all other fields").text();
-    assert_eq!(selected, "\u{feff}key,/z,/a/b,/n\n'007,null,'=1+1,-0.5\n");
+    assert_eq!(selected, "\u{feff}key,/z,/a/b,/n\n'007,null,'=1+1,-0.5\nblank,,,\n");
     let saved = node.imported("doc", "--date-format %d.%m.%Y --decimal-mark .", "key;/d;/n\nk;14.03.2026;1.5\n");
     assert_eq!(saved, [r#"k={"d":"2026-03-14","n":1.5}"#]);
     node.run("import doc - --key-field key", "/n,key\n1,k\n").exits(2).says("a table of --csv");

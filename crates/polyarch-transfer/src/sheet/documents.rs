@@ -71,7 +71,9 @@ impl DocumentSheet {
     pub fn push(&mut self, key: &[u8], document: &Value) -> Result<(), TransferError> {
         let refused = |cause: &str| TransferError::refused(format_args!("key {}: {cause}", quoted(key)));
         let key = str::from_utf8(key).map_err(|_| refused("CSV needs UTF-8").hint("omit --csv"))?;
-        for (path, value) in fields(document) {
+        // A document without any of the selected fields has only empty cells.
+        let is_blank = !self.order.is_empty() && document.as_object().is_some_and(serde_json::Map::is_empty);
+        for (path, value) in fields(document).into_iter().filter(|_| !is_blank) {
             let column = self.columns.entry(path).or_default();
             column.has_numbers |= value.is_number();
             column.has_decimal_strings |= value.as_str().is_some_and(is_short_decimal);
