@@ -86,7 +86,7 @@ fn only_a_complete_and_confirmed_import_prunes() {
         }
         assert_eq!(prune(" --yes --json", "key,value\n").exits(2).json()["records"], 0);
         assert_eq!(node.contents(kind), ["a=1", "b=2"]);
-        let report = prune(" --yes --json", file).ok().json();
+        let report = prune(" --yes --json", file).ok().says("but not the replaced values").json();
         assert_eq!(node.contents(kind), ["a=5", "c=3"]);
         node.run(&format!("undo --yes --run {}", report["pruned"]["run"].as_str().unwrap()), "").ok();
         assert_eq!(node.contents(kind), ["a=5", "b=2", "c=3"]);

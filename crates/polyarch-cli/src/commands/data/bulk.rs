@@ -19,6 +19,9 @@ use crate::times;
 /// The most skipped keys that notes name, and that JSON has.
 const NOTED_MAX: usize = 10;
 const LISTED_MAX: usize = 1_000;
+/// What an undo does.
+pub(super) const RUN_UNDO: &str = "reverts this run";
+pub(super) const PRUNE_UNDO: &str = "restores the deleted keys, but not the replaced values";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BulkOptions {
@@ -71,7 +74,7 @@ impl BulkOptions {
     }
 
     /// Checks the options of a run in several placements.
-    pub(super) fn check_several(self) -> Result<(), Failure> {
+    pub(super) fn check_several(self, undo: &str) -> Result<(), Failure> {
         if self.asks() {
             return Err(Failure::usage("a change in several placements does not ask; nothing was changed")
                 .hint("check it with --dry-run, and then pass --yes"));
@@ -79,7 +82,7 @@ impl BulkOptions {
         if !self.dry_run {
             // The output of each placement appears only at its end.
             note(&format!(
-                "`polyarch undo --run {}` with the same --placement reverts this run, except in a history",
+                "`polyarch undo --run {}` with the same --placement {undo}",
                 RunId::starting_at(times::start())
             ));
         }
@@ -117,7 +120,8 @@ impl BulkOptions {
             prepare().await?;
             let is_revertible = controls.history_of.is_none();
             if total > 0 && is_revertible {
-                note(&format!("`polyarch undo --run {}` reverts this run", run.id));
+                let effect = if matches!(run.task, Task::Prune(_)) { PRUNE_UNDO } else { RUN_UNDO };
+                note(&format!("`polyarch undo --run {}` {effect}; it needs the role admin", run.id));
             }
             let mut report = self.pass(run, total, false).await?;
             report.run = (report.changed > 0 && is_revertible).then(|| run.id.to_string());

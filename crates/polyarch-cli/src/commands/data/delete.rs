@@ -77,7 +77,7 @@ impl Delete {
     }
 
     pub(crate) fn check_several(&self) -> Result<(), Failure> {
-        self.options().check_several()
+        self.options().check_several("reverts this run, except in a history")
     }
 
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {

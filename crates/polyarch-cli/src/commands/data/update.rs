@@ -10,7 +10,7 @@ use polyarch_crdt::document::{self, UnknownType};
 use polyarch_transfer::bulk::{Existing, Operation, Run, Task, Update};
 use serde_json::Value;
 
-use super::bulk::{BulkOptions, new_run};
+use super::bulk::{BulkOptions, RUN_UNDO, new_run};
 use super::declarations::{declarations_of, if_available};
 use super::expression::{Term, ZONE_HINT, filter_of, paths_of};
 use super::filter::{json_or_string, parse_path, split_quoted_path};
@@ -95,7 +95,7 @@ pub(crate) struct UpdateCommand {
 
 impl UpdateCommand {
     pub(crate) fn check_several(&self) -> Result<(), Failure> {
-        self.options().check_several()
+        self.options().check_several(RUN_UNDO)
     }
 
     pub(crate) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use polyarch_transfer::import::{self, Format, Progress, ReadOptions, Repeated, S
 use polyarch_transfer::text::{Encoding, parse_encoding};
 use serde::Serialize;
 
-use crate::commands::data::bulk::{BulkOptions, Report, can_ask, new_run, note_unchecked_guards};
+use crate::commands::data::bulk::{BulkOptions, PRUNE_UNDO, Report, can_ask, new_run, note_unchecked_guards};
 use crate::commands::data::declarations::{declarations_of, if_available};
 use crate::commands::data::spelling::SpellingArguments;
 use crate::commands::data::text::view_of;
@@ -207,7 +207,7 @@ impl Import {
         if !self.file.as_ref().is_some_and(|file| file != "-" && std::path::Path::new(file).is_file()) {
             return Err(Failure::usage("an import into several placements needs a regular file as FILE"));
         }
-        if self.prune { self.prune_options().check_several() } else { Ok(()) }
+        if self.prune { self.prune_options().check_several(PRUNE_UNDO) } else { Ok(()) }
     }
 
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
