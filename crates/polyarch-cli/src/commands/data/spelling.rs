@@ -48,10 +48,33 @@ fn parse_zone(text: &str) -> Result<TimeZone, &'static str> {
 }
 
 fn parse_format(text: &str) -> Result<String, &'static str> {
+    let unescaped = text.replace("%%", "");
+    let fields: String =
+        unescaped.split('%').skip(1).filter_map(|rest| rest.chars().find(char::is_ascii_alphabetic)).collect();
+    let fields = fields.replace('F', "Ymd").replace('D', "mdy").replace('T', "HMS").replace('R', "HM");
+    if fields.chars().any(|field| !"nt".contains(field) && fields.matches(field).count() > 1) {
+        return Err("the format has a field twice; %m is the month, and %M the minute");
+    }
+    if fields.contains(['I', 'l']) && !fields.contains(['p', 'P']) {
+        return Err("an hour from 1 to 12 needs %p for AM or PM; %H is the hour from 0 to 23");
+    }
     let sample = jiff::fmt::strtime::format(text, jiff::Timestamp::UNIX_EPOCH);
     let parsed = sample.and_then(|sample| jiff::fmt::strtime::parse(text, sample));
     if parsed.is_ok_and(|parsed| parsed.to_date().is_ok() || parsed.to_timestamp().is_ok()) {
         return Ok(text.to_owned());
     }
     Err("expected a format of strptime with a year, a month and a day, such as '%d.%m.%Y %H:%M'")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_format_that_would_misread_times_is_rejected() {
+        for (format, cause) in [("%d.%m.%Y %H:%m", "twice"), ("%F %H:%m", "twice"), ("%F %I:%M", "%p")] {
+            assert!(parse_format(format).unwrap_err().contains(cause), "{format}");
+        }
+        assert!(parse_format("%m/%d/%y %I:%M %p").is_ok());
+    }
 }
