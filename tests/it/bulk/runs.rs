@@ -124,5 +124,9 @@ fn a_mistaken_command_changes_nothing_and_names_the_mistake() {
     for condition in ["/id none-of 1,2", "/di none-of a", "/id!=1"] {
         cluster.polyarch(["delete", "shop", "--where", condition, "--yes"]).exits(2).says("can select every document");
     }
+    cluster.at(1, "update shop --rename /di=/x --yes").ok().says("found no `/di`");
+    for operation in ["--unset /id,/a", "--set /a=1,/b=2"] {
+        cluster.at(1, &format!("update shop {operation} --yes")).exits(2).says("repeat the option");
+    }
     assert_contents(&cluster, "shop", &documents);
 }

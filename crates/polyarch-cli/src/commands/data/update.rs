@@ -17,7 +17,7 @@ use super::filter::{json_or_string, parse_path, split_quoted_path};
 use super::spelling::SpellingArguments;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
-use crate::terminal::{counted, note, printable_line, shell_word};
+use crate::terminal::{counted, note, printable_line, shell_word, warn};
 
 /// Set, remove, rename or convert fields in all documents that match conditions
 #[derive(Debug, Args)]
@@ -132,6 +132,7 @@ impl UpdateCommand {
                 let hint = "the rename would bring back elements that another member has removed; --force accepts that";
                 run.session.synchronize().await.map_err(|error| Failure::from(error).hint(hint))?;
             }
+            self.warn_of_absent_paths(&run).await?;
             for (pattern, form) in &forms {
                 note(&printable_line(&format!("the rename declares {pattern}={form}")));
             }
@@ -148,6 +149,16 @@ impl UpdateCommand {
             }
             self.options().conclude(&run, &report, concern).await
         })
+    }
+
+    async fn warn_of_absent_paths(&self, run: &Run) -> Result<(), Failure> {
+        for path in self.rename.iter().chain(&self.convert).map(|(path, _)| path).chain(&self.unset) {
+            let mut query = run.session.find(&self.keyspace, Filter::new().exists(path)).prefix(&run.prefix).limit(1);
+            if query.next().await?.is_none() {
+                warn(&printable_line(&format!("found no `{path}`; unless this is a repetition, check its spelling")));
+            }
+        }
+        Ok(())
     }
 
     fn options(&self) -> BulkOptions {
@@ -185,6 +196,9 @@ fn parse_field(text: &str) -> Result<String, String> {
     if text.is_empty() {
         return Err("expected the path of a field, such as /address/city".to_owned());
     }
+    if text.contains(",/") {
+        return Err("repeat the option for each path".to_owned());
+    }
     parse_path(text)
 }
 
@@ -201,6 +215,9 @@ fn split(text: &str) -> Result<(String, Option<&str>), String> {
 fn parse_value(text: &str) -> Result<(String, Value), String> {
     let (path, value) = split(text)?;
     let value = value.ok_or("expected PATH=VALUE, as in /stage=paid")?;
+    if !value.starts_with(['[', '{', '"']) && value.split_once(",/").is_some_and(|(_, rest)| rest.contains('=')) {
+        return Err("repeat the option for each path, or write the value as a JSON string".to_owned());
+    }
     // A mistake in an array or an object must not write a string to every document.
     let json = if value.starts_with(['[', '{']) { value.to_owned() } else { json_or_string(value) };
     Ok((path, document::parse(json.as_bytes()).map_err(|error| error.to_string())?))
