@@ -42,7 +42,7 @@ fn a_guard_skips_one_document_and_a_history_stops_the_run() {
     let cluster = orders();
     cluster.at(1, "update log --set /by=x --yes").exits(3).says("is a history");
     cluster.polyarch(["certs", "client", "--name", "shop", "--dir", cluster.directory().to_str().unwrap()]).ok();
-    cluster.at(1, "user add shop --write orders").ok();
+    cluster.at(1, "user add shop --read orders --write orders:0").ok();
     let profile = cluster.directory().join("shop.toml");
     std::fs::write(&profile, std::fs::read_to_string(cluster.profile()).unwrap().replace("admin", "shop")).unwrap();
     let as_shop = |line: &str, input: &str| {
@@ -50,8 +50,10 @@ fn a_guard_skips_one_document_and_a_history_stops_the_run() {
     };
     let updated = as_shop("update orders --set /total=1 --yes", "").exits(6).says("changed 2 documents, 1 skipped");
     let imported =
-        as_shop("import orders - --replace", "key,/total\nnew,1\n'000001,1\n").exits(3).says("after 1 record");
+        as_shop("import orders - --replace", "key,/total\n0new,1\n'000001,1\n").exits(3).says("after 1 record");
     for message in [&updated.stderr, &imported.stderr] {
         assert!(message.contains("guard `final`") && !message.contains("nothing was written"), "{message}");
     }
+    cluster.at(1, "put orders other {}").ok();
+    as_shop("update orders --set /a=1 --yes", "").exits(3).says("--prefix");
 }

@@ -241,6 +241,9 @@ impl Run {
             return TransferError::from(error)
                 .hint("one member runs all renames of sums, sets and lists, so that no change counts twice");
         }
+        if matches!(error.refusal(), Some(Refusal::Forbidden { .. })) && !matches!(self.task, Task::Prune(_)) {
+            return TransferError::from(error).hint("select only keys that you can write, as with --prefix");
+        }
         error.into()
     }
 }

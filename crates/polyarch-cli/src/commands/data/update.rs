@@ -179,7 +179,7 @@ impl UpdateCommand {
         let filter = Filter::new().any_of(paths.clone().map(|path| Filter::new().exists(path)));
         let count = run.session.find(&self.keyspace, filter).prefix(&run.prefix).count().await?;
         if count == 0 {
-            note("no document on this node has an old path; repeat the command after late writes of other sites");
+            note("no document that you can read here has an old path; repeat the command after late writes");
             return Ok(0);
         }
         let conditions: Vec<String> = paths.map(|path| shell_word(Path::new(&format!("{path} exists")))).collect();
