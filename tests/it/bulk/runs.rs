@@ -71,6 +71,7 @@ fn the_commands_that_schema_apply_names_repair_the_documents() {
     cluster.polyarch(["update", "shop", "/paid mistyped", "--convert", "/paid", "--yes"]).ok();
     cluster.at(1, "update shop --fill /unit=kg --yes").ok();
     cluster.at_with_input(1, "schema apply -", schema).ok();
+    cluster.at(1, "update shop --rename /paid=/done --dry-run").ok().says("keyspace type shop /done=boolean");
     assert_contents(&cluster, "shop", &numbered(2, |_| json!({"paid": true, "unit": "kg"})));
 }
 

@@ -111,7 +111,8 @@ impl UpdateCommand {
         let concern = connection.take_write_concern();
         connection.run(async |connection| {
             let session = self.session.session(&connection.bulk_client())?;
-            let update = Update::new(self.operations(), declarations_of(&session, &self.keyspace).await?);
+            let declarations = declarations_of(&session, &self.keyspace).await?;
+            let update = Update::new(self.operations(), declarations.clone());
             let mut update = update.map_err(|cause| Failure::usage(cause).after("nothing was changed"))?;
             let controls = if_available(session.controls(&self.keyspace).await)?;
             update.check_guards(&controls).map_err(|cause| {
@@ -119,6 +120,13 @@ impl UpdateCommand {
                     .after("nothing was changed")
                     .hint("first add a copy of the guard with the new path")
             })?;
+            for (from, to) in update.renames() {
+                if let (Some(old), None) = (declarations.types.at(from), declarations.types.at(to)) {
+                    let setting = shell_word(Path::new(&format!("{to}={old}")));
+                    let command = format!("polyarch keyspace type {} {setting}", self.keyspace);
+                    note(&printable_line(&format!("the rename does not move the type; run `{command}`")));
+                }
+            }
             update.existing = self.existing;
             update.currency = self.currency;
             update.typing = self.spelling.typing();
