@@ -24,6 +24,11 @@ pub(super) enum Term {
 }
 
 impl Term {
+    /// Whether its value ends like a period with a zone.
+    pub(super) fn has_zone(&self) -> bool {
+        matches!(self, Self::Condition(written) if written.text().ends_with("]\""))
+    }
+
     /// Whether it is a `!=` or a `none-of` on this path. Inside `has`, it has only the end of the path.
     pub(super) fn negates(&self, path: &str) -> bool {
         let Self::Condition(written) = self else { return false };

@@ -75,6 +75,10 @@ pub(crate) struct ReportCommand {
 
 impl ReportCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        let has_periods = Paths::all(&self.by).iter().any(|path| path.contains(':') && !path.ends_with(":value"));
+        if has_periods && self.zone.is_none() && self.selection.conditions.iter().any(|term| term.has_zone()) {
+            warn("the zone of a condition does not apply to the groups, which are in UTC; pass --zone");
+        }
         if connection.selects_several() {
             return self.run_in_several(connection, self.coverage);
         }
