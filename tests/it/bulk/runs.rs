@@ -129,5 +129,6 @@ fn a_mistaken_command_changes_nothing_and_names_the_mistake() {
     for operation in ["--unset /id,/a", "--set /a=1,/b=2"] {
         cluster.at(1, &format!("update shop {operation} --yes")).exits(2).says("repeat the option");
     }
+    cluster.at(1, "find shop --csv semicolon").exits(2).says("--csv=semicolon");
     assert_contents(&cluster, "shop", &documents);
 }

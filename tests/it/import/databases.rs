@@ -22,6 +22,8 @@ fn no_order_line_is_dropped() {
     node.run("import doc - --generate-keys m-", table).ok();
     node.run("import doc - --generate-keys m-", table).ok().says("4 unchanged");
     node.run("import doc - --generate-keys m-", "other,file\n1,2\n").exits(6);
+    node.run("import doc - --key-field a --key-field b", "a,b,c\n1,,2\n").exits(2).says("`b` of the key is empty");
+    node.run("import doc - --generate-keys z-", "tea,1\njam,2\n").ok().says("add a header");
     node.run("import doc - --generate-keys n- --prune --yes", table).exits(2).says("cannot be used with");
     node.run("import doc - --generate-keys n-", format!("Sales\n{table}")).exits(2).says("--header-line");
 }

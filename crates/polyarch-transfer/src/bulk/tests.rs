@@ -75,7 +75,7 @@ fn a_document_that_would_lose_a_value_is_skipped() {
         ("/a", to("/l/c"), "into an array"),
         ("/a", to("/total"), "number"),
         ("/l/0", Unset, "into an array"),
-        ("/a", Convert(Some(ValueType::Time)), "--date-format"),
+        ("/a", Convert(Some(ValueType::Time)), "converted to the type time"),
         ("/open", to("/c"), "open conflict"),
         ("/parts/*/id", Unset, "is required"),
     ] {

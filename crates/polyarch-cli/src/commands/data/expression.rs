@@ -42,6 +42,7 @@ impl Term {
             "or" | "OR" => Ok(Self::Or),
             "(" => Ok(Self::Open),
             ")" => Ok(Self::Close),
+            "comma" | "semicolon" => Err(format!("a style follows an equals sign, as in --csv={text}")),
             _ if text.starts_with('(') => Err("pass each parenthesis as its own argument".to_owned()),
             _ => match (Condition::parse(text), text.strip_suffix(" has")) {
                 (Err(_), Some(path)) => parse_path(path).map(Self::Has),

@@ -134,13 +134,16 @@ impl Column {
     }
 
     fn misfit(&self, declared: ValueType, text: &str, typing: &Typing) -> String {
+        let has_digits = text.contains(|c: char| ('1'..='9').contains(&c));
         let remedy = match typing.times.read(text) {
-            Err(error) if declared == ValueType::Time => error.remedy(),
+            Err(error) if declared == ValueType::Time && has_digits => error.remedy(),
+            _ if declared.is_numeric() && has_digits => "Correct it; a number has no spaces, unit or final sign",
             _ => "If that means no value, name it with --null",
         };
+        let verb = if self.noun == "column" { "has" } else { "is converted to" };
         let expected = declared.description();
         format!(
-            "{} {} has the type {declared}, so it needs {expected}; found {}. {remedy}",
+            "{} {} {verb} the type {declared}, so it needs {expected}; found {}. {remedy}",
             self.noun,
             quoted(&self.name),
             quoted(text)
@@ -386,5 +389,12 @@ mod tests {
         let typing = Typing::default();
         let mut column = Column::new("a", false, b',', &typing);
         assert!(column.number("€1.200", &typing).unwrap_err().contains("--decimal-mark"));
+    }
+
+    #[test]
+    fn only_a_cell_without_a_value_is_suggested_as_null() {
+        let cause = |text: &str, wanted| converted("/a", text.into(), wanted, &Typing::default(), None).unwrap_err();
+        assert!(cause("0000-00-00", ValueType::Time).contains("--null"));
+        assert!(!cause("5,00 EUR", ValueType::Number).contains("--null"));
     }
 }

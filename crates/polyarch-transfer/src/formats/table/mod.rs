@@ -108,6 +108,9 @@ fn read_rows(
     let Some(line) = rows.next(&mut cells)? else { return Ok(Vec::new()) };
     let mut columns = Columns::new(&cells, selection).map_err(|cause| InputError::new(line, cause))?;
     columns.adopt_declared_names(typing, sink);
+    if columns.keys.is_empty() && columns.names.iter().any(|name| name.parse::<serde_json::Number>().is_ok()) {
+        sink.note(format!("line {line} is read as the header, but has a number; if it is a record, add a header"));
+    }
     let typed = |(at, name): (usize, &String)| Column::new(name, columns.keys.contains(&at), header.delimiter, typing);
     columns.types = types.unwrap_or_else(|| columns.names.iter().enumerate().map(typed).collect());
     if !title.trim_ascii().is_empty() {
@@ -263,6 +266,9 @@ impl Columns {
         let is_null = |at: &&usize| typing.nulls.iter().any(|marker| marker == name_of(&cells[**at]));
         if let Some(at) = self.keys.iter().chain(&self.value).find(is_null) {
             return Err(InputError::new(line, format_args!("column {} cannot be null", quoted(&self.names[*at]))));
+        }
+        if let Some(at) = self.keys.iter().find(|at| self.keys.len() > 1 && cells[**at].is_empty()) {
+            return Err(InputError::new(line, format_args!("column {} of the key is empty", quoted(&self.names[*at]))));
         }
         let parts: Result<Vec<Bytes>, _> = self.keys.iter().map(|at| checked_key(cell(*at))).collect();
         self.records += 1;

@@ -49,7 +49,7 @@ impl Column {
 pub(super) fn check_is_other(names: &[String]) -> Result<(), String> {
     let plain: Vec<&String> = names.iter().filter(|name| !name.starts_with('/')).collect();
     if names.len() > 1 && matches!(plain[..], [only] if only.eq_ignore_ascii_case("key")) {
-        return Err("this is a table of --csv; start the file with the cell `key`, and select no key field".to_owned());
+        return Err("this is a table of --csv; omit --key-field, and keep `key` in the first cell".to_owned());
     }
     Ok(())
 }

@@ -127,6 +127,9 @@ impl Export {
         {
             let format = if self.csv.is_some() { "CSV" } else { "JSON Lines" };
             note(&format!("the export is uncompressed {format}, although the file's name ends with .{extension}"));
+            if extension == "csv" {
+                note("--csv writes a table");
+            }
         }
         if self.from_backup.is_empty() {
             if self.stop.is_given() {
