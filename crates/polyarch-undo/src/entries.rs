@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_crdt::{Dot, document};
+use polyarch_crdt::document;
 use polyarch_model::{Change, KeyspaceId, WriteSet};
 
 use crate::history::{self, History};

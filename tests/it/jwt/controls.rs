@@ -102,6 +102,7 @@ fn conflicting_values_have_their_authors_and_undo_selects_a_site_and_restores_th
         let text = run(line).ok().text();
         assert!(text.contains("1  by jwt:ada on server 1") && text.contains("2  by jwt:bob on server 2"), "{text}");
     }
+    run("report orders --sum /total").ok().says("open conflict, as in `red/1` /total");
     run("undo --from-node 2 --since 1h --yes").ok();
     assert_eq!(run("get orders red/1").ok().json(), json!({"total": 1}));
 

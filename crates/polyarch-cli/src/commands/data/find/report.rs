@@ -12,6 +12,7 @@ use super::SelectionArguments;
 use super::several::{Summed, warn_of_absences};
 use crate::commands::data::declarations::declarations_of;
 use crate::commands::data::expression::Paths;
+use crate::commands::data::open_conflicts::first_open;
 use crate::commands::spinner;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::coverage::CoverageArguments;
@@ -112,8 +113,16 @@ impl ReportCommand {
     ) -> Result<(Vec<ReportRow>, Vec<String>), Failure> {
         let session = self.session.session(&self.read.client(client))?;
         let mut find = self.selection.query(&session, &self.selection.conditions)?;
+        let member = |path: &str| path.split(['/', ':']).nth(1).map(str::to_owned);
+        let paths = request.by.iter().chain(request.measures.iter().map(|(_, path)| path));
+        let members: Vec<_> = paths.map(|path| member(path)).collect();
+        let disputed = first_open(&session, &self.selection.keyspace, |field| members.contains(&member(field))).await;
         let rows = find.report_with_progress(&request.into(), progress).await?;
-        Ok((rows, self.selection.warnings(&find)))
+        let mut warnings = self.selection.warnings(&find);
+        if let Some(place) = disputed {
+            warnings.push(format!("a report counts the latest value of an open conflict, as in {place}"));
+        }
+        Ok((rows, warnings))
     }
 
     fn print_rows(&self, rows: &[ReportRow]) -> Result<(), Failure> {

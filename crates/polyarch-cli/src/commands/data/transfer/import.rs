@@ -19,6 +19,7 @@ use serde::Serialize;
 
 use crate::commands::data::bulk::{BulkOptions, PRUNE_UNDO, Report, can_ask, new_run, note_unchecked_guards};
 use crate::commands::data::declarations::{declarations_of, if_available};
+use crate::commands::data::open_conflicts::first_open;
 use crate::commands::data::spelling::SpellingArguments;
 use crate::commands::data::text::view_of;
 use crate::connection::ConnectionArguments;
@@ -341,6 +342,11 @@ impl Import {
         target.replaces = self.replace;
         target.merges = self.merge;
         target.is_dry_run = self.dry_run;
+        if self.replace
+            && let Some(place) = first_open(session, keyspace, |_| true).await
+        {
+            note(&format!("--replace resolves the open conflicts of the file's keys; the keyspace has one in {place}"));
+        }
         Ok(target)
     }
 
