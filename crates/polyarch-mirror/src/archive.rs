@@ -27,6 +27,8 @@ pub enum Archived {
     Moved,
     /// It was changed meanwhile, and stays in the keyspace.
     Changed,
+    /// It has a remnant, which a delete would discard, and stays in the keyspace.
+    HasRemnant,
 }
 
 impl Archive {
@@ -75,7 +77,11 @@ impl Archive {
         let placement = client.placement_name().map_or("", PlacementName::as_str);
         let session = client.session();
         let mut find = session.find(&self.table.keyspace, filter).page_records(PAGE_DOCUMENTS);
-        while let Some(page) = find.next_page().await? {
+        let has_nested = client.required(&self.table.keyspace).await?.iter().any(|path| path.rfind('/') != Some(0));
+        while let Some(mut page) = find.next_page().await? {
+            if has_nested {
+                page.records = self.without_remnants(&session, page.records, &mut count).await?;
+            }
             let added = self.append(placement, &page.records).await?;
             // One write for each, because keys can have different owners, and one change must not keep the others.
             let outcomes = join_all(page.records.iter().map(|(key, record)| self.delete(&session, key, record))).await;
@@ -103,6 +109,25 @@ impl Archive {
             table.create(postgres, &statement).await?.commit().await?;
         }
         Ok(())
+    }
+
+    /// A query omits remnants. One that arrives after the query fails the condition of the delete.
+    async fn without_remnants(
+        &self,
+        client: &Client,
+        records: Vec<(Bytes, Record)>,
+        count: &mut impl FnMut(Archived),
+    ) -> Result<Vec<(Bytes, Record)>, MirrorError> {
+        let reads = join_all(records.iter().map(|(key, _)| client.get_with_remnants(&self.table.keyspace, key))).await;
+        let mut complete = Vec::new();
+        for (record, read) in records.into_iter().zip(reads) {
+            if read?.remnants().is_empty() {
+                complete.push(record);
+            } else {
+                count(Archived::HasRemnant);
+            }
+        }
+        Ok(complete)
     }
 
     /// Commits the documents. Returns the keys of those that no interrupted run has stored.

@@ -123,3 +123,20 @@ fn a_kill_at_each_step_loses_and_repeats_no_document() {
     assert!(bed.scan("").is_empty() && bed.rows("orders_archive", "") == all);
     assert_eq!(bed.postgres.sql("SELECT count(*) FROM orders_archive"), "2000");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_document_with_a_remnant_stays() {
+    let bed = Testbed::start(&["", ""]);
+    bed.cluster.at(1, "keyspace require orders /id /items/*/id").ok();
+    bed.cluster.at(1, r#"put orders 1 {"id":1,"items":{"a":{"id":1}}} --write-concern all"#).ok();
+    bed.import("", 0..1, "");
+    bed.cluster.cut(1, 2);
+    bed.cluster.at(1, r#"patch orders 1 {"items":{"a":null}}"#).ok();
+    bed.cluster.at(2, r#"patch orders 1 {"items":{"a":{"qty":2}}}"#).ok();
+    bed.cluster.mend(1, 2);
+    bed.cluster.wait_until_equal(&[1, 2], WITHIN);
+    bed.finish("archive orders /id<2 --yes").exits(6).says("1 document with remnants");
+    assert_eq!(bed.postgres.sql("SELECT key FROM orders_archive"), "0");
+    assert_eq!(bed.cluster.at(1, "get orders 1 --json").json()["remnants"][0]["value"]["qty"], 2);
+}

@@ -23,7 +23,7 @@ Deletes each document after PostgreSQL has committed its row, and only if it is 
 field, or be certified. The command can be interrupted and repeated. The exit status is 6 if documents or placements \
 were left out.
 
-With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\"}
+With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\", \"with_remnants\"}
 
 Example:
   polyarch mirror archive orders '/closed<2026-01-01' --placement 'shop-*' --dry-run")]
@@ -52,6 +52,7 @@ struct Counts {
     matching: u64,
     archived: u64,
     changed: u64,
+    with_remnants: u64,
 }
 
 impl ArchiveCommand {
@@ -92,21 +93,24 @@ impl ArchiveCommand {
         self.confirm(total).await?;
         let progress = progress_bar(total);
         let mut changed = 0;
+        let mut with_remnants = 0;
         for (placement, mut counts) in planned {
             let mut result = Ok(());
             if !self.dry_run && counts.matching > 0 {
                 let count = |outcome| {
                     counts.archived += u64::from(outcome == Archived::Moved);
                     counts.changed += u64::from(outcome == Archived::Changed);
+                    counts.with_remnants += u64::from(outcome == Archived::HasRemnant);
                     progress.inc(1);
                 };
                 result = archive.run(&connection.in_placement(placement).bulk_client(), filter.clone(), count).await;
             }
             changed += counts.changed;
+            with_remnants += counts.with_remnants;
             progress.suspend(|| self.print(&counts))?;
             result.or_else(|error| progress.suspend(|| leave_out(placement, error)))?;
         }
-        conclude(&failed, changed)
+        conclude(&failed, changed, with_remnants)
     }
 
     async fn count(
@@ -162,13 +166,17 @@ fn progress_bar(total: u64) -> ProgressBar {
     ProgressBar::new(total).with_style(style.expect("the template is valid")).with_finish(ProgressFinish::AndClear)
 }
 
-fn conclude(failed: &[String], changed: u64) -> Result<(), Failure> {
+fn conclude(failed: &[String], changed: u64, with_remnants: u64) -> Result<(), Failure> {
     let mut omissions = Vec::new();
     if !failed.is_empty() {
         omissions.push(format!("the command did not complete in {}", failed.join(", ")));
     }
     if changed > 0 {
         omissions.push(format!("{} changed meanwhile, and stayed in the keyspace", counted(changed, "document")));
+    }
+    if with_remnants > 0 {
+        let documents = counted(with_remnants, "document");
+        omissions.push(format!("{documents} with remnants stayed in the keyspace (see `polyarch conflicts list`)"));
     }
     if omissions.is_empty() {
         return Ok(());
