@@ -159,6 +159,8 @@ fn the_mirror_catches_up_after_the_database_went_back() {
     bed.postgres.sql(&format!("BEGIN; LOCK polyarch_streams, polyarch_relations; {dump} COMMIT"));
     assert_eq!(bed.wait_until_mirrored(""), 5);
     assert_eq!(mirror.log().matches("listing").count(), 1);
+    bed.postgres.sql("ALTER TABLE orders RENAME TO saved; DELETE FROM saved");
+    bed.postgres.wait_for("SELECT count(*) FROM orders_view", "5");
     bed.postgres.sql("DROP TABLE orders CASCADE");
     assert_eq!(bed.wait_until_mirrored(""), 5);
 }
