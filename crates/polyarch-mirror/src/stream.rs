@@ -2,7 +2,7 @@
 
 use std::cell::{RefCell, RefMut};
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::stream::Peekable;
 use futures_util::{FutureExt, StreamExt};
@@ -20,6 +20,8 @@ use crate::source::Source;
 
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(15);
+/// How long a transaction waits for a node. PostgreSQL ends an idle one after five minutes.
+const OUTAGE_MAX: Duration = Duration::from_secs(180);
 const COLUMNS_INTERVAL: Duration = Duration::from_secs(60);
 /// A quiet stream is opened again for a new cursor. The node's log would otherwise move past the stored one.
 const QUIET_MAX: Duration = Duration::from_secs(3_600);
@@ -64,12 +66,16 @@ impl Stream<'_> {
     pub(crate) async fn run(self) {
         loop {
             if let Err(error) = self.follow().await {
-                if self.progress().fail(&error.to_string()) {
-                    warn!(keyspace = self.table.keyspace, placement = self.placement, "retrying: {error}");
-                }
+                self.record_failure(&error);
                 let delay = (self.progress().lag() / 4).clamp(RETRY_MIN, RETRY_MAX);
                 sleep(delay).await;
             }
+        }
+    }
+
+    fn record_failure(&self, error: &MirrorError) {
+        if self.progress().fail(&error.to_string()) {
+            warn!(keyspace = self.table.keyspace, placement = self.placement, "retrying: {error}");
         }
     }
 
@@ -134,6 +140,18 @@ impl Stream<'_> {
         Ok(())
     }
 
+    /// The next event of an open transaction, which a short outage does not roll back.
+    async fn next_part(&self, feed: &mut Feed) -> Result<StateEvent, MirrorError> {
+        let start = Instant::now();
+        loop {
+            match feed.next().await {
+                Err(error) if error.is_transient() && start.elapsed() < OUTAGE_MAX => self.record_failure(&error),
+                result => return result,
+            }
+            sleep(RETRY_MIN).await;
+        }
+    }
+
     /// Stores the events up to the next cursor in one transaction. Returns whether it has committed.
     async fn store(&self, client: &mut Client, feed: &mut Feed, mut event: StateEvent) -> Result<bool, MirrorError> {
         let mut change = Change::new(client.transaction().await?, self.table, &self.placement);
@@ -145,7 +163,7 @@ impl Stream<'_> {
                     info!(keyspace = self.table.keyspace, placement = self.placement, "listing all documents");
                     self.progress().listings += 1;
                     change.begin_listing().await?;
-                    feed.next().await?
+                    self.next_part(feed).await?
                 }
                 StateEvent::Keys(update) => {
                     self.progress().keys += update.keys.len() as u64;
@@ -156,12 +174,12 @@ impl Stream<'_> {
                         break cursor;
                     }
                     // The node reads the next page while PostgreSQL stores this one.
-                    let (next, ()) = tokio::try_join!(feed.next(), change.write(&update.keys))?;
+                    let (next, ()) = tokio::try_join!(self.next_part(feed), change.write(&update.keys))?;
                     self.progress().error = None;
                     next
                 }
                 StateEvent::Synced(cursor) => break cursor,
-                _ => feed.next().await?,
+                _ => self.next_part(feed).await?,
             };
         };
         let token = token.unwrap_or_else(|| feed.session.token());

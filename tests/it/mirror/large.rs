@@ -80,3 +80,20 @@ fn a_million_orders_load_in_bounded_memory() {
         assert_eq!(bed.postgres.sql("SELECT count(*) FROM orders"), "1000000");
     }
 }
+
+#[test]
+#[ignore = "long, and needs PostgreSQL; .ci/long runs it"]
+fn a_listing_continues_after_an_outage() {
+    let mut bed = Testbed::start(&[""]);
+    bed.run("orders").wait_for_log("is current");
+    bed.import("", 0..3_000, &"x".repeat(2_000));
+    let held = bed.postgres.hold("LOCK orders");
+    let mirror = bed.run("orders --reload --timeout 3s");
+    mirror.wait_for_log("listing all");
+    bed.cluster.node(1).stop();
+    drop(held);
+    mirror.wait_for_log("retrying");
+    bed.cluster.node(1).serve();
+    assert_eq!(bed.wait_until_mirrored(""), 3_000);
+    assert_eq!(mirror.log().matches("listing all").count(), 1);
+}
