@@ -53,6 +53,12 @@ impl Archive {
         if client.required(keyspace).await?.iter().any(|path| path.rfind('/') == Some(0)) {
             return Ok(());
         }
+        // The entries of a history never change.
+        match client.controls(keyspace).await {
+            Ok(controls) if controls.history_of.is_some() => return Ok(()),
+            Ok(_) | Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {}
+            Err(error) => return Err(error.into()),
+        }
         // A certified keyspace has no late edits.
         match client.certification().await {
             Ok(view) if view.keyspaces.contains(&id) => Ok(()),
@@ -87,7 +93,11 @@ impl Archive {
             let outcomes = join_all(page.records.iter().map(|(key, record)| self.delete(&session, key, record))).await;
             let mut result = Ok(());
             for ((key, record), outcome) in page.records.iter().zip(outcomes) {
-                if matches!(outcome, Ok(Archived::Changed)) && added.contains(&*key_text(key)) {
+                let is_forbidden = matches!(
+                    outcome,
+                    Err(MirrorError::Polyarch(Error::Refused(Refusal::Guarded(_) | Refusal::HistoryEntry(_))))
+                );
+                if (is_forbidden || matches!(outcome, Ok(Archived::Changed))) && added.contains(&*key_text(key)) {
                     self.withdraw(placement, key, record).await?;
                 }
                 result = result.and(outcome.map(&mut count));

@@ -140,3 +140,13 @@ fn a_document_with_a_remnant_stays() {
     assert_eq!(bed.postgres.sql("SELECT key FROM orders_archive"), "0");
     assert_eq!(bed.cluster.at(1, "get orders 1 --json").json()["remnants"][0]["value"]["qty"], 2);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_history_can_be_archived() {
+    let bed = Testbed::start(&[""]);
+    bed.cluster.at(1, "keyspace history orders --into entries").ok();
+    bed.import("", 0..2, "");
+    assert_eq!(bed.finish("archive entries /kind=write --yes").ok().text(), "archived 2 documents\n");
+    assert_eq!(bed.postgres.sql("SELECT doc->>'key' FROM entries_archive ORDER BY key"), "0\n1");
+}

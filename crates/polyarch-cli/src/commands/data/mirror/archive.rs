@@ -20,7 +20,7 @@ use crate::terminal::{Output, answer, counted, note, warn};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Deletes each document after PostgreSQL has committed its row, and only if it is unchanged. The keyspace must have a required \
-field, or be certified. The command can be interrupted and repeated. The exit status is 6 if documents or placements \
+field, be certified, or be a history. The command can be interrupted and repeated. The exit status is 6 if documents or placements \
 were left out.
 
 With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\", \"with_remnants\"}
