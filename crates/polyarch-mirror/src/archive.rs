@@ -25,7 +25,7 @@ pub struct Archive {
 pub enum Archived {
     /// It is in the table, and no longer in the keyspace.
     Moved,
-    /// It was changed meanwhile, and stays in the keyspace.
+    /// It was changed meanwhile, and stays in the keyspace. The table has the earlier version.
     Changed,
     /// It has a remnant, which a delete would discard, and stays in the keyspace.
     HasRemnant,
@@ -97,7 +97,8 @@ impl Archive {
                     outcome,
                     Err(MirrorError::Polyarch(Error::Refused(Refusal::Guarded(_) | Refusal::HistoryEntry(_))))
                 );
-                if (is_forbidden || matches!(outcome, Ok(Archived::Changed))) && added.contains(&*key_text(key)) {
+                // The row of a changed document stays, because its key may now belong to another one.
+                if is_forbidden && added.contains(&*key_text(key)) {
                     self.withdraw(placement, key, record).await?;
                 }
                 result = result.and(outcome.map(&mut count));

@@ -173,6 +173,7 @@ fn conclude(failed: &[String], changed: u64, with_remnants: u64) -> Result<(), F
     }
     if changed > 0 {
         omissions.push(format!("{} changed meanwhile, and stayed in the keyspace", counted(changed, "document")));
+        omissions.push("the archive also has the earlier version of each".to_owned());
     }
     if with_remnants > 0 {
         let documents = counted(with_remnants, "document");
