@@ -11,6 +11,8 @@ use crate::error::MirrorError;
 
 /// A running stream needs a second connection to read its declarations, within the node's limit for a client name.
 const REFRESHES_MAX: usize = 8;
+/// Fewer than a pool has connections, so that large updates do not wait for listings.
+const LISTINGS_MAX: usize = 2;
 
 /// The types of paths without wildcards.
 pub(crate) type Columns = BTreeMap<String, ColumnType>;
@@ -30,12 +32,15 @@ pub struct Source {
     client: Client,
     patterns: Vec<PlacementPattern>,
     pub(crate) refreshes: Semaphore,
+    pub(crate) listings: Semaphore,
 }
 
 impl Source {
     /// Without patterns, the source is the client's own placement, or the root.
     pub fn new(client: &Client, patterns: Vec<PlacementPattern>) -> Self {
-        Self { client: client.with_stale_reads(), patterns, refreshes: Semaphore::new(REFRESHES_MAX) }
+        let refreshes = Semaphore::new(REFRESHES_MAX);
+        let listings = Semaphore::new(LISTINGS_MAX);
+        Self { client: client.with_stale_reads(), patterns, refreshes, listings }
     }
 
     fn own_placement(&self) -> &str {

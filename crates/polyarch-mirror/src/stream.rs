@@ -129,6 +129,11 @@ impl Stream<'_> {
         while let Ok(event) = timeout(QUIET_MAX, feed.next()).await {
             let event = event?;
             self.progress().begin_change();
+            let _permit = if matches!(event, StateEvent::Reset) && !feed.has_committed {
+                Some(self.source.listings.acquire().await.expect("the semaphore is never closed"))
+            } else {
+                None
+            };
             let pool = if feed.is_complete(&event) { self.updates } else { self.listings };
             if !pool.with(async |client| self.store(client, &mut feed, event).await).await? {
                 break;

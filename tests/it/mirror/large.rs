@@ -97,3 +97,21 @@ fn a_listing_continues_after_an_outage() {
     assert_eq!(bed.wait_until_mirrored(""), 3_000);
     assert_eq!(mirror.log().matches("listing all").count(), 1);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_large_update_does_not_wait_for_listings() {
+    let bed = Testbed::start(&[""]);
+    for name in ["a", "b", "c", "d"] {
+        bed.cluster.at(1, &format!("keyspace create {name} --kind doc")).ok();
+    }
+    let mirror = bed.run("orders a b c d");
+    bed.wait_for_states(&["current"; 5]);
+    drop(mirror);
+    bed.postgres.sql("UPDATE polyarch_streams SET cursor = NULL WHERE keyspace <> 'orders'");
+    let _held = bed.postgres.hold("LOCK a, b, c, d");
+    let _mirror = bed.run("orders a b c d");
+    bed.postgres.wait_until_blocked();
+    bed.import("", 0..200, &"x".repeat(2_000));
+    assert_eq!(bed.wait_until_mirrored(""), 200);
+}
