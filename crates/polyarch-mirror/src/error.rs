@@ -46,6 +46,9 @@ pub enum MirrorError {
     /// The stored state is not the one that this process has written.
     #[error("the table or its position was replaced, as by a restore or another mirror")]
     Replaced,
+    /// A reload has found another mirror of this keyspace.
+    #[error("another mirror has the table of `{0}`; stop it and its standbys before --reload")]
+    ReloadBlocked(String),
     /// This keyspace has no required field.
     #[error(
         "keyspace `{0}` requires no top-level field, so a late edit could bring back a part of an archived document; \

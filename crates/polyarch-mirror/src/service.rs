@@ -26,6 +26,8 @@ use crate::stream::Stream;
 /// The interval of reports, and of attempts to connect and to get the lock.
 const TICK: Duration = Duration::from_secs(1);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+/// The time for PostgreSQL to release the lock of a mirror that has just ended.
+const RELOAD_WAIT: Duration = Duration::from_secs(5);
 const VIEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The mirror of some keyspaces. All its work runs in the task that awaits it.
@@ -159,8 +161,14 @@ impl Target {
     async fn lock(&self, client: &Client) -> Result<(), MirrorError> {
         let key = self.table.lock_key();
         let mut is_standby = false;
+        let start = Instant::now();
         while client.execute("SELECT WHERE pg_try_advisory_lock($1)", &[&key]).await? == 0 {
-            if !is_standby {
+            if self.needs_reload.get() {
+                // At a later takeover, it would accept losses that nobody has examined.
+                if start.elapsed() > RELOAD_WAIT {
+                    return Err(MirrorError::ReloadBlocked(self.table.keyspace.clone()));
+                }
+            } else if !is_standby {
                 info!(keyspace = self.table.keyspace, "another mirror has the table; waiting as a standby");
                 self.progress.take();
                 is_standby = true;

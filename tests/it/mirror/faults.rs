@@ -127,6 +127,7 @@ fn a_node_that_is_missing_mirrored_writes_is_followed_only_after_a_reload() {
     bed.cluster.node(1).restore_image(&image);
     bed.cluster.node(1).serve();
     mirror.wait_for_log("--reload");
+    assert!(bed.run("orders --reload").exits(3).contains("stop it and its standbys"));
     assert_eq!(bed.rows("orders", "").len(), 3);
     drop(mirror);
 

@@ -28,7 +28,8 @@ pub(crate) struct Run {
     keyspaces: Vec<String>,
     #[command(flatten)]
     database: DatabaseArguments,
-    /// First compare all rows with the keyspaces, even if that discards writes which the nodes have lost
+    /// First compare all rows with the keyspaces, even if that discards writes which the nodes have lost. Stop other
+    /// mirrors of the tables before
     #[arg(long)]
     reload: bool,
     /// Serve /metrics for Prometheus at this address, such as 127.0.0.1:7410
