@@ -30,6 +30,22 @@ impl TableProgress {
         }
         columns
     }
+
+    /// A warning for each path on whose type placements disagree. It names one placement of each side.
+    pub(crate) fn disagreements(&self) -> BTreeMap<String, String> {
+        let mut first = BTreeMap::new();
+        let mut warnings = BTreeMap::new();
+        for (placement, stream) in &self.streams {
+            for (path, kind) in &stream.columns {
+                let (other, other_kind) = *first.entry(path).or_insert((placement, kind));
+                if other_kind != kind {
+                    let warning = format!("`{}` has different types in {other} and {placement}", path.escape_debug());
+                    warnings.insert(path.clone(), warning);
+                }
+            }
+        }
+        warnings
+    }
 }
 
 #[derive(Debug, Clone, Default)]

@@ -188,15 +188,18 @@ impl Target {
         while self.table.oid(client).await? == oid {
             let mut progress = self.progress.borrow().clone();
             let columns = progress.columns();
+            let disagreements = progress.disagreements();
+            let disagreement = disagreements.values().next().cloned();
+            let wanted = Some((columns.clone(), disagreements.clone()));
             // Before any stream has read its declarations, the view would lose its columns.
             let is_known = progress.streams.values().any(|stream| stream.state() == "current");
-            if is_known && (defined.as_ref() != Some(&columns) || defined_at.elapsed() > VIEW_INTERVAL) {
-                let result = view::define(client, &self.view, &self.table, &columns).await;
+            if is_known && (defined != wanted || defined_at.elapsed() > VIEW_INTERVAL) {
+                let result = view::define(client, &self.view, &self.table, &columns, &disagreements).await;
                 view_error = result.err().map(|error| format!("the view {} is outdated: {error}", self.view));
-                defined = Some(columns);
+                defined = wanted;
                 defined_at = Instant::now();
             }
-            progress.warning = progress.warning.or(view_error.clone());
+            progress.warning = progress.warning.or(view_error.clone()).or(disagreement);
             if let Some(warning) = progress.warning.as_ref().filter(|_| progress.warning != logged) {
                 warn!(keyspace = self.table.keyspace, "{warning}");
             }

@@ -102,3 +102,23 @@ fn the_view_has_typed_columns_and_keeps_the_views_that_depend_on_it() {
     let _mirror = bed.run("orders");
     bed.postgres.wait_for("SELECT at FROM orders_view WHERE key = '4'", "now");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_column_keeps_its_type_while_placements_disagree() {
+    let bed = Testbed::start(&["shop-*"]);
+    for shop in ["shop-1", "shop-2"] {
+        bed.add_shop(shop, &[1]);
+        bed.import(shop, 1..2, "");
+    }
+    bed.cluster.at(1, "keyspace type orders /id=number --placement shop-1").ok();
+    let mirror = bed.run("orders --placement shop-*");
+    bed.wait_for_states(&["current"; 2]);
+    drop(mirror);
+    bed.cluster.at(1, "keyspace type orders /id=string --placement shop-2").ok();
+    let _mirror = bed.run("orders --placement shop-*");
+    bed.wait_for_states(&["current"; 2]);
+    bed.postgres.wait_for("SELECT count(warning) FROM polyarch_relations", "1");
+    bed.finish("status").exits(1).says("different types in shop-1 and shop-2");
+    assert_eq!(bed.postgres.sql("SELECT sum(id) FROM orders_view"), "2");
+}

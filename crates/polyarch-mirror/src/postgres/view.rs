@@ -1,5 +1,7 @@
 //! The view with a column for each declared type.
 
+use std::collections::BTreeMap;
+
 use tokio_postgres::Client;
 
 use super::catalog::Relation;
@@ -8,13 +10,16 @@ use crate::error::MirrorError;
 use crate::source::{ColumnType, Columns};
 
 const FIXED_COLUMNS: [&str; 3] = ["placement", "key", "doc"];
+const TYPES: [ColumnType; 4] = [ColumnType::Number, ColumnType::Time, ColumnType::Boolean, ColumnType::Text];
 
 /// Creates or changes the view. It keeps its grants and dependent views while columns are only added.
+/// The column of a path in `disagreements` keeps its type.
 pub(crate) async fn define(
     client: &mut Client,
     view: &Relation,
     table: &Relation,
     columns: &Columns,
+    disagreements: &BTreeMap<String, String>,
 ) -> Result<(), MirrorError> {
     view.exists(client).await?;
     let read = "SELECT attname::text, atttypid::regtype::text FROM pg_attribute
@@ -25,6 +30,11 @@ pub(crate) async fn define(
     let mut removal = String::new();
     for row in existing.iter().skip(FIXED_COLUMNS.len()) {
         let column: (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
+        for (name, path, kind) in &mut added {
+            if name.as_str() == column.0 && disagreements.contains_key(path.as_str()) {
+                *kind = TYPES.into_iter().find(|present| type_name(*present) == column.1).unwrap_or(*kind);
+            }
+        }
         match added.iter().position(|(name, _, kind)| column == (name, type_name(*kind))) {
             Some(index) => kept.push(added.remove(index)),
             None => removal = format!("DROP VIEW {view};"),
