@@ -28,6 +28,8 @@ const PARAMETERS: [(&str, &str); 16] = [
     ("sslcert", "PGSSLCERT"),
     ("sslkey", "PGSSLKEY"),
 ];
+/// Ignoring one of these could weaken the checks of the server.
+const UNSUPPORTED: [&str; 4] = ["PGSERVICE", "PGSSLCRL", "PGSSLCRLDIR", "PGREQUIREAUTH"];
 const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
 /// They detect a server that has vanished within a minute.
 const DEFAULTS: &str = "application_name=polyarch-mirror connect_timeout=10 keepalives_idle=15 keepalives_interval=5 \
@@ -43,8 +45,10 @@ pub(super) struct Settings {
 impl Settings {
     /// The URL overrides the variables.
     pub(super) fn read(url: Option<&str>, variable: impl Fn(&str) -> Option<String>) -> Result<Self, MirrorError> {
-        if url.is_none() && variable("PGSERVICE").is_some() {
-            return Err(invalid("PGSERVICE is not supported; pass --database"));
+        for name in UNSUPPORTED {
+            if variable(name).is_some_and(|value| !value.is_empty()) {
+                return Err(invalid(format!("{name} is not supported; unset it to connect without it")));
+            }
         }
         let mut settings = Self { values: BTreeMap::new(), home: variable("HOME"), login: variable("USER") };
         for (parameter, name) in PARAMETERS {
@@ -185,6 +189,14 @@ mod tests {
         ] {
             let error = read(url).and_then(|settings| settings.config()).unwrap_err();
             assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn unsupported_security_settings_are_refused() {
+        for set in UNSUPPORTED {
+            let result = Settings::read(Some("postgres://db"), |name| (name == set).then(|| "a".to_owned()));
+            assert!(result.is_err_and(|error| error.to_string().contains(set)), "{set}");
         }
     }
 
