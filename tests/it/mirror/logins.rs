@@ -36,6 +36,7 @@ fn a_password_works_over_verified_tls_and_is_never_logged() {
     finish(command("status", "sslmode=verify-ca&host=other&hostaddr=127.0.0.1"), b"").ok();
     finish(command("status", &format!("host={}", bed.postgres.directory().display())), b"").ok();
     bed.finish("status --database postgres://?sslmode=verify-full").exits(2).says("PGSSLROOTCERT");
+    finish(command("status", "sslmode=verify-full&sslrootcert=/dev/null"), b"").exits(2).says("no certificate");
 
     let line = format!("127.0.0.1:*:*:reports:{}\r\n", PASSWORD.replace(':', "\\:"));
     std::fs::write(bed.postgres.directory().join(".pgpass"), line).unwrap();

@@ -35,6 +35,9 @@ pub(super) fn configure(settings: &Settings) -> Result<(SslMode, MakeRustlsConne
         }
         _ => None,
     };
+    if roots.as_ref().is_some_and(RootCertStore::is_empty) {
+        return Err(invalid("sslrootcert has no certificate of a CA; `system` needs the package ca-certificates"));
+    }
     let provider = Arc::new(crypto::ring::default_provider());
     let algorithms = provider.signature_verification_algorithms;
     let builder = ClientConfig::builder_with_provider(provider)
