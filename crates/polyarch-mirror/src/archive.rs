@@ -7,7 +7,7 @@ use polyarch_client::{Bytes, Client, Error, Filter, PlacementName, Record, Refus
 
 use crate::error::MirrorError;
 use crate::postgres::catalog::{DOCUMENT_COLUMNS, Relation};
-use crate::postgres::database::Database;
+use crate::postgres::database::{Connection, Database};
 use crate::rows::{Rows, conflicts_json, key_text};
 use crate::source::check_kind;
 
@@ -15,7 +15,7 @@ const PAGE_DOCUMENTS: u32 = 250;
 
 /// The table `KEYSPACE_archive`.
 pub struct Archive {
-    postgres: tokio_postgres::Client,
+    postgres: Connection,
     table: Relation,
 }
 

@@ -19,6 +19,9 @@ pub enum MirrorError {
     /// PostgreSQL has not completed a login.
     #[error("PostgreSQL did not respond to a new connection in time")]
     ConnectTimeout,
+    /// PostgreSQL has not completed a short statement.
+    #[error("PostgreSQL did not respond to a statement in time")]
+    ResponseTimeout,
     /// A request to the nodes has failed.
     #[error(transparent)]
     Polyarch(#[from] polyarch_client::Error),
@@ -67,7 +70,7 @@ impl MirrorError {
         match self {
             Self::Postgres(error) | Self::Connect(_, error) => is_outage(error),
             Self::Polyarch(error) => Watch::is_transient(error),
-            Self::ConnectTimeout | Self::TableAhead | Self::Replaced | Self::NoContext => true,
+            Self::ConnectTimeout | Self::ResponseTimeout | Self::TableAhead | Self::Replaced | Self::NoContext => true,
             _ => false,
         }
     }

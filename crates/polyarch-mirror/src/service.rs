@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use crate::error::MirrorError;
 use crate::metrics;
 use crate::postgres::catalog::Relation;
-use crate::postgres::database::Database;
+use crate::postgres::database::{Database, promptly};
 use crate::postgres::pool::Pool;
 use crate::postgres::table::{self, Position};
 use crate::postgres::{status, view};
@@ -87,6 +87,10 @@ impl Mirror {
             let Err(error) = self.attach(target).await;
             if !error.is_transient() && !target.has_started.get() {
                 return error;
+            }
+            if matches!(error, MirrorError::ResponseTimeout) {
+                self.updates.close_idle();
+                self.listings.close_idle();
             }
             let message = error.to_string();
             let was_active = std::mem::take(&mut target.progress.borrow_mut().is_active);
@@ -162,7 +166,7 @@ impl Target {
         let key = self.table.lock_key();
         let mut is_standby = false;
         let start = Instant::now();
-        while client.execute("SELECT WHERE pg_try_advisory_lock($1)", &[&key]).await? == 0 {
+        while promptly(client.execute("SELECT WHERE pg_try_advisory_lock($1)", &[&key])).await?? == 0 {
             if self.needs_reload.get() {
                 // At a later takeover, it would accept losses that nobody has examined.
                 if start.elapsed() > RELOAD_WAIT {
@@ -184,8 +188,8 @@ impl Target {
         let mut defined_at = Instant::now();
         let mut view_error = None;
         let mut logged = None;
-        let oid = self.table.oid(client).await?;
-        while self.table.oid(client).await? == oid {
+        let oid = promptly(self.table.oid(client)).await??;
+        while promptly(self.table.oid(client)).await?? == oid {
             let mut progress = self.progress.borrow().clone();
             let columns = progress.columns();
             let disagreements = progress.disagreements();
@@ -194,7 +198,7 @@ impl Target {
             // Before any stream has read its declarations, the view would lose its columns.
             let is_known = progress.streams.values().any(|stream| stream.state() == "current");
             if is_known && (defined != wanted || defined_at.elapsed() > VIEW_INTERVAL) {
-                let result = view::define(client, &self.view, &self.table, &columns, &disagreements).await;
+                let result = promptly(view::define(client, &self.view, &self.table, &columns, &disagreements)).await?;
                 view_error = result.err().map(|error| format!("the view {} is outdated: {error}", self.view));
                 defined = wanted;
                 defined_at = Instant::now();
@@ -203,7 +207,7 @@ impl Target {
             if let Some(warning) = progress.warning.as_ref().filter(|_| progress.warning != logged) {
                 warn!(keyspace = self.table.keyspace, "{warning}");
             }
-            status::report(client, &self.table, &progress).await?;
+            promptly(status::report(client, &self.table, &progress)).await??;
             logged = progress.warning;
             sleep(TICK).await;
         }

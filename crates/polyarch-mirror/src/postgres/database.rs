@@ -1,8 +1,10 @@
 //! Connections to the database.
 
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -13,6 +15,8 @@ use crate::error::MirrorError;
 
 /// The timeout of tokio-postgres covers only the socket.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeouts release the locks of a mirror whose machine has vanished. `archive` relies on durable commits.
 const SESSION: &str = "
     SET client_min_messages = warning;
@@ -48,7 +52,7 @@ impl Database {
         Ok(Self { config, hosts, tls, schema: identifier(schema)? })
     }
 
-    pub(crate) async fn connect(&self) -> Result<Client, MirrorError> {
+    pub(crate) async fn connect(&self) -> Result<Connection, MirrorError> {
         let per_host = self.config.get_connect_timeout().copied().unwrap_or_default();
         let limit = per_host.saturating_mul(self.config.get_hosts().len() as u32).saturating_add(LOGIN_TIMEOUT);
         let connected = timeout(limit, self.config.connect(self.tls.clone())).await;
@@ -58,8 +62,39 @@ impl Database {
             return Err(MirrorError::Encoding(encoding.to_owned()));
         }
         // It ends with the client, whose calls report its failure.
-        tokio::spawn(connection);
-        client.batch_execute(&format!("SET search_path = {}; {SESSION}", self.schema)).await?;
-        Ok(client)
+        let task = tokio::spawn(connection);
+        let (in_use, dropped) = oneshot::channel::<()>();
+        tokio::spawn(async move {
+            let _ = dropped.await;
+            sleep(CLOSE_TIMEOUT).await;
+            task.abort();
+        });
+        promptly(client.batch_execute(&format!("SET search_path = {}; {SESSION}", self.schema))).await??;
+        Ok(Connection { client, _in_use: in_use })
     }
+}
+
+/// A client whose socket closes after a drop, even if a response is pending.
+pub(crate) struct Connection {
+    client: Client,
+    _in_use: oneshot::Sender<()>,
+}
+
+impl Deref for Connection {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl DerefMut for Connection {
+    fn deref_mut(&mut self) -> &mut Client {
+        &mut self.client
+    }
+}
+
+/// Limits the wait for short statements, because a frozen server or proxy still acknowledges keepalives.
+pub(crate) async fn promptly<T>(statements: impl Future<Output = T>) -> Result<T, MirrorError> {
+    timeout(RESPONSE_TIMEOUT, statements).await.map_err(|_| MirrorError::ResponseTimeout)
 }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use tokio::sync::Semaphore;
 use tokio_postgres::Client;
 
-use super::database::Database;
+use super::database::{Connection, Database};
 use crate::error::MirrorError;
 
 const CONNECTIONS_MAX: usize = 4;
@@ -13,12 +13,16 @@ const CONNECTIONS_MAX: usize = 4;
 pub(crate) struct Pool {
     database: Database,
     permits: Semaphore,
-    idle: RefCell<Vec<Client>>,
+    idle: RefCell<Vec<Connection>>,
 }
 
 impl Pool {
     pub(crate) fn new(database: Database) -> Self {
         Self { database, permits: Semaphore::new(CONNECTIONS_MAX), idle: RefCell::default() }
+    }
+
+    pub(crate) fn close_idle(&self) {
+        self.idle.borrow_mut().clear();
     }
 
     /// The connection is closed if `work` fails or is cancelled.
