@@ -67,6 +67,15 @@ impl Archive {
         }
     }
 
+    /// Takes the table's lock if it is free. Otherwise [`Archive::run`] waits for it.
+    ///
+    /// # Errors
+    /// If PostgreSQL is unreachable.
+    pub async fn try_lock(&self) -> Result<bool, MirrorError> {
+        let key = self.table.lock_key();
+        Ok(self.postgres.execute("SELECT WHERE pg_try_advisory_lock($1)", &[&key]).await? == 1)
+    }
+
     /// Moves the matching documents of the client's placement, and passes each outcome to `count`. It first waits for
     /// other runs on this table. It can be cancelled and repeated.
     ///

@@ -91,6 +91,9 @@ impl ArchiveCommand {
         progress.finish_and_clear();
         let total = progress.position();
         self.confirm(total).await?;
+        if !self.dry_run && total > 0 && !archive.try_lock().await? {
+            note("waiting for another `mirror archive` of this keyspace to end");
+        }
         let progress = progress_bar(total);
         let mut changed = 0;
         let mut with_remnants = 0;
