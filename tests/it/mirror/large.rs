@@ -48,7 +48,8 @@ fn streams_beyond_the_limit_of_connections_fail_alone() {
         bed.cluster.at(1, &format!("keyspace create {name} --kind doc")).ok();
     }
     let mirror = bed.run(&names.join(" "));
-    mirror.wait_for_log("limit of 12");
+    mirror.wait_for_log("limits.client_connections_max");
+    eventually("the advice", WITHIN, || bed.finish("status").text().contains("client_connections_max").then_some(()));
     bed.postgres.wait_for("SELECT count(*) FROM polyarch_streams WHERE state = 'current'", "12");
 }
 
