@@ -41,7 +41,8 @@ pub(crate) async fn define(
         }
     }
     // A view follows a table that is renamed.
-    let dependency = "SELECT FROM pg_rewrite JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = pg_rewrite.oid
+    let dependency =
+        "SELECT FROM pg_rewrite JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = pg_rewrite.oid
         WHERE ev_class = to_regclass($1) AND refobjid = to_regclass($2)";
     let reads_table = client.execute(dependency, &[&view.to_string(), &table.to_string()]).await? > 0;
     if reads_table && added.is_empty() && removal.is_empty() {
