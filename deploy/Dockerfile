@@ -17,7 +17,7 @@ RUN --mount=type=cache,id=polyarch-registry-$TARGETARCH,target=/usr/local/cargo/
 FROM docker.io/library/debian:bookworm-slim
 LABEL org.opencontainers.image.title="Polyarch" org.opencontainers.image.licenses="Apache-2.0"
 # For a mirror with PGSSLROOTCERT=system.
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # A new Docker volume gets the owner of its mount point. Compose fills the volumes of the nodes under `issued`.
 RUN groupadd --gid 10001 polyarch && \
     useradd --uid 10001 --gid 10001 --no-log-init --home-dir /var/lib/polyarch --shell /usr/sbin/nologin polyarch && \

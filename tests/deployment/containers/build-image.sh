@@ -27,6 +27,7 @@ tar -xf "$1" -C "$root"
 buildah config --env PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$base"
 buildah commit --quiet "$base" "${bases[1]}"
 cp "$2" "$root/built"
+install -D -m 644 /dev/null "$root/etc/ssl/certs/ca-certificates.crt"
 printf '#!/bin/sh\ntest "$*" = "build --locked --profile dist" && install -D /built target/dist/polyarch\n' \
     > "$root/usr/local/bin/cargo"
 chmod +x "$root/usr/local/bin/cargo"
