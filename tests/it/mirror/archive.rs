@@ -151,3 +151,23 @@ fn a_history_can_be_archived() {
     assert_eq!(bed.finish("archive entries /kind=write --yes").ok().text(), "archived 2 documents\n");
     assert_eq!(bed.postgres.sql("SELECT doc->>'key' FROM entries_archive ORDER BY key"), "0\n1");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_rejected_delete_stops_with_its_cause_and_leaves_no_row() {
+    let bed = Testbed::start(&[""]);
+    let schema = b"[keyspaces.orders]\nkind = 'doc'\nrequire = ['/id']\nguards.is-final.when = ['/id=1']";
+    bed.cluster.at_with_input(1, "schema apply -", schema).ok();
+    bed.cluster.at(1, "keyspace history orders --into entries").ok();
+    bed.import("", 0..2, "");
+    let directory = bed.cluster.directory();
+    bed.cluster.polyarch(["certs", "client", "--name", "shop", "--dir", directory.to_str().unwrap()]).ok();
+    bed.cluster.at(1, "user add shop --write orders --write entries").ok();
+    let profile = directory.join("shop.toml");
+    std::fs::write(&profile, std::fs::read_to_string(bed.cluster.profile()).unwrap().replace("admin", "shop")).unwrap();
+    let archive = |line: &str| bed.finish(&format!("archive {line} --yes --profile {}", profile.display()));
+    archive("orders /id<2").exits(3).says("is-final");
+    archive("entries /kind=write").exits(3).says("is a history");
+    assert_eq!(Vec::from_iter(bed.scan("").into_keys()), ["1"]);
+    assert_eq!(bed.postgres.sql("SELECT key FROM orders_archive UNION ALL SELECT key FROM entries_archive"), "0");
+}
