@@ -170,6 +170,15 @@ impl Archive {
         let transaction = self.postgres.transaction().await?;
         let added =
             transaction.query(&insert, &[&placement, keys, documents, conflicts, raw, long_keys, &versions]).await?;
+        let missing = format!(
+            "SELECT FROM unnest($2::text[], $3::text[]) AS sent (key, version)
+             WHERE (SELECT true FROM {} AS stored
+                 WHERE placement = $1 AND stored.key = sent.key AND stored.version = sent.version) IS NULL",
+            self.table
+        );
+        if transaction.execute(&missing, &[&placement, keys, &versions]).await? > 0 {
+            return Err(MirrorError::RowSkipped(self.table.to_string()));
+        }
         transaction.commit().await?;
         added.iter().map(|row| Ok(row.try_get(0)?)).collect()
     }

@@ -59,6 +59,9 @@ pub enum MirrorError {
          the role `operate` instead"
     )]
     NothingRequired(String),
+    /// An insert into this archive has succeeded without storing all rows.
+    #[error("{0} did not store a row, so its document was not deleted; check the table's triggers")]
+    RowSkipped(String),
     /// The node returns no contexts.
     #[error("the node is still joining the cluster, and cannot check that a document is unchanged; retry later")]
     NoContext,

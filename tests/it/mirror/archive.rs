@@ -171,3 +171,16 @@ fn a_rejected_delete_stops_with_its_cause_and_leaves_no_row() {
     assert_eq!(Vec::from_iter(bed.scan("").into_keys()), ["1"]);
     assert_eq!(bed.postgres.sql("SELECT key FROM orders_archive UNION ALL SELECT key FROM entries_archive"), "0");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_document_stays_if_a_trigger_skips_its_row() {
+    let bed = Testbed::start(&[""]);
+    bed.cluster.at(1, "keyspace require orders /id").ok();
+    bed.import("", 0..2, "");
+    bed.finish("archive orders /id=0 --yes").ok();
+    bed.postgres.sql("CREATE FUNCTION omit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'");
+    bed.postgres.sql("CREATE TRIGGER omit BEFORE INSERT ON orders_archive FOR EACH ROW EXECUTE FUNCTION omit()");
+    bed.finish("archive orders /id=1 --yes").exits(3).says("triggers");
+    assert_eq!(bed.scan("").len(), 1);
+}
