@@ -14,7 +14,7 @@ const ESCAPE: &str = "\\x";
 #[derive(Default)]
 pub(crate) struct Rows<'a> {
     pub(crate) keys: Vec<Cow<'a, str>>,
-    pub(crate) documents: Vec<Option<Cow<'a, str>>>,
+    pub(crate) documents: Vec<Cow<'a, str>>,
     pub(crate) conflicts: Vec<Option<String>>,
     pub(crate) raw: Vec<Option<String>>,
     pub(crate) long_keys: Vec<Option<&'a [u8]>>,
@@ -32,8 +32,8 @@ impl<'a> Rows<'a> {
         let conflicts_fit = fits_jsonb(conflicts_text);
         let is_raw = !document_fits || !conflicts_fit;
         self.raw.push(is_raw.then(|| format!(r#"{{"doc":{document},"conflicts":{conflicts_text}}}"#)));
-        self.documents.push(document_fits.then_some(document));
-        self.conflicts.push(conflicts.filter(|_| conflicts_fit));
+        self.documents.push(if document_fits { document } else { replace_nulls(&document).into() });
+        self.conflicts.push(conflicts.as_deref().map(replace_nulls));
     }
 }
 
@@ -64,6 +64,12 @@ fn fits_jsonb(json: &str) -> bool {
     !json.contains('\\') || !json.split(r"\\").any(|part| part.contains(r"\u0000"))
 }
 
+/// Replaces U+0000 with U+FFFD, so that reports still have the document.
+fn replace_nulls(json: &str) -> String {
+    let parts: Vec<_> = json.split(r"\\").map(|part| part.replace(r"\u0000", r"\ufffd")).collect();
+    parts.join(r"\\")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,6 +78,8 @@ mod tests {
     fn only_a_real_null_character_does_not_fit() {
         for text in ["a", "\0", "\\u0000", "\\\0", "\\\\u0000", "\"\0"] {
             assert_eq!(fits_jsonb(&Value::from(text).to_string()), !text.contains('\0'), "{text:?}");
+            let replaced: String = serde_json::from_str(&replace_nulls(&Value::from(text).to_string())).unwrap();
+            assert_eq!(replaced, text.replace('\0', "\u{fffd}"));
         }
     }
 

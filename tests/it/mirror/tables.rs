@@ -34,7 +34,7 @@ fn names_keys_and_values_stay_data() {
     }
     bed.postgres.wait_for("SELECT key FROM orders WHERE doc = '{\"a\":1}'", "\\x00ff");
     assert_eq!(bed.postgres.sql("SELECT convert_from(long_key, 'UTF8') FROM orders WHERE long_key <> ''"), long);
-    let raw = bed.postgres.sql("SELECT raw FROM orders WHERE doc IS NULL");
+    let raw = bed.postgres.sql("SELECT raw FROM orders WHERE doc->>'a' = chr(65533)");
     assert_eq!(raw, r#"{"doc":{"a":"\u0000"},"conflicts":null}"#);
     assert!(bed.finish("status").text().contains("1 raw row"));
     bed.cluster.at(1, &format!("delete orders {long}")).ok();
