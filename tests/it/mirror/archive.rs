@@ -184,3 +184,22 @@ fn a_document_stays_if_a_trigger_skips_its_row() {
     bed.finish("archive orders /id=1 --yes").exits(3).says("triggers");
     assert_eq!(bed.scan("").len(), 1);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_document_that_matches_after_the_count_is_archived() {
+    let bed = Testbed::start(&["shop-*"]);
+    for shop in ["shop-1", "shop-2"] {
+        bed.add_shop(shop, &[1]);
+        bed.cluster.at(1, &format!("keyspace require orders /id --placement {shop}")).ok();
+    }
+    bed.import("shop-1", 0..2, "");
+    bed.finish("archive orders /id=0 --yes --placement shop-1").ok();
+    let held = bed.postgres.hold("LOCK orders_archive");
+    let running = Running::start(bed.command("archive orders /id=1 --yes --placement shop-*"));
+    bed.postgres.wait_until_blocked();
+    bed.import("shop-2", 1..2, "");
+    drop(held);
+    running.exits(0);
+    assert_eq!(bed.rows("orders_archive", "shop-2").len(), 1);
+}

@@ -99,12 +99,13 @@ impl ArchiveCommand {
         let mut with_remnants = 0;
         for (placement, mut counts) in planned {
             let mut result = Ok(());
-            if !self.dry_run && counts.matching > 0 {
+            if !self.dry_run && total > 0 {
                 let count = |outcome| {
                     counts.archived += u64::from(outcome == Archived::Moved);
                     counts.changed += u64::from(outcome == Archived::Changed);
                     counts.with_remnants += u64::from(outcome == Archived::HasRemnant);
                     progress.inc(1);
+                    progress.set_length(total.max(progress.position()));
                 };
                 result = archive.run(&connection.in_placement(placement).bulk_client(), filter.clone(), count).await;
             }
@@ -143,7 +144,7 @@ impl ArchiveCommand {
         if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Err(Failure::usage(format_args!("{effect}; nothing was changed")).hint("pass --yes to proceed"));
         }
-        note(&format!("{effect}. Proceed? [y/N]"));
+        note(&format!("{effect}, and any that match by then. Proceed? [y/N]"));
         match answer().await?.unwrap_or_default().trim().to_lowercase().as_str() {
             "y" | "yes" => Ok(()),
             _ => Err(Failure::usage("not confirmed; nothing was changed")),
