@@ -2,6 +2,7 @@ use std::error::Error;
 use std::io;
 
 use polyarch_client::Watch;
+use tokio_postgres::error::SqlState;
 
 /// A failure of the mirror. No message contains the password.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +102,9 @@ fn is_outage(error: &tokio_postgres::Error) -> bool {
 /// Omits the server's details, which can quote documents.
 pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
     match (error.as_db_error(), error.source()) {
+        (Some(error), _) if *error.code() == SqlState::INSUFFICIENT_PRIVILEGE => {
+            format!("{}; grant it, or use the role that owns the database and the mirror's tables", error.message())
+        }
         (Some(error), _) => error.message().to_owned(),
         (None, Some(cause)) => format!("{error}: {cause}"),
         (None, None) => error.to_string(),

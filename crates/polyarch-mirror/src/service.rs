@@ -109,6 +109,8 @@ impl Mirror {
     async fn attach(&self, target: &Target) -> Result<Infallible, MirrorError> {
         let keyspace = &target.table.keyspace;
         let mut client = self.database.connect().await?;
+        // Listings need this privilege.
+        promptly(client.batch_execute("BEGIN; CREATE TEMPORARY TABLE probe (); ROLLBACK")).await??;
         target.lock(&client).await?;
         target.view.exists(&client).await?;
         if !target.table.exists(&client).await? {

@@ -23,7 +23,9 @@ fn a_password_works_over_verified_tls_and_is_never_logged() {
     let other = Cluster::prepare(1);
     let other_ca = format!("sslmode=require&sslrootcert={}/ca.pem", other.directory().display());
     bed.postgres.sql("CREATE DATABASE latin ENCODING LATIN1 TEMPLATE template0");
+    bed.postgres.sql("CREATE DATABASE narrow; REVOKE TEMP ON DATABASE narrow FROM public, reports");
     for (query, cause) in [
+        ("dbname=narrow", "grant it"),
         ("password=Zq7-wrong", "password authentication failed"),
         ("sslmode=disable", "no encryption"),
         ("sslmode=verify-full&host=other&hostaddr=127.0.0.1", "not valid for name"),

@@ -59,7 +59,6 @@ impl<'a> Change<'a> {
     pub(crate) async fn begin_listing(&mut self) -> Result<(), MirrorError> {
         let any = format!("SELECT FROM {} WHERE placement = $1 ORDER BY key LIMIT 1", self.table);
         self.is_replacing = self.transaction.execute(&any, &[&self.placement]).await? == 1;
-        // Also for a first listing, so that a missing privilege shows immediately.
         let create = r#"DROP TABLE IF EXISTS pg_temp.listed;
             CREATE TEMPORARY TABLE listed (key text COLLATE "C") ON COMMIT DROP"#;
         Ok(self.transaction.batch_execute(create).await?)
