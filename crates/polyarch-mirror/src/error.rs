@@ -106,6 +106,9 @@ pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
             format!("{}; grant it, or use the role that owns the database and the mirror's tables", error.message())
         }
         (Some(error), _) => error.message().to_owned(),
+        (None, Some(cause)) if cause.to_string() == "password missing" => {
+            "the server needs a password; set PGPASSWORD, or add it to ~/.pgpass".to_owned()
+        }
         (None, Some(cause)) => format!("{error}: {cause}"),
         (None, None) => error.to_string(),
     }

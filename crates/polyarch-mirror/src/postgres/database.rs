@@ -32,7 +32,8 @@ const SESSION: &str = "
 #[derive(Clone)]
 pub struct Database {
     config: Config,
-    hosts: String,
+    /// With their ports, for messages.
+    pub(crate) hosts: String,
     tls: MakeRustlsConnect,
     /// Quoted.
     pub(super) schema: String,
@@ -48,7 +49,8 @@ impl Database {
         let (mode, tls) = tls::configure(&settings)?;
         let mut config = settings.config()?;
         config.ssl_mode(mode);
-        let hosts = settings.get("host").unwrap_or_default().to_owned();
+        let port = settings.get("port").unwrap_or("5432");
+        let hosts = format!("{} port {port}", settings.get("host").unwrap_or_default());
         Ok(Self { config, hosts, tls, schema: identifier(schema)? })
     }
 
