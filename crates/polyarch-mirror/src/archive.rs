@@ -17,6 +17,7 @@ const PAGE_DOCUMENTS: u32 = 250;
 pub struct Archive {
     postgres: Connection,
     table: Relation,
+    destination: String,
 }
 
 /// What has happened to a matching document.
@@ -40,7 +41,14 @@ impl Archive {
         let table = Relation::new(database, keyspace, "_archive")?;
         let postgres = database.connect().await?;
         table.exists(&postgres).await?;
-        Ok(Self { postgres, table })
+        let name: String = postgres.query_one("SELECT current_database()::text", &[]).await?.try_get(0)?;
+        let destination = format!("{table} in the database `{name}` at {}", database.hosts);
+        Ok(Self { postgres, table, destination })
+    }
+
+    /// The table, its database and its server, for people.
+    pub fn destination(&self) -> &str {
+        &self.destination
     }
 
     /// Checks that the keyspace can be archived in the client's placement.
@@ -118,7 +126,7 @@ impl Archive {
     }
 
     async fn prepare(&mut self) -> Result<(), MirrorError> {
-        let Self { postgres, table } = self;
+        let Self { postgres, table, .. } = self;
         // Without the lock, one run could withdraw a row that another relies on.
         postgres.execute("SELECT pg_advisory_lock($1)", &[&table.lock_key()]).await?;
         if !table.exists(postgres).await? {

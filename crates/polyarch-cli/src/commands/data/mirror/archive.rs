@@ -90,7 +90,7 @@ impl ArchiveCommand {
         }
         progress.finish_and_clear();
         let total = progress.position();
-        self.confirm(total).await?;
+        self.confirm(total, planned.len(), archive.destination()).await?;
         if !self.dry_run && total > 0 && !archive.try_lock().await? {
             note("waiting for another `mirror archive` of this keyspace to end");
         }
@@ -135,12 +135,13 @@ impl ArchiveCommand {
         Ok(Counts { placement, matching, ..Counts::default() })
     }
 
-    async fn confirm(&self, total: u64) -> Result<(), Failure> {
+    async fn confirm(&self, total: u64, placements: usize, destination: &str) -> Result<(), Failure> {
         if self.yes || self.dry_run || total == 0 {
             return Ok(());
         }
         let documents = counted(total, "document");
-        let effect = format!("this moves {documents} of `{}` from all members to PostgreSQL", self.keyspace);
+        let placements = counted(placements as u64, "placement");
+        let effect = format!("this moves {documents} of `{}` from {placements} to {destination}", self.keyspace);
         if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Err(Failure::usage(format_args!("{effect}; nothing was changed")).hint("pass --yes to proceed"));
         }
