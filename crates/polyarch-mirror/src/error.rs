@@ -99,11 +99,15 @@ fn is_outage(error: &tokio_postgres::Error) -> bool {
     error.is_closed() || cause.is_some_and(|cause| cause.kind() != io::ErrorKind::InvalidData)
 }
 
-/// Omits the server's details, which can quote documents.
+/// Omits the server's details where they can quote documents.
 pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
     match (error.as_db_error(), error.source()) {
         (Some(error), _) if *error.code() == SqlState::INSUFFICIENT_PRIVILEGE => {
             format!("{}; grant it, or use the role that owns the database and the mirror's tables", error.message())
+        }
+        (Some(error), _) if *error.code() == SqlState::DEPENDENT_OBJECTS_STILL_EXIST => {
+            let dependents = error.detail().unwrap_or_default().replace('\n', ", ");
+            format!("{} ({dependents}); drop them until the mirror has changed the view", error.message())
         }
         (Some(error), _) => error.message().to_owned(),
         (None, Some(cause)) if cause.to_string() == "password missing" => {
