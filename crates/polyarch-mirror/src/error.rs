@@ -91,8 +91,8 @@ fn with_advice(error: &polyarch_client::Error) -> String {
 
 fn is_outage(error: &tokio_postgres::Error) -> bool {
     if let Some(state) = error.code() {
-        // The classes of rejected logins, unknown databases, and missing privileges.
-        return !["28", "3D", "42"].iter().any(|class| state.code().starts_with(class));
+        // The classes of rejected values, rows and logins, unknown databases, missing privileges, and errors of triggers.
+        return !["22", "23", "28", "3D", "42", "P0"].iter().any(|class| state.code().starts_with(class));
     }
     // rustls reports a rejected certificate as invalid data.
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
