@@ -33,7 +33,10 @@ pub enum MirrorError {
     #[error("the name `{0}` is longer than PostgreSQL's limit of 63 bytes; choose a shorter one")]
     LongName(String),
     /// Another table or view has this name.
-    #[error("{0} exists, and the mirror has not created it for this keyspace; rename it, or pass another --schema")]
+    #[error(
+        "{0} exists, and the mirror has not created it for this keyspace. If it is yours, rename it or pass another \
+         --schema. The names polyarch_relations, polyarch_streams, KEYSPACE_view and KEYSPACE_archive are reserved"
+    )]
     ForeignTable(String),
     /// No keyspace of documents has this name.
     #[error("no readable keyspace of the kind doc is named `{0}`; check `polyarch keyspace list` and --placement")]
