@@ -26,7 +26,7 @@ were left out.
 With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\", \"with_remnants\"}
 
 Example:
-  polyarch mirror archive orders '/closed<2026-01-01' --placement 'shop-*' --dry-run")]
+  polyarch mirror archive orders '/closed<2026-01-01[UTC]' --placement 'shop-*' --dry-run")]
 pub(crate) struct ArchiveCommand {
     /// Name of a keyspace of the kind doc
     keyspace: String,
