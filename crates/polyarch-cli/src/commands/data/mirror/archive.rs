@@ -128,8 +128,9 @@ impl ArchiveCommand {
         let mut find = client.find(&self.keyspace, filter);
         let matching = find.count().await?;
         progress.inc(matching);
+        let place = client.placement_name().map(|name| format!("{name}: ")).unwrap_or_default();
         for warning in &find.plan().warnings {
-            progress.suspend(|| warn(&warning.message(&self.keyspace)));
+            progress.suspend(|| warn(&format!("{place}{}", warning.message(&self.keyspace))));
         }
         let placement = client.placement_name().map(ToString::to_string).unwrap_or_default();
         Ok(Counts { placement, matching, ..Counts::default() })
