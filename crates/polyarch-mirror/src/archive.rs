@@ -7,7 +7,7 @@ use polyarch_client::{Bytes, Client, Error, Filter, PlacementName, Record, Refus
 
 use crate::error::MirrorError;
 use crate::postgres::catalog::{DOCUMENT_COLUMNS, Relation};
-use crate::postgres::database::Database;
+use crate::postgres::database::{Connection, Database};
 use crate::rows::{Rows, conflicts_json, key_text};
 use crate::source::check_kind;
 
@@ -15,8 +15,9 @@ const PAGE_DOCUMENTS: u32 = 250;
 
 /// The table `KEYSPACE_archive`.
 pub struct Archive {
-    postgres: tokio_postgres::Client,
+    postgres: Connection,
     table: Relation,
+    destination: String,
 }
 
 /// What has happened to a matching document.
@@ -25,8 +26,10 @@ pub struct Archive {
 pub enum Archived {
     /// It is in the table, and no longer in the keyspace.
     Moved,
-    /// It was changed meanwhile, and stays in the keyspace.
+    /// It was changed meanwhile, and stays in the keyspace. The table has the earlier version.
     Changed,
+    /// It has a remnant, which a delete would discard, and stays in the keyspace.
+    HasRemnant,
 }
 
 impl Archive {
@@ -38,7 +41,14 @@ impl Archive {
         let table = Relation::new(database, keyspace, "_archive")?;
         let postgres = database.connect().await?;
         table.exists(&postgres).await?;
-        Ok(Self { postgres, table })
+        let name: String = postgres.query_one("SELECT current_database()::text", &[]).await?.try_get(0)?;
+        let destination = format!("{table} in the database `{name}` at {}", database.hosts);
+        Ok(Self { postgres, table, destination })
+    }
+
+    /// The table, its database and its server, for people.
+    pub fn destination(&self) -> &str {
+        &self.destination
     }
 
     /// Checks that the keyspace can be archived in the client's placement.
@@ -51,12 +61,27 @@ impl Archive {
         if client.required(keyspace).await?.iter().any(|path| path.rfind('/') == Some(0)) {
             return Ok(());
         }
+        // The entries of a history never change.
+        match client.controls(keyspace).await {
+            Ok(controls) if controls.history_of.is_some() => return Ok(()),
+            Ok(_) | Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {}
+            Err(error) => return Err(error.into()),
+        }
         // A certified keyspace has no late edits.
         match client.certification().await {
             Ok(view) if view.keyspaces.contains(&id) => Ok(()),
             Ok(_) | Err(Error::Refused(_)) => Err(MirrorError::NothingRequired(keyspace.clone())),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Takes the table's lock if it is free. Otherwise [`Archive::run`] waits for it.
+    ///
+    /// # Errors
+    /// If PostgreSQL is unreachable.
+    pub async fn try_lock(&self) -> Result<bool, MirrorError> {
+        let key = self.table.lock_key();
+        Ok(self.postgres.execute("SELECT WHERE pg_try_advisory_lock($1)", &[&key]).await? == 1)
     }
 
     /// Moves the matching documents of the client's placement, and passes each outcome to `count`. It first waits for
@@ -75,13 +100,22 @@ impl Archive {
         let placement = client.placement_name().map_or("", PlacementName::as_str);
         let session = client.session();
         let mut find = session.find(&self.table.keyspace, filter).page_records(PAGE_DOCUMENTS);
-        while let Some(page) = find.next_page().await? {
+        let has_nested = client.required(&self.table.keyspace).await?.iter().any(|path| path.rfind('/') != Some(0));
+        while let Some(mut page) = find.next_page().await? {
+            if has_nested {
+                page.records = self.without_remnants(&session, page.records, &mut count).await?;
+            }
             let added = self.append(placement, &page.records).await?;
             // One write for each, because keys can have different owners, and one change must not keep the others.
             let outcomes = join_all(page.records.iter().map(|(key, record)| self.delete(&session, key, record))).await;
             let mut result = Ok(());
             for ((key, record), outcome) in page.records.iter().zip(outcomes) {
-                if matches!(outcome, Ok(Archived::Changed)) && added.contains(&*key_text(key)) {
+                let is_forbidden = matches!(
+                    outcome,
+                    Err(MirrorError::Polyarch(Error::Refused(Refusal::Guarded(_) | Refusal::HistoryEntry(_))))
+                );
+                // The row of a changed document stays, because its key may now belong to another one.
+                if is_forbidden && added.contains(&*key_text(key)) {
                     self.withdraw(placement, key, record).await?;
                 }
                 result = result.and(outcome.map(&mut count));
@@ -92,7 +126,7 @@ impl Archive {
     }
 
     async fn prepare(&mut self) -> Result<(), MirrorError> {
-        let Self { postgres, table } = self;
+        let Self { postgres, table, .. } = self;
         // Without the lock, one run could withdraw a row that another relies on.
         postgres.execute("SELECT pg_advisory_lock($1)", &[&table.lock_key()]).await?;
         if !table.exists(postgres).await? {
@@ -103,6 +137,25 @@ impl Archive {
             table.create(postgres, &statement).await?.commit().await?;
         }
         Ok(())
+    }
+
+    /// A query omits remnants. One that arrives after the query fails the condition of the delete.
+    async fn without_remnants(
+        &self,
+        client: &Client,
+        records: Vec<(Bytes, Record)>,
+        count: &mut impl FnMut(Archived),
+    ) -> Result<Vec<(Bytes, Record)>, MirrorError> {
+        let reads = join_all(records.iter().map(|(key, _)| client.get_with_remnants(&self.table.keyspace, key))).await;
+        let mut complete = Vec::new();
+        for (record, read) in records.into_iter().zip(reads) {
+            if read?.remnants().is_empty() {
+                complete.push(record);
+            } else {
+                count(Archived::HasRemnant);
+            }
+        }
+        Ok(complete)
     }
 
     /// Commits the documents. Returns the keys of those that no interrupted run has stored.
@@ -125,6 +178,15 @@ impl Archive {
         let transaction = self.postgres.transaction().await?;
         let added =
             transaction.query(&insert, &[&placement, keys, documents, conflicts, raw, long_keys, &versions]).await?;
+        let missing = format!(
+            "SELECT FROM unnest($2::text[], $3::text[]) AS sent (key, version)
+             WHERE (SELECT true FROM {} AS stored
+                 WHERE placement = $1 AND stored.key = sent.key AND stored.version = sent.version) IS NULL",
+            self.table
+        );
+        if transaction.execute(&missing, &[&placement, keys, &versions]).await? > 0 {
+            return Err(MirrorError::RowSkipped(self.table.to_string()));
+        }
         transaction.commit().await?;
         added.iter().map(|row| Ok(row.try_get(0)?)).collect()
     }

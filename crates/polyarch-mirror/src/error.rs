@@ -2,6 +2,7 @@ use std::error::Error;
 use std::io;
 
 use polyarch_client::Watch;
+use tokio_postgres::error::SqlState;
 
 /// A failure of the mirror. No message contains the password.
 #[derive(Debug, thiserror::Error)]
@@ -19,8 +20,11 @@ pub enum MirrorError {
     /// PostgreSQL has not completed a login.
     #[error("PostgreSQL did not respond to a new connection in time")]
     ConnectTimeout,
+    /// PostgreSQL has not completed a short statement.
+    #[error("PostgreSQL did not respond to a statement in time")]
+    ResponseTimeout,
     /// A request to the nodes has failed.
-    #[error(transparent)]
+    #[error("{}", with_advice(.0))]
     Polyarch(#[from] polyarch_client::Error),
     /// The database has this encoding instead of UTF-8.
     #[error("the database has the encoding {0}, which cannot store all documents; create one with UTF8")]
@@ -29,7 +33,10 @@ pub enum MirrorError {
     #[error("the name `{0}` is longer than PostgreSQL's limit of 63 bytes; choose a shorter one")]
     LongName(String),
     /// Another table or view has this name.
-    #[error("{0} exists, and the mirror has not created it for this keyspace; rename it, or pass another --schema")]
+    #[error(
+        "{0} exists, and the mirror has not created it for this keyspace. If it is yours, rename it or pass another \
+         --schema. The names polyarch_relations, polyarch_streams, KEYSPACE_view and KEYSPACE_archive are reserved"
+    )]
     ForeignTable(String),
     /// No keyspace of documents has this name.
     #[error("no readable keyspace of the kind doc is named `{0}`; check `polyarch keyspace list` and --placement")]
@@ -46,6 +53,9 @@ pub enum MirrorError {
     /// The stored state is not the one that this process has written.
     #[error("the table or its position was replaced, as by a restore or another mirror")]
     Replaced,
+    /// A reload has found another mirror of this keyspace.
+    #[error("another mirror has the table of `{0}`; stop it and its standbys before --reload")]
+    ReloadBlocked(String),
     /// This keyspace has no required field.
     #[error(
         "keyspace `{0}` requires no top-level field, so a late edit could bring back a part of an archived document; \
@@ -53,6 +63,9 @@ pub enum MirrorError {
          the role `operate` instead"
     )]
     NothingRequired(String),
+    /// An insert into this archive has succeeded without storing all rows.
+    #[error("{0} did not store a row, so its document was not deleted; check the table's triggers")]
+    RowSkipped(String),
     /// The node returns no contexts.
     #[error("the node is still joining the cluster, and cannot check that a document is unchanged; retry later")]
     NoContext,
@@ -64,26 +77,45 @@ impl MirrorError {
         match self {
             Self::Postgres(error) | Self::Connect(_, error) => is_outage(error),
             Self::Polyarch(error) => Watch::is_transient(error),
-            Self::ConnectTimeout | Self::TableAhead | Self::Replaced | Self::NoContext => true,
+            Self::ConnectTimeout | Self::ResponseTimeout | Self::TableAhead | Self::Replaced | Self::NoContext => true,
             _ => false,
         }
     }
 }
 
+/// Only the node's text tells this limit from other causes with the same code.
+fn with_advice(error: &polyarch_client::Error) -> String {
+    let mut message = error.to_string();
+    if message.contains("connections per identity") {
+        message.push_str("; each stream needs one, so raise `limits.client_connections_max` on that node");
+    }
+    message
+}
+
 fn is_outage(error: &tokio_postgres::Error) -> bool {
     if let Some(state) = error.code() {
-        // The classes of rejected logins, unknown databases, and missing privileges.
-        return !["28", "3D", "42"].iter().any(|class| state.code().starts_with(class));
+        // The classes of rejected values, rows and logins, unknown databases, missing privileges, and errors of triggers.
+        return !["22", "23", "28", "3D", "42", "P0"].iter().any(|class| state.code().starts_with(class));
     }
     // rustls reports a rejected certificate as invalid data.
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
     error.is_closed() || cause.is_some_and(|cause| cause.kind() != io::ErrorKind::InvalidData)
 }
 
-/// Omits the server's details, which can quote documents.
+/// Omits the server's details where they can quote documents.
 pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
     match (error.as_db_error(), error.source()) {
+        (Some(error), _) if *error.code() == SqlState::INSUFFICIENT_PRIVILEGE => {
+            format!("{}; grant it, or use the role that owns the database and the mirror's tables", error.message())
+        }
+        (Some(error), _) if *error.code() == SqlState::DEPENDENT_OBJECTS_STILL_EXIST => {
+            let dependents = error.detail().unwrap_or_default().replace('\n', ", ");
+            format!("{} ({dependents}); drop them until the mirror has changed the view", error.message())
+        }
         (Some(error), _) => error.message().to_owned(),
+        (None, Some(cause)) if cause.to_string() == "password missing" => {
+            "the server needs a password; set PGPASSWORD, or add it to ~/.pgpass".to_owned()
+        }
         (None, Some(cause)) => format!("{error}: {cause}"),
         (None, None) => error.to_string(),
     }

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use crate::error::MirrorError;
 use crate::metrics;
 use crate::postgres::catalog::Relation;
-use crate::postgres::database::Database;
+use crate::postgres::database::{Database, promptly};
 use crate::postgres::pool::Pool;
 use crate::postgres::table::{self, Position};
 use crate::postgres::{status, view};
@@ -26,6 +26,8 @@ use crate::stream::Stream;
 /// The interval of reports, and of attempts to connect and to get the lock.
 const TICK: Duration = Duration::from_secs(1);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+/// The time for PostgreSQL to release the lock of a mirror that has just ended.
+const RELOAD_WAIT: Duration = Duration::from_secs(5);
 const VIEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The mirror of some keyspaces. All its work runs in the task that awaits it.
@@ -86,6 +88,10 @@ impl Mirror {
             if !error.is_transient() && !target.has_started.get() {
                 return error;
             }
+            if matches!(error, MirrorError::ResponseTimeout) {
+                self.updates.close_idle();
+                self.listings.close_idle();
+            }
             let message = error.to_string();
             let was_active = std::mem::take(&mut target.progress.borrow_mut().is_active);
             for stream in target.progress.borrow_mut().streams.values_mut() {
@@ -103,6 +109,8 @@ impl Mirror {
     async fn attach(&self, target: &Target) -> Result<Infallible, MirrorError> {
         let keyspace = &target.table.keyspace;
         let mut client = self.database.connect().await?;
+        // Listings need this privilege.
+        promptly(client.batch_execute("BEGIN; CREATE TEMPORARY TABLE probe (); ROLLBACK")).await??;
         target.lock(&client).await?;
         target.view.exists(&client).await?;
         if !target.table.exists(&client).await? {
@@ -159,8 +167,14 @@ impl Target {
     async fn lock(&self, client: &Client) -> Result<(), MirrorError> {
         let key = self.table.lock_key();
         let mut is_standby = false;
-        while client.execute("SELECT WHERE pg_try_advisory_lock($1)", &[&key]).await? == 0 {
-            if !is_standby {
+        let start = Instant::now();
+        while promptly(client.execute("SELECT WHERE pg_try_advisory_lock($1)", &[&key])).await?? == 0 {
+            if self.needs_reload.get() {
+                // At a later takeover, it would accept losses that nobody has examined.
+                if start.elapsed() > RELOAD_WAIT {
+                    return Err(MirrorError::ReloadBlocked(self.table.keyspace.clone()));
+                }
+            } else if !is_standby {
                 info!(keyspace = self.table.keyspace, "another mirror has the table; waiting as a standby");
                 self.progress.take();
                 is_standby = true;
@@ -176,23 +190,26 @@ impl Target {
         let mut defined_at = Instant::now();
         let mut view_error = None;
         let mut logged = None;
-        let oid = self.table.oid(client).await?;
-        while self.table.oid(client).await? == oid {
+        let oid = promptly(self.table.oid(client)).await??;
+        while promptly(self.table.oid(client)).await?? == oid {
             let mut progress = self.progress.borrow().clone();
             let columns = progress.columns();
+            let disagreements = progress.disagreements();
+            let disagreement = disagreements.values().next().cloned();
+            let wanted = Some((columns.clone(), disagreements.clone()));
             // Before any stream has read its declarations, the view would lose its columns.
             let is_known = progress.streams.values().any(|stream| stream.state() == "current");
-            if is_known && (defined.as_ref() != Some(&columns) || defined_at.elapsed() > VIEW_INTERVAL) {
-                let result = view::define(client, &self.view, &self.table, &columns).await;
+            if is_known && (defined != wanted || defined_at.elapsed() > VIEW_INTERVAL) {
+                let result = promptly(view::define(client, &self.view, &self.table, &columns, &disagreements)).await?;
                 view_error = result.err().map(|error| format!("the view {} is outdated: {error}", self.view));
-                defined = Some(columns);
+                defined = wanted;
                 defined_at = Instant::now();
             }
-            progress.warning = progress.warning.or(view_error.clone());
+            progress.warning = progress.warning.or(view_error.clone()).or(disagreement);
             if let Some(warning) = progress.warning.as_ref().filter(|_| progress.warning != logged) {
                 warn!(keyspace = self.table.keyspace, "{warning}");
             }
-            status::report(client, &self.table, &progress).await?;
+            promptly(status::report(client, &self.table, &progress)).await??;
             logged = progress.warning;
             sleep(TICK).await;
         }

@@ -41,15 +41,16 @@ fn concurrent_edits_are_kept() {
     let held = bed.postgres.hold("LOCK orders_archive");
     let running = Running::start(bed.command(&archive));
     bed.postgres.wait_until_blocked();
-    bed.cluster.at(1, r#"patch orders 1 {"new":1}"#).ok();
+    bed.cluster.at(1, "delete orders 1").ok();
+    bed.cluster.at(1, r#"put orders 1 {"id":1,"new":1}"#).ok();
     bed.cluster.at(1, "increment orders 2 5 --field /sold").ok();
     bed.cluster.at(1, "delete orders 3").ok();
     bed.cluster.at(2, r#"patch orders 4 {"note":"late"}"#).ok();
     drop(held);
     assert!(running.exits(6).contains("2 documents changed"));
-    assert_eq!(Vec::from_iter(bed.rows("orders_archive", "").into_keys()), ["0", "3", "4"]);
+    assert_eq!(Vec::from_iter(bed.rows("orders_archive", "").into_keys()), ["0", "1", "2", "3", "4"]);
     bed.finish(&archive).ok();
-    assert_eq!(bed.postgres.sql("SELECT count(*), max(doc->>'new'), max(doc->>'sold') FROM orders_archive"), "5|1|5");
+    assert_eq!(bed.postgres.sql("SELECT count(*), max(doc->>'new'), max(doc->>'sold') FROM orders_archive"), "7|1|5");
     bed.cluster.mend(1, 2);
     bed.cluster.wait_until_equal(&[1, 2], WITHIN);
     assert!(bed.scan("").is_empty());
@@ -122,4 +123,83 @@ fn a_kill_at_each_step_loses_and_repeats_no_document() {
     bed.finish(archive).ok();
     assert!(bed.scan("").is_empty() && bed.rows("orders_archive", "") == all);
     assert_eq!(bed.postgres.sql("SELECT count(*) FROM orders_archive"), "2000");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_document_with_a_remnant_stays() {
+    let bed = Testbed::start(&["", ""]);
+    bed.cluster.at(1, "keyspace require orders /id /items/*/id").ok();
+    bed.cluster.at(1, r#"put orders 1 {"id":1,"items":{"a":{"id":1}}} --write-concern all"#).ok();
+    bed.import("", 0..1, "");
+    bed.cluster.cut(1, 2);
+    bed.cluster.at(1, r#"patch orders 1 {"items":{"a":null}}"#).ok();
+    bed.cluster.at(2, r#"patch orders 1 {"items":{"a":{"qty":2}}}"#).ok();
+    bed.cluster.mend(1, 2);
+    bed.cluster.wait_until_equal(&[1, 2], WITHIN);
+    bed.finish("archive orders /id<2 --yes").exits(6).says("1 document with remnants");
+    assert_eq!(bed.postgres.sql("SELECT key FROM orders_archive"), "0");
+    assert_eq!(bed.cluster.at(1, "get orders 1 --json").json()["remnants"][0]["value"]["qty"], 2);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_history_can_be_archived() {
+    let bed = Testbed::start(&[""]);
+    bed.cluster.at(1, "keyspace history orders --into entries").ok();
+    bed.import("", 0..2, "");
+    assert_eq!(bed.finish("archive entries /kind=write --yes").ok().text(), "archived 2 documents\n");
+    assert_eq!(bed.postgres.sql("SELECT doc->>'key' FROM entries_archive ORDER BY key"), "0\n1");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_rejected_delete_stops_with_its_cause_and_leaves_no_row() {
+    let bed = Testbed::start(&[""]);
+    let schema = b"[keyspaces.orders]\nkind = 'doc'\nrequire = ['/id']\nguards.is-final.when = ['/id=1']";
+    bed.cluster.at_with_input(1, "schema apply -", schema).ok();
+    bed.cluster.at(1, "keyspace history orders --into entries").ok();
+    bed.import("", 0..2, "");
+    let directory = bed.cluster.directory();
+    bed.cluster.polyarch(["certs", "client", "--name", "shop", "--dir", directory.to_str().unwrap()]).ok();
+    bed.cluster.at(1, "user add shop --write orders --write entries").ok();
+    let profile = directory.join("shop.toml");
+    std::fs::write(&profile, std::fs::read_to_string(bed.cluster.profile()).unwrap().replace("admin", "shop")).unwrap();
+    let archive = |line: &str| bed.finish(&format!("archive {line} --yes --profile {}", profile.display()));
+    archive("orders /id<2").exits(3).says("is-final");
+    archive("entries /kind=write").exits(3).says("is a history");
+    assert_eq!(Vec::from_iter(bed.scan("").into_keys()), ["1"]);
+    assert_eq!(bed.postgres.sql("SELECT key FROM orders_archive UNION ALL SELECT key FROM entries_archive"), "0");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_document_stays_if_a_trigger_skips_its_row() {
+    let bed = Testbed::start(&[""]);
+    bed.cluster.at(1, "keyspace require orders /id").ok();
+    bed.import("", 0..2, "");
+    bed.finish("archive orders /id=0 --yes").ok();
+    bed.postgres.sql("CREATE FUNCTION omit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'");
+    bed.postgres.sql("CREATE TRIGGER omit BEFORE INSERT ON orders_archive FOR EACH ROW EXECUTE FUNCTION omit()");
+    bed.finish("archive orders /id=1 --yes").exits(3).says("triggers");
+    assert_eq!(bed.scan("").len(), 1);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_document_that_matches_after_the_count_is_archived() {
+    let bed = Testbed::start(&["shop-*"]);
+    for shop in ["shop-1", "shop-2"] {
+        bed.add_shop(shop, &[1]);
+        bed.cluster.at(1, &format!("keyspace require orders /id --placement {shop}")).ok();
+    }
+    bed.import("shop-1", 0..2, "");
+    bed.finish("archive orders /id=0 --yes --placement shop-1").ok();
+    let held = bed.postgres.hold("LOCK orders_archive");
+    let running = Running::start(bed.command("archive orders /id=1 --yes --placement shop-*"));
+    bed.postgres.wait_until_blocked();
+    bed.import("shop-2", 1..2, "");
+    drop(held);
+    running.exits(0);
+    assert_eq!(bed.rows("orders_archive", "shop-2").len(), 1);
 }

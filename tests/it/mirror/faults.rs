@@ -127,6 +127,7 @@ fn a_node_that_is_missing_mirrored_writes_is_followed_only_after_a_reload() {
     bed.cluster.node(1).restore_image(&image);
     bed.cluster.node(1).serve();
     mirror.wait_for_log("--reload");
+    assert!(bed.run("orders --reload").exits(3).contains("stop it and its standbys"));
     assert_eq!(bed.rows("orders", "").len(), 3);
     drop(mirror);
 
@@ -159,6 +160,8 @@ fn the_mirror_catches_up_after_the_database_went_back() {
     bed.postgres.sql(&format!("BEGIN; LOCK polyarch_streams, polyarch_relations; {dump} COMMIT"));
     assert_eq!(bed.wait_until_mirrored(""), 5);
     assert_eq!(mirror.log().matches("listing").count(), 1);
+    bed.postgres.sql("ALTER TABLE orders RENAME TO saved; DELETE FROM saved");
+    bed.postgres.wait_for("SELECT count(*) FROM orders_view", "5");
     bed.postgres.sql("DROP TABLE orders CASCADE");
     assert_eq!(bed.wait_until_mirrored(""), 5);
 }

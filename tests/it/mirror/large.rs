@@ -48,7 +48,8 @@ fn streams_beyond_the_limit_of_connections_fail_alone() {
         bed.cluster.at(1, &format!("keyspace create {name} --kind doc")).ok();
     }
     let mirror = bed.run(&names.join(" "));
-    mirror.wait_for_log("limit of 12");
+    mirror.wait_for_log("limits.client_connections_max");
+    eventually("the advice", WITHIN, || bed.finish("status").text().contains("client_connections_max").then_some(()));
     bed.postgres.wait_for("SELECT count(*) FROM polyarch_streams WHERE state = 'current'", "12");
 }
 
@@ -79,4 +80,39 @@ fn a_million_orders_load_in_bounded_memory() {
         assert!(peak_kib < 200 << 10, "{peak_kib} KiB");
         assert_eq!(bed.postgres.sql("SELECT count(*) FROM orders"), "1000000");
     }
+}
+
+#[test]
+#[ignore = "long, and needs PostgreSQL; .ci/long runs it"]
+fn a_listing_continues_after_an_outage() {
+    let mut bed = Testbed::start(&[""]);
+    bed.run("orders").wait_for_log("is current");
+    bed.import("", 0..3_000, &"x".repeat(2_000));
+    let held = bed.postgres.hold("LOCK orders");
+    let mirror = bed.run("orders --reload --timeout 3s");
+    mirror.wait_for_log("listing all");
+    bed.cluster.node(1).stop();
+    drop(held);
+    mirror.wait_for_log("retrying");
+    bed.cluster.node(1).serve();
+    assert_eq!(bed.wait_until_mirrored(""), 3_000);
+    assert_eq!(mirror.log().matches("listing all").count(), 1);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_large_update_does_not_wait_for_listings() {
+    let bed = Testbed::start(&[""]);
+    for name in ["a", "b", "c", "d"] {
+        bed.cluster.at(1, &format!("keyspace create {name} --kind doc")).ok();
+    }
+    let mirror = bed.run("orders a b c d");
+    bed.wait_for_states(&["current"; 5]);
+    drop(mirror);
+    bed.postgres.sql("UPDATE polyarch_streams SET cursor = NULL WHERE keyspace <> 'orders'");
+    let _held = bed.postgres.hold("LOCK a, b, c, d");
+    let _mirror = bed.run("orders a b c d");
+    bed.postgres.wait_until_blocked();
+    bed.import("", 0..200, &"x".repeat(2_000));
+    assert_eq!(bed.wait_until_mirrored(""), 200);
 }

@@ -23,7 +23,9 @@ fn a_password_works_over_verified_tls_and_is_never_logged() {
     let other = Cluster::prepare(1);
     let other_ca = format!("sslmode=require&sslrootcert={}/ca.pem", other.directory().display());
     bed.postgres.sql("CREATE DATABASE latin ENCODING LATIN1 TEMPLATE template0");
+    bed.postgres.sql("CREATE DATABASE narrow; REVOKE TEMP ON DATABASE narrow FROM public, reports");
     for (query, cause) in [
+        ("dbname=narrow", "grant it"),
         ("password=Zq7-wrong", "password authentication failed"),
         ("sslmode=disable", "no encryption"),
         ("sslmode=verify-full&host=other&hostaddr=127.0.0.1", "not valid for name"),
@@ -36,6 +38,7 @@ fn a_password_works_over_verified_tls_and_is_never_logged() {
     finish(command("status", "sslmode=verify-ca&host=other&hostaddr=127.0.0.1"), b"").ok();
     finish(command("status", &format!("host={}", bed.postgres.directory().display())), b"").ok();
     bed.finish("status --database postgres://?sslmode=verify-full").exits(2).says("PGSSLROOTCERT");
+    finish(command("status", "sslmode=verify-full&sslrootcert=/dev/null"), b"").exits(2).says("no certificate");
 
     let line = format!("127.0.0.1:*:*:reports:{}\r\n", PASSWORD.replace(':', "\\:"));
     std::fs::write(bed.postgres.directory().join(".pgpass"), line).unwrap();

@@ -20,13 +20,13 @@ use crate::terminal::{Output, answer, counted, note, warn};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Deletes each document after PostgreSQL has committed its row, and only if it is unchanged. The keyspace must have a required \
-field, or be certified. The command can be interrupted and repeated. The exit status is 6 if documents or placements \
+field, be certified, or be a history. The command can be interrupted and repeated. The exit status is 6 if documents or placements \
 were left out.
 
-With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\"}
+With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\", \"with_remnants\"}
 
 Example:
-  polyarch mirror archive orders '/closed<2026-01-01' --placement 'shop-*' --dry-run")]
+  polyarch mirror archive orders '/closed<2026-01-01[UTC]' --placement 'shop-*' --dry-run")]
 pub(crate) struct ArchiveCommand {
     /// Name of a keyspace of the kind doc
     keyspace: String,
@@ -52,6 +52,7 @@ struct Counts {
     matching: u64,
     archived: u64,
     changed: u64,
+    with_remnants: u64,
 }
 
 impl ArchiveCommand {
@@ -89,24 +90,31 @@ impl ArchiveCommand {
         }
         progress.finish_and_clear();
         let total = progress.position();
-        self.confirm(total).await?;
+        self.confirm(total, planned.len(), archive.destination()).await?;
+        if !self.dry_run && total > 0 && !archive.try_lock().await? {
+            note("waiting for another `mirror archive` of this keyspace to end");
+        }
         let progress = progress_bar(total);
         let mut changed = 0;
+        let mut with_remnants = 0;
         for (placement, mut counts) in planned {
             let mut result = Ok(());
-            if !self.dry_run && counts.matching > 0 {
+            if !self.dry_run && total > 0 {
                 let count = |outcome| {
                     counts.archived += u64::from(outcome == Archived::Moved);
                     counts.changed += u64::from(outcome == Archived::Changed);
+                    counts.with_remnants += u64::from(outcome == Archived::HasRemnant);
                     progress.inc(1);
+                    progress.set_length(total.max(progress.position()));
                 };
                 result = archive.run(&connection.in_placement(placement).bulk_client(), filter.clone(), count).await;
             }
             changed += counts.changed;
+            with_remnants += counts.with_remnants;
             progress.suspend(|| self.print(&counts))?;
             result.or_else(|error| progress.suspend(|| leave_out(placement, error)))?;
         }
-        conclude(&failed, changed)
+        conclude(&failed, changed, with_remnants)
     }
 
     async fn count(
@@ -120,23 +128,25 @@ impl ArchiveCommand {
         let mut find = client.find(&self.keyspace, filter);
         let matching = find.count().await?;
         progress.inc(matching);
+        let place = client.placement_name().map(|name| format!("{name}: ")).unwrap_or_default();
         for warning in &find.plan().warnings {
-            progress.suspend(|| warn(&warning.message(&self.keyspace)));
+            progress.suspend(|| warn(&format!("{place}{}", warning.message(&self.keyspace))));
         }
         let placement = client.placement_name().map(ToString::to_string).unwrap_or_default();
         Ok(Counts { placement, matching, ..Counts::default() })
     }
 
-    async fn confirm(&self, total: u64) -> Result<(), Failure> {
+    async fn confirm(&self, total: u64, placements: usize, destination: &str) -> Result<(), Failure> {
         if self.yes || self.dry_run || total == 0 {
             return Ok(());
         }
         let documents = counted(total, "document");
-        let effect = format!("this moves {documents} of `{}` from all members to PostgreSQL", self.keyspace);
+        let placements = counted(placements as u64, "placement");
+        let effect = format!("this moves {documents} of `{}` from {placements} to {destination}", self.keyspace);
         if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Err(Failure::usage(format_args!("{effect}; nothing was changed")).hint("pass --yes to proceed"));
         }
-        note(&format!("{effect}. Proceed? [y/N]"));
+        note(&format!("{effect}, and any that match by then. Proceed? [y/N]"));
         match answer().await?.unwrap_or_default().trim().to_lowercase().as_str() {
             "y" | "yes" => Ok(()),
             _ => Err(Failure::usage("not confirmed; nothing was changed")),
@@ -162,13 +172,18 @@ fn progress_bar(total: u64) -> ProgressBar {
     ProgressBar::new(total).with_style(style.expect("the template is valid")).with_finish(ProgressFinish::AndClear)
 }
 
-fn conclude(failed: &[String], changed: u64) -> Result<(), Failure> {
+fn conclude(failed: &[String], changed: u64, with_remnants: u64) -> Result<(), Failure> {
     let mut omissions = Vec::new();
     if !failed.is_empty() {
         omissions.push(format!("the command did not complete in {}", failed.join(", ")));
     }
     if changed > 0 {
         omissions.push(format!("{} changed meanwhile, and stayed in the keyspace", counted(changed, "document")));
+        omissions.push("the archive also has the earlier version of each".to_owned());
+    }
+    if with_remnants > 0 {
+        let documents = counted(with_remnants, "document");
+        omissions.push(format!("{documents} with remnants stayed in the keyspace (see `polyarch conflicts list`)"));
     }
     if omissions.is_empty() {
         return Ok(());
