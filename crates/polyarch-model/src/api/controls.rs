@@ -1,6 +1,5 @@
 //! The history and the guards of a keyspace, and the login to which they apply.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::admin::Command;
 pub use crate::api::entry::{EntryKind, HistoryEntry};
 use crate::cluster::catalog::is_keyspace_name;
+pub use crate::cluster::catalog::{Controls, HistorySetting};
 use crate::codec;
 
 /// The most guards of a keyspace.
@@ -27,30 +27,6 @@ pub struct Login {
     pub groups: Vec<String>,
     /// Whether it has the role `admin`, which exempts it from all guards.
     pub is_admin: bool,
-}
-
-/// Where the entries of a keyspace are stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct HistorySetting {
-    /// The name of the history keyspace.
-    pub into: String,
-    /// The lifetime of an entry, in milliseconds. `None` keeps it until it is deleted.
-    pub keep_ms: Option<u64>,
-}
-
-/// The history and the guards of a keyspace.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Controls {
-    /// Its history.
-    pub history: Option<HistorySetting>,
-    /// Its guards, by name.
-    pub guards: BTreeMap<String, Guard>,
-    /// The keyspace whose entries this one has.
-    pub history_of: Option<String>,
-    /// Whether one of these settings has won against a concurrent one, and was not set again since.
-    pub has_losers: bool,
 }
 
 /// A write that a guard has rejected.
@@ -117,29 +93,6 @@ pub fn check_guard(name: &str, guard: &Guard, declarations: &Declarations) -> Re
     }
     guard.except.iter().try_for_each(|group| check_group(group)).map_err(invalid)?;
     guard.parse().and_then(|parsed| parsed.check_types(declarations)).map_err(|cause| invalid(&cause))
-}
-
-impl HistorySetting {
-    /// A history in the keyspace `into`.
-    pub fn new(into: impl Into<String>, keep_ms: Option<u64>) -> Self {
-        Self { into: into.into(), keep_ms }
-    }
-
-    /// Reads the lifetime of entries, in milliseconds.
-    ///
-    /// # Errors
-    /// Also without a unit or in minutes, because a mistaken `400` or `6m` would delete the entries.
-    pub fn parse_keep(text: &str) -> Result<u64, &'static str> {
-        let duration = crate::duration::parse_duration(text).ok().filter(|_| text.ends_with(['s', 'h', 'd']));
-        duration.map(|keep| keep.as_millis() as u64).ok_or("expected days, hours or seconds, such as 400d, 12h or 90s")
-    }
-}
-
-impl fmt::Display for HistorySetting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "history in {}", self.into)?;
-        self.keep_ms.map_or(Ok(()), |ms| write!(f, " for {}", crate::duration::duration_text(ms)))
-    }
 }
 
 impl Controls {

@@ -1,14 +1,39 @@
 //! The records of histories and guards.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use bytes::Bytes;
-use polyarch_crdt::controls::ParsedGuard;
+use polyarch_crdt::controls::{Guard, ParsedGuard};
 use polyarch_crdt::{Dot, Sibling};
+use serde::{Deserialize, Serialize};
 
 use super::{Catalog, KeyspaceKind, SystemRecord};
-use crate::api::controls::{Controls, HistorySetting};
 use crate::model::keyspace::KeyspaceId;
+
+/// Where the entries of a keyspace are stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HistorySetting {
+    /// The name of the history keyspace.
+    pub into: String,
+    /// The lifetime of an entry, in milliseconds. `None` keeps it until it is deleted.
+    pub keep_ms: Option<u64>,
+}
+
+/// The history and the guards of a keyspace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Controls {
+    /// Its history.
+    pub history: Option<HistorySetting>,
+    /// Its guards, by name.
+    pub guards: BTreeMap<String, Guard>,
+    /// The keyspace whose entries this one has.
+    pub history_of: Option<String>,
+    /// Whether one of these settings has won against a concurrent one, and was not set again since.
+    pub has_losers: bool,
+}
 
 /// The history and the guards of a keyspace, as the write path uses them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,6 +64,29 @@ pub fn history_key(id: KeyspaceId) -> Bytes {
 /// The key of the record that makes a keyspace a history keyspace.
 pub fn history_of_key(id: KeyspaceId) -> Bytes {
     format!("write-history-of/{id}").into()
+}
+
+impl HistorySetting {
+    /// A history in the keyspace `into`.
+    pub fn new(into: impl Into<String>, keep_ms: Option<u64>) -> Self {
+        Self { into: into.into(), keep_ms }
+    }
+
+    /// Reads the lifetime of entries, in milliseconds.
+    ///
+    /// # Errors
+    /// Also without a unit or in minutes, because a mistaken `400` or `6m` would delete the entries.
+    pub fn parse_keep(text: &str) -> Result<u64, &'static str> {
+        let duration = crate::duration::parse_duration(text).ok().filter(|_| text.ends_with(['s', 'h', 'd']));
+        duration.map(|keep| keep.as_millis() as u64).ok_or("expected days, hours or seconds, such as 400d, 12h or 90s")
+    }
+}
+
+impl fmt::Display for HistorySetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "history in {}", self.into)?;
+        self.keep_ms.map_or(Ok(()), |ms| write!(f, " for {}", crate::duration::duration_text(ms)))
+    }
 }
 
 impl StoredControls {

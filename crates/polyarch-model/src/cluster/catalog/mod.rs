@@ -35,7 +35,7 @@ use crate::cluster::topology::Topology;
 use crate::cluster::users::Users;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
-pub use controls::{StoredControls, guard_key, history_key, history_of_key};
+pub use controls::{Controls, HistorySetting, StoredControls, guard_key, history_key, history_of_key};
 pub use field_changes::{FieldChange, LostChange, MergedFields};
 pub use fields::{Aspect, FIELD_SETTINGS_MAX, FieldSetting, FieldSettings, Setting};
 pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};

@@ -96,9 +96,9 @@ pub enum SystemRecord {
     /// A new certificate. Older releases ignore it, so it needs no level.
     Renewal(Renewal),
     /// The guard with the name in the record's key.
-    Guard(crate::api::controls::Guard),
+    Guard(polyarch_crdt::controls::Guard),
     /// The history of a document keyspace.
-    History(crate::api::controls::HistorySetting),
+    History(super::HistorySetting),
     /// The keyspace in the record's key has the entries of the keyspace with this name.
     HistoryOf(String),
     /// The user in the record's key is in the group in that key, if the user has this generation.
