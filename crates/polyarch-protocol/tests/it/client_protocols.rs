@@ -165,6 +165,11 @@ fn a_substitute_on_protocol_2_has_the_outcome_and_the_retry_advice_of_the_origin
         let substitute = received(&node(2), &refusal);
         assert_eq!(substitute.outcome(), refusal.outcome(), "{refusal:?}");
         assert_eq!(substitute.retry_advice(), refusal.retry_advice(), "{refusal:?}");
+        if let Refusal::Guarded(violation) = &refusal {
+            let names_guard = substitute.to_string().contains(&format!("guard `{}`", violation.guard));
+            assert!(names_guard && substitute.code() == "forbidden", "{substitute}");
+            continue;
+        }
         let has_no_text = matches!(substitute, Refusal::NotJoined | Refusal::DeleteTooLarge);
         let has_no_text = has_no_text || matches!(refusal, Refusal::Outdated { .. });
         assert!(has_no_text || substitute.to_string().contains(&refusal.to_string()), "{substitute}");

@@ -46,10 +46,10 @@ impl KnownErrors {
     pub(in crate::api) fn adapt(self, refusal: Refusal, server_id: u32) -> Refusal {
         if self.includes(&refusal) {
             refusal
-        } else if let Refusal::Guarded(violation) = refusal {
-            Refusal::Forbidden { verb: violation.action(), name: violation.login }
         } else if self == Self::OF_0_2 {
             refusal.for_version_1()
+        } else if let Refusal::Guarded(violation) = refusal {
+            Refusal::Forbidden { verb: violation.action(), name: violation.login }
         } else if let Refusal::Outdated { keyspace, key, dots, .. } = refusal {
             Refusal::Changed { keyspace, key, dots }
         } else {
