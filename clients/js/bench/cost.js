@@ -1,4 +1,4 @@
-// The CPU time that the client adds to a `get`, and to a change of a large live view.
+// The CPU time of a `get` beside that of plain requests, and of a change of a large live view.
 
 import { Agent, request } from 'node:http';
 import { parseArgs } from 'node:util';

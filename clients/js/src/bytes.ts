@@ -1,5 +1,6 @@
 // Keys and values, which are text or bytes, in JSON and in URLs.
 
+import { utf8Length } from '#runtime';
 import type { KeyText, ValueText } from './wire.js';
 
 /** How many arguments a call can have without a risk to the stack. */
@@ -20,7 +21,7 @@ export function toBytes(data: Data): Uint8Array {
 
 /** The size of a text in UTF-8. That of a short text is an estimate. */
 export function byteLength(text: string): number {
-    return text.length < 1_000 ? text.length : new TextEncoder().encode(text).length;
+    return text.length < 1_000 ? text.length : utf8Length(text);
 }
 
 /** A text that is equal for equal keys, whether they are strings or bytes. */

@@ -35,6 +35,10 @@ export class Scope<T> {
     }
 }
 
+export function utf8Length(text: string): number {
+    return new TextEncoder().encode(text).length;
+}
+
 export function afterInput(): Promise<void> {
     return new Promise((resolve) => setTimeout(resolve));
 }
