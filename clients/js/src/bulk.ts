@@ -66,8 +66,12 @@ export async function readMany(
     return items;
 }
 
-export function writeMany(transport: Transport, puts: Put[], areDocuments: boolean): Promise<void> {
-    const claims = puts.map((put) => claimOf(put.edit));
+/** Of repeated keys, it writes the last value at the position of the first. */
+export function writeMany(transport: Transport, all: Put[], areDocuments: boolean): Promise<void> {
+    const claims = all.map((put) => claimOf(put.edit));
+    const distinct = new Map<string, Put>();
+    claims.forEach(({ id }, index) => distinct.set(id, all[index]));
+    const puts = [...distinct.values()];
     return inOrder(transport, claims, async (waitedMs) => {
         let written = 0;
         let size = REQUEST_KEYS_MAX;
@@ -86,7 +90,8 @@ export function writeMany(transport: Transport, puts: Put[], areDocuments: boole
     });
 }
 
-function asDocument(put: EditInput): EditInput {
+/** The same put with plain JSON, which the client need not escape, nor the node unescape. */
+export function asDocument(put: EditInput): EditInput {
     const { keyspace, key, key_base64, ttl, value } = put;
     if (!value?.startsWith('{') || value.length > PLAIN_DOCUMENT_LENGTH_MAX) return put;
     return { keyspace, key, key_base64, ttl, document: value };

@@ -1,6 +1,6 @@
 // What the handles of all kinds of keyspace have in common.
 
-import { readMany, readRecords, writeMany } from './bulk.js';
+import { asDocument, readMany, readRecords, writeMany } from './bulk.js';
 import { type Data, identity, keyOf, keyText, query, segment, valueOf, valueText } from './bytes.js';
 import type { Codec } from './codecs.js';
 import type { View } from './copy.js';
@@ -252,7 +252,8 @@ export abstract class Register<T, R> extends Handle<R> {
 
     /** Replaces all values of the key that the node has, including those of conflicts. */
     async put(key: Data, value: T, options?: WriteOptions): Promise<void> {
-        await this.write(this.putting(key, value, options));
+        const edit = this.putting(key, value, options);
+        await this.write(this.form === 'lean' ? asDocument(edit) : edit);
     }
 
     /**
@@ -264,8 +265,8 @@ export abstract class Register<T, R> extends Handle<R> {
             if (!Array.isArray(entry)) throw new TypeError('expected pairs of a key and a value, such as a `Map`');
             return { key: entry[0] as Data, edit: this.putting(entry[0], entry[1], options) };
         });
-        const distinct = new Map(puts.map((put) => [identity(put.edit), put]));
-        await writeMany(this.transport, [...distinct.values()], this.form === 'lean');
+        // An `await` would keep the program's values in memory until the write ends.
+        return writeMany(this.transport, puts, this.form === 'lean');
     }
 
     /** Lets the key expire after this many seconds. */
@@ -289,7 +290,10 @@ export abstract class Register<T, R> extends Handle<R> {
     /** @internal */
     putting(key: Data, value: T, options: WriteOptions = {}): EditInput {
         const { ttl } = checkOptions(options, OPTIONS.write);
-        return Object.assign(this.place(key), valueText(this.codec.encode(value)), { ttl });
+        const { keyspace } = this;
+        const data = this.codec.encode(value);
+        if (typeof key === 'string' && typeof data === 'string') return { keyspace, key, value: data, ttl };
+        return Object.assign(this.place(key), valueText(data), { ttl });
     }
 }
 

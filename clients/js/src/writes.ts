@@ -12,8 +12,8 @@ import {
     UnreplicatedError,
 } from './errors.js';
 import { LostAttempt } from './http.js';
-import { stringify } from './json.js';
-import { backoff, type Turn } from './nodes.js';
+import { isVerbatim, stringify } from './json.js';
+import { backoff, type Node, type Turn } from './nodes.js';
 import type { Claim, Ticket } from './order.js';
 import { commitLane, type Queuing } from './queue.js';
 import { isTokenFailure, type Request, type Transport } from './transport.js';
@@ -29,7 +29,7 @@ const KEY_SPENT = ['retry-too-late', 'idempotency-mismatch'];
 
 /** Writes keys atomically, after the session's earlier writes of those keys and of the keys of its conditions. */
 export function commit(transport: Transport, batch: BatchInput): Promise<void> {
-    const claims = [...batch.edits, ...(batch.conditions ?? [])].map(claimOf);
+    const claims = placesOf(batch).map(claimOf);
     return inOrder(transport, claims, (waitedMs) => commitNow(transport, batch, waitedMs));
 }
 
@@ -55,18 +55,20 @@ export function claimOf(edit: EditInput): Claim {
 }
 
 /** Writes keys atomically, with an idempotency key. The caller keeps the order of writes. */
-export async function commitNow(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<void> {
-    await commitReporting(transport, batch, waitedMs);
+export function commitNow(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<void> {
+    return commitReporting(transport, batch, waitedMs).then(() => {});
 }
 
 /** Like `commitNow`. Returns false if the write is known to have changed nothing. */
-export async function commitReporting(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<boolean> {
-    try {
-        return await commitKeyed(transport, batch, waitedMs);
-    } catch (error) {
+export function commitReporting(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<boolean> {
+    return commitKeyed(transport, batch, waitedMs).catch((error) => {
         if (!hasCode(error, ['malformed']) || !/unknown field `(default|read_id)`/.test(error.message)) throw error;
         return commitKeyed(transport, { ...batch, edits: batch.edits.map(forOlderNode) }, 0);
-    }
+    });
+}
+
+function placesOf({ edits, conditions }: BatchInput): EditInput[] {
+    return conditions ? [...edits, ...conditions] : edits;
 }
 
 /** The JSON of a batch. A `document` is JSON text already, which then needs no second escaping and parsing. */
@@ -75,9 +77,16 @@ function bodyOf(batch: BatchInput): string {
     const print = (edit: EditInput) => {
         if (edit.document === undefined) return stringify(edit);
         const { keyspace, key, key_base64, ttl } = edit;
+        if (ttl === undefined && isVerbatim(key) && isVerbatim(keyspace)) {
+            return `{"keyspace":"${keyspace}","key":"${key}","document":${edit.document}}`;
+        }
         return `${stringify({ keyspace, key, key_base64, ttl }).slice(0, -1)},"document":${edit.document}}`;
     };
-    return `{"edits":[${batch.edits.map(print).join(',')}]}`;
+    // Brackets around the joined text would make the engine copy it again.
+    const parts = batch.edits.map(print);
+    parts[0] = `{"edits":[${parts[0]}`;
+    parts[parts.length - 1] += ']}';
+    return parts.join(',');
 }
 
 /** The edit without the members that release 0.6 rejects. */
@@ -87,7 +96,7 @@ function forOlderNode(edit: EditInput): EditInput {
 
 async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: number): Promise<boolean> {
     const { writeConcern } = transport.options;
-    const lane = commitLane([...batch.edits, ...(batch.conditions ?? [])], writeConcern);
+    const lane = commitLane(placesOf(batch), writeConcern);
     const headers: Record<string, string> = {};
     if (writeConcern !== undefined) headers['Polyarch-Write-Concern'] = String(writeConcern);
     const isLastAttempt = writeConcern !== undefined && writeConcern !== 1;
@@ -100,18 +109,18 @@ async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: nu
     let decidingMember: string | undefined;
     let hasEffect = true;
     const attempt = async (turn: Turn) => {
-        const serverId = String(await serverIdOf(transport, turn));
+        const serverId = String(recentServerId(turn.node) ?? (await readServerId(transport, turn)));
         const member = decidingMember ?? serverId;
         // Nodes reject a key whose time is far from theirs, and the clock of a user's device can be wrong.
         key ??= uuid7({ msecs: Date.now() + turn.node.clockAheadMs });
-        const identifying = { 'Idempotency-Key': key, 'Polyarch-Deciding-Member': member };
         try {
-            const first = withHeaders(plain, { 'Polyarch-First-Attempt': 'true', ...identifying });
+            const first = withKey(plain, key, member);
+            first.headers['Polyarch-First-Attempt'] = 'true';
             const written = await transport.send<{ gtid: string | null } | undefined>(turn, first);
             hasEffect = written?.gtid !== null;
         } catch (error) {
             if (isTokenFailure(error)) throw error;
-            const keyed = withHeaders(plain, identifying);
+            const keyed = withKey(plain, key, member);
             if (error instanceof LostAttempt) return repeat(transport, lane, keyed);
             // The 503 can belong to the browser's second copy of a request whose first copy took effect.
             const isUnavailable = error instanceof UnavailableError && error.code !== 'behind';
@@ -140,7 +149,7 @@ async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: nu
 /** Sends a write to a route without idempotency keys. It is repeated only after attempts that had no effect. */
 export function writeOnce<T = void>(transport: Transport, queuing: Queuing, request: Request): Promise<T> {
     return transport.call(queuing, async (turn) => {
-        await serverIdOf(transport, turn);
+        if (recentServerId(turn.node) === undefined) await readServerId(transport, turn);
         return sendOnce<T>(transport, turn, request);
     });
 }
@@ -199,15 +208,17 @@ async function sendOnce<T = void>(transport: Transport, turn: Turn, request: Req
     }
 }
 
-async function serverIdOf(transport: Transport, turn: Turn): Promise<number> {
-    const { node } = turn;
-    if (node.serverId === undefined || performance.now() - node.respondedMs > SILENCE_MS_MAX) {
-        const caller = await transport.send<Caller>(turn, { method: 'GET', path: '/v1/me', isSessionless: true });
-        node.serverId = caller.server_id;
-    }
-    return node.serverId;
+function recentServerId(node: Node): number | undefined {
+    return performance.now() - node.respondedMs > SILENCE_MS_MAX ? undefined : node.serverId;
 }
 
-function withHeaders(request: Request, headers: Record<string, string>): Request {
-    return { ...request, headers: Object.assign({}, request.headers, headers) };
+async function readServerId(transport: Transport, turn: Turn): Promise<number> {
+    const caller = await transport.send<Caller>(turn, { method: 'GET', path: '/v1/me', isSessionless: true });
+    turn.node.serverId = caller.server_id;
+    return caller.server_id;
+}
+
+function withKey(request: Request, key: string, member: string): Request & Required<Pick<Request, 'headers'>> {
+    const identifying = { 'Idempotency-Key': key, 'Polyarch-Deciding-Member': member };
+    return { ...request, headers: Object.assign(identifying, request.headers) };
 }

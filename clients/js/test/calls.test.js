@@ -258,6 +258,27 @@ describe('the calls of a client', () => {
         await fc.assert(property, { numRuns: 40, seed: 1 });
     });
 
+    it('put a document as plain JSON with the same result as a batch, which sends it as a string', async () => {
+        const db = open();
+        const docs = db.documents('doc');
+        const keys = fc.oneof(fc.asciiString(), fc.fullUnicodeString(), fc.constantFrom('"', '\\', 'plain'));
+        const deep = range(200).reduce((inner) => ({ inner }), 1);
+        const rare = fc.constantFrom(2n ** 63n, 1e300, '\ud800', 'x'.repeat(5_000), deep);
+        const values = fc.oneof(fc.jsonValue(), fc.dictionary(keys, fc.oneof(fc.jsonValue(), rare), { maxKeys: 2 }));
+        let runs = 0;
+        const property = fc.asyncProperty(keys, values, fc.constantFrom({}, { ttl: 3600 }), async (key, value, ttl) => {
+            const outcomeOf = async (put) => {
+                const name = `forms/${runs++}/${key}`;
+                const code = await put(name).catch((error) => error.code);
+                return [code, (await docs.get(name)).value, (await docs.expiresAt(name)) !== undefined];
+            };
+            const expected = await outcomeOf((name) => db.batch().put(docs, name, value, ttl).commit());
+            assert.deepEqual(await outcomeOf((name) => docs.put(name, value, ttl)), expected);
+            assert.deepEqual(await outcomeOf((name) => docs.putMany([[name, {}], [name, value]], ttl)), expected);
+        });
+        await fc.assert(property, { numRuns: 100, seed: 1 });
+    });
+
     it('reject values that a read would not return', async () => {
         const docs = open().documents('doc');
         const inheriting = Object.create(Object.assign(Object.create(null), { inherited: 1 }));
