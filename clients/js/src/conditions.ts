@@ -161,10 +161,12 @@ export function conditionsOf(where: Where | Filter | undefined): FilterInput[] {
     if (!isObject(where) || Object.getOwnPropertySymbols(where).length > 0) {
         throw new TypeError('`where` must be a plain object of conditions by field; `{}` matches all documents');
     }
-    return Object.entries(where).flatMap(([field, condition]) => {
+    const conditions: FilterInput[] = [];
+    for (const field of Object.keys(where)) {
         const path = pathOf(field);
-        return comparisonsOf(condition).map((comparison) => conditionAt(path, comparison));
-    });
+        for (const comparison of comparisonsOf(where[field])) conditions.push(conditionAt(path, comparison));
+    }
+    return conditions;
 }
 
 /** The JSON Pointer of a field. */

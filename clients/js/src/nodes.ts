@@ -15,6 +15,8 @@ export interface Node {
     respondedMs: number;
     /** How far the node's clock is ahead of this machine's, to the second. */
     clockAheadMs: number;
+    /** The last `Date` header and its time. */
+    date?: { text: string; timeMs: number };
     /** Whether the last attempt failed. Calls then try the other nodes first. */
     isDown: boolean;
     probeDueMs: number;
@@ -43,23 +45,29 @@ export class Nodes {
         this.#all = urls.map((url) => ({ url: checked(url), avoidedUntilMs: new Map(), ...state }));
     }
 
+    /** Yields the turns of `schedule`, and waits between their rounds. */
+    async *turns(timeoutMs: number, signal?: AbortSignal, lane = 'stream'): AsyncGenerator<Turn> {
+        for (const step of this.schedule(timeoutMs, signal, lane)) {
+            if (typeof step === 'number') await sleep(step, signal);
+            else yield step;
+        }
+    }
+
     /**
      * Yields each node in turn until the timeout, and at least once: those that are up, those that the lane avoids, and
-     * then the others, each in the listed order.
+     * then the others, each in the listed order. Between rounds, it yields the milliseconds that the caller must wait.
      */
-    async *turns(timeoutMs: number, signal?: AbortSignal, lane = 'stream'): AsyncGenerator<Turn> {
+    *schedule(timeoutMs: number, signal: AbortSignal | undefined, lane: string): Generator<Turn | number> {
         const call = { deadlineMs: performance.now() + timeoutMs, lane, signal };
-        const isAvoided = (node: Node) => (node.avoidedUntilMs.get(lane) ?? 0) > performance.now();
-        const rank = (node: Node) => (node.isDown ? 2 : Number(isAvoided(node)));
         const shareMs = timeoutMs / Math.min(this.#all.length, SHARES_MAX);
         for (let round = 0; !signal?.aborted; round++) {
-            const ordered = [...this.#all].sort((one, other) => rank(one) - rank(other));
+            const ordered = this.#ordered(lane);
             for (const node of ordered) {
                 yield { node, shareMs, round, call };
                 const hasTriedAll = round > 0 || node === ordered.at(-1);
                 if (hasTriedAll && performance.now() >= call.deadlineMs) return;
             }
-            await backoff(round, signal);
+            yield backoffMs(round);
         }
     }
 
@@ -82,6 +90,20 @@ export class Nodes {
         };
         return this.#all.slice(0, this.preferred).filter(isDue).map(run);
     }
+
+    #ordered(lane: string): Node[] {
+        if (this.#all.every((node) => !node.isDown && node.avoidedUntilMs.size === 0)) return this.#all;
+        const isAvoided = (node: Node) => (node.avoidedUntilMs.get(lane) ?? 0) > performance.now();
+        const rank = (node: Node) => (node.isDown ? 2 : Number(isAvoided(node)));
+        return [...this.#all].sort((one, other) => rank(one) - rank(other));
+    }
+}
+
+/** Records a response with this `Date` header, which changes only once a second. */
+export function recordResponse(node: Node, text = ''): void {
+    if (node.date?.text !== text) node.date = { text, timeMs: Date.parse(text) };
+    node.respondedMs = performance.now();
+    node.clockAheadMs = node.date.timeMs - Date.now() || 0;
 }
 
 /** Lets calls avoid a node until a probe succeeds, which is due after a second and `delayMs`. */

@@ -91,8 +91,9 @@ export function checkOptions<T extends object>(options: T, { known, rejected = {
     if (typeof options !== 'object' || options === null || Symbol.iterator in options) {
         throw new TypeError('the options must be an object, such as `{ prefix }` or `{ ttl }`');
     }
-    for (const [name, value] of Object.entries(options)) {
+    for (const name of Object.keys(options)) {
         if (known.includes(name)) continue;
+        const value: unknown = options[name as keyof T];
         if (where && (value === where || value === undefined)) continue;
         if (Object.hasOwn(rejected, name) && hasEffect(name, value)) {
             throw new TypeError(`this call has no option \`${name}\`; ${rejected[name]}`);

@@ -17,8 +17,8 @@ interface Group {
     commutes: Claim['commutes'];
     unfinished: number;
     earlier: Promise<void> | undefined;
-    finished: Promise<void>;
-    finish: () => void;
+    /** Lets the next group start. Most groups have none, and so need no promise. */
+    finish?: () => void;
     /** Is called when a later write begins to wait for the group. */
     onAwaited?: () => void;
 }
@@ -50,13 +50,13 @@ export class Order {
     /** Takes a place for all keys at once, so that two writes never wait for each other. */
     enter(claims: Claim[]): Ticket {
         const groups = distinct(claims).map(({ id, commutes }) => this.#join(this.#visibleId(id), commutes));
-        const earlier = new Set(groups.flatMap((group) => group.earlier ?? []));
+        const earlier = groups.map((group) => group.earlier).filter((finished) => finished !== undefined);
         const release = () => groups.splice(0).forEach((group) => this.#leave(group));
         const whenAwaited = (action: () => void) => {
             if (groups.some((group) => this.#last.get(group.id) !== group)) action();
             else groups.forEach((group) => (group.onAwaited = action));
         };
-        return { turn: earlier.size > 0 ? Promise.all(earlier) : undefined, release, whenAwaited };
+        return { turn: earlier.length > 0 ? Promise.all(earlier) : undefined, release, whenAwaited };
     }
 
     /** Runs the program's function while the ticket holds the key `id`. */
@@ -89,9 +89,8 @@ export class Order {
             last.unfinished++;
             return last;
         }
-        let finish = () => {};
-        const finished = new Promise<void>((resolve) => (finish = resolve));
-        const group = { id, commutes, unfinished: 1, earlier: last?.finished, finished, finish };
+        const earlier = last && new Promise<void>((resolve) => (last.finish = resolve));
+        const group = { id, commutes, unfinished: 1, earlier };
         this.#last.set(id, group);
         last?.onAwaited?.();
         return group;
@@ -100,12 +99,13 @@ export class Order {
     #leave(group: Group): void {
         if (--group.unfinished > 0) return;
         if (this.#last.get(group.id) === group) this.#last.delete(group.id);
-        group.finish();
+        group.finish?.();
     }
 }
 
 /** A write that claims a key twice would wait for itself. */
 function distinct(claims: Claim[]): Claim[] {
+    if (claims.length === 1) return claims;
     const byId = new Map<string, Claim>();
     for (const claim of claims) byId.set(claim.id, byId.has(claim.id) ? { id: claim.id } : claim);
     return [...byId.values()];

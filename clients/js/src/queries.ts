@@ -172,6 +172,7 @@ function ordered(conditions: FilterInput[]): FilterInput[] {
 }
 
 function sorted<T>(items: T[]): T[] {
+    if (items.length < 2) return items;
     const texts = items.map((item) => ({ item, text: stringify(item) }));
     return texts.sort((one, other) => (one.text < other.text ? -1 : 1)).map(({ item }) => item);
 }

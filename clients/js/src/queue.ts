@@ -23,6 +23,7 @@ export function readLane(keyspace: string, isStale: boolean | undefined): string
 
 export function commitLane(edits: EditInput[], writeConcern: number | string | undefined): string {
     if (writeConcern !== undefined && writeConcern !== 1) return `concern ${writeConcern}`;
+    if (edits.length === 1) return `commit ${edits[0].keyspace}`;
     const keyspaces = new Set(edits.map((edit) => edit.keyspace));
     return `commit ${[...keyspaces].sort().join(' ')}`;
 }

@@ -1,12 +1,13 @@
 // Session tokens. A request has room for one token, so those of concurrent responses must be merged.
 
-import { fromBase64, toBase64 } from './bytes.js';
+import { toBase64 } from './bytes.js';
 import { Order } from './order.js';
 
 /** The last sequence number that was seen of each origin. An origin is a server id times 2^32, plus an epoch. */
 type Seen = ReadonlyMap<bigint, bigint>;
 
 const TOKEN_VERSION = 1;
+const BASE64 = /^[A-Za-z0-9+/]+=*$/;
 
 /** A session's token at the start of a request. */
 export interface Carried {
@@ -47,6 +48,8 @@ export class Session {
             seen.set(origin, last);
             isExtended = true;
         }
+        // Concurrent responses arrive in any order, so many add nothing.
+        if (isExtended && areEqual(seen, this.#state.seen)) return;
         this.#state = { token: isExtended ? encode(seen) : token, seen, resets: carried.resets };
     }
 
@@ -60,30 +63,47 @@ export class Session {
     }
 }
 
+function areEqual(one: Seen, other: Seen): boolean {
+    for (const [origin, last] of one) {
+        if (other.get(origin) !== last) return false;
+    }
+    return one.size === other.size;
+}
+
 function merged(one: Seen, other: Seen): Seen {
     return new Map([...one, ...[...other].filter(([origin, sequence]) => sequence > (one.get(origin) ?? 0n))]);
 }
 
 /** A token is a list of LEB128 numbers: the version, a count, and a server id, epoch and sequence for each origin. */
 function decode(token: string): Map<bigint, bigint> {
-    const numbers: bigint[] = [];
-    let number = 0n;
-    let shift = 0n;
-    for (const byte of /^[A-Za-z0-9+/]+=*$/.test(token) && token.length % 4 === 0 ? fromBase64(token) : []) {
-        number |= BigInt(byte & 0x7f) << shift;
-        shift += 7n;
-        if (byte < 0x80) {
-            numbers.push(number);
-            number = 0n;
-            shift = 0n;
-        }
-    }
-    if (Number(numbers[0]) !== TOKEN_VERSION || numbers.length !== 2 + 3 * Number(numbers[1]) || shift > 0n) {
+    const numbers = BASE64.test(token) && token.length % 4 === 0 ? numbersIn(atob(token)) : [];
+    if (Number(numbers[0]) !== TOKEN_VERSION || numbers.length !== 2 + 3 * Number(numbers[1])) {
         throw new TypeError('invalid session token, or a token of an unsupported version');
     }
     const seen = new Map<bigint, bigint>();
-    for (let at = 2; at < numbers.length; at += 3) seen.set((numbers[at] << 32n) | numbers[at + 1], numbers[at + 2]);
+    for (let at = 2; at < numbers.length; at += 3) {
+        seen.set((BigInt(numbers[at]) << 32n) | BigInt(numbers[at + 1]), BigInt(numbers[at + 2]));
+    }
     return seen;
+}
+
+/** Returns no number if the last is incomplete. Arithmetic with `bigint` is slow, so only long numbers use it. */
+function numbersIn(bytes: string): (number | bigint)[] {
+    const numbers: (number | bigint)[] = [];
+    let number: number | bigint = 0;
+    let shift = 0;
+    for (let at = 0; at < bytes.length; at++) {
+        const byte = bytes.charCodeAt(at);
+        const bits = byte & 0x7f;
+        number = shift < 28 ? Number(number) | (bits << shift) : BigInt(number) | (BigInt(bits) << BigInt(shift));
+        shift += 7;
+        if (byte < 0x80) {
+            numbers.push(number);
+            number = 0;
+            shift = 0;
+        }
+    }
+    return shift === 0 ? numbers : [];
 }
 
 function encode(seen: Seen): string {

@@ -15,7 +15,7 @@ import {
 import { type Http, LostAttempt, type Outgoing, type Reply } from './http.js';
 import { isObject, parse } from './json.js';
 import { recordRetryAfter, retryDelayMs } from './limits.js';
-import { avoid, clearer, markDown, type Node, type Nodes, sleep, type Turn } from './nodes.js';
+import { avoid, clearer, markDown, type Node, type Nodes, recordResponse, sleep, type Turn } from './nodes.js';
 import type { Queue, Queuing } from './queue.js';
 import type { Session } from './session.js';
 import { LARGE_BODY_BYTES, Upload } from './uploads.js';
@@ -96,12 +96,14 @@ export class Transport {
 
     /** Waits in the queue, and then runs `failOver`. */
     async call<T>({ lane, waitedMs = 0, isUpload }: Queuing, attempt: (turn: Turn) => Promise<T>): Promise<T> {
-        const { queue, stalled } = this.connection;
+        const { nodes, queue, stalled } = this.connection;
         const slot = queue.enter(lane, isUpload);
         try {
             if (slot) waitedMs += await this.waitFor(slot);
-            const probes = this.probe();
-            if (probes.length > 0) await briefly(Promise.all(probes));
+            if (nodes.preferred > 0) {
+                const probes = this.probe();
+                if (probes.length > 0) await briefly(Promise.all(probes));
+            }
             // A long queue must not need one timeout for every few calls to fail.
             return await this.failOver(lane, attempt, stalled.has(lane) ? this.timeoutMs - waitedMs : this.timeoutMs);
         } finally {
@@ -129,9 +131,14 @@ export class Transport {
     async failOver<T>(lane: string, attempt: (turn: Turn) => Promise<T>, timeoutMs = this.timeoutMs): Promise<T> {
         const { nodes, stalled } = this.connection;
         let failure: UnavailableError | undefined;
-        const rejections = new Map<Node, unknown>();
-        const isolated = new Set<Node>();
-        for await (const turn of nodes.turns(timeoutMs, undefined, lane)) {
+        let rejections: Map<Node, unknown> | undefined;
+        let isolated: Set<Node> | undefined;
+        // `nodes.turns` would add several promises to every call.
+        for (const turn of nodes.schedule(timeoutMs, undefined, lane)) {
+            if (typeof turn === 'number') {
+                await sleep(turn);
+                continue;
+            }
             try {
                 const result = await attempt(turn);
                 this.connection.outage = undefined;
@@ -148,6 +155,8 @@ export class Transport {
                     if (error instanceof UnreplicatedError) stalled.add(lane);
                     else stalled.delete(lane);
                 }
+                rejections ??= new Map();
+                isolated ??= new Set();
                 if (needsOthers(error)) isolated.add(turn.node);
                 else isolated.delete(turn.node);
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
@@ -157,10 +166,10 @@ export class Transport {
                 if (rejections.size === nodes.count) throw error;
             }
         }
-        if (isolated.size > 0) stalled.add(lane);
-        this.connection.outage = failure && isolated.size === 0 ? { failure, session: this.session } : undefined;
+        if (isolated?.size) stalled.add(lane);
+        this.connection.outage = failure && !isolated?.size ? { failure, session: this.session } : undefined;
         // A program can log in again after an expiry, so the absence of another node must not hide it.
-        const expiry = failure?.code === 'unreachable' ? [...rejections.values()].find(hasExpired) : undefined;
+        const expiry = failure?.code === 'unreachable' ? [...rejections!.values()].find(hasExpired) : undefined;
         throw expiry ?? failure;
     }
 
@@ -267,15 +276,14 @@ export class Transport {
         const upload = bytes > LARGE_BODY_BYTES ? this.#watchUpload(node, token, bytes, silenceMs) : undefined;
         let reply: T;
         try {
-            reply = await sender({ method, headers, body, ...(upload && { upload }) }, silenceMs);
+            reply = await sender({ method, headers, body, upload }, silenceMs);
         } catch (error) {
             if (error instanceof UnavailableError) markDown(node);
             throw error;
         } finally {
             upload?.end();
         }
-        node.respondedMs = performance.now();
-        node.clockAheadMs = Date.parse(reply.header('date') ?? '') - Date.now() || 0;
+        recordResponse(node, reply.header('date'));
         const sessionToken = isSessionless || request === PROBE ? undefined : reply.header('polyarch-token');
         if (sessionToken) this.connection.lastServerId = Number(reply.header('polyarch-server-id')) || undefined;
         try {
