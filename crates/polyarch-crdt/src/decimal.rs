@@ -41,7 +41,15 @@ impl Decimal {
         if let Some(integer) = number.as_i64() {
             return Self(integer.into());
         }
-        Self::parse(number.to_string().as_bytes()).unwrap_or_default()
+        let text = number.to_string();
+        // The digits of a price fit in an integer, which is much faster to read.
+        if let Some((whole, fraction)) = text.split_once('.')
+            && let Ok(digits) = [whole, fraction].concat().parse::<i64>()
+            && digits != 0
+        {
+            return Self(BigDecimal::new(digits.into(), fraction.len() as i64));
+        }
+        Self::parse(text.as_bytes()).unwrap_or_default()
     }
 
     /// The nearest JSON number: a 64-bit integer if that is exact, and otherwise a finite float.
@@ -165,6 +173,15 @@ mod tests {
         let printed: Vec<String> =
             texts.map(|text| format!("{:+}", Decimal::parse(text.as_bytes()).unwrap())).collect();
         assert_eq!(printed.join(" "), "+1 +0.5 -0.5 +5 +7 +1000 -0.0025 +0 +0");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_json_number_has_the_digits_of_its_text(text in "-?(0|[1-9][0-9]{0,19})\\.[0-9]{1,9}(e-?[0-9]{1,2})?") {
+            let number: Number = text.parse().unwrap();
+            let parsed = Decimal::parse(number.to_string().as_bytes()).unwrap();
+            assert_eq!(Decimal::of_json(&number).0.as_bigint_and_scale(), parsed.0.as_bigint_and_scale());
+        }
     }
 
     #[test]
