@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use polyarch_crdt::Record;
 
 use crate::model::keyspace::RecordKey;
@@ -10,22 +11,40 @@ use crate::scan::{ScanBudget, ScanPage};
 
 /// A record in the form in which it was found.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub enum StoredRecord {
     /// The in-memory form.
     Decoded(Arc<Record>),
     /// [`StoredRecord::VERSION`], and then the record in postcard.
     Encoded(Box<[u8]>),
+    /// The same bytes in the store's own memory. They can keep a much larger block allocated.
+    Shared(Bytes),
 }
 
 impl StoredRecord {
     /// The first byte of an encoded record.
     pub const VERSION: u8 = 1;
 
-    /// The record in postcard, if it was found so.
-    pub fn postcard(&self) -> Option<&[u8]> {
+    /// The record with its version, if it was found encoded.
+    #[inline]
+    pub fn encoded(&self) -> Option<&[u8]> {
         match self {
-            Self::Encoded(bytes) => bytes.strip_prefix(&[Self::VERSION]),
+            Self::Encoded(bytes) => Some(bytes),
+            Self::Shared(bytes) => Some(bytes),
             Self::Decoded(_) => None,
+        }
+    }
+
+    /// The record in postcard, if it was found so.
+    #[inline]
+    pub fn postcard(&self) -> Option<&[u8]> {
+        self.encoded()?.strip_prefix(&[Self::VERSION])
+    }
+
+    /// Replaces shared bytes with a copy, for a reader that keeps the record while it waits.
+    pub fn detach(&mut self) {
+        if let Self::Shared(bytes) = self {
+            *self = Self::Encoded(bytes[..].into());
         }
     }
 
@@ -34,9 +53,11 @@ impl StoredRecord {
         matches!(self, Self::Decoded(record) if record.is_empty())
     }
 
+    #[inline]
     fn encoded_bytes(&self) -> usize {
         match self {
             Self::Encoded(bytes) => bytes.len(),
+            Self::Shared(bytes) => bytes.len(),
             Self::Decoded(record) => record.encoded_bytes(),
         }
     }

@@ -6,6 +6,8 @@
 //! were most of a write's cost here.) A long record stays decoded and is shared with its readers, which would otherwise
 //! copy it while they hold a lock.
 //!
+//! Scans share the pieces. A write to a piece that a scan still reads replaces the piece with a copy.
+//!
 //! ```text
 //! cell   key's length (4) | capacity (2) | record's length (2) | key | record, and its unused capacity
 //! ```
@@ -15,11 +17,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use polyarch_crdt::Record;
 use polyarch_model::{OpenEntry, RecordKey};
 
 use super::Entry;
-use crate::state::{BatchRecord, StateError, StoredRecord, decode, encode, record_footprint};
+use crate::state::{BatchRecord, StateError, StoredRecord, decode, record_footprint};
 
 /// The capacity of a piece of memory. A longer cell gets a piece of its own length.
 const PIECE_BYTES: usize = 64 << 10;
@@ -36,7 +39,7 @@ const LONG: u16 = u16::MAX;
 /// Cells, each with a key and a record. None is ever freed or moved.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Arena {
-    pieces: Vec<Vec<u8>>,
+    pieces: Vec<Arc<Vec<u8>>>,
     long: BTreeMap<Cell, Arc<Record>>,
     /// The encoding buffer of the record that is being stored.
     encoded: Vec<u8>,
@@ -48,6 +51,17 @@ pub(super) struct Arena {
 pub(super) struct Cell {
     piece: u32,
     offset: u32,
+}
+
+struct SharedCell {
+    piece: Arc<Vec<u8>>,
+    record: Range<usize>,
+}
+
+impl AsRef<[u8]> for SharedCell {
+    fn as_ref(&self) -> &[u8] {
+        &self.piece[self.record.clone()]
+    }
 }
 
 /// A record as a generation stores it.
@@ -72,11 +86,12 @@ impl Arena {
         let is_long = record.encoded_bytes() > SHORT_BYTES_MAX || record.absorb_len() > 0;
         self.encoded.clear();
         if !is_long && !record.is_empty() {
-            encode(&record, &mut self.encoded);
+            self.encoded.push(StoredRecord::VERSION);
+            record.append_encoded(&mut self.encoded);
         }
         let cell = self.vacant(key, cell, self.encoded.len());
         let header = Header { len: if is_long { LONG } else { short(self.encoded.len()) }, ..self.header(cell) };
-        let bytes = &mut self.pieces[cell.piece as usize][cell.offset as usize..];
+        let bytes = &mut Arc::make_mut(&mut self.pieces[cell.piece as usize])[cell.offset as usize..];
         bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
         bytes[header.key_end()..][..self.encoded.len()].copy_from_slice(&self.encoded);
         if is_long {
@@ -97,6 +112,15 @@ impl Arena {
             LONG => Stored::Decoded(&self.long[&cell]),
             len => Stored::Encoded(&self.bytes_from(cell)[header.key_end()..][..len.into()]),
         }
+    }
+
+    /// The record of a cell, without a copy of its bytes.
+    pub(super) fn shared(&self, cell: Cell) -> StoredRecord {
+        let record = self.record(cell);
+        let Stored::Encoded(bytes) = record else { return record.copied() };
+        let start = cell.offset as usize + self.header(cell).key_end();
+        let piece = Arc::clone(&self.pieces[cell.piece as usize]);
+        StoredRecord::Shared(Bytes::from_owner(SharedCell { piece, record: start..start + bytes.len() }))
     }
 
     /// The approximate memory use in bytes.
@@ -120,14 +144,16 @@ impl Arena {
 
     fn append(&mut self, key: &[u8], room: usize) -> Cell {
         let len = HEADER_BYTES + key.len() + room;
-        let left = self.pieces.last().map_or(0, |piece| piece.capacity() - piece.len());
+        let left = self.pieces.last().map_or(0, |piece| PIECE_BYTES.saturating_sub(piece.len()));
         if left < len {
             self.bytes += left;
-            self.pieces.push(Vec::with_capacity(PIECE_BYTES.max(len)));
+            self.pieces.push(Arc::default());
         }
         self.bytes += len;
         let last = self.pieces.len() - 1;
-        let piece = &mut self.pieces[last];
+        let piece = Arc::make_mut(&mut self.pieces[last]);
+        // A new piece has no spare capacity, and neither has a copy.
+        piece.reserve_exact(len.max(PIECE_BYTES - piece.len()));
         // Keys arrive in frames, which are much shorter than 4 GiB, and 2^32 pieces are 256 TiB.
         let cell = Cell { piece: last as u32, offset: piece.len() as u32 };
         piece.extend_from_slice(&Header { key_len: key.len() as u32, room: short(room), len: 0 }.to_bytes());

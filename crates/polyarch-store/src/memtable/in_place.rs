@@ -23,20 +23,19 @@ impl<S> Generations<S> {
     ) -> (Vec<(RecordKey, StoredRecord)>, Option<RecordKey>) {
         let keys: Vec<_> = self.iter().map(|generation| generation.records.keys(range)).collect();
         let records = self.iter().zip(&keys).map(|(generation, keys)| {
-            let keys = range.of(keys).take_while(|key| end.is_none_or(|end| *key <= end));
-            keys.filter_map(|key| Some((key, generation.records.get(key)?)))
+            generation.records.scan(keys, range).take_while(|(key, _)| end.is_none_or(|end| *key <= end))
         });
-        let mut copies = Vec::new();
-        for (key, record) in newest_of_two(records) {
-            copies.push((key.clone(), record.copied()));
-            if !record.may_be_empty() {
-                budget.spend(key.as_bytes().len() + record.encoded_bytes());
+        let mut shared = Vec::new();
+        for (key, found) in newest_of_two(records) {
+            shared.push((key.clone(), found.shared()));
+            if !found.record.may_be_empty() {
+                budget.spend(key.as_bytes().len() + found.record.encoded_bytes());
             }
             if budget.is_spent() {
-                return (copies, Some(key.clone()));
+                return (shared, Some(key.clone()));
             }
         }
-        (copies, None)
+        (shared, None)
     }
 }
 
@@ -54,7 +53,7 @@ impl<S: StateStore> Memtable<S> {
         Ok(state.get_stored(key)?.unwrap_or_else(|| Stored::Empty.copied()))
     }
 
-    /// Reads the state store first, so that only the memtable's records among its keys are copied. Returns `None` if a
+    /// Reads the state store first, so that only the memtable's records among its keys are visited. Returns `None` if a
     /// checkpoint began or ended meanwhile, or if more than `spare_records` of those keys are deleted.
     pub(super) fn scan_stored(
         &self,
@@ -66,7 +65,7 @@ impl<S: StateStore> Memtable<S> {
         let phase = before.phase();
         let state = Arc::clone(&before.state);
         drop(before);
-        let older = state.scan_stored(range, budget.plus_records(spare_records))?;
+        let mut older = state.scan_stored(range, budget.plus_records(spare_records))?;
         self.put_in_order();
         let generations = self.generations.read();
         if generations.phase() != phase {
@@ -79,10 +78,13 @@ impl<S: StateStore> Memtable<S> {
         }
         let end = end.or_else(|| older.end().cloned());
         let is_limited_by_bytes = !budget.is_reached(older.records.len(), 0);
+        if let Some(end) = &end {
+            older.records.truncate(older.records.partition_point(|(key, _)| key <= end));
+        }
         let mut page = StoredPage::new(budget);
         page.records.reserve(newer.len().max(older.records.len()));
         for (key, record) in newest_first(newer.into_iter(), older.records.into_iter()) {
-            if page.is_full() || end.as_ref().is_some_and(|end| key > *end) {
+            if page.is_full() {
                 break;
             }
             page.push(key, record);

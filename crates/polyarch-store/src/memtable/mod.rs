@@ -92,7 +92,7 @@ impl<S> Generations<S> {
     fn records(&self, range: &ScanRange, budget: &mut ScanBudget) -> Copies {
         let keys: Vec<_> = self.iter().map(|generation| generation.records.keys(range)).collect();
         let records = self.iter().zip(&keys).map(|(generation, keys)| {
-            range.of(keys).filter_map(|key| Some((key.clone(), generation.records.get(key)?)))
+            generation.records.scan(keys, range).map(|(key, found)| (key.clone(), found.record))
         });
         Copies::of(newest_of_two(records).take_while(|(key, record)| {
             let has_room = !budget.is_spent();

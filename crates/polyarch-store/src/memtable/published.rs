@@ -137,7 +137,7 @@ impl<S: StateStore> StateReader<S> {
         self.published.memtable.get_stored(key)
     }
 
-    /// The same for [`StateReader::scan`].
+    /// The same for [`StateReader::scan`]. The records can be [shared](StoredRecord::Shared).
     ///
     /// # Errors
     /// When the state store cannot be read.
@@ -156,11 +156,11 @@ impl<S: StateStore> StateReader<S> {
     /// # Errors
     /// If it is damaged.
     pub fn decode(&self, key: &RecordKey, record: &StoredRecord) -> Result<Arc<Record>, StateError> {
-        match record {
-            StoredRecord::Decoded(record) => Ok(Arc::clone(record)),
-            // The state store records only the damage that it meets itself.
-            StoredRecord::Encoded(bytes) => decode_record(key, bytes).map(Arc::new).or_else(|_| self.get(key)),
+        if let StoredRecord::Decoded(record) = record {
+            return Ok(Arc::clone(record));
         }
+        // The state store records only the damage that it meets itself.
+        decode_record(key, record.encoded().unwrap_or_default()).map(Arc::new).or_else(|_| self.get(key))
     }
 
     /// The last `limit` keys of `range` that are less than `before`, in descending order. `range` is a whole
@@ -219,6 +219,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::memtable::tests::{OF_CLIENTS, any_record};
     use crate::state::{Checkpoint, MemoryState};
 
     /// The value length under each key; `None` is a deletion.
@@ -232,7 +233,8 @@ mod tests {
             let mut record = Record::default();
             let sibling = len.map(|len| Sibling { dot, hlc: Hlc::new(seq, 0), value: vec![0; len].into() });
             record.add_siblings(&FieldPath::opaque(), sibling);
-            (RecordKey::new(KeyspaceId::SYSTEM, &[*key]), Arc::new(record))
+            let keyspace = if *key < 10 { KeyspaceId::SYSTEM } else { OF_CLIENTS };
+            (RecordKey::new(keyspace, &[*key]), Arc::new(record))
         };
         layer.iter().map(entry).collect()
     }
@@ -270,6 +272,25 @@ mod tests {
         let _ = record.apply(own, Hlc::new(1, 0), &change, &AppliedSet::new());
         assert_eq!(record.absorb_len(), 1);
         assert_eq!(with_cached(&(key.clone(), Arc::new(record))).get(&key).unwrap().absorb_len(), 0);
+    }
+
+    #[test]
+    fn a_page_shares_the_memory_of_the_memtable_and_keeps_its_version() {
+        let published = Arc::new(Published::new(Arc::new(MemoryState::new())));
+        let reader = StateReader::new(published.clone());
+        let key = RecordKey::new(OF_CLIENTS, b"k");
+        let scan = || reader.scan_stored(&ScanRange::everything(), ScanBudget::PAGE).unwrap().records.remove(0).1;
+        let mut versions = Vec::new();
+        // The second version fits the cell of the first, and the third does not.
+        for (number, len) in [(1, 9), (2, 9), (3, 900), (4, 9)] {
+            let record = any_record(Some(len), number);
+            published.memtable.publish(&mut SettledFields::default(), [(key.clone(), record.clone()).into()]);
+            assert!(std::ptr::eq(scan().encoded().unwrap(), scan().encoded().unwrap()));
+            versions.push((scan(), record));
+        }
+        for (stored, record) in versions {
+            assert_eq!(reader.decode(&key, &stored).unwrap(), record);
+        }
     }
 
     proptest! {

@@ -1,8 +1,9 @@
 //! The records of a generation, except resolved entries: indexed by hash, and sorted on demand by scans.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::mem;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
@@ -13,10 +14,13 @@ use polyarch_model::{KeyspaceId, RecordKey, is_open_entry, open_key};
 use super::arena::{Arena, Cell, Stored};
 use super::{Changed, batch_bytes, whole_key};
 use crate::memtable::hashing::BuildKeyHasher;
-use crate::state::ScanRange;
+use crate::state::{ScanRange, StoredRecord};
 
 /// The overhead of a key outside its cell, allowing for partly empty tables.
 const KEY_BYTES: usize = 32;
+
+/// The keys of a table, each with its place among the arrivals. The record of a key without one must be looked up.
+pub(super) type SortedKeys = BTreeMap<RecordKey, Option<u32>>;
 
 /// Records by their keys. A clone shares the [`Order`], so it can be scanned only once it has replaced the original.
 #[derive(Debug, Default, Clone)]
@@ -24,7 +28,7 @@ pub(super) struct Table {
     arena: Arena,
     slots: HashTable<Slot>,
     hasher: BuildKeyHasher,
-    /// The first cell of each key, in insertion order.
+    /// The current cell of each key, in insertion order.
     arrivals: Vec<Cell>,
     order: Arc<Order>,
     /// The memory that keys use outside their cells.
@@ -40,6 +44,8 @@ struct Slot {
     /// Stored so that the table can grow without reading any key.
     hash: u32,
     cell: Cell,
+    /// Its place among the arrivals.
+    arrival: u32,
     /// Whether the record entered or left a conflict. Readers then derive its entry in [`KeyspaceId::OPEN`] from the
     /// record, instead of using a stored entry. (Rejected: storing the entry. That is a second lookup for each write.)
     is_contested: bool,
@@ -60,17 +66,21 @@ impl Table {
         let slot = match place {
             TableEntry::Occupied(place) => {
                 let slot = place.into_mut();
-                slot.cell = self.arena.put(key.as_bytes(), Some(slot.cell), record);
+                let cell = self.arena.put(key.as_bytes(), Some(slot.cell), record);
+                if mem::replace(&mut slot.cell, cell) != cell {
+                    self.arrivals[slot.arrival as usize] = cell;
+                }
                 slot
             }
             TableEntry::Vacant(place) => {
                 let cell = self.arena.put(key.as_bytes(), None, record);
                 self.keys_bytes += KEY_BYTES + key.memory_bytes() + batch_bytes(&key);
-                match key.keyspace() == KeyspaceId::SYSTEM {
-                    true => _ = self.order.sorted.write().insert(key.clone()),
-                    false => self.arrivals.push(cell),
+                if key.keyspace() == KeyspaceId::SYSTEM {
+                    self.order.sorted.write().insert(key.clone(), None);
                 }
-                place.insert(Slot { hash, cell, is_contested: false }).into_mut()
+                let arrival = u32::try_from(self.arrivals.len()).expect("a checkpoint comes long before");
+                self.arrivals.push(cell);
+                place.insert(Slot { hash, cell, arrival, is_contested: false }).into_mut()
             }
         };
         if is_contested && !slot.is_contested && key.keyspace().is_of_clients() {
@@ -119,21 +129,43 @@ impl Table {
     /// Passes at most `limit` missing keys to the table's [`Order`], and returns whether it now has all keys.
     pub(super) fn copy_keys(&self, limit: usize) -> bool {
         let UnsortedKeys { keys, count, open_count } = &mut *self.order.noted.lock();
-        let lacking = self.arrivals[*count..].iter().take(limit);
-        let lacking_open = self.contested[*open_count..].iter().take(limit - lacking.len());
-        (*count, *open_count) = (*count + lacking.len(), *open_count + lacking_open.len());
-        keys.extend(lacking.map(|cell| whole_key(self.arena.key(*cell))));
-        keys.extend(lacking_open.map(|cell| open_key(&whole_key(self.arena.key(*cell)))));
+        let arrivals = *count..self.arrivals.len().min(count.saturating_add(limit));
+        let contested = self.contested[*open_count..].iter().take(limit - arrivals.len());
+        *count = arrivals.end;
+        *open_count += contested.len();
+        keys.extend(arrivals.map(|arrival| {
+            let key = whole_key(self.arena.key(self.arrivals[arrival]));
+            // A derived open entry can hide a stored one.
+            let arrival = (!is_open_entry(&key)).then_some(arrival as u32);
+            (key, arrival)
+        }));
+        keys.extend(contested.map(|cell| (open_key(&whole_key(self.arena.key(*cell))), None)));
         (*count, *open_count) == (self.arrivals.len(), self.contested.len())
     }
 
-    /// A set that contains all keys of a range, and possibly others.
-    pub(super) fn keys(&self, range: &ScanRange) -> RwLockReadGuard<'_, BTreeSet<RecordKey>> {
+    /// All keys of a range, and possibly others.
+    pub(super) fn keys(&self, range: &ScanRange) -> RwLockReadGuard<'_, SortedKeys> {
         if Order::needs_sorting(range) {
             self.copy_keys(usize::MAX);
             self.order.sort();
         }
         self.order.sorted.read()
+    }
+
+    /// The records of a range, in order. `keys` are the table's [own](Self::keys).
+    pub(super) fn scan<'a>(
+        &'a self,
+        keys: &'a SortedKeys,
+        range: &ScanRange,
+    ) -> impl Iterator<Item = (&'a RecordKey, Scanned<'a>)> {
+        let from_start = keys.range::<RecordKey, _>((range.start(), Bound::Unbounded));
+        from_start.take_while(|(key, _)| range.reaches(key.as_bytes())).filter_map(|(key, arrival)| {
+            let Some(arrival) = arrival else {
+                return self.get(key).map(|record| (key, Scanned { record, place: None }));
+            };
+            let cell = self.arrivals[*arrival as usize];
+            Some((key, Scanned { record: self.arena.record(cell), place: Some((&self.arena, cell)) }))
+        })
     }
 
     fn slot(&self, key: &RecordKey) -> Option<&Slot> {
@@ -145,6 +177,18 @@ impl Table {
     fn contested_under(&self, key: &RecordKey) -> Option<&Slot> {
         let of = is_open_entry(key).then(|| RecordKey::from_bytes(key.key()))??;
         self.slot(&of).filter(|slot| slot.is_contested)
+    }
+}
+
+/// A record that a scan has found.
+pub(super) struct Scanned<'a> {
+    pub(super) record: Stored<'a>,
+    place: Option<(&'a Arena, Cell)>,
+}
+
+impl Scanned<'_> {
+    pub(super) fn shared(&self) -> StoredRecord {
+        self.place.map_or_else(|| self.record.copied(), |(arena, cell)| arena.shared(cell))
     }
 }
 
@@ -167,14 +211,14 @@ fn widened(hash: u32) -> u64 {
 #[derive(Debug, Default)]
 pub(super) struct Order {
     // Locked before `noted`.
-    sorted: RwLock<BTreeSet<RecordKey>>,
+    sorted: RwLock<SortedKeys>,
     noted: Mutex<UnsortedKeys>,
 }
 
 /// Copies of keys, which can be sorted while the table is written to.
 #[derive(Debug, Default)]
 struct UnsortedKeys {
-    keys: Vec<RecordKey>,
+    keys: Vec<(RecordKey, Option<u32>)>,
     /// The total number of keys copied so far, of records and of open entries.
     count: usize,
     open_count: usize,

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
+use bytes::Bytes;
 use polyarch_crdt::{Record, append_encoded};
 use polyarch_model::RecordKey;
 use serde::{Deserialize, Serialize};
@@ -160,7 +161,7 @@ impl Layout {
         let mut found = ScanPage::new(budget);
         if !found.is_full() {
             self.walk(range, entries, |key, value| {
-                let record = decode_record(&key, value)?;
+                let record = decode_record(&key, value.bytes())?;
                 found.push(key, record);
                 Ok(if found.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
             })?;
@@ -168,8 +169,8 @@ impl Layout {
         Ok(found)
     }
 
-    /// Like [`Layout::scan`], without decoding them.
-    pub(super) fn scan_stored<K: AsRef<[u8]>, V: AsRef<[u8]>>(
+    /// Like [`Layout::scan`], without decoding or copying them.
+    pub(super) fn scan_stored<K: AsRef<[u8]>, V: AsRef<[u8]> + Send + 'static>(
         &self,
         range: &ScanRange,
         budget: ScanBudget,
@@ -178,7 +179,11 @@ impl Layout {
         let mut found = StoredPage::new(budget);
         if !found.is_full() {
             self.walk(range, entries, |key, value| {
-                found.push(key, StoredRecord::Encoded(value.into()));
+                let record = match value {
+                    Visited::Alone(value) => StoredRecord::Shared(Bytes::from_owner(value)),
+                    Visited::InBundle(bytes) => StoredRecord::Encoded(bytes.into()),
+                };
+                found.push(key, record);
                 Ok(if found.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
             })?;
         }
@@ -195,7 +200,7 @@ impl Layout {
         visit: &mut WeightVisitor<'_>,
     ) -> Result<(), StateError> {
         self.walk(range, entries, |key, value| {
-            let bytes = key.as_bytes().len() + len(value);
+            let bytes = key.as_bytes().len() + len(value.bytes());
             Ok(visit(key, bytes))
         })
     }
@@ -205,17 +210,18 @@ impl Layout {
         &self,
         range: &ScanRange,
         entries: impl Iterator<Item = Result<(K, V), StateError>>,
-        mut visit: impl FnMut(RecordKey, &[u8]) -> Result<ControlFlow<()>, StateError>,
+        mut visit: impl FnMut(RecordKey, Visited<'_, V>) -> Result<ControlFlow<()>, StateError>,
     ) -> Result<(), StateError> {
-        let mut is_last = |key: RecordKey, value: &[u8]| match range.starts_after(&key) {
-            true => Ok(false),
-            false => Ok(!range.reaches(key.as_bytes()) || visit(key, value)?.is_break()),
+        let mut has_started = false;
+        let mut is_last = |key: RecordKey, value: Visited<'_, V>| {
+            has_started = has_started || !range.starts_after(&key);
+            Ok(has_started && (!range.reaches(key.as_bytes()) || visit(key, value)?.is_break()))
         };
         for entry in entries {
             let (place, value) = entry?;
             let head = head_at(place.as_ref())?;
             if self.parted(&head).1.is_none() {
-                if is_last(head, value.as_ref())? {
+                if is_last(head, Visited::Alone(value))? {
                     return Ok(());
                 }
                 continue;
@@ -224,12 +230,27 @@ impl Layout {
                 return Ok(());
             }
             for (rest, value) in Unpacked::of(value.as_ref())?.entries()? {
-                if is_last(whole_key(&head, rest), value)? {
+                if is_last(whole_key(&head, rest), Visited::InBundle(value))? {
                     return Ok(());
                 }
             }
         }
         Ok(())
+    }
+}
+
+/// An encoded record that a scan has found.
+enum Visited<'a, V> {
+    Alone(V),
+    InBundle(&'a [u8]),
+}
+
+impl<V: AsRef<[u8]>> Visited<'_, V> {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Alone(value) => value.as_ref(),
+            Self::InBundle(bytes) => bytes,
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The keys that a scan visits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -112,10 +112,10 @@ impl ScanRange {
         from.take_while(|key| self.reaches(key.as_bytes()))
     }
 
-    /// The keys of a set that have the range's prefix and are less than `before`, in descending order.
-    pub(crate) fn last_of<'a>(
+    /// The keys of a map that have the range's prefix and are less than `before`, in descending order.
+    pub(crate) fn last_of<'a, V>(
         &self,
-        keys: &'a BTreeSet<RecordKey>,
+        keys: &'a BTreeMap<RecordKey, V>,
         before: Option<&RecordKey>,
     ) -> impl Iterator<Item = &'a RecordKey> {
         let mut end = self.prefix.to_vec();
@@ -125,7 +125,7 @@ impl ScanRange {
         end.resize(end.len().max(KeyspaceId::BYTES), 0);
         let end = RecordKey::from_bytes(end).expect("it has a keyspace");
         let end = before.map_or(&end, |before| before.min(&end));
-        keys.range::<RecordKey, _>(..end).rev().take_while(|key| self.reaches(key.as_bytes()))
+        keys.range::<RecordKey, _>(..end).rev().map(|(key, _)| key).take_while(|key| self.reaches(key.as_bytes()))
     }
 
     fn starting(mut self, start: Bound<RecordKey>) -> Self {

@@ -192,19 +192,17 @@ impl BorrowedHandle<'_> {
     /// The stored entries of records, from the start of a range on.
     fn entries(&self, range: &ScanRange) -> impl Iterator<Item = Result<Pair, StateError>> {
         let (first, end) = (InlineArray::from(LAYOUT.first(range)), InlineArray::from(vec![RECORD_PREFIX + 1]));
-        let mut last = None;
+        let mut last = Vec::new();
         let mut report = self.reporter();
         self.step().range::<InlineArray, _>(first.clone()..end).map(move |entry| {
             let (key, value) = report(entry)?;
             // If one leaf has taken the position of another, a scan that continues after the last key would never end.
-            let is_next = match last.replace(key.clone()) {
-                Some(last) => key > last,
-                None => key >= first,
-            };
-            match is_next {
-                true => Ok((key, value)),
-                false => Err(StateError::Damaged("its keys are not in order".into())),
+            let is_next = if last.is_empty() { key >= first } else { key[..] > last[..] };
+            if !is_next {
+                return Err(StateError::Damaged("its keys are not in order".into()));
             }
+            key[..].clone_into(&mut last);
+            Ok((key, value))
         })
     }
 }
