@@ -27,31 +27,13 @@ pub(crate) struct EncodedField<'a> {
 
 impl<'a> EncodedRecord<'a> {
     /// `None` if the bytes are no record.
-    pub(crate) fn parse(mut rest: &'a [u8]) -> Option<Self> {
-        let count = take_len(&mut rest)?;
-        let mut fields = Vec::with_capacity(count.min(PREALLOCATED_MAX));
-        let mut stamp: &[u8] = &[];
-        for _ in 0..count {
-            let start = rest;
-            let path = take_bytes(&mut rest)?;
-            let siblings = take_len(&mut rest)?;
-            let mut value = None;
-            for _ in 0..siblings {
-                // Most fields of a document were written together.
-                match rest.strip_prefix(stamp) {
-                    Some(after) if !stamp.is_empty() => rest = after,
-                    _ => stamp = take_numbers(&mut rest, STAMP_NUMBERS)?,
-                }
-                value = Some(take_bytes(&mut rest)?);
-            }
-            for _ in 0..take_len(&mut rest)? {
-                take_numbers(&mut rest, DOT_NUMBERS)?;
-            }
-            if siblings > 0 {
-                fields.push(EncodedField { path, value: value.filter(|_| siblings == 1), stamp, start });
-            }
+    pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let mut reader = FieldReader::new(bytes)?;
+        let mut fields = Vec::with_capacity(reader.unread.min(PREALLOCATED_MAX));
+        while let Some(field) = reader.next_live()? {
+            fields.push(field);
         }
-        rest.is_empty().then_some(Self { fields })
+        Some(Self { fields })
     }
 
     /// The fields whose paths begin with a prefix.
@@ -71,10 +53,73 @@ impl<'a> EncodedRecord<'a> {
         runs.map_while(|run| Some(std::iter::repeat_n(postcard::from_bytes(run[0].stamp).ok()?, run.len()))).flatten()
     }
 
+    /// The latest of the [stamps](Self::stamps). `None` if one is malformed.
+    pub(crate) fn last_stamp(&self) -> Option<(Hlc, Dot)> {
+        let mut last = None;
+        for run in self.fields.chunk_by(|one, next| std::ptr::eq(one.stamp, next.stamp)) {
+            let (dot, hlc) = postcard::from_bytes(run[0].stamp).ok()?;
+            last = last.max(Some((hlc, dot)));
+        }
+        last
+    }
+
     /// Decodes the fields within some paths, which are in order.
     pub(crate) fn decode_within(&self, paths: &[String]) -> Record {
         let fields = paths.iter().flat_map(|path| self.fields_within(path));
         Record::of_sorted(fields.filter_map(|field| postcard::from_bytes::<Field>(field.start).ok()))
+    }
+}
+
+/// Reads the fields of a record one by one.
+pub(crate) struct FieldReader<'a> {
+    rest: &'a [u8],
+    unread: usize,
+    /// That of the last sibling.
+    stamp: &'a [u8],
+}
+
+impl<'a> FieldReader<'a> {
+    pub(crate) fn new(mut rest: &'a [u8]) -> Option<Self> {
+        let unread = take_len(&mut rest)?;
+        Some(Self { rest, unread, stamp: &[] })
+    }
+
+    /// The next field that has a sibling, if there is one. The outer `None` means that the bytes are no record.
+    #[inline(always)]
+    pub(crate) fn next_live(&mut self) -> Option<Option<EncodedField<'a>>> {
+        let Self { rest, unread, stamp } = self;
+        while *unread > 0 {
+            *unread -= 1;
+            let start = *rest;
+            let path = take_bytes(rest)?;
+            let siblings = take_len(rest)?;
+            let mut value = None;
+            for _ in 0..siblings {
+                // Most fields of a document were written together.
+                match rest.split_at_checked(stamp.len()) {
+                    Some((next, after)) if is_same_stamp(next, stamp) => *rest = after,
+                    _ => *stamp = take_numbers(rest, STAMP_NUMBERS)?,
+                }
+                value = Some(take_bytes(rest)?);
+            }
+            for _ in 0..take_len(rest)? {
+                take_numbers(rest, DOT_NUMBERS)?;
+            }
+            if siblings > 0 {
+                return Some(Some(EncodedField { path, value: value.filter(|_| siblings == 1), stamp, start }));
+            }
+        }
+        rest.is_empty().then_some(None)
+    }
+}
+
+/// Compares bytes with a stamp of the same length. Two overlapping words cover a usual stamp, which saves a call.
+#[inline(always)]
+fn is_same_stamp(bytes: &[u8], stamp: &[u8]) -> bool {
+    match stamp.len() {
+        0 => false,
+        16..=32 => bytes.first_chunk::<16>() == stamp.first_chunk() && bytes.last_chunk::<16>() == stamp.last_chunk(),
+        _ => bytes == stamp,
     }
 }
 

@@ -3,6 +3,8 @@
 //! It equals the [text](super::text) of what [`show`](super::show) assembles, which is the oracle of its test. Leaves are
 //! stored as JSON in the order of their paths, so most are copied without being parsed.
 
+mod plain;
+
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +80,9 @@ pub fn print(record: &Record, mut merge: impl FnMut(&FieldPath, &[Sibling]) -> V
 impl<'a> InPlace<'a> {
     /// Like [`print()`], if the document has no conflicting values or shapes, no changed sums and no lists.
     pub fn print(&self) -> Option<Printed<'a>> {
+        if let Some(printed) = plain::print(&self.record) {
+            return Some(printed);
+        }
         let mut entries = Vec::with_capacity(self.record.fields.len());
         let mut stamps = self.record.stamps();
         for field in &self.record.fields {
