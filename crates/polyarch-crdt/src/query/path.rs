@@ -173,6 +173,12 @@ impl QueryPath {
         self.names.iter().any(|name| name == ANY)
     }
 
+    /// Whether it can only name a stored member of an object: neither an element nor a default.
+    pub(super) fn is_of_member(&self) -> bool {
+        let may_be_element = |name: &String| name == ANY || name.parse::<usize>().is_ok();
+        self.defaults.is_empty() && !self.names.is_empty() && !self.names.iter().any(may_be_element)
+    }
+
     /// The path up to its last `*`, if it has one.
     pub fn elements(&self) -> Option<&str> {
         let last = self.names.iter().rposition(|name| name == ANY)?;
