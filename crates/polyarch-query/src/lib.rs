@@ -33,5 +33,6 @@ pub use plan::scans::Scans;
 pub use report::table::Table;
 pub use run::Run;
 pub use run::cursor::{Position, advance_forged_cursor};
+pub use run::divided::{Work, Workers};
 pub use selection::{Selection, within};
 pub use source::Source;

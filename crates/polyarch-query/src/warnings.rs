@@ -54,12 +54,29 @@ impl Warnings {
 
     /// Records a time that is compared with a period as text, so that the zone of a report does not apply.
     pub(crate) fn observe_in_zone(&mut self, path: &QueryPath, test: &Test, key: &[u8]) {
-        let is_time = |key: &[u8]| {
-            key.len() <= EXAMINED_BYTES_MAX && string_of_key(key).is_some_and(|text| spelling(&text).is_some())
-        };
-        let is_untyped_time = path.value_type().is_none() && test.compares(kind::STRING) && is_time(key);
-        if is_untyped_time && !test.bounds().into_iter().any(is_time) && cause(path, Usage::Test(test), key).is_none() {
+        if ignores_zone(path, test, key) {
             self.add(path, WarningCause::TimeAsString);
+        }
+    }
+
+    /// Whether a comparison would change no warning, with this key and with a missing value alike.
+    pub(crate) fn can_skip(&self, path: &QueryPath, test: &Test, key: &[u8], has_zone: bool) -> bool {
+        if has_zone && ignores_zone(path, test, key) {
+            return false;
+        }
+        let is_present = || self.places.get(path.as_str()).is_some_and(|at| self.paths[*at].is_present);
+        test.is_about_presence() || (is_present() && (key == ABSENT || cause(path, Usage::Test(test), key).is_none()))
+    }
+
+    /// Adds the observations of later documents.
+    pub(crate) fn append(&mut self, later: Self) {
+        for Observed { path, absent, is_present, causes } in later.paths {
+            let observed = self.of_path(&path);
+            observed.absent += absent;
+            observed.is_present |= is_present;
+            for (cause, count) in causes {
+                *observed.causes.entry(cause).or_default() += count;
+            }
         }
     }
 
@@ -112,6 +129,14 @@ impl Observed {
     fn is_missing(&self) -> bool {
         self.absent > 0 && !self.is_present
     }
+}
+
+fn ignores_zone(path: &QueryPath, test: &Test, key: &[u8]) -> bool {
+    let is_time = |key: &[u8]| {
+        key.len() <= EXAMINED_BYTES_MAX && string_of_key(key).is_some_and(|text| spelling(&text).is_some())
+    };
+    let is_untyped_time = path.value_type().is_none() && test.compares(kind::STRING) && is_time(key);
+    is_untyped_time && !test.bounds().into_iter().any(is_time) && cause(path, Usage::Test(test), key).is_none()
 }
 
 fn cause(path: &QueryPath, usage: Usage<'_>, key: &[u8]) -> Option<WarningCause> {

@@ -31,6 +31,7 @@ pub struct LoginUsage {
     pub(super) streams: AtomicUsize,
     /// Only a few of its scans queue for a core, so the logins take turns however many scans each has.
     scan_turns: Arc<Semaphore>,
+    spare_turns: AtomicUsize,
     scan_micros: AtomicU64,
     written_bytes: AtomicU64,
     response_bytes: AtomicU64,
@@ -45,6 +46,7 @@ impl LoginUsage {
         Self {
             streams: AtomicUsize::new(0),
             scan_turns: Arc::new(Semaphore::new(scans_max)),
+            spare_turns: AtomicUsize::new(0),
             scan_micros: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
             response_bytes: AtomicU64::new(0),
@@ -115,6 +117,38 @@ impl Drop for ScanTurn {
     }
 }
 
+/// The number of [`SpareTurn`]s in the process.
+static SPARE_TURNS: AtomicUsize = AtomicUsize::new(0);
+
+/// A further core for a running scan, within its login's share. It holds no permit, so it delays no other scan.
+pub(super) struct SpareTurn<'a> {
+    usage: &'a LoginUsage,
+    cores: &'a Semaphore,
+    began: Instant,
+}
+
+impl<'a> SpareTurn<'a> {
+    pub(super) fn take(usage: &'a LoginUsage, cores: &'a Semaphore) -> Option<Self> {
+        usage.spare_turns.fetch_add(1, Relaxed);
+        SPARE_TURNS.fetch_add(1, Relaxed);
+        Some(Self { usage, cores, began: Instant::now() }).filter(|turn| !turn.is_needed_elsewhere())
+    }
+
+    /// Whether other scans have left too few cores, of the node or of the share.
+    pub(super) fn is_needed_elsewhere(&self) -> bool {
+        self.usage.spare_turns.load(Relaxed) > self.usage.scan_turns.available_permits()
+            || SPARE_TURNS.load(Relaxed) > self.cores.available_permits()
+    }
+}
+
+impl Drop for SpareTurn<'_> {
+    fn drop(&mut self) {
+        self.usage.spare_turns.fetch_sub(1, Relaxed);
+        SPARE_TURNS.fetch_sub(1, Relaxed);
+        self.usage.scan_micros.fetch_add(self.began.elapsed().as_micros() as u64, Relaxed);
+    }
+}
+
 impl Principal {
     /// The same object for all connections of the login.
     #[doc(hidden)]
@@ -182,6 +216,20 @@ fn alarm(client: &Client, share: &str) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn spare_turns_stay_within_the_share_and_yield_to_other_scans() {
+        let usage = LoginUsage::new(2);
+        let cores = Semaphore::new(1_000);
+        let _running = usage.scan_turns.try_acquire().unwrap();
+        let spare = SpareTurn::take(&usage, &cores).unwrap();
+        assert!(SpareTurn::take(&usage, &cores).is_none());
+        for (permits, count) in [(&*usage.scan_turns, 1), (&cores, 1_000)] {
+            assert!(!spare.is_needed_elsewhere());
+            let _others = permits.try_acquire_many(count).unwrap();
+            assert!(spare.is_needed_elsewhere());
+        }
+    }
 
     #[test]
     fn writes_beyond_the_burst_wait_and_idle_time_saves_no_more_than_the_burst() {

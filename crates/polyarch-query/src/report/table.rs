@@ -30,7 +30,7 @@ pub struct Table {
     scale: usize,
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 enum Grouping {
     Period(Period),
     Value(Option<ValueType>),
@@ -50,6 +50,17 @@ impl Table {
     /// the largest.
     pub fn of_placements(request: &ReportRequest, declarations: &Declarations) -> Self {
         Self { scale: 10, ..Self::new(request, declarations) }
+    }
+
+    /// The same table without rows.
+    pub(crate) fn emptied(&self) -> Self {
+        Self { by: self.by.clone(), functions: self.functions.clone(), rows: BTreeMap::new(), bytes: 0, ..*self }
+    }
+
+    /// Adds the rows of later documents.
+    pub(crate) fn append(&mut self, later: Self) -> Result<(), ReportError> {
+        debug_assert!(self.groups_like(&later));
+        later.rows.into_iter().try_for_each(|(key, row)| self.add_at(key, row))
     }
 
     /// Whether both take the same values for one group.

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use polyarch_model::ScanBudget;
 use polyarch_model::client::Refusal;
 use polyarch_model::response_size::PAGE_BYTES;
 use polyarch_model::stored::StoredRecord;
+use polyarch_model::{RecordKey, ScanBudget};
 
 use crate::plan::Plan;
 use crate::selection::Selection;
@@ -33,6 +33,8 @@ pub(crate) struct Candidates {
     has_more: bool,
     /// How many are added the next time.
     batch: usize,
+    /// How many records were read by scans.
+    scanned: usize,
 }
 
 impl Candidates {
@@ -45,12 +47,23 @@ impl Candidates {
             after,
             has_more: true,
             batch: expected.clamp(1, PROPOSED_MAX),
+            scanned: 0,
         }
     }
 
     /// Whether all are known to have been returned.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.next.is_empty() && !self.has_more
+    }
+
+    /// How many records were scanned, if all of them were returned.
+    pub(crate) fn scanned(&self) -> Option<usize> {
+        self.next.is_empty().then_some(self.scanned)
+    }
+
+    /// Releases the store's memory before a pause.
+    pub(crate) fn detach(&mut self) {
+        self.next.iter_mut().map_while(|(_, record)| record.as_mut()).for_each(StoredRecord::detach);
     }
 
     pub(crate) fn next(
@@ -66,20 +79,29 @@ impl Candidates {
                     let window = selection.order.split(self.window.as_deref().unwrap_or_default());
                     let keys = plan.keys(&window, &selection.range, position, self.batch);
                     self.has_more = keys.len() == self.batch;
+                    self.after = keys.last().cloned();
                     self.next.extend(keys.into_iter().map(|key| (key, None)));
                 }
-                None => self.scan(source, selection)?,
+                None => {
+                    let records = self.scan(source, selection, self.batch.min(SCANNED_MAX))?;
+                    self.next.extend(records.into_iter().map(|(key, record)| (key.key_bytes(), Some(record))));
+                }
             }
-            self.after = self.next.back().map(|(key, _)| key.clone());
             self.batch = (4 * self.batch).min(PROPOSED_MAX);
         }
         Ok(self.next.pop_front())
     }
 
     /// Reads from the first prefix that has records left. No other key is read.
-    fn scan(&mut self, source: &dyn Source, selection: &Selection) -> Result<(), Refusal> {
+    pub(crate) fn scan(
+        &mut self,
+        source: &dyn Source,
+        selection: &Selection,
+        limit: usize,
+    ) -> Result<Vec<(RecordKey, StoredRecord)>, Refusal> {
+        debug_assert!(self.next.is_empty() && self.has_more);
         let range = &selection.range;
-        let budget = ScanBudget::new(self.batch.min(SCANNED_MAX), PAGE_BYTES);
+        let budget = ScanBudget::new(limit, PAGE_BYTES);
         let mut prefixes = range.prefixes.iter();
         while let Some(prefix) = if self.is_reverse { prefixes.next_back() } else { prefixes.next() } {
             let page = if self.is_reverse {
@@ -91,14 +113,16 @@ impl Candidates {
             };
             let len = page.records.len();
             let is_last = !page.is_full() && prefixes.len() == 0;
-            let records = page.records.into_iter().take_while(|(key, _)| range.contains(key.key()));
-            self.next.extend(records.map(|(key, record)| (key.key_bytes(), Some(record))));
+            let mut records = page.records;
+            records.truncate(records.partition_point(|(key, _)| range.contains(key.key())));
             if len > 0 {
-                self.has_more = self.next.len() == len && !is_last;
-                return Ok(());
+                self.has_more = records.len() == len && !is_last;
+                self.after = records.last().map(|(key, _)| key.key_bytes());
+                self.scanned += records.len();
+                return Ok(records);
             }
         }
         self.has_more = false;
-        Ok(())
+        Ok(Vec::new())
     }
 }

@@ -244,7 +244,30 @@ impl Groups {
         value: impl FnOnce() -> Option<Bytes>,
         sum: Option<&Decimal>,
     ) -> Result<(), Refusal> {
-        if !self.totals.contains_key(&key) {
+        let group = self.group(key, value)?;
+        group.count = group.count.saturating_add(1);
+        if let Some(sum) = sum {
+            group.sum = group.sum.plus(sum);
+        }
+        Ok(())
+    }
+
+    /// Adds the totals of later documents.
+    pub(crate) fn append(&mut self, later: Self) -> Result<(), Refusal> {
+        for (key, Group { value, count, sum }) in later.totals {
+            let group = self.group(key, || value)?;
+            group.count = group.count.saturating_add(count);
+            group.sum = group.sum.plus(&sum);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has(&self, key: &[u8]) -> bool {
+        self.totals.contains_key(key)
+    }
+
+    fn group(&mut self, key: Vec<u8>, value: impl FnOnce() -> Option<Bytes>) -> Result<&mut Group, Refusal> {
+        if !self.has(&key) {
             self.bytes = self.bytes.saturating_add(key.len());
             if self.totals.len() >= GROUPS_MAX || self.bytes > GROUPS_BYTES_MAX {
                 return Err(QueryFault::Limit.because(format!(
@@ -252,12 +275,7 @@ impl Groups {
                 )));
             }
         }
-        let group = self.totals.entry(key).or_insert_with(|| Group { value: value(), ..Group::default() });
-        group.count = group.count.saturating_add(1);
-        if let Some(sum) = sum {
-            group.sum = group.sum.plus(sum);
-        }
-        Ok(())
+        Ok(self.totals.entry(key).or_insert_with(|| Group { value: value(), ..Group::default() }))
     }
 
     /// Counts a document without reading it, if all its groups already have their values.

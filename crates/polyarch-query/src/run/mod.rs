@@ -5,6 +5,7 @@
 
 mod candidates;
 pub(crate) mod cursor;
+pub(crate) mod divided;
 mod fields;
 mod totals;
 
@@ -25,9 +26,9 @@ use crate::index::Index;
 use crate::plan::Plan;
 use crate::plan::lookup::ideal_index;
 use crate::plan::scans::Scans;
-use crate::report::tally::Tally;
 use crate::run::candidates::Candidates;
 use crate::run::cursor::{Cursor, Position, Ranking};
+use crate::run::divided::{DividedScan, Workers};
 use crate::selection::Selection;
 use crate::source::Source;
 use crate::warnings::Warnings;
@@ -46,6 +47,7 @@ pub struct Run {
     cursor: Cursor,
     /// The current pass, and for one that is not a ranking the sort value of its documents.
     pass: Option<(Candidates, Vec<u8>)>,
+    divided: DividedScan,
     page: QueryPage,
     /// The results, if the caller needs no documents.
     positions: Option<Vec<Position>>,
@@ -77,6 +79,7 @@ impl Run {
             query,
             plan: None,
             pass: None,
+            divided: DividedScan::default(),
             page: QueryPage::default(),
             positions: None,
             page_bytes: 0,
@@ -126,17 +129,20 @@ impl Run {
         self.query.totals.is_some() && sum.is_none() && by.as_ref().is_none_or(is_indexed)
     }
 
-    /// Works until `is_over`, and returns whether the page is complete. It hides the values that have expired by `now_ms`.
+    /// Works for one slice, and returns whether the page is complete. It hides the values that have expired by `now_ms`.
     ///
     /// # Errors
     /// If a record cannot be read, or the result exceeds a limit.
-    pub fn advance(&mut self, source: &dyn Source, now_ms: u64, is_over: &dyn Fn() -> bool) -> Result<bool, Refusal> {
+    pub fn advance(&mut self, source: &dyn Source, now_ms: u64, workers: &dyn Workers) -> Result<bool, Refusal> {
         self.now_ms = now_ms;
-        while self.step(source)? == Flow::Continue {
-            if is_over() {
+        while self.step(source, workers)? == Flow::Continue {
+            if workers.is_over() {
+                self.pass.iter_mut().for_each(|(candidates, _)| candidates.detach());
                 return Ok(false);
             }
         }
+        self.pass = None;
+        self.divided = DividedScan::default();
         Ok(true)
     }
 
@@ -192,12 +198,12 @@ impl Run {
         page
     }
 
-    fn step(&mut self, source: &dyn Source) -> Result<Flow, Refusal> {
+    fn step(&mut self, source: &dyn Source, workers: &dyn Workers) -> Result<Flow, Refusal> {
         let is_reverse = self.selection.is_reverse();
         // These need no read, and let a full page report the end.
         match &self.cursor.ranking {
             Some(ranking) if ranking.is_complete && ranking.peek(is_reverse).is_none() => return Ok(self.end_ranking()),
-            None if self.pass.as_ref().is_some_and(|(candidates, _)| candidates.is_exhausted()) => {
+            None if self.divided.is_empty() && self.pass.as_ref().is_some_and(|(rest, _)| rest.is_exhausted()) => {
                 return Ok(self.end_pass());
             }
             _ => {}
@@ -208,9 +214,10 @@ impl Run {
         self.has_begun |= self.cursor.ranking.is_some() || self.pass.is_some();
         match &self.cursor.ranking {
             Some(ranking) if ranking.is_complete => self.return_ranked(source),
-            Some(_) => self.rank(source),
+            _ if self.is_divided(workers) => self.step_divided(source, workers),
+            Some(_) => self.rank(source, workers),
             None if self.pass.is_some() => self.examine(source),
-            None => self.begin_pass(),
+            None => self.begin_pass(workers),
         }
     }
 
@@ -255,7 +262,7 @@ impl Run {
         scanned.map_or_else(|| source.get(key), Ok)
     }
 
-    fn begin_pass(&mut self) -> Result<Flow, Refusal> {
+    fn begin_pass(&mut self, workers: &dyn Workers) -> Result<Flow, Refusal> {
         let Selection { filter, order, catalog, keyspace, .. } = &self.selection;
         let is_reverse = self.selection.is_reverse();
         let after = self.cursor.after.as_ref();
@@ -289,6 +296,7 @@ impl Run {
         }
         let after = after.filter(|after| after.value == window).map(|after| after.key.clone());
         let expected = if self.query.is_aggregate() { usize::MAX } else { self.missing() };
+        let expected = expected.min(self.first_batch_max(workers));
         let candidates = Candidates::new(Some(window.clone()), after, is_reverse, expected);
         self.pass = Some((candidates, window));
         Ok(Flow::Continue)
@@ -306,18 +314,12 @@ impl Run {
         }
         let mut record = self.read(source, &position.key, record)?;
         if !self.query.is_aggregate() {
-            return self.offer(source, position, record);
+            return self.offer(source, position, record, false);
         }
         let documents = Documents::of(source);
         let is_counted = documents.inspect_stored(&position.key, &mut record, self.now_ms, |document| {
-            let Some((report, table)) = self.selection.report.as_ref().zip(self.cursor.table.as_mut()) else {
-                return totals::count(&self.selection, document, &mut self.cursor.groups, &mut self.warnings);
-            };
-            let matches = self.selection.matches(document, &mut self.warnings);
-            if matches {
-                Tally { report, filter: &self.selection.filter, document }.add_to(table, &mut self.warnings)?;
-            }
-            Ok(matches)
+            let Cursor { groups, table, .. } = &mut self.cursor;
+            totals::count(&self.selection, document, groups, table.as_mut(), &mut self.warnings)
         });
         self.matches += u64::from(is_counted??);
         self.cursor.after = Some(position);
@@ -337,13 +339,10 @@ impl Run {
     }
 
     /// Adds the next candidate to the ranking.
-    fn rank(&mut self, source: &dyn Source) -> Result<Flow, Refusal> {
-        let limit = self.missing() + self.cursor.skip as usize;
-        let is_reverse = self.selection.is_reverse();
+    fn rank(&mut self, source: &dyn Source, workers: &dyn Workers) -> Result<Flow, Refusal> {
+        let expected = self.first_batch_max(workers);
         let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
-        let left = RANKED_MAX.saturating_sub(self.cursor.ranked) as usize;
-        let limit = if ranking.window.is_none() { limit.min(left) } else { limit };
-        let new = || (Candidates::new(ranking.window.clone(), ranking.after.clone(), false, usize::MAX), Vec::new());
+        let new = || (Candidates::new(ranking.window.clone(), ranking.after.clone(), false, expected), Vec::new());
         let (candidates, _) = self.pass.get_or_insert_with(new);
         let Some((key, record)) = candidates.next(source, &self.selection, self.plan.as_ref())? else {
             ranking.is_complete = true;
@@ -355,19 +354,26 @@ impl Run {
             return Ok(Flow::Continue);
         }
         let mut record = self.read(source, &key, record)?;
-        let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
         let documents = Documents::of(source);
         let value = documents.inspect_stored(&key, &mut record, self.now_ms, |document| {
             self.selection.sort_value_observed(document, &mut self.warnings)
         });
         if let Some(value) = value? {
-            let position = Position { value, key };
-            let is_in_window = ranking.window.as_ref().is_none_or(|window| position.value.starts_with(window));
-            if is_in_window && self.cursor.after.as_ref().is_none_or(|after| position.follows(after, is_reverse)) {
-                ranking.add(position, limit, is_reverse);
-            }
+            self.add_to_ranking(Position { value, key });
         }
         Ok(Flow::Continue)
+    }
+
+    fn add_to_ranking(&mut self, position: Position) {
+        let limit = self.missing() + self.cursor.skip as usize;
+        let is_reverse = self.selection.is_reverse();
+        let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
+        let left = RANKED_MAX.saturating_sub(self.cursor.ranked) as usize;
+        let limit = if ranking.window.is_none() { limit.min(left) } else { limit };
+        let is_in_window = ranking.window.as_ref().is_none_or(|window| position.value.starts_with(window));
+        if is_in_window && self.cursor.after.as_ref().is_none_or(|after| position.follows(after, is_reverse)) {
+            ranking.add(position, limit, is_reverse);
+        }
     }
 
     /// Reads the first document of a complete ranking again.
@@ -378,7 +384,7 @@ impl Run {
         // The client has had the cursor, and its grants can have changed.
         if self.selection.range.contains(&position.key) {
             let record = source.get(&position.key)?;
-            if self.offer(source, position, record)? == Flow::Respond {
+            if self.offer(source, position, record, true)? == Flow::Respond {
                 return Ok(Flow::Respond);
             }
         }
@@ -396,14 +402,19 @@ impl Run {
     }
 
     /// Adds a document to the page if it matches and has this position, and advances the cursor. If the page has no space
-    /// for it, the cursor stays.
-    fn offer(&mut self, source: &dyn Source, position: Position, mut record: StoredRecord) -> Result<Flow, Refusal> {
+    /// for it, the cursor stays. `is_observed`: whether the warnings already cover it.
+    fn offer(
+        &mut self,
+        source: &dyn Source,
+        position: Position,
+        mut record: StoredRecord,
+        is_observed: bool,
+    ) -> Result<Flow, Refusal> {
         let Selection { filter, order, fields, .. } = &self.selection;
         // The rendering shows whether a document exists.
         let is_listing = filter.is_empty() && order.is_by_key() && self.cursor.skip == 0 && self.positions.is_none();
         let inspect = |document: &Evaluation<'_>| {
-            // A ranking has observed its documents.
-            let warnings = if self.cursor.ranking.is_some() { &mut Warnings::default() } else { &mut self.warnings };
+            let warnings = if is_observed { &mut Warnings::default() } else { &mut self.warnings };
             let is_result =
                 is_listing || self.selection.sort_value_observed(document, warnings).as_ref() == Some(&position.value);
             if is_result && self.cursor.skip == 0 {

@@ -11,6 +11,8 @@ use polyarch_model::client::Refusal;
 use polyarch_model::query::WarningCause;
 use serde_json::Value;
 
+use crate::report::table::Table;
+use crate::report::tally;
 use crate::run::cursor::{GROUPS_MAX, Groups};
 use crate::selection::Selection;
 use crate::warnings::{Usage, Warnings};
@@ -18,17 +20,22 @@ use crate::warnings::{Usage, Warnings};
 /// The steps of one exact addition.
 const ADDITION_STEPS: usize = 12;
 
-/// Adds a document to its groups, and returns whether it matches.
+/// Adds a document to its groups, or to the table of a report, and returns whether it matches.
 pub(super) fn count(
     selection: &Selection,
     document: &Evaluation<'_>,
     totals: &mut Groups,
+    table: Option<&mut Table>,
     warnings: &mut Warnings,
 ) -> Result<bool, Refusal> {
     if !selection.matches(document, warnings) {
         return Ok(false);
     }
-    let mut tally = Tally { selection, document, warnings, groups: BTreeMap::new(), numbers: 0 };
+    if let Some((report, table)) = selection.report.as_ref().zip(table) {
+        tally::Tally { report, filter: &selection.filter, document }.add_to(table, warnings)?;
+        return Ok(true);
+    }
+    let mut tally = Tally { selection, document, warnings, totals, groups: BTreeMap::new(), numbers: 0 };
     if let Some(elements) = &selection.grouped_elements {
         document.any(elements, None, &mut |element| tally.add(Some((elements, element))));
     }
@@ -48,7 +55,8 @@ struct Tally<'a> {
     selection: &'a Selection,
     document: &'a Evaluation<'a>,
     warnings: &'a mut Warnings,
-    /// The JSON text and the sum of each group, by its order key.
+    totals: &'a Groups,
+    /// The sum of each group by its order key, with the JSON text of a group that is new.
     groups: BTreeMap<Vec<u8>, (Option<Bytes>, Decimal)>,
     /// How many were added.
     numbers: usize,
@@ -73,7 +81,8 @@ impl Tally<'_> {
                     *earlier = earlier.plus(&sum);
                 }
             } else if self.groups.len() <= GROUPS_MAX {
-                let text = value.map(|value| document::text(&document::normalized(value.clone())));
+                let new = value.filter(|_| !self.totals.has(key));
+                let text = new.map(|value| document::text(&document::normalized(value.clone())));
                 self.groups.insert(key.to_vec(), (text, sum.clone()));
             }
         });

@@ -135,10 +135,14 @@ impl Selection {
         self.order.is_reverse
     }
 
+    pub(crate) fn has_zone(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.zone.is_some())
+    }
+
     pub(crate) fn matches(&self, document: &Evaluation<'_>, warnings: &mut Warnings) -> bool {
         self.filter.matches_observed(document, &mut |path, test, value, key| {
             warnings.observe(path, Usage::Test(test), key);
-            if self.report.as_ref().is_some_and(|report| report.zone.is_some()) {
+            if self.has_zone() {
                 warnings.observe_in_zone(path, test, key);
             }
             if let (Test::During(periods), Some(value)) = (test, value)

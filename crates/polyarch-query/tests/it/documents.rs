@@ -16,6 +16,7 @@ use polyarch_model::query::{QueryPage, index_paths};
 use polyarch_query::{Index, Indexer, Run, Scans, Selection, Source};
 use serde_json::Value;
 
+use super::divided::Threads;
 use super::json;
 use super::oracle::Scan;
 use super::pages::Pages;
@@ -27,13 +28,19 @@ pub(super) struct Documents {
     indexes: RefCell<BTreeMap<Vec<String>, Arc<Index>>>,
     /// The steps after which a request is out of time.
     pub(super) steps_max: Cell<usize>,
+    pub(super) threads: Cell<Threads>,
 }
 
 impl Documents {
     pub(super) fn new() -> Self {
         let mut node = Node::upgraded();
         node.create_keyspace("doc", KeyspaceKind::Doc).unwrap();
-        Self { node: node.into(), indexes: RefCell::default(), steps_max: usize::MAX.into() }
+        Self {
+            node: node.into(),
+            indexes: RefCell::default(),
+            steps_max: usize::MAX.into(),
+            threads: Threads::ONE.into(),
+        }
     }
 
     pub(super) fn declare(&self, fields: &str, rule: &str) {
@@ -110,7 +117,7 @@ impl Documents {
             run.plan(self.indexes());
         }
         for steps in 1.. {
-            let is_complete = run.advance(&source, node.now.wall_ms, &|| true)?;
+            let is_complete = run.advance(&source, node.now.wall_ms, &self.threads.get())?;
             if is_complete || (steps >= self.steps_max.get() && run.has_begun()) {
                 break;
             }

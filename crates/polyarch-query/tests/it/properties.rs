@@ -11,7 +11,7 @@ use super::pages::Pages;
 
 const QUERIES_PER_ROUND: usize = 14;
 
-fn seeded_generator() -> Generator {
+pub(super) fn seeded_generator() -> Generator {
     let seed = std::env::var("POLYARCH_SEED").unwrap_or_else(|_| "1".to_owned());
     println!("POLYARCH_SEED={seed}");
     let mut stream = blake3::Hasher::new().update(seed.as_bytes()).finalize_xof();

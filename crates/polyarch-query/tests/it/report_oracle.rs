@@ -206,6 +206,7 @@ proptest! {
         let expected = case.expected();
         let query = case.query(case.top);
         let documents = case.stored(None);
+        super::divided::check_divided(&documents, "report", &query);
         documents.steps_max.set(steps);
         super::results::with_each_index(&documents, &[&["/at"], &["/items/*/sku", "/at"]], || {
             assert_eq!(lines(&rows(&documents, &query)), expected, "{query}");

@@ -3,6 +3,7 @@
 mod build;
 mod indexes;
 mod source;
+mod workers;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,11 +18,13 @@ use polyarch_protocol::users::Access;
 use polyarch_query::{Run, Selection, proposed_keys, within};
 
 use super::access::permissions::Permissions;
+use super::admission::Client;
 use super::lua_rules::{RuleBudget, ScanPermit};
 use super::reads::Found;
 use super::{Service, blocking};
 pub(crate) use indexes::{IndexMemory, Indexes};
 pub(super) use source::KeyspaceSource;
+use workers::ScanWorkers;
 
 /// How long a query holds a scan permit, and the work on indexes their lock, at a time.
 const SLICE: Duration = Duration::from_millis(10);
@@ -64,11 +67,13 @@ pub(super) struct QueryTask {
     needs_plan: bool,
     /// For [`Indexes::current`].
     backlog_target: Option<u64>,
+    /// The login whose spare cores it may use.
+    client: Option<Arc<Client>>,
 }
 
 impl QueryTask {
     pub(super) fn new(run: Run, found: Found) -> Self {
-        Self { needs_plan: run.may_use_indexes(), run, found, backlog_target: None }
+        Self { needs_plan: run.may_use_indexes(), run, found, backlog_target: None, client: None }
     }
 
     /// Works for one slice, and returns whether the page is complete. It blocks.
@@ -81,7 +86,8 @@ impl QueryTask {
             self.run.plan(indexes);
             self.needs_plan = false;
         }
-        self.run.advance(&KeyspaceSource { service, found }, service.view.expiry_clock(), &|| slice.is_over())
+        let workers = ScanWorkers { slice, client: self.client.as_deref(), cores: &service.view.scans };
+        self.run.advance(&KeyspaceSource { service, found }, service.view.expiry_clock(), &workers)
     }
 }
 
@@ -95,10 +101,11 @@ impl Service {
         let granted = within(permissions.prefixes(&query.keyspace, Access::Read), &query.prefix);
         self.await_first_builds(&found, &query, until).await;
         let service = self.clone();
+        let client = Some(permissions.client.clone());
         // Long conditions and cursors take time to parse.
         let starting = self.in_slice(permissions, move |slice| {
             let run = Run::new(select(&found, &query, granted)?, query)?;
-            let mut task = Box::new(QueryTask::new(run, found));
+            let mut task = Box::new(QueryTask { client, ..QueryTask::new(run, found) });
             task.advance(&service, slice).map(|is_done| (task, is_done))
         });
         let (mut task, mut is_done) = starting.await?;
