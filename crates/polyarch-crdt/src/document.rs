@@ -18,6 +18,7 @@ pub mod defaults;
 mod directives;
 mod draft;
 pub mod elements;
+mod flatten;
 mod in_place;
 mod parsed;
 mod pointer;

@@ -1,14 +1,14 @@
 //! The parsing of a client's JSON text.
 
 use std::fmt;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use super::pointer::push_name;
-use super::text::write_text;
-use super::{DocumentError, FIELD_BYTES_MAX, FieldWrite, PATHS_BYTES_MAX, duplicate_name};
+use super::flatten::flatten;
+use super::{DocumentError, FIELD_BYTES_MAX, FieldWrite, duplicate_name, leaves, read, text};
 use crate::number;
 
 /// Reads JSON text.
@@ -39,7 +39,7 @@ pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
 #[derive(Debug)]
 pub struct ParsedWrite {
     text: Bytes,
-    value: Value,
+    value: OnceLock<Value>,
     /// For a put within the limits: its leaves, in the order of their paths.
     pub(super) leaves: Option<Vec<FieldWrite>>,
 }
@@ -50,16 +50,28 @@ impl ParsedWrite {
     /// # Errors
     /// As [`parse`].
     pub fn new(text: &Bytes) -> Result<Self, DocumentError> {
-        Ok(Self { text: text.clone(), value: parse(text)?, leaves: None })
+        Ok(Self { text: text.clone(), value: parse(text)?.into(), leaves: None })
+    }
+
+    /// Parses a put that may create its document, directly into its leaves.
+    ///
+    /// # Errors
+    /// As [`parse`].
+    pub fn of_creation(text: &Bytes) -> Result<Self, DocumentError> {
+        match flatten(text) {
+            Some(leaves) => Ok(Self { text: text.clone(), value: OnceLock::new(), leaves: Some(leaves) }),
+            None => Self::new(text),
+        }
     }
 
     /// Adds the leaves, which a put needs if it creates its document.
     #[must_use]
     pub fn with_leaves(mut self) -> Self {
         if self.leaves.is_none() {
-            let mut flattening = Flattening::new();
-            self.leaves = flattening.add(&self.value).map(|()| flattening.leaves);
-            self.leaves.iter_mut().for_each(|leaves| leaves.sort_unstable_by(|one, other| one.path.cmp(&other.path)));
+            let write = |(path, value)| FieldWrite { path, supersedes: Vec::new(), put: Some(text(value)) };
+            self.leaves = leaves(self.value()).ok().map(|leaves| leaves.into_iter().map(write).collect());
+            // Escapes make a path longer than its names.
+            self.leaves.take_if(|leaves| leaves.iter().any(|leaf| leaf.path.as_str().len() > FIELD_BYTES_MAX));
         }
         self
     }
@@ -71,43 +83,7 @@ impl ParsedWrite {
 
     /// Its value.
     pub fn value(&self) -> &Value {
-        &self.value
-    }
-}
-
-struct Flattening {
-    path: String,
-    text: Vec<u8>,
-    paths_bytes: usize,
-    leaves: Vec<FieldWrite>,
-}
-
-impl Flattening {
-    fn new() -> Self {
-        Self { path: String::with_capacity(64), text: Vec::with_capacity(256), paths_bytes: 0, leaves: Vec::new() }
-    }
-
-    /// Returns `None` beyond a limit. The parser has checked the depth.
-    fn add(&mut self, value: &Value) -> Option<()> {
-        let Some(members) = value.as_object().filter(|members| !members.is_empty()) else {
-            self.text.clear();
-            write_text(value, &mut self.text);
-            let put = Some(Bytes::copy_from_slice(&self.text));
-            self.leaves.push(FieldWrite { path: self.path.as_str().into(), supersedes: Vec::new(), put });
-            return Some(());
-        };
-        self.leaves.reserve(members.len());
-        let len = self.path.len();
-        for (name, member) in members {
-            push_name(&mut self.path, name);
-            self.paths_bytes += self.path.len();
-            if self.path.len() > FIELD_BYTES_MAX || self.paths_bytes > PATHS_BYTES_MAX {
-                return None;
-            }
-            self.add(member)?;
-            self.path.truncate(len);
-        }
-        Some(())
+        self.value.get_or_init(|| read(&self.text))
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde_json::Value;
 
 /// Deeper values are left to the parser, which has the real limit.
-const SCANNED_DEPTH_MAX: usize = 32;
+pub(super) const SCANNED_DEPTH_MAX: usize = 32;
 /// A float prints every decimal number of this many digits as it was written.
 const FLOAT_DIGITS_MAX: usize = 15;
 /// Every integer of this many digits fits in 64 bits.
@@ -61,7 +61,7 @@ pub(super) fn is_normal(text: &[u8]) -> bool {
 }
 
 /// The rest of a text that begins with a normal value.
-fn after_value(text: &[u8], depth: usize) -> Option<&[u8]> {
+pub(super) fn after_value(text: &[u8], depth: usize) -> Option<&[u8]> {
     match text {
         [b'"', rest @ ..] => after_string(rest),
         [b'-', b'0', b'.', ..] | [b'-', b'1'..=b'9', ..] => after_number(&text[1..]),

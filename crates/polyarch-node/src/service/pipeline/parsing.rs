@@ -38,12 +38,13 @@ pub(super) fn parse_ahead(view: &View, request: &Request, parsed: &mut Parsed) {
         let Ok(permit) = BUDGET.clone().try_acquire_many_owned(u32::try_from(text.len()).unwrap_or(u32::MAX)) else {
             return;
         };
-        // The driver reports an error.
-        let Ok(write) = ParsedWrite::new(text) else { return };
         let may_create = matches!(action, Action::Put(_))
             && !matches!(supersede, Supersede::Shown(_))
             && catalog.declarations(id).is_empty();
-        parsed.writes.push(if may_create { write.with_leaves() } else { write });
+        let write = if may_create { ParsedWrite::of_creation(text) } else { ParsedWrite::new(text) };
+        // The driver reports an error.
+        let Ok(write) = write else { return };
+        parsed.writes.push(write);
         parsed.permits.push(permit);
     }
 }

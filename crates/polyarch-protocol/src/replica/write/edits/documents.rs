@@ -68,11 +68,14 @@ impl<S: Storage> Editor<'_, S> {
             now_ms: self.view.state.wall_ms(),
         };
         let mut parsed = match action {
-            Action::Put(text) | Action::Patch(text) => Some(self.parsed.take(text)?),
+            Action::Put(text) => Some(self.parsed.take(text, record.is_empty() && declarations.is_empty())?),
+            Action::Patch(text) => Some(self.parsed.take(text, false)?),
             _ => None,
         };
         let excerpt = match basis {
-            Basis::Held => document::excerpt(node.declarations, &record, operation(action, parsed.as_ref(), writer)),
+            Basis::Held if !record.is_empty() => {
+                document::excerpt(node.declarations, &record, operation(action, parsed.as_ref(), writer))
+            }
             _ => None,
         };
         let draft = match &excerpt {

@@ -16,9 +16,10 @@ impl ParsedWrites {
     }
 
     /// Also discards the texts before this one, whose writes were rejected or postponed.
-    pub(super) fn take(&mut self, text: &Bytes) -> Result<ParsedWrite, DocumentError> {
+    pub(super) fn take(&mut self, text: &Bytes, may_create: bool) -> Result<ParsedWrite, DocumentError> {
+        let parse = if may_create { ParsedWrite::of_creation } else { ParsedWrite::new };
         let found = self.0.iter().position(|parsed| parsed.text() == text);
-        found.and_then(|at| self.0.drain(..=at).next_back()).map_or_else(|| ParsedWrite::new(text), Ok)
+        found.and_then(|at| self.0.drain(..=at).next_back()).map_or_else(|| parse(text), Ok)
     }
 }
 
@@ -30,9 +31,9 @@ mod tests {
     fn a_text_gets_its_own_value_whatever_was_parsed_ahead() {
         let mut parsed = ParsedWrites::new(["1", "2", "3"].map(|text| ParsedWrite::new(&text.into()).unwrap()).into());
         for (text, left) in [("4", 3), ("2", 1), ("1", 1), ("3", 0)] {
-            assert_eq!(parsed.take(&text.into()).unwrap().value().to_string(), text);
+            assert_eq!(parsed.take(&text.into(), false).unwrap().value().to_string(), text);
             assert_eq!(parsed.0.len(), left);
         }
-        assert!(parsed.take(&"{".into()).is_err());
+        assert!(parsed.take(&"{".into(), true).is_err());
     }
 }
