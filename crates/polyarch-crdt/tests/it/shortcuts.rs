@@ -7,7 +7,7 @@ use polyarch_crdt::document::{
     self, Basis, Declarations, DocumentError, Draft, FieldEdit, FieldWrite, InPlace, Operation, ParsedWrite, Required,
     WritingNode, sums,
 };
-use polyarch_crdt::query::{Document, DocumentSource, Parser, QueryPath};
+use polyarch_crdt::query::{Condition, Document, DocumentSource, Filter, Operator, Parser, QueryPath, Screen};
 use polyarch_crdt::{
     AppliedSet, CausalContext, ClusterKey, ContextSource, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling,
 };
@@ -51,6 +51,12 @@ fn value() -> impl Strategy<Value = Value> {
 
 fn object() -> impl Strategy<Value = Value> {
     vec((name(), value()), 0..5).prop_map(Value::from_iter)
+}
+
+/// Its names need no escapes, and its values have their normal spelling.
+fn plain_object() -> impl Strategy<Value = Value> {
+    let object = |inner| vec((select(&["a", "ab", "b", "c", "", "é"][..]), inner), 1..4).prop_map(Value::from_iter);
+    object(select(vec![json!(1), json!("x"), json!({}), json!([2])]).prop_recursive(3, 12, 3, object).boxed())
 }
 
 fn path() -> impl Strategy<Value = String> {
@@ -180,6 +186,15 @@ fn field_edit() -> impl Strategy<Value = FieldEdit> {
     })
 }
 
+fn condition() -> impl Strategy<Value = Condition> {
+    let names = vec(select(&["a", "b", "c", "a", "b", "c", "a-b", "a~1", "*", "0", "id", ""][..]), 1..3);
+    let operators = select(&[Operator::Equal, Operator::NotEqual, Operator::AtLeast, Operator::NoneOf][..]);
+    (names, operators, select(vec![json!(1), json!(2), json!("x")])).prop_map(|(names, operator, value)| {
+        let value = if operator == Operator::NoneOf { json!([value]) } else { value };
+        Condition::new(format!("/{}", names.join("/")), operator, &value)
+    })
+}
+
 fn values_at<'a>(value: &'a Value, names: &[&str]) -> Vec<&'a Value> {
     let Some((name, rest)) = names.split_first() else { return vec![value] };
     let members: Vec<&Value> = match value {
@@ -266,7 +281,12 @@ proptest! {
 
     #[test]
     fn a_document_in_place_has_the_values_text_and_context_of_the_decoded_one(
-        history in prop_oneof![history(), damaged_history(), history_of(lists().boxed(), with_list().boxed())],
+        history in prop_oneof![
+            history(),
+            damaged_history(),
+            history_of(lists().boxed(), with_list().boxed()),
+            history_of(Just(Declarations::NONE).boxed(), plain_object().boxed()),
+        ],
         paths in vec(vec(select(&["a", "b", "c", "a-b", "*", "0", "id", ""][..]), 0..4), 8),
         defaults in subsequence(&["/a", "/b/a", "/b/*/c", "/c/a/b"][..], 0..3),
         is_normalized in any::<bool>(),
@@ -296,12 +316,43 @@ proptest! {
     }
 
     #[test]
+    fn a_screen_sees_the_value_of_the_decoded_document_and_excludes_no_match(
+        history in prop_oneof![history(), damaged_history(), history_of(lists().boxed(), with_list().boxed())],
+        conditions in vec(condition(), 24),
+    ) {
+        let History { declarations, record, .. } = &history;
+        let bytes = postcard::to_allocvec(record).unwrap();
+        let decoded = Document { kept: &declarations.required.split(record).kept, merge: &merge };
+        for pair in conditions.windows(2) {
+            let filter = Parser::new(declarations, &[]).unwrap().filter(pair).unwrap();
+            let is_excluded = Screen::of(&filter).excludes(&bytes, &|path, _, key| {
+                let values = path.values(decoded);
+                assert!(values.iter().all(|value| path.key(value) == key), "{path:?} has {values:?}");
+                true
+            });
+            prop_assert!(!is_excluded || !filter.matches(decoded), "{:?}", pair);
+        }
+    }
+
+    #[test]
+    fn a_record_appends_its_bytes_in_postcard(mut history in history(), len in 0..300_usize) {
+        let unseen = vec![Dot::new(Origin::new(9, 1), 1)];
+        let write = FieldWrite { path: "/b".into(), supersedes: unseen, put: Some(vec![b'1'; len].into()) };
+        history.apply(history.node(3).dot, &[write]);
+        let mut bytes = vec![7];
+        history.record.append_encoded(&mut bytes);
+        prop_assert_eq!(bytes, postcard::to_extend(&history.record, vec![7]).unwrap());
+    }
+
+    #[test]
     fn a_creation_has_the_writes_of_a_put(put in value()) {
         let history = History::default();
         let draft = Draft::new(history.node(1), &history.record, Basis::Held);
-        let mut parsed = ParsedWrite::new(&put.to_string().into()).unwrap().with_leaves();
-        prop_assert_eq!(parsed.value(), &put);
-        prop_assert_eq!(draft.creation(&mut parsed), Some(writes(&draft, Operation::Put(&put)).unwrap()));
+        let text = put.to_string().into();
+        for mut parsed in [ParsedWrite::new(&text).unwrap().with_leaves(), ParsedWrite::of_creation(&text).unwrap()] {
+            prop_assert_eq!(parsed.value(), &put);
+            prop_assert_eq!(draft.creation(&mut parsed), Some(writes(&draft, Operation::Put(&put)).unwrap()));
+        }
     }
 
     #[test]
@@ -375,5 +426,17 @@ fn a_complete_document_is_read_in_place_unless_it_has_a_deadline() {
         let path = polyarch_crdt::expiry::FIELD.into();
         history.apply(history.node(1).dot, &[FieldWrite { path, supersedes: Vec::new(), put: Some("1".into()) }]);
         assert_eq!(is_printed(&history), None);
+    }
+}
+
+#[test]
+fn a_screen_excludes_a_document_with_another_value_or_none() {
+    let bytes = postcard::to_allocvec(&stored_cart(&FORMS).record).unwrap();
+    for (path, value, is_excluded) in
+        [("/name", "x", false), ("/name", "y", true), ("/nam", "x", true), ("/b", "x", false)]
+    {
+        let filter = Filter::new(&[Condition::new(path, Operator::Equal, &value.into())]).unwrap();
+        assert_eq!(Screen::of(&filter).excludes(&bytes, &|_, _, _| true), is_excluded, "{path}");
+        assert!(!Screen::of(&filter).excludes(&bytes, &|_, _, _| false));
     }
 }
