@@ -26,7 +26,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record, seeded_bug};
 use polyarch_model::{
     Bases, ChainHeads, Frontier, KeyspaceId, LedgerNotes, LogPosition, RecordKey, Records, ReserveUse, Storage,
-    StorageError,
+    StorageError, WriteSet,
 };
 
 use crate::checkpointer::{CheckpointDone, CheckpointJob, CheckpointSummary, Checkpointer, Purpose};
@@ -412,7 +412,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
     fn append_to_log(&mut self, write_set: &[u8], before: &ChainHeads) -> Result<LogPosition, LogError> {
         let is_full = |appended: &Result<LogPosition, LogError>| matches!(appended, Err(LogError::Full { .. }));
         let append = |log: &mut Log<F>, space: &Space| {
-            log.set_reserve_bytes(space.log_reserve_bytes(write_set.len()));
+            log.set_reserve_bytes(space.log_reserve_bytes(WriteSet::applied_bytes(write_set)));
             log.append(write_set, before)
         };
         let mut appended = append(&mut self.log, &self.space);
@@ -489,7 +489,7 @@ impl<F: Files, S: StateStore> Storage for Store<F, S> {
             failed => storage_error(failed),
         })?;
         self.checkpointer.note_logged(write_set.len());
-        self.space.note_logged(write_set.len() as u64);
+        self.space.note_logged(WriteSet::applied_bytes(write_set) as u64);
         Ok(end)
     }
 

@@ -9,7 +9,7 @@ use crate::script::WALL_MS;
 /// Read at run time, like the corpus, because a package cannot include files of another package.
 const FIXTURE_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/polyarch-protocol/tests/fixtures");
 
-const FIXTURES: [&str; 18] = [
+const FIXTURES: [&str; 19] = [
     "call.v3.hex",
     "client_request.v1.hex",
     "client_request.v2.hex",
@@ -28,6 +28,7 @@ const FIXTURES: [&str; 18] = [
     "system_record.v1.hex",
     "system_record.v3.hex",
     "write_set.v1.hex",
+    "write_set.v2.hex",
 ];
 
 /// Random scripts. Their content does not matter, but a longer script gets further.

@@ -159,6 +159,8 @@ pub enum Feature {
     MergedSchemas,
     /// History, guards and groups, which an older member would ignore.
     Controls,
+    /// Write sets that name each record once, which an older member could not decode.
+    ChangesByRecord,
 }
 
 impl Feature {
@@ -222,6 +224,7 @@ impl Feature {
             Self::TypedRules => (Level::V8, "merging by the type of a field"),
             Self::MergedSchemas => (Level::V8, "adding declarations with `ensure`"),
             Self::Controls => (Level::V8, "a history, a guard or a group"),
+            Self::ChangesByRecord => (Level::V8, "layout 2 of write sets"),
             Self::RestoredValues => (Level::V8, "importing a value that does not fit its declaration"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),

@@ -1,10 +1,13 @@
 //! Write sets, the unit of logging and replication, and their encoding.
 
+mod by_record;
+
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, append_encoded};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::level::{Feature, Level};
 use crate::codec;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -13,6 +16,7 @@ use crate::model::keyspace::{KeyspaceId, RecordKey};
 const KIND: u8 = b'W';
 /// The second byte: the layout that follows.
 const VERSION: u8 = 1;
+const VERSION_BY_RECORD: u8 = 2;
 /// Size estimates that cover most write sets without their changes, and most changes without their key and value.
 const HEAD_BYTES: usize = 64;
 const CHANGE_BYTES: usize = 64;
@@ -110,6 +114,13 @@ impl Change {
         FieldChange { path: &self.field, supersedes: &self.supersedes, put: self.effect.value() }
     }
 
+    /// Whether both change the same record.
+    #[inline]
+    pub fn shares_record(&self, other: &Self) -> bool {
+        // The changes of a document share the memory of their key.
+        self.keyspace == other.keyspace && (std::ptr::eq(&*self.key, &*other.key) || self.key == other.key)
+    }
+
     /// The record it changes.
     pub fn record_key(&self) -> RecordKey {
         RecordKey::new(self.keyspace, &self.key)
@@ -146,7 +157,21 @@ impl WriteSet {
         matches!(&self.changes[..], [only] if only.keyspace == KeyspaceId::SYSTEM && only.key.starts_with(b"clock-reset/"))
     }
 
-    /// The bytes that are sent and stored.
+    /// The bytes that are sent and stored in a cluster with this level.
+    pub fn encode_at(&self, level: Level) -> Bytes {
+        let may_share_keys = self.changes.len() > 1 && level >= Feature::ChangesByRecord.level();
+        may_share_keys.then(|| by_record::encode(self)).flatten().unwrap_or_else(|| self.encode())
+    }
+
+    /// About how many bytes an encoded write set takes as records, which repeat its GTID in each field.
+    pub fn applied_bytes(bytes: &[u8]) -> usize {
+        match bytes {
+            [KIND, VERSION_BY_RECORD, body @ ..] => bytes.len() + by_record::omitted_bytes(body),
+            _ => bytes.len(),
+        }
+    }
+
+    /// The bytes in the layout that every release reads.
     pub fn encode(&self) -> Bytes {
         let values = self.changes.iter().map(|change| change.key.len() + change.effect.value().map_or(0, Bytes::len));
         let mut bytes = Vec::with_capacity(HEAD_BYTES + values.map(|value| value + CHANGE_BYTES).sum::<usize>());
@@ -160,7 +185,11 @@ impl WriteSet {
     /// # Errors
     /// When the bytes are not a write set of a known version, or break a rule of the format.
     pub fn decode(bytes: &[u8]) -> Result<Self, WriteSetError> {
-        let write_set = match postcard::take_from_bytes::<Self>(body(bytes)?) {
+        let decoded = match versioned(bytes)? {
+            (VERSION_BY_RECORD, body) => by_record::decode(body),
+            _ => postcard::take_from_bytes::<Self>(body(bytes)?),
+        };
+        let write_set = match decoded {
             Ok((write_set, [])) => write_set,
             Ok(_) => return Err(WriteSetError::Malformed("trailing bytes")),
             Err(_) => return Err(WriteSetError::Malformed("invalid postcard encoding")),
@@ -228,7 +257,7 @@ pub fn has_duplicate_field(changes: &[Change]) -> bool {
     // The changes of a document are adjacent and in order, so only their keys need sorting.
     let mut records = Vec::new();
     let mut has_sorted_fields = true;
-    for run in changes.chunk_by(|one, next| one.key == next.key && one.keyspace == next.keyspace) {
+    for run in changes.chunk_by(Change::shares_record) {
         has_sorted_fields &= run.is_sorted_by(|one, next| one.field < next.field);
         records.push((run[0].keyspace, &run[0].key));
     }
@@ -243,7 +272,7 @@ pub fn has_duplicate_field(changes: &[Change]) -> bool {
 
 fn body(bytes: &[u8]) -> Result<&[u8], WriteSetError> {
     match versioned(bytes)? {
-        (VERSION, body) => Ok(body),
+        (VERSION | VERSION_BY_RECORD, body) => Ok(body),
         (version, _) => Err(WriteSetError::Version(version)),
     }
 }

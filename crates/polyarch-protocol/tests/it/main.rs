@@ -54,4 +54,5 @@ mod twins;
 mod users;
 mod watch;
 mod wired;
+mod write_set_layouts;
 mod wrong_clocks;

@@ -82,7 +82,7 @@ impl LogSource for SharedLog<'_> {
     }
 
     fn decode(&self, dot: Dot, bytes: &Bytes) -> Result<Arc<WriteSet>, WriteSetError> {
-        if !self.shared.is_enabled() || bytes.len() > CACHE_BYTES_MAX {
+        if !self.shared.is_enabled() || WriteSet::applied_bytes(bytes) > CACHE_BYTES_MAX {
             return self.log.decode(dot, bytes);
         }
         if let Some(write_set) = self.shared.write_sets.lock().entries.get(&dot) {
@@ -90,7 +90,11 @@ impl LogSource for SharedLog<'_> {
         }
         // A copy, so that the cache keeps no buffer of the log in memory.
         let write_set = self.log.decode(dot, &Bytes::copy_from_slice(bytes))?;
-        self.shared.write_sets.lock().insert(dot, write_set.clone(), bytes.len() + size_of::<WriteSet>());
+        self.shared.write_sets.lock().insert(
+            dot,
+            write_set.clone(),
+            WriteSet::applied_bytes(bytes) + size_of::<WriteSet>(),
+        );
         Ok(write_set)
     }
 }

@@ -20,6 +20,7 @@ use crate::cluster::catalog::{Member, MemberStatus};
 use crate::cluster::link_state::LinkState;
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::WriteSet;
 use crate::replica::{Now, Output, Replica, RequestTag};
 use crate::replication::LinkId;
 use crate::replication::digest_diff::BucketKeys;
@@ -368,7 +369,7 @@ impl<S: Storage> Replica<S> {
                     return true;
                 }
                 let result = self.commit_remote(&write_set, &bytes, now);
-                self.is_stopped_by(result, &write_set, bytes.len(), now)
+                self.is_stopped_by(result, &write_set, WriteSet::applied_bytes(&bytes), now)
             }
         }
     }
@@ -381,7 +382,7 @@ impl<S: Storage> Replica<S> {
                 continue;
             }
             let result = self.commit_remote(&due.write_set, &due.bytes, now);
-            if self.is_stopped_by(result, &due.write_set, due.bytes.len(), now) {
+            if self.is_stopped_by(result, &due.write_set, WriteSet::applied_bytes(&due.bytes), now) {
                 return;
             }
         }
@@ -398,8 +399,8 @@ impl<S: Storage> Replica<S> {
                 continue;
             }
             let result = self.commit_remote(&write_set, bytes, now);
-            if self.is_stopped_by(result, &write_set, bytes.len(), now) {
-                return self.stop_certifying(&write_set, bytes.len());
+            if self.is_stopped_by(result, &write_set, WriteSet::applied_bytes(&bytes), now) {
+                return self.stop_certifying(&write_set, WriteSet::applied_bytes(&bytes));
             }
         }
         self.take_waiting(now);

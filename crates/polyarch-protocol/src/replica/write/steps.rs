@@ -232,7 +232,7 @@ impl<S: Storage> Replica<S> {
         let write_set =
             WriteSet { dot, hlc, dependencies: self.sequencer().dependencies(dot), changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()), "every node must be able to read a local write set");
-        let bytes = write_set.encode();
+        let bytes = write_set.encode_at(self.catalog.schema().level());
         let mut result = self.commit(&write_set, &bytes, now);
         // A delete can be the first write to find the disk full: after a restart, or if another placement has filled it.
         if let Err(StorageError::Full(reason)) = &result
@@ -241,7 +241,7 @@ impl<S: Storage> Replica<S> {
             && (adds_no_data(&write_set, &self.catalog) || mostly_deletes(&write_set, &self.catalog))
         {
             self.event(Event::DiskFull { reason: reason.clone() });
-            self.faults.open_reserve(reason.clone(), bytes.len());
+            self.faults.open_reserve(reason.clone(), WriteSet::applied_bytes(&bytes));
             result = self.commit(&write_set, &bytes, now);
         }
         match result {
@@ -250,7 +250,7 @@ impl<S: Storage> Replica<S> {
                 self.writes.epochs.restore_dependencies(write_set.dependencies);
                 // A delete that is too large for the reserve does not stop replication.
                 if !self.is_full() {
-                    self.stop_for_full_disk(reason.clone(), bytes.len(), now);
+                    self.stop_for_full_disk(reason.clone(), WriteSet::applied_bytes(&bytes), now);
                 }
                 return Err(Refusal::DiskFull { reason });
             }

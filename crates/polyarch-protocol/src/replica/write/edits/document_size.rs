@@ -26,7 +26,7 @@ impl<S: Storage> Editor<'_, S> {
                 .check_bound(key, changes.iter().filter(|one| one.keyspace == keyspace && one.key == key.key()));
         }
         let mut runs: BTreeMap<RecordKey, Vec<&[Change]>> = BTreeMap::new();
-        for run in changes.chunk_by(|one, next| one.key == next.key && one.keyspace == next.keyspace) {
+        for run in changes.chunk_by(Change::shares_record) {
             runs.entry(run[0].record_key()).or_default().push(run);
         }
         for (key, runs) in runs.iter().filter(|(key, _)| documents.contains_key(key)) {

@@ -16,7 +16,7 @@ impl<S: Storage> Editor<'_, S> {
         if !self.view.catalog.has_types() {
             return Ok(());
         }
-        for of_key in changes.chunk_by(|one, next| one.keyspace == next.keyspace && one.key == next.key) {
+        for of_key in changes.chunk_by(Change::shares_record) {
             if !self.view.catalog.declarations(of_key[0].keyspace).types.is_empty() {
                 self.check_document_types(of_key)?;
             }

@@ -162,17 +162,17 @@ impl<S: Storage> Replica<S> {
         };
         let write_set = WriteSet { dot, hlc, dependencies, changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()));
-        let bytes = write_set.encode();
+        let bytes = write_set.encode_at(self.catalog.schema().level());
         let may_be_large = self.catalog.schema().supports(Feature::LargeTransactions);
         let max = if may_be_large { wire::LARGE_WRITE_SET_BYTES_MAX } else { WRITE_SET_BYTES_MAX };
         if bytes.len() > max {
             return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: max as u64 });
         }
-        self.check_space_to_propose(&write_set, bytes.len())?;
+        self.check_space_to_propose(&write_set, WriteSet::applied_bytes(&bytes))?;
         let changed = changed_records(&write_set, |key| self.staged().record(key))?;
         if let Some(leadership) = &mut self.coordination.certifier.leadership {
             (leadership.origin, leadership.head) = (Some(dot.origin), Some(dot));
-            leadership.proposals.push(dot, bytes.len(), changed);
+            leadership.proposals.push(dot, WriteSet::applied_bytes(&bytes), changed);
             leadership.databases.watches.note_changes(&write_set.changes, &self.catalog);
         }
         self.refresh_indexes(&write_set.changes);

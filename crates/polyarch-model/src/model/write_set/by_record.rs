@@ -1,0 +1,74 @@
+//! Layout 2 of a write set, which names the keyspace and the key once for the adjacent changes of a record.
+
+use bytes::Bytes;
+use polyarch_crdt::{Dot, Hlc, append_encoded};
+use postcard::Error;
+use serde::Deserialize;
+
+use super::{Change, HEAD_BYTES, KIND, VERSION_BY_RECORD, WriteSet};
+use crate::limits::wire;
+
+/// The lengths of a change's field and dots, and the variant of its effect.
+const CHANGE_BYTES_MIN: usize = 3;
+/// The usual size of a GTID with its timestamp.
+const STAMP_BYTES: usize = 18;
+
+/// `None` if no two changes share their record, or beyond the limits of this layout.
+pub(super) fn encode(WriteSet { dot, hlc, dependencies, changes }: &WriteSet) -> Option<Bytes> {
+    let records = changes.chunk_by(Change::shares_record);
+    if records.clone().all(|record| record.len() == 1) || !is_within_limits(changes) {
+        return None;
+    }
+    let contents =
+        changes.iter().map(|change| change.field.as_str().len() + change.effect.value().map_or(0, Bytes::len));
+    let mut bytes = Vec::with_capacity(HEAD_BYTES + changes.len() * STAMP_BYTES + contents.sum::<usize>());
+    bytes.extend_from_slice(&[KIND, VERSION_BY_RECORD]);
+    append_encoded(&(dot, hlc, changes.len(), dependencies), &mut bytes);
+    for record in records {
+        append_encoded(&(record[0].keyspace, &record[0].key, record.len()), &mut bytes);
+        for Change { field, supersedes, effect, .. } in record {
+            append_encoded(&(field, supersedes, effect), &mut bytes);
+        }
+    }
+    Some(bytes.into())
+}
+
+/// Reads what follows the version. It also returns any trailing bytes.
+pub(super) fn decode(mut rest: &[u8]) -> Result<(WriteSet, &[u8]), Error> {
+    let (dot, hlc, count, dependencies): (_, _, usize, _) = take(&mut rest)?;
+    if count > wire::CHANGES_MAX.min(rest.len() / CHANGE_BYTES_MIN) {
+        return Err(Error::DeserializeBadEncoding);
+    }
+    let mut changes = Vec::with_capacity(count);
+    while changes.len() < count {
+        let (keyspace, key, len): (_, Bytes, usize) = take(&mut rest)?;
+        if !(1..=count - changes.len()).contains(&len) {
+            return Err(Error::DeserializeBadEncoding);
+        }
+        for _ in 0..len {
+            let (field, supersedes, effect) = take(&mut rest)?;
+            changes.push(Change { keyspace, key: key.clone(), field, supersedes, effect });
+        }
+    }
+    if !is_within_limits(&changes) {
+        return Err(Error::DeserializeBadEncoding);
+    }
+    Ok((WriteSet { dot, hlc, dependencies, changes }, rest))
+}
+
+/// The bytes of the GTIDs and timestamps that the changes get in their records.
+pub(super) fn omitted_bytes(mut body: &[u8]) -> usize {
+    take::<(Dot, Hlc, usize)>(&mut body).map_or(0, |(.., count)| count.min(wire::CHANGES_MAX) * STAMP_BYTES)
+}
+
+/// A digest hashes the key of each change, so a few bytes must not stand for many long keys.
+fn is_within_limits(changes: &[Change]) -> bool {
+    changes.len() <= wire::CHANGES_MAX
+        && changes.iter().map(|change| change.key.len()).sum::<usize>() <= wire::WRITE_SET_BYTES_MAX
+}
+
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Error> {
+    let (value, rest) = postcard::take_from_bytes(bytes)?;
+    *bytes = rest;
+    Ok(value)
+}
