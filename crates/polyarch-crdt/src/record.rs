@@ -235,6 +235,16 @@ impl Record {
         outcome
     }
 
+    /// The record that a write set creates with one value in each field. The paths must ascend.
+    pub fn of_values<'a>(dot: Dot, hlc: Hlc, values: impl Iterator<Item = (&'a FieldPath, &'a Bytes)>) -> Self {
+        let record = Self::of_sorted(values.map(|(path, value)| {
+            let siblings = [Sibling { dot, hlc, value: value.clone() }].into();
+            Field { path: path.clone(), siblings, absorb: Few::new() }
+        }));
+        debug_assert_eq!(record.validate(), Ok(()));
+        record
+    }
+
     /// Adds siblings to a field. Of two with the same dot, the first stays. This supersedes nothing and ignores absorb
     /// entries, so it is for records that have none, such as those of the conflict ledger.
     pub fn add_siblings(&mut self, path: &FieldPath, siblings: impl IntoIterator<Item = Sibling>) {

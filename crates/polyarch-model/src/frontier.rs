@@ -1,5 +1,7 @@
 //! The metadata of a node's state, and the application of a write set to it.
 
+mod creation;
+
 use std::collections::BTreeMap;
 
 use polyarch_crdt::document::{self, sums};
@@ -132,11 +134,25 @@ impl Frontier {
         let mut settled_shapes = ledger::settled_shapes(&write_set.changes);
         settled_shapes.extend(ledger::remnants::marked(&write_set.changes));
         let mut previous: Option<RecordKey> = None;
-        for (at, change) in write_set.changes.iter().enumerate() {
+        let mut changes = write_set.changes.iter().enumerate();
+        while let Some((at, change)) = changes.next() {
             // The fields of a document share their key.
             let shared = previous.take().filter(|key| key.key() == change.key && key.keyspace() == change.keyspace);
+            let is_first_of_record = shared.is_none();
             let key = &*previous.insert(shared.unwrap_or_else(|| change.record_key()));
             let record = records.record_mut(key)?;
+            if is_first_of_record
+                && record.is_empty()
+                && let Some(created) = creation::new_document(write_set, at)
+            {
+                changes.nth(created.fields().len() - 2);
+                self.digest.add_record(key, &created);
+                *record = created;
+                if let Some(notes) = records.ledger() {
+                    notes.replaced.count(write_set.hlc, 0, false);
+                }
+                continue;
+            }
             let field_change = change.as_field_change();
             let is_redis = change.keyspace.is_redis();
             let hid_increments = is_redis && redis::hides_increments(record);

@@ -48,6 +48,14 @@ impl Digest {
         self.total = self.total.wrapping_add(hash);
     }
 
+    /// Adds all siblings of a record.
+    pub(crate) fn add_record(&mut self, key: &RecordKey, record: &Record) {
+        let bucket = Self::bucket_of(key);
+        let hash = record_hash(key, record);
+        self.buckets[bucket] = self.buckets[bucket].wrapping_add(hash);
+        self.total = self.total.wrapping_add(hash);
+    }
+
     /// Removes a sibling that is no longer live.
     pub fn remove(&mut self, key: &RecordKey, field: &FieldPath, sibling: &Sibling) {
         let (bucket, hash) = (Self::bucket_of(key), hash(key, field, sibling));

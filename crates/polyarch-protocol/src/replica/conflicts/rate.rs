@@ -186,12 +186,13 @@ impl ConflictRates {
 
     /// This runs for every write.
     fn count(&mut self, changes: &[Change]) {
-        for change in changes {
-            if change.keyspace.is_of_clients()
-                && change.field.is_of_the_application()
-                && let Some(rate) = self.rate_of(change.keyspace)
+        for run in changes.chunk_by(|one, next| one.keyspace == next.keyspace) {
+            let writes = run.iter().filter(|change| change.field.is_of_the_application()).count();
+            if writes > 0
+                && run[0].keyspace.is_of_clients()
+                && let Some(rate) = self.rate_of(run[0].keyspace)
             {
-                rate.running.writes += 1;
+                rate.running.writes += writes as u64;
             }
         }
     }

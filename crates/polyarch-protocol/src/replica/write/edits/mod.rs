@@ -63,7 +63,9 @@ impl<S: Storage> Editor<'_, S> {
         let updates = self.deadline_updates(&edits, expiries, writer)?;
         let mut puts = 0;
         let mut documents = Documents::new();
-        for edit in additions::joined(edits) {
+        let edits = additions::joined(edits);
+        let count = edits.len();
+        for (at, edit) in edits.into_iter().enumerate() {
             let before = changes.len();
             self.resolve(edit, writer, &mut changes, &mut documents)?;
             // One edit can become many changes, so the limits are checked after each. Only puts count: concurrent
@@ -71,6 +73,10 @@ impl<S: Storage> Editor<'_, S> {
             puts += changes[before..].iter().filter(|change| is_counted(change)).count();
             self.view.check_count(puts)?;
             check_wire_count(&changes)?;
+            // The documents of a batch are mostly alike.
+            if at == 0 && count > 1 {
+                changes.reserve(changes.len().saturating_mul(count).min(self.view.config.limits.changes_max));
+            }
         }
         if has_duplicate_field(&changes) {
             return Err(Refusal::DuplicateKey);
