@@ -362,8 +362,7 @@ fn number(name: &str, text: &str, range: &RangeInclusive<u32>) -> Result<u32, Pr
 
 fn has_too_many_values(json: &[u8]) -> bool {
     // Counting all commas is much faster, and most bodies have few.
-    json.iter().map(|byte| usize::from(*byte == b',')).sum::<usize>() >= JSON_VALUES_MAX
-        && count_separators(json) >= JSON_VALUES_MAX
+    memchr::memchr_iter(b',', json).count() >= JSON_VALUES_MAX && count_separators(json) >= JSON_VALUES_MAX
 }
 
 /// The number of commas outside strings.
