@@ -13,8 +13,8 @@ const USAGE = `Usage: node benches/requests/count.cjs [OPTION...] BINARY...
 
 Prints the instructions per operation of each polyarch binary, and their change from the first. Needs valgrind.
 
-  --case NAME         set, lpush, zadd, job, doc-list, doc-list-values, doc-reject, doc-get, doc-patch or doc-put;
-                      can be repeated (default: all). A job needs BullMQ in NODE_PATH.
+  --case NAME         set, lpush, zadd, job, doc-list, doc-list-values, doc-reject, doc-get, doc-patch, doc-put or
+                      doc-put-json; can be repeated (default: all). A job needs BullMQ in NODE_PATH.
   --commands NUMBER   the commands that are counted (default: 10240)
   --jobs NUMBER       the jobs that are counted (default: 200)
   --documents NUMBER  the documents that are counted (default: 600)

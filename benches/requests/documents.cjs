@@ -55,13 +55,15 @@ async function sendEach(count, send) {
  * @param {Node} node
  * @param {number} count
  * @param {number} first
+ * @param {'value' | 'document'} [member] Whether a document is JSON text in a string, or plain JSON.
  * @returns {Promise<void>}
  */
-async function put(node, count, first) {
+async function put(node, count, first, member = 'value') {
+    const encode = member === 'value' ? JSON.stringify : (/** @type {unknown} */ document) => document;
     const edits = Array.from({ length: count }, (_, index) => ({
         keyspace: KEYSPACE,
         key: orderKey(first + index),
-        value: JSON.stringify(order(first + index, count)),
+        [member]: encode(order(first + index, count)),
     }));
     for (let sent = 0; sent < count; sent += BATCH) {
         await call(node, { method: 'POST', path: '/v1/batch', body: { edits: edits.slice(sent, sent + BATCH) } });
@@ -129,6 +131,7 @@ const ROUNDS = {
     'doc-get': get,
     'doc-patch': patch,
     'doc-put': (node, count, round) => put(node, count, round * count),
+    'doc-put-json': (node, count, round) => put(node, count, round * count, 'document'),
 };
 
 /**
@@ -142,7 +145,7 @@ function documentLoad(name, count) {
         operations: rounds * count,
         async prepare(node) {
             node.command('keyspace', 'create', KEYSPACE, '--kind', 'doc');
-            if (name !== 'doc-put') await put(node, count, 0);
+            if (!name.startsWith('doc-put')) await put(node, count, 0);
             await ROUNDS[name](node, count, 0);
         },
         async measured(node) {
