@@ -33,7 +33,7 @@ pub(super) fn print<'a>(record: &EncodedRecord<'a>) -> Option<Printed<'a>> {
             text.push(b',');
         }
         text.push(b'"');
-        while let Some(len) = path[object.len()..].iter().position(|byte| matches!(byte, ..=b'/' | b'~' | b'\\')) {
+        while let Some(len) = path[object.len()..].iter().position(|byte| matches!(byte, 0..=b'/' | b'~' | b'\\')) {
             text.extend_from_slice(path[object.len()..][..=len].strip_suffix(b"/")?);
             text.extend_from_slice(b"\":{\"");
             object = &path[..=object.len() + len];
