@@ -47,7 +47,7 @@ pub(crate) use directory::{STATE, panic_message, set_aside_stores};
 pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
 pub(crate) use footprint::{footprint, record_footprint};
-pub(crate) use layout::{decode, decode_record};
+pub(crate) use layout::{decode, decode_record, encode};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
 pub use polyarch_model::stored::{StoredPage, StoredRecord};
 pub use polyarch_model::{ScanBudget, ScanPage};
