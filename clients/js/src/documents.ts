@@ -1,6 +1,7 @@
 // Documents, their edits and their conflicts.
 
 import { v4 as uuid4 } from 'uuid';
+import { PrintedPatch } from './body.js';
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
 import { awaitConcern, withConcern } from './concern.js';
@@ -304,7 +305,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
     async patch(key: Data, patch: Patch, options: WriteOptions = {}): Promise<void> {
         const { ttl } = checkOptions(options, OPTIONS.patch);
-        await this.write(Object.assign(this.place(key), { patch: copyOf(patch), ttl }));
+        await this.write(Object.assign(this.place(key), { patch: new PrintedPatch(patch), ttl }));
     }
 
     /**

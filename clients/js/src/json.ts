@@ -19,7 +19,6 @@ export type Patch =
     | (object & { [Symbol.iterator]?: never; [Symbol.toPrimitive]?: never });
 
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-const NOT_VERBATIM = /[^ !#-[\]-~]/;
 const DEPTH_MAX = 256;
 /** Without a quantifier, the search can skip most characters. */
 const SIXTEEN_DIGITS = new RegExp('\\d'.repeat(16));
@@ -43,11 +42,6 @@ export function stringify(value: unknown, path = ''): string {
 /** A copy of a value as it would be stored. Throws as `stringify` does. */
 export function copyOf(value: unknown, path = ''): unknown {
     return typeof value === 'string' ? value : parse(stringify(value, path));
-}
-
-/** Whether a value is a string of ASCII that JSON prints unchanged between its quotes. */
-export function isVerbatim(value: unknown): value is string {
-    return typeof value === 'string' && !NOT_VERBATIM.test(value);
 }
 
 function mayHaveLargeInteger(text: string): boolean {

@@ -1,7 +1,7 @@
 // Writes that take effect at most once.
 
-import { v7 as uuid7 } from 'uuid';
 import { REPEATS_REQUESTS } from '#runtime';
+import { bodyOf } from './body.js';
 import { identity } from './bytes.js';
 import {
     ConditionFailedError,
@@ -12,7 +12,7 @@ import {
     UnreplicatedError,
 } from './errors.js';
 import { LostAttempt } from './http.js';
-import { isVerbatim, stringify } from './json.js';
+import { idempotencyKey } from './idempotency.js';
 import { backoff, type Node, type Turn } from './nodes.js';
 import type { Claim, Ticket } from './order.js';
 import { commitLane, type Queuing } from './queue.js';
@@ -71,24 +71,6 @@ function placesOf({ edits, conditions }: BatchInput): EditInput[] {
     return conditions ? [...edits, ...conditions] : edits;
 }
 
-/** The JSON of a batch. A `document` is JSON text already, which then needs no second escaping and parsing. */
-function bodyOf(batch: BatchInput): string {
-    if (batch.conditions || batch.edits.every((edit) => edit.document === undefined)) return stringify(batch);
-    const print = (edit: EditInput) => {
-        if (edit.document === undefined) return stringify(edit);
-        const { keyspace, key, key_base64, ttl } = edit;
-        if (ttl === undefined && isVerbatim(key) && isVerbatim(keyspace)) {
-            return `{"keyspace":"${keyspace}","key":"${key}","document":${edit.document}}`;
-        }
-        return `${stringify({ keyspace, key, key_base64, ttl }).slice(0, -1)},"document":${edit.document}}`;
-    };
-    // Brackets around the joined text would make the engine copy it again.
-    const parts = batch.edits.map(print);
-    parts[0] = `{"edits":[${parts[0]}`;
-    parts[parts.length - 1] += ']}';
-    return parts.join(',');
-}
-
 /** The edit without the members that release 0.6 rejects. */
 function forOlderNode(edit: EditInput): EditInput {
     return { ...edit, read_id: undefined, fields: edit.fields?.map((field) => ({ ...field, default: undefined })) };
@@ -112,7 +94,7 @@ async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: nu
         const serverId = String(recentServerId(turn.node) ?? (await readServerId(transport, turn)));
         const member = decidingMember ?? serverId;
         // Nodes reject a key whose time is far from theirs, and the clock of a user's device can be wrong.
-        key ??= uuid7({ msecs: Date.now() + turn.node.clockAheadMs });
+        key ??= idempotencyKey(Date.now() + turn.node.clockAheadMs);
         try {
             const first = withKey(plain, key, member);
             first.headers['Polyarch-First-Attempt'] = 'true';

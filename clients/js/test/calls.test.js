@@ -258,7 +258,7 @@ describe('the calls of a client', () => {
         await fc.assert(property, { numRuns: 40, seed: 1 });
     });
 
-    it('put a document as plain JSON with the same result as a batch, which sends it as a string', async () => {
+    it('put and patch with the same result as a batch, whose body is printed in the general way', async () => {
         const db = open();
         const docs = db.documents('doc');
         const keys = fc.oneof(fc.asciiString(), fc.fullUnicodeString(), fc.constantFrom('"', '\\', 'plain'));
@@ -267,14 +267,16 @@ describe('the calls of a client', () => {
         const values = fc.oneof(fc.jsonValue(), fc.dictionary(keys, fc.oneof(fc.jsonValue(), rare), { maxKeys: 2 }));
         let runs = 0;
         const property = fc.asyncProperty(keys, values, fc.constantFrom({}, { ttl: 3600 }), async (key, value, ttl) => {
-            const outcomeOf = async (put) => {
+            const outcomeOf = async (write) => {
                 const name = `forms/${runs++}/${key}`;
-                const code = await put(name).catch((error) => error.code);
+                const code = await write(name).catch((error) => error.code);
                 return [code, (await docs.get(name)).value, (await docs.expiresAt(name)) !== undefined];
             };
             const expected = await outcomeOf((name) => db.batch().put(docs, name, value, ttl).commit());
             assert.deepEqual(await outcomeOf((name) => docs.put(name, value, ttl)), expected);
             assert.deepEqual(await outcomeOf((name) => docs.putMany([[name, {}], [name, value]], ttl)), expected);
+            const patched = await outcomeOf((name) => db.batch().patch(docs, name, value, ttl).commit());
+            assert.deepEqual(await outcomeOf((name) => docs.patch(name, value, ttl)), patched);
         });
         await fc.assert(property, { numRuns: 100, seed: 1 });
     });

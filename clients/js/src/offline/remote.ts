@@ -1,9 +1,9 @@
 // The store's requests, which are sent only with its user's login and its stored session token.
 
-import { v7 as uuid7 } from 'uuid';
 import { segment } from '../bytes.js';
 import { isMisdirected, RejectedError, UnavailableError } from '../errors.js';
 import { type Http, LostAttempt, type Reply } from '../http.js';
+import { idempotencyKey } from '../idempotency.js';
 import { JSON_HEADERS } from '../items.js';
 import { stringify } from '../json.js';
 import type { Turn } from '../nodes.js';
@@ -156,7 +156,7 @@ export class Requests {
     /** Runs a batch at one member. Unless it is a first attempt, that member must be confirmed. */
     async write(batch: BatchInput, member: number, isFirstAttempt: boolean): Promise<void> {
         const headers = {
-            'Idempotency-Key': uuid7({ msecs: Date.now() + this.turn.node.clockAheadMs }),
+            'Idempotency-Key': idempotencyKey(Date.now() + this.turn.node.clockAheadMs),
             'Polyarch-Deciding-Member': String(member),
             ...(isFirstAttempt && { 'Polyarch-First-Attempt': 'true' }),
         };
