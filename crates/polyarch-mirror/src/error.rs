@@ -47,15 +47,18 @@ pub enum MirrorError {
     /// The table has writes that no reachable node has.
     #[error(
         "no reachable node has all writes that the table has, so it keeps its rows. If those writes are lost, as after \
-         a restore, `polyarch mirror run --reload` accepts the loss"
+         a restore, `polyarch mirror reload` accepts the loss"
     )]
     TableAhead,
     /// The stored state is not the one that this process has written.
-    #[error("the table or its position was replaced, as by a restore or another mirror")]
+    #[error("the table or its position was replaced, as by a reload, a restore or another mirror")]
     Replaced,
-    /// A reload has found another mirror of this keyspace.
-    #[error("another mirror has the table of `{0}`; stop it and its standbys before --reload")]
-    ReloadBlocked(String),
+    /// A reload has found no stream of this keyspace.
+    #[error(
+        "`{0}` is not mirrored in the selected placements, so nothing is reloaded; check `polyarch mirror status` and \
+         --placement"
+    )]
+    NotMirrored(String),
     /// This keyspace has no required field.
     #[error(
         "keyspace `{0}` requires no top-level field, so a late edit could bring back a part of an archived document; \

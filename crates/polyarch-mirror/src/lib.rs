@@ -21,6 +21,7 @@ mod stream;
 pub use archive::{Archive, Archived};
 pub use error::MirrorError;
 pub use postgres::database::Database;
+pub use postgres::reload::reload;
 pub use postgres::status::{StreamStatus, status};
 pub use service::Mirror;
 pub use source::Source;

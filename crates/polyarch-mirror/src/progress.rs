@@ -19,6 +19,11 @@ pub(crate) struct TableProgress {
 }
 
 impl TableProgress {
+    /// The placements whose streams have committed a position since their last failure.
+    pub(crate) fn synced(&self) -> Vec<&str> {
+        self.streams.iter().filter(|(_, stream)| stream.is_synced).map(|(placement, _)| placement.as_str()).collect()
+    }
+
     /// The columns of all placements. Only text can show a path on whose type they disagree.
     pub(crate) fn columns(&self) -> Columns {
         let mut columns = Columns::new();

@@ -26,8 +26,6 @@ use crate::stream::Stream;
 /// The interval of reports, and of attempts to connect and to get the lock.
 const TICK: Duration = Duration::from_secs(1);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
-/// The time for PostgreSQL to release the lock of a mirror that has just ended.
-const RELOAD_WAIT: Duration = Duration::from_secs(5);
 const VIEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The mirror of some keyspaces. All its work runs in the task that awaits it.
@@ -44,24 +42,22 @@ struct Target {
     table: Relation,
     view: Relation,
     progress: RefCell<TableProgress>,
-    needs_reload: Cell<bool>,
     /// Whether the settings have proven right. No later error ends the process.
     has_started: Cell<bool>,
 }
 
 impl Mirror {
-    /// With `reload`, the mirror discards the stored positions once, and lists all documents.
+    /// A mirror that has not connected yet.
     ///
     /// # Errors
     /// [`MirrorError::LongName`].
-    pub fn new(source: Source, database: Database, keyspaces: &[String], reload: bool) -> Result<Self, MirrorError> {
+    pub fn new(source: Source, database: Database, keyspaces: &[String]) -> Result<Self, MirrorError> {
         let mut targets = Vec::new();
         for keyspace in BTreeSet::from_iter(keyspaces) {
             targets.push(Target {
                 table: Relation::new(&database, keyspace, "")?,
                 view: Relation::new(&database, keyspace, "_view")?,
                 progress: RefCell::default(),
-                needs_reload: Cell::new(reload),
                 has_started: Cell::new(false),
             });
         }
@@ -123,10 +119,6 @@ impl Mirror {
         streams.retain(|(placement, _)| self.source.selects(placement));
         let known: Vec<String> = streams.iter().map(|(placement, _)| placement.clone()).collect();
         status::select(&client, keyspace, &known).await?;
-        if target.needs_reload.get() {
-            Position::discard(&client, keyspace, &known).await?;
-            target.needs_reload.set(false);
-        }
         let streams = streams.into_iter().collect();
         target.progress.replace(TableProgress { is_active: true, streams, ..TableProgress::default() });
         target.has_started.set(true);
@@ -167,14 +159,8 @@ impl Target {
     async fn lock(&self, client: &Client) -> Result<(), MirrorError> {
         let key = self.table.lock_key();
         let mut is_standby = false;
-        let start = Instant::now();
         while promptly(client.execute("SELECT WHERE pg_try_advisory_lock($1)", &[&key])).await?? == 0 {
-            if self.needs_reload.get() {
-                // At a later takeover, it would accept losses that nobody has examined.
-                if start.elapsed() > RELOAD_WAIT {
-                    return Err(MirrorError::ReloadBlocked(self.table.keyspace.clone()));
-                }
-            } else if !is_standby {
+            if !is_standby {
                 info!(keyspace = self.table.keyspace, "another mirror has the table; waiting as a standby");
                 self.progress.take();
                 is_standby = true;
@@ -193,6 +179,8 @@ impl Target {
         let oid = promptly(self.table.oid(client)).await??;
         while promptly(self.table.oid(client)).await?? == oid {
             let mut progress = self.progress.borrow().clone();
+            promptly(Position::check_kept(client, &self.table.keyspace, &progress.synced())).await??;
+            let trigger_warning = promptly(table::trigger_warning(client, &self.table)).await??;
             let columns = progress.columns();
             let disagreements = progress.disagreements();
             let disagreement = disagreements.values().next().cloned();
@@ -205,7 +193,7 @@ impl Target {
                 defined = wanted;
                 defined_at = Instant::now();
             }
-            progress.warning = progress.warning.or(view_error.clone()).or(disagreement);
+            progress.warning = trigger_warning.or(progress.warning).or(view_error.clone()).or(disagreement);
             if let Some(warning) = progress.warning.as_ref().filter(|_| progress.warning != logged) {
                 warn!(keyspace = self.table.keyspace, "{warning}");
             }

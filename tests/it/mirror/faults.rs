@@ -126,22 +126,62 @@ fn a_node_that_is_missing_mirrored_writes_is_followed_only_after_a_reload() {
     bed.cluster.node(1).stop();
     bed.cluster.node(1).restore_image(&image);
     bed.cluster.node(1).serve();
-    mirror.wait_for_log("--reload");
-    assert!(bed.run("orders --reload").exits(3).contains("stop it and its standbys"));
+    mirror.wait_for_log("mirror reload");
+    bed.finish("reload orders --placement shop-1").exits(1);
+    bed.finish("reload orders misspelled").exits(1).says("`misspelled`");
+    assert_eq!(bed.postgres.sql("SELECT count(token) FROM polyarch_streams"), "1");
     assert_eq!(bed.rows("orders", "").len(), 3);
-    drop(mirror);
 
     // The listing is one transaction, and writes only rows that differ.
     let unchanged = "SELECT xmin, mirrored_at FROM orders WHERE key = '0'";
     let before = (bed.rows("orders", ""), bed.postgres.sql(unchanged));
     bed.import("", 3..500, &"x".repeat(500));
     let held = bed.postgres.hold("SELECT FROM orders WHERE key = '2' FOR UPDATE");
-    let _mirror = bed.run("orders --reload");
+    bed.finish("reload orders").ok();
     bed.postgres.wait_until_blocked();
     assert_eq!(bed.rows("orders", ""), before.0);
     drop(held);
     assert_eq!(bed.wait_until_mirrored(""), 499);
     assert_eq!(bed.postgres.sql(unchanged), before.1);
+
+    // The reload has accepted one loss, and no argument of a service accepts the next.
+    drop(mirror);
+    bed.cluster.node(1).stop();
+    bed.cluster.node(1).restore_image(&image);
+    bed.cluster.node(1).serve();
+    bed.run("orders --reload").exits(2);
+    bed.run("orders --timeout 3s").wait_for_log("mirror reload");
+    assert_eq!(bed.rows("orders", "").len(), 499);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn only_the_mirror_changes_its_rows() {
+    let bed = Testbed::start(&[""]);
+    bed.import("", 0..2, "");
+    let mirror = bed.run("orders");
+    bed.wait_for_states(&["current"]);
+    for statement in [
+        "TRUNCATE orders",
+        "DELETE FROM orders",
+        "DELETE FROM orders_view",
+        "UPDATE orders SET doc = '{}'",
+        "INSERT INTO orders VALUES ('', 'x')",
+    ] {
+        finish(bed.postgres.psql(), statement.as_bytes()).exits(3).says("only polyarch mirror");
+    }
+    bed.postgres.sql("ALTER TABLE orders ADD remark text; UPDATE orders SET remark = 'checked'");
+    assert_eq!(bed.rows("orders", ""), bed.scan(""));
+
+    bed.postgres.sql("ALTER TABLE orders DISABLE TRIGGER polyarch_read_only; TRUNCATE orders");
+    mirror.wait_for_log("polyarch_read_only");
+    bed.postgres.wait_for("SELECT count(warning) FROM polyarch_relations", "1");
+    bed.finish("status").exits(1).says("polyarch_read_only");
+    bed.postgres.sql("ALTER TABLE orders ENABLE TRIGGER polyarch_read_only");
+    // No write wakes the stream.
+    bed.finish("reload orders").ok();
+    bed.wait_for_states(&["current"]);
+    assert_eq!(bed.rows("orders", ""), bed.scan(""));
 }
 
 #[test]

@@ -66,19 +66,21 @@ fn a_million_orders_load_in_bounded_memory() {
         bed.cluster.at_with_input(1, "import orders - --key-field id", lines.as_bytes()).ok();
     }
     let node = bed.cluster.node(1).pid().unwrap();
-    for arguments in ["orders", "orders --reload"] {
+    for pass in ["load", "reload"] {
         let start = Instant::now();
         let node_before = cpu_seconds(node);
-        let mirror = bed.run(arguments);
+        let mirror = bed.run("orders");
         let mut peak_kib = 0;
         eventually("the listing", 10 * WITHIN, || {
             peak_kib = peak_kib.max(resident_kib(mirror.process.id()));
             mirror.log().contains("is current").then_some(())
         });
         let cpu = [cpu_seconds(mirror.process.id()), cpu_seconds(node) - node_before];
-        println!("{arguments}: {:.1?}, {peak_kib} KiB, CPU seconds of mirror and node {cpu:.1?}", start.elapsed());
+        println!("{pass}: {:.1?}, {peak_kib} KiB, CPU seconds of mirror and node {cpu:.1?}", start.elapsed());
         assert!(peak_kib < 200 << 10, "{peak_kib} KiB");
         assert_eq!(bed.postgres.sql("SELECT count(*) FROM orders"), "1000000");
+        drop(mirror);
+        bed.finish("reload orders").ok();
     }
 }
 
@@ -88,8 +90,9 @@ fn a_listing_continues_after_an_outage() {
     let mut bed = Testbed::start(&[""]);
     bed.run("orders").wait_for_log("is current");
     bed.import("", 0..3_000, &"x".repeat(2_000));
+    bed.finish("reload orders").ok();
     let held = bed.postgres.hold("LOCK orders");
-    let mirror = bed.run("orders --reload --timeout 3s");
+    let mirror = bed.run("orders --timeout 3s");
     mirror.wait_for_log("listing all");
     bed.cluster.node(1).stop();
     drop(held);

@@ -99,7 +99,7 @@ impl Postgres {
         command
     }
 
-    fn psql(&self) -> Command {
+    pub(super) fn psql(&self) -> Command {
         let mut psql = self.program("psql");
         psql.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1"]);
         psql

@@ -22,6 +22,18 @@ CREATE TABLE polyarch_streams (
     PRIMARY KEY (keyspace, placement)
 );
 
+-- The mirror writes only changes, so it would never repair a row. Privileges cannot prevent the owner's mistakes.
+-- The argument is the table's name, because a renamed table is no longer the mirror's.
+CREATE OR REPLACE FUNCTION polyarch_read_only() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    IF TG_TABLE_NAME = TG_ARGV[0] AND current_setting('polyarch.may_write', true) IS DISTINCT FROM 'on' THEN
+        RAISE 'only polyarch mirror can change the rows of %', TG_RELID::regclass
+            USING HINT = 'Change the documents in Polyarch. To fill the table again, run polyarch mirror reload.';
+    END IF;
+    RETURN NULL;
+END
+$$;
+
 -- A document can be older than the declaration of a type. With a plain cast, it would fail every query of the view.
 CREATE OR REPLACE FUNCTION polyarch_number(value text) RETURNS numeric LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
     SELECT CASE

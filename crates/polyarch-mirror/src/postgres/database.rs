@@ -19,6 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeouts release the locks of a mirror whose machine has vanished. `archive` relies on durable commits.
 const SESSION: &str = "
+    SET polyarch.may_write = on;
     SET client_min_messages = warning;
     SET default_transaction_isolation = 'read committed';
     SET statement_timeout = 0;

@@ -7,6 +7,7 @@ pub(crate) mod catalog;
 pub(crate) mod database;
 pub(crate) mod pool;
 mod quoting;
+pub(crate) mod reload;
 mod settings;
 pub(crate) mod status;
 pub(crate) mod table;

@@ -54,7 +54,9 @@ pub async fn status(database: &Database) -> Result<Vec<StreamStatus>, MirrorErro
                  WHERE locktype = 'advisory' AND datname = current_database()
                      AND (classid::bigint << 32) | objid::bigint = $2)
              SELECT coalesce(placement, ''),
-                 CASE WHEN silence < 15 AND EXISTS (TABLE lock) THEN coalesce(state, 'behind') ELSE 'stopped' END,
+                 CASE WHEN silence >= 15 OR NOT EXISTS (TABLE lock) THEN 'stopped'
+                     WHEN state IS NULL OR (state = 'current' AND cursor IS NULL) THEN 'behind'
+                     ELSE state END,
                  CASE WHEN state <> 'unselected' THEN lag_seconds + silence END,
                  (SELECT count(*) FROM {table} WHERE raw IS NOT NULL AND placement = polyarch_streams.placement),
                  error, warning

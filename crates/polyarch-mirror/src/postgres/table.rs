@@ -4,6 +4,7 @@ use polyarch_client::{Bytes, Record};
 use tokio_postgres::{Client, Transaction};
 
 use super::catalog::{DOCUMENT_COLUMNS, Relation};
+use super::quoting::literal;
 use crate::error::MirrorError;
 use crate::rows::{Rows, key_text};
 
@@ -12,11 +13,28 @@ pub(crate) async fn create(client: &mut Client, table: &Relation) -> Result<(), 
     let statements = format!(
         "CREATE TABLE {table} ({DOCUMENT_COLUMNS},
              mirrored_at timestamptz NOT NULL DEFAULT statement_timestamp(), PRIMARY KEY (placement, key));
-         CREATE INDEX ON {table} (placement) WHERE raw IS NOT NULL"
+         CREATE INDEX ON {table} (placement) WHERE raw IS NOT NULL;
+         CREATE TRIGGER polyarch_read_only
+             BEFORE INSERT OR UPDATE OF placement, key, doc, conflicts, raw, long_key, mirrored_at OR DELETE OR TRUNCATE
+             ON {table} EXECUTE FUNCTION polyarch_read_only({})",
+        literal(&table.keyspace)
     );
     let transaction = table.create(client, &statements).await?;
     transaction.execute("DELETE FROM polyarch_streams WHERE keyspace = $1", &[&table.keyspace]).await?;
     Ok(transaction.commit().await?)
+}
+
+/// A warning if the table accepts the writes of other sessions.
+pub(crate) async fn trigger_warning(client: &Client, table: &Relation) -> Result<Option<String>, MirrorError> {
+    let enabled = "SELECT FROM pg_trigger
+        WHERE tgrelid = to_regclass($1) AND tgname = 'polyarch_read_only' AND tgenabled IN ('O', 'A')";
+    if client.execute(enabled, &[&table.to_string()]).await? == 1 {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "the trigger polyarch_read_only of {table} is disabled or missing, so its rows can differ from the keyspace; \
+         enable it and run `polyarch mirror reload`, or rename the table to get a new one"
+    )))
 }
 
 /// What a placement's rows include. Both parts are absent before the first listing.
@@ -34,10 +52,18 @@ impl Position {
         Ok(Self { cursor: row.try_get(0)?, token: row.try_get(1)? })
     }
 
-    pub(crate) async fn discard(client: &Client, keyspace: &str, placements: &[String]) -> Result<(), MirrorError> {
-        let discard = "UPDATE polyarch_streams SET cursor = NULL, token = NULL
-            WHERE keyspace = $1 AND placement = ANY($2)";
-        client.execute(discard, &[&keyspace, &placements]).await?;
+    pub(crate) async fn discard(client: &Client, keyspace: &str, placement: &str) -> Result<(), MirrorError> {
+        let discard = "UPDATE polyarch_streams SET cursor = NULL, token = NULL WHERE keyspace = $1 AND placement = $2";
+        client.execute(discard, &[&keyspace, &placement]).await?;
+        Ok(())
+    }
+
+    /// Fails if the position of one of these placements was discarded. A quiet stream would not notice that.
+    pub(crate) async fn check_kept(client: &Client, keyspace: &str, placements: &[&str]) -> Result<(), MirrorError> {
+        let kept = "SELECT FROM polyarch_streams WHERE keyspace = $1 AND placement = ANY($2) AND cursor IS NOT NULL";
+        if client.execute(kept, &[&keyspace, &placements]).await? < placements.len() as u64 {
+            return Err(MirrorError::Replaced);
+        }
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! `polyarch mirror`: tables in PostgreSQL that follow keyspaces.
 
 mod archive;
+mod reload;
 mod run;
 mod status;
 
@@ -10,6 +11,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use polyarch_mirror::{Database, MirrorError};
 use polyarch_transport::PlacementPattern;
+use tokio::runtime::Builder;
 
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
@@ -19,6 +21,7 @@ use crate::failure::Failure;
 pub(crate) enum MirrorCommand {
     Run(run::Run),
     Status(status::Status),
+    Reload(reload::Reload),
     Archive(archive::ArchiveCommand),
 }
 
@@ -27,6 +30,7 @@ impl MirrorCommand {
         match self {
             Self::Run(run) => run.run(connection),
             Self::Status(status) => status.run(connection.placement_patterns()),
+            Self::Reload(reload) => reload.run(connection.placement_patterns()),
             Self::Archive(archive) => archive.run(connection),
         }
     }
@@ -47,6 +51,13 @@ impl DatabaseArguments {
     fn database(&self) -> Result<Database, MirrorError> {
         Database::from_environment(self.database.as_deref(), &self.schema)
     }
+
+    /// Runs work that needs no node.
+    fn run<T>(&self, work: impl AsyncFnOnce(&Database) -> Result<T, MirrorError>) -> Result<T, Failure> {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
+        Ok(runtime.block_on(work(&self.database()?))?)
+    }
 }
 
 /// The URL can contain the password.
@@ -65,6 +76,7 @@ impl From<MirrorError> for Failure {
     fn from(error: MirrorError) -> Self {
         match error {
             MirrorError::Polyarch(error) => error.into(),
+            MirrorError::NotMirrored(_) => Self::not_found(error),
             _ if error.is_transient() => Self::unreachable(error),
             MirrorError::Settings(_) | MirrorError::LongName(_) | MirrorError::NoPlacement => Self::usage(error),
             _ => Self::refused(error),

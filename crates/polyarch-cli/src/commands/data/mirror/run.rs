@@ -28,10 +28,6 @@ pub(crate) struct Run {
     keyspaces: Vec<String>,
     #[command(flatten)]
     database: DatabaseArguments,
-    /// First compare all rows with the keyspaces, even if that discards writes which the nodes have lost. Stop other
-    /// mirrors of the tables before
-    #[arg(long)]
-    reload: bool,
     /// Serve /metrics for Prometheus at this address, such as 127.0.0.1:7410
     #[arg(long, value_name = "ADDR")]
     metrics: Option<SocketAddr>,
@@ -47,7 +43,7 @@ impl Run {
         let patterns = take_patterns(&mut connection);
         connection.run(async |connection| {
             let source = Source::new(&connection.bulk_client(), patterns);
-            let mirror = Mirror::new(source, database, &self.keyspaces, self.reload)?;
+            let mirror = Mirror::new(source, database, &self.keyspaces)?;
             let mut signals = StopSignals::listen()?;
             let listener = self.listen().await.map_err(|error| Failure::system("listen at --metrics", &error))?;
             tokio::select! {

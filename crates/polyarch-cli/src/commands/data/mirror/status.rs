@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use clap::Args;
 use polyarch_mirror::StreamStatus;
 use polyarch_transport::PlacementPattern;
-use tokio::runtime::Builder;
 
 use super::DatabaseArguments;
 use crate::failure::Failure;
@@ -31,9 +30,7 @@ pub(crate) struct Status {
 
 impl Status {
     pub(super) fn run(self, patterns: &[PlacementPattern]) -> Result<(), Failure> {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
-        let mut streams = runtime.block_on(polyarch_mirror::status(&self.database.database()?))?;
+        let mut streams = self.database.run(polyarch_mirror::status)?;
         let is_match = |name| patterns.iter().any(|pattern| pattern.matches(&name));
         streams.retain(|stream| patterns.is_empty() || stream.placement.parse().is_ok_and(is_match));
         if streams.is_empty() {
