@@ -72,7 +72,10 @@ fn an_export_as_csv_is_imported_unchanged() {
 fn only_a_complete_and_confirmed_import_prunes() {
     let node = Fixture::start();
     for kind in ["doc", "lww", "mv"] {
-        let prune = |options: &str, file: &str| node.run(&format!("import {kind} - --replace --prune{options}"), file);
+        let prune = |options: &str, file: &str| {
+            std::fs::write(node.cluster.directory().join("table"), file).unwrap();
+            node.shell(&format!("polyarch import {kind} table --replace --prune{options}"))
+        };
         node.run(&format!("import {kind} -"), "key,value\na,1\nb,2\n").ok();
         let file = "key,value\na,5\nc,3\n";
         prune("", file).exits(2).says("pass --yes");
@@ -96,6 +99,17 @@ fn only_a_complete_and_confirmed_import_prunes() {
 }
 
 #[test]
+fn a_pipe_that_ends_early_prunes_nothing() {
+    let node = Fixture::start();
+    node.run("import lww -", "key,value\na,1\nb,2\n").ok();
+    for options in ["- --yes", "- --dry-run", "/dev/stdin --yes", "- --yes --expect-records 2 --allow-partial"] {
+        let script = format!("(echo key,value; echo a,1; exit 1) | polyarch import lww --prune {options}");
+        node.shell(&script).exits(2).says("--expect-records");
+    }
+    assert_eq!(node.contents("lww"), ["a=1", "b=2"]);
+}
+
+#[test]
 fn a_key_that_is_written_during_the_import_is_not_pruned() {
     let node = Fixture::start();
     node.run("import lww -", "key,value\nedited,1\nomitted,1\n").ok();
@@ -103,7 +117,7 @@ fn a_key_that_is_written_during_the_import_is_not_pruned() {
         echo '{"key":"a","value":"1"}'
         for _ in $(seq 600); do polyarch get lww a >&2 && break; sleep 0.05; done
         polyarch put lww edited 2; polyarch put lww new 2
-    } | polyarch import lww - --prune --yes"#;
+    } | polyarch import lww - --prune --yes --expect-records 1"#;
     node.shell(script).exits(6).says("`edited`: it was written during the import");
     assert_eq!(node.contents("lww"), ["a=1", "edited=2", "new=2"]);
 }

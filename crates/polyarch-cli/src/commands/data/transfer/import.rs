@@ -27,7 +27,7 @@ use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, PathOrStdio, counted, note};
 
-const FILE_ARGUMENTS: [&str; 21] = [
+const FILE_ARGUMENTS: [&str; 22] = [
     "infer_types",
     "decimal_mark",
     "zone",
@@ -37,6 +37,7 @@ const FILE_ARGUMENTS: [&str; 21] = [
     "generate_keys",
     "repeated",
     "prune",
+    "expect_records",
     "yes",
     "merge",
     "keyspace",
@@ -83,7 +84,8 @@ value. It names every key that keeps another value than the file has, and counts
 is repeated, it also brings back what applications have deleted or popped since the first run.
 
 --prune deletes the keys that the file omits, after it has imported a complete file that is not empty. It prints their \
-count and asks. Use it with --replace, for keyspaces that only this import writes. With --json, \"pruned\" has the \
+count and asks. A pipe looks complete even if its writer fails, so it needs --expect-records. \
+Use --prune with --replace, for keyspaces that only this import writes. With --json, \"pruned\" has the \
 object of `polyarch update`, or null if the deletion did not finish.
 
 An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat. If it \
@@ -181,6 +183,9 @@ pub(crate) struct Import {
     /// Afterwards, delete the keys that the file omits
     #[arg(long)]
     prune: bool,
+    /// Prune only if the input has exactly this many records; required unless FILE names a regular file
+    #[arg(long, value_name = "N", requires = "prune")]
+    expect_records: Option<u64>,
     /// Do not ask before --prune deletes
     #[arg(long, requires = "prune")]
     yes: bool,
@@ -230,6 +235,10 @@ impl Import {
             return Err(Failure::usage("--repeated last overwrites values, so it needs --replace"));
         }
         let (input, file_bytes) = place.open()?;
+        if self.prune && file_bytes.is_none() && self.expect_records.is_none() {
+            let cause = format!("--prune cannot check that {} is complete; nothing was changed", place.name());
+            return Err(Failure::usage(cause).hint("name a regular file, or pass the count as --expect-records"));
+        }
         connection.run(async |connection| {
             let session = connection.bulk_client().session();
             let mut options = self.options();
@@ -273,6 +282,12 @@ impl Import {
         if summary.records == 0 {
             return Err(Failure::usage("the file has no records, so --prune has deleted nothing")
                 .hint("`polyarch keyspace truncate` deletes all keys"));
+        }
+        if let Some(expected) = self.expect_records.filter(|expected| *expected != summary.records) {
+            let records = counted(summary.records, "record");
+            return Err(Failure::usage(format_args!("the input has {records}, but --expect-records is {expected}"))
+                .after("--prune has deleted nothing")
+                .hint("the last record can be cut off; import the complete input with --replace"));
         }
         self.check_is_complete(summary).map_err(|failure| failure.after("--prune has deleted nothing"))?;
         let run = new_run(session, keyspace, Task::Prune(summary.omitted.take().unwrap_or_default())).await?;
