@@ -17,7 +17,7 @@ fn a_report_sees_merged_sums_and_lists_and_prints_text_json_and_csv() {
     assert_eq!(cluster.at(2, &format!("{tea} --avg /tip --json")).ok().says("has `/tip`").json(), row);
     let csv = cluster.at(2, &format!("{tea} --csv=semicolon")).ok().text();
     assert!(csv.ends_with(";1;\"1,5\"\n") && csv.contains("=tea") && !csv.contains(";="), "{csv}");
-    cluster.prints(2, "find takings --fields /at --csv", "\u{feff}key,/at\n1,2026-03-29T22:30:00Z");
+    cluster.prints(2, "find takings --fields /at --csv", "\u{feff}key,/at~time\n1,2026-03-29T22:30:00Z");
     cluster.at(2, "find takings --by /at:day --zone UTC").exits(2).says("polyarch report");
     cluster.at(2, "report takings /at=2026-03[Europe/Paris] --by /at:day").says("does not apply to the groups");
     cluster.at(2, "report takings --zone Paris").exits(3).says("not a time zone");

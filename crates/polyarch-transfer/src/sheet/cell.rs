@@ -37,6 +37,8 @@ pub enum Cell<'a> {
     Absent,
     /// Text that stays text.
     Text(&'a str),
+    /// Text without control characters that always gets an apostrophe.
+    Guarded(&'a str),
     /// An exact decimal with a point. Anything else is written as text.
     Number(&'a str),
     /// Any value. Arrays and objects are written as JSON.
@@ -47,6 +49,7 @@ impl Cell<'_> {
     pub(super) fn spelling(self, style: Style) -> String {
         match self {
             Self::Absent => String::new(),
+            Self::Guarded(text) => format!("'{}", guard_pieces(text)),
             Self::Number(text) if is_number(text) && style == Style::Semicolon => text.replace('.', ","),
             Self::Number(text) if is_number(text) => text.to_owned(),
             Self::Number(text) | Self::Text(text) => text_spelling(text),
@@ -75,7 +78,12 @@ fn resembles_number(text: &str) -> bool {
     text.contains(char::is_numeric)
         && text.chars().all(|c| c.is_numeric() || c.is_whitespace() || NUMBER_SIGNS.contains(c))
         && !text.starts_with(['e', 'E', '/'])
-        && !ValueType::Time.fits(&text.into())
+        && !is_time(text)
+}
+
+/// Whether a text is a date or a time in RFC 3339.
+pub(crate) fn is_time(text: &str) -> bool {
+    ValueType::Time.fits(&text.into())
 }
 
 /// Whether a spreadsheet in English could turn a code such as `MAR1` or `10 AM` into a date or a time.

@@ -8,7 +8,7 @@ use polyarch_crdt::document::member_path;
 use serde_json::Value;
 
 use super::Style;
-use super::cell::{Cell, is_short_decimal};
+use super::cell::{Cell, is_short_decimal, is_time};
 use crate::error::TransferError;
 use crate::text::quoted;
 
@@ -16,6 +16,8 @@ use crate::text::quoted;
 pub(crate) const ROOT_COLUMN: &str = "~value";
 /// The end of a column's name if its numbers are stored as strings. No JSON Pointer has this end.
 pub(crate) const STRINGS_SUFFIX: &str = "~text";
+/// The end of a column's name if it has only times, so that an import notices those that a spreadsheet has respelled.
+pub(crate) const TIMES_SUFFIX: &str = "~time";
 /// With the key, these are the columns of common spreadsheets.
 const FIELDS_MAX: usize = 16_383;
 
@@ -33,9 +35,26 @@ pub struct DocumentSheet {
 struct Column {
     has_numbers: bool,
     has_decimal_strings: bool,
+    has_times: bool,
+    /// Whether a value is neither a time nor `null`.
+    has_others: bool,
 }
 
 impl Column {
+    fn observe(&mut self, value: &Value) {
+        self.has_numbers |= value.is_number();
+        self.has_decimal_strings |= value.as_str().is_some_and(is_short_decimal);
+        if value.as_str().is_some_and(is_time) {
+            self.has_times = true;
+        } else if !value.is_null() {
+            self.has_others = true;
+        }
+    }
+
+    fn is_of_times(&self) -> bool {
+        self.has_times && !self.has_others
+    }
+
     /// Whether its decimal strings need no apostrophe, so that a spreadsheet can add them.
     fn is_of_strings(&self) -> bool {
         self.has_decimal_strings && !self.has_numbers
@@ -43,6 +62,9 @@ impl Column {
 
     fn name(&self, path: &str) -> String {
         let name = if path.is_empty() { ROOT_COLUMN } else { path };
+        if self.is_of_times() {
+            return [name, TIMES_SUFFIX].concat();
+        }
         [name, if self.is_of_strings() { STRINGS_SUFFIX } else { "" }].concat()
     }
 
@@ -50,6 +72,7 @@ impl Column {
         match value {
             None => Cell::Absent,
             Some(Value::String(text)) if self.is_of_strings() && is_short_decimal(text) => Cell::Number(text),
+            Some(Value::String(text)) if !self.is_of_times() && needs_guard(text) => Cell::Guarded(text),
             Some(value) => Cell::Json(value),
         }
     }
@@ -74,9 +97,7 @@ impl DocumentSheet {
         // A document without any of the selected fields has only empty cells.
         let is_blank = !self.order.is_empty() && document.as_object().is_some_and(serde_json::Map::is_empty);
         for (path, value) in fields(document).into_iter().filter(|_| !is_blank) {
-            let column = self.columns.entry(path).or_default();
-            column.has_numbers |= value.is_number();
-            column.has_decimal_strings |= value.as_str().is_some_and(is_short_decimal);
+            self.columns.entry(path).or_default().observe(value);
         }
         if self.columns.len() > FIELDS_MAX {
             let cause = format!("the documents have more than {FIELDS_MAX} different fields");
@@ -105,9 +126,7 @@ impl DocumentSheet {
             let fields = fields(&document);
             let mut cells = vec![key_cell(&key)];
             cells.extend(columns.iter().map(|(path, column)| column.cell(fields.get(path).copied())));
-            // Without the apostrophe, the row could be read as a repeated header.
-            let guard = if key == "key" { "'" } else { "" };
-            write(&[guard, &style.row(cells)].concat())?;
+            write(&style.row(cells))?;
         }
         Ok(())
     }
@@ -117,7 +136,15 @@ fn selects(field: &str, column: &str) -> bool {
     field.split('/').zip(column.split('/')).all(|(wanted, name)| wanted == name || wanted == "*")
 }
 
+/// Without an apostrophe, a date could come back as a number, and a row with `key` could be read as a header.
+fn needs_guard(text: &str) -> bool {
+    is_time(text) || text.eq_ignore_ascii_case("key")
+}
+
 fn key_cell(key: &str) -> Cell<'_> {
+    if needs_guard(key) {
+        return Cell::Guarded(key);
+    }
     if is_short_decimal(key) && !key.contains(['.', '-']) { Cell::Number(key) } else { Cell::Text(key) }
 }
 

@@ -2,8 +2,9 @@
 
 use csv::{ByteRecord, ReaderBuilder};
 
+use super::sheet_columns::is_field;
 use crate::error::InputError;
-use crate::formats::source::{Dialect, Selection};
+use crate::formats::source::{Dialect, Selection, Sink};
 use crate::text::quoted;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -22,16 +23,12 @@ pub(super) struct Header {
 impl Header {
     /// Finds the header in the first bytes of a file.
     pub(super) fn find(sample: &[u8], dialect: Dialect, selection: &Selection) -> Result<Self, InputError> {
-        let delimiters = dialect.delimiter.as_ref().map_or(&DELIMITERS[..], std::slice::from_ref);
         let has_quotes = dialect.has_quotes != Some(false);
-        let mut found: Vec<Self> = match dialect.header_line {
-            None => delimiters.iter().flat_map(|at| Self::candidates(sample, *at, has_quotes, selection)).collect(),
-            Some(line) => Self::on_line(sample, line, delimiters, has_quotes, selection)?,
-        };
+        let mut found = Self::all(sample, dialect, selection)?;
         // A title can consist of the key column's name, so rows with several columns come first.
         found.sort_by_key(|header| (header.is_single_column, header.offset));
         match &found[..] {
-            [] => Err(no_header(sample, delimiters, selection)),
+            [] => Err(no_header(sample, delimiters(&dialect), selection)),
             [one, other, ..] if one.offset == other.offset && !other.is_single_column => {
                 let (line, [one, other]) = (one.line(sample), [one, other].map(|h| quoted([h.delimiter])));
                 let cause = format!("the file is ambiguous: both {one} and {other} could be the header's delimiter");
@@ -46,6 +43,47 @@ impl Header {
                 }
                 Ok(found.swap_remove(0))
             }
+        }
+    }
+
+    /// Finds the header of a table that `--csv` has written: the first row with `key`, if it has paths and no `value`.
+    pub(super) fn of_sheet(sample: &[u8], dialect: Dialect) -> Result<Option<Self>, InputError> {
+        let selection = Selection { keys: vec!["key".to_owned()], ..Selection::default() };
+        let found = Self::all(sample, dialect, &selection).unwrap_or_default();
+        let place = |header: &Self| (header.offset, header.names.iter().position(|name| name == "key"));
+        let first = found.into_iter().filter(|header| !header.is_single_column).min_by_key(place);
+        let Some(mut header) = first.filter(Self::is_of_sheet) else { return Ok(None) };
+        if dialect.header_line.is_none() {
+            header.check_title(sample, true)?;
+        }
+        // A space at the end of a path belongs to the field's name.
+        let is_padded = |cell: &[u8]| cell.starts_with(b" ") || (cell.ends_with(b" ") && !cell.starts_with(b"/"));
+        let row = first_rows(&sample[header.offset..], header.delimiter, true).next();
+        header.is_padded &= row.is_some_and(|row| row.iter().any(is_padded));
+        Ok(Some(header))
+    }
+
+    fn is_of_sheet(&self) -> bool {
+        self.names.iter().any(|name| is_field(name)) && self.names.iter().all(|name| name != "value")
+    }
+
+    /// Reports the text that is not imported.
+    pub(super) fn note_omissions(&self, sample: &[u8], sink: &mut impl Sink) {
+        if !sample[..self.offset].trim_ascii().is_empty() {
+            sink.note(format!("the header is on line {}; the lines above it are not imported", self.line(sample)));
+        }
+        if self.is_padded {
+            sink.note("the header has spaces around its names, so spaces around unquoted cells are removed".to_owned());
+        }
+    }
+
+    /// The candidates that the dialect allows.
+    fn all(sample: &[u8], dialect: Dialect, selection: &Selection) -> Result<Vec<Self>, InputError> {
+        let delimiters = delimiters(&dialect);
+        let has_quotes = dialect.has_quotes != Some(false);
+        match dialect.header_line {
+            None => Ok(delimiters.iter().flat_map(|at| Self::candidates(sample, *at, has_quotes, selection)).collect()),
+            Some(line) => Self::on_line(sample, line, delimiters, has_quotes, selection),
         }
     }
 
@@ -127,6 +165,10 @@ impl Header {
     }
 }
 
+fn delimiters(dialect: &Dialect) -> &[u8] {
+    dialect.delimiter.as_ref().map_or(&DELIMITERS[..], std::slice::from_ref)
+}
+
 /// The offset of each line. Lines end with LF, CRLF or CR.
 fn line_starts(text: &[u8]) -> impl Iterator<Item = usize> + '_ {
     let is_start =
@@ -145,7 +187,7 @@ fn offset_of(row: &ByteRecord, sample: &[u8]) -> usize {
     position + sample[position..].iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count()
 }
 
-fn first_rows(sample: &[u8], delimiter: u8, has_quotes: bool) -> impl Iterator<Item = ByteRecord> + '_ {
+pub(super) fn first_rows(sample: &[u8], delimiter: u8, has_quotes: bool) -> impl Iterator<Item = ByteRecord> + '_ {
     let mut builder = ReaderBuilder::new();
     builder.delimiter(delimiter).quoting(has_quotes).has_headers(false).flexible(true);
     builder.from_reader(sample).into_byte_records().map_while(Result::ok).take(SAMPLE_ROWS)

@@ -4,6 +4,7 @@ pub(crate) mod cells;
 mod header;
 mod rows;
 mod sheet;
+mod sheet_columns;
 pub(crate) mod times;
 
 use std::collections::BTreeSet;
@@ -97,8 +98,10 @@ fn read_rows(
     if sample.trim_ascii().is_empty() && input.fill_buf().is_ok_and(<[u8]>::is_empty) {
         return Ok(Vec::new());
     }
-    if let Some(delimiter) = sheet::delimiter(&sample).filter(|_| selection.is_default()) {
-        return sheet::read(sample.as_slice().chain(input), delimiter, typing, sink).map(|()| Vec::new());
+    if selection.is_default()
+        && let Some(header) = Header::of_sheet(&sample, dialect)?
+    {
+        return sheet::read(&sample, input, &header, typing, sink).map(|()| Vec::new());
     }
     let header = Header::find(&sample, dialect, selection)?;
     let (title, rest) = sample.split_at(header.offset);
@@ -113,12 +116,7 @@ fn read_rows(
     }
     let typed = |(at, name): (usize, &String)| Column::new(name, columns.keys.contains(&at), header.delimiter, typing);
     columns.types = types.unwrap_or_else(|| columns.names.iter().enumerate().map(typed).collect());
-    if !title.trim_ascii().is_empty() {
-        sink.note(format!("the header is on line {line}; the lines above it are not imported"));
-    }
-    if header.is_padded {
-        sink.note("the header has spaces around its names, so spaces around unquoted cells are removed".to_owned());
-    }
+    header.note_omissions(&sample, sink);
     let mut is_first = true;
     while let Some(line) = rows.next(&mut cells)? {
         if std::mem::take(&mut is_first) && is_rule(&cells, header.delimiter) {

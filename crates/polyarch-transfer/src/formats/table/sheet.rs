@@ -1,120 +1,107 @@
 //! The reader of the tables that `--csv` writes, also after a spreadsheet has saved them.
 
-use std::collections::BTreeSet;
-use std::io::BufRead;
+use std::io::{BufRead, Read};
 
 use csv::ByteRecord;
-use polyarch_crdt::FieldPath;
-use polyarch_crdt::document::{self, DOCUMENT_DEPTH_MAX, ValueType, unescaped};
+use polyarch_crdt::document::{self, unescaped};
 use serde_json::{Map, Value};
 
 use super::cells::Typing;
-use super::header::is_total;
+use super::header::{Header, first_rows, is_total, name_of};
 use super::rows::Rows;
+use super::sheet_columns::{SheetColumns, is_field};
 use crate::error::InputError;
 use crate::formats::source::Sink;
 use crate::json::input::{Content, Entry, checked_key};
-use crate::sheet::documents::{ROOT_COLUMN, STRINGS_SUFFIX};
 use crate::sheet::{Style, cell};
 use crate::text::quoted;
-
-/// The delimiter, if a file starts with the column `key` and that of a field.
-pub(super) fn delimiter(sample: &[u8]) -> Option<u8> {
-    let start: Vec<u8> = sample.trim_ascii_start().iter().copied().filter(|byte| *byte != b'"').take(10).collect();
-    let (delimiter, next) = start.strip_prefix(b"key")?.split_first()?;
-    (b",;\t".contains(delimiter) && (next.starts_with(b"/") || next == ROOT_COLUMN.as_bytes())).then_some(*delimiter)
-}
-
-struct Column {
-    path: String,
-    is_of_strings: bool,
-}
-
-impl Column {
-    fn value(&self, text: &str, style: Style, typing: &Typing) -> Result<Value, String> {
-        if typing.nulls.iter().any(|marker| marker == text) {
-            return Ok(Value::Null);
-        }
-        let declared = || typing.declarations.as_ref().and_then(|all| all.type_of(&self.path));
-        // A spreadsheet saves dates in the spelling of its language.
-        if typing.times.has_format(text) && (text.parse::<f64>().is_err() || declared() == Some(ValueType::Time)) {
-            let time = typing.times.read(text).map(Value::from);
-            return time.map_err(|error| format!("cannot read the time {}. {}", quoted(text), error.remedy()));
-        }
-        cell::value(text, style, self.is_of_strings)
-    }
-}
 
 /// Rejects the header of such a table in the general reader, which would store its paths as names.
 pub(super) fn check_is_other(names: &[String]) -> Result<(), String> {
     let plain: Vec<&String> = names.iter().filter(|name| !name.starts_with('/')).collect();
     if names.len() > 1 && matches!(plain[..], [only] if only.eq_ignore_ascii_case("key")) {
-        return Err("this is a table of --csv; omit --key-field, and keep `key` in the first cell".to_owned());
+        return Err("this is a table of --csv; omit --key-field".to_owned());
     }
     Ok(())
 }
 
+/// Reads the table that starts with `sample` and continues in `input`.
 pub(super) fn read(
+    sample: &[u8],
     input: impl BufRead,
-    delimiter: u8,
+    header: &Header,
     typing: &Typing,
     sink: &mut impl Sink,
 ) -> Result<(), InputError> {
-    let has_decimal_comma = typing.decimal_mark.map_or(delimiter == b';', |mark| mark == ',');
-    let style = if has_decimal_comma { Style::Semicolon } else { Style::Comma };
-    let mut rows = Rows::new(input, b"", delimiter, false, true);
-    let mut header = ByteRecord::new();
-    let Some(line) = rows.next(&mut header)? else { return Ok(()) };
-    let columns = columns(&header).map_err(|cause| InputError::new(line, cause))?;
+    let (title, rest) = sample.split_at(header.offset);
+    let mut rows = Rows::new(rest.chain(input), title, header.delimiter, header.is_padded, true);
+    let mut names = ByteRecord::new();
+    let Some(line) = rows.next(&mut names)? else { return Ok(()) };
+    let columns = SheetColumns::new(&names, typing).map_err(|cause| InputError::new(line, cause))?;
+    header.note_omissions(sample, sink);
+    if !columns.ignored.is_empty() {
+        let ignored = columns.ignored.join(", ");
+        sink.note(format!("columns that are not imported: {ignored}; the name of a field's column starts with /"));
+    }
+    let mark = typing.decimal_mark.unwrap_or_else(|| decimal_mark(rest, header.delimiter, &columns, sink));
+    let style = if mark == ',' { Style::Semicolon } else { Style::Comma };
     let mut cells = ByteRecord::new();
     while let Some(line) = rows.next(&mut cells)? {
-        if is_total(&cells[0]) {
+        if cells.get(columns.key).is_some_and(is_total) {
             sink.note(format!("line {line} looks like a row of totals and is imported as a record"));
         }
-        if cells != header {
+        if cells != names {
             sink.record(line, entry(&columns, &cells, style, typing).map_err(|cause| InputError::new(line, cause))?)?;
         }
     }
     Ok(())
 }
 
-fn columns(header: &ByteRecord) -> Result<Vec<Column>, String> {
-    let mut names: Vec<String> = header.iter().skip(1).map(|name| cell::text(&String::from_utf8_lossy(name))).collect();
-    while names.pop_if(|name| name.is_empty()).is_some() {}
-    let mut paths = BTreeSet::new();
-    let column = |name: &String| {
-        let bare = name.strip_suffix(STRINGS_SUFFIX).unwrap_or(name);
-        let path = if bare == ROOT_COLUMN { "" } else { bare };
-        if bare.is_empty()
-            || FieldPath::from(path).check_pointer().is_err()
-            || path.matches('/').count() > DOCUMENT_DEPTH_MAX
-        {
-            return Err(format!("column {} is not the path of a field, such as /address/city", quoted(name)));
-        }
-        if !paths.insert(path.to_owned()) {
-            return Err(format!("several columns are named {}", quoted(bare)));
-        }
-        Ok(Column { path: path.to_owned(), is_of_strings: bare != name })
+/// The mark that an export writes with this delimiter, unless the first rows have only the other one.
+fn decimal_mark(sample: &[u8], delimiter: u8, columns: &SheetColumns, sink: &mut impl Sink) -> char {
+    let is_used = |mark: char| {
+        first_rows(sample, delimiter, true).any(|row| {
+            columns.fields.iter().filter_map(|field| row.get(field.at)).any(|cell| has_fraction(name_of(cell), mark))
+        })
     };
-    names.iter().map(column).collect()
+    let (usual, other) = if delimiter == b';' { (',', '.') } else { ('.', ',') };
+    if delimiter == b',' || is_used(usual) || !is_used(other) {
+        return usual;
+    }
+    sink.note(format!("reading `{other}` as the decimal mark; --decimal-mark names another"));
+    other
 }
 
-fn entry(columns: &[Column], cells: &ByteRecord, style: Style, typing: &Typing) -> Result<Entry, String> {
-    let width = columns.len() + 1;
+/// Whether a cell is a number in which the mark cannot separate thousands.
+fn has_fraction(cell: &str, mark: char) -> bool {
+    let Some((whole, fraction)) = cell.split_once(mark) else { return false };
+    whole.parse::<i64>().is_ok() && fraction.parse::<u64>().is_ok() && fraction.len() != 3
+}
+
+/// Whether a row has `key` and a path, and one of them is in the key's column.
+fn is_header(cells: &ByteRecord, key: usize) -> bool {
+    let is_key = |cell: &[u8]| cell.eq_ignore_ascii_case(b"key");
+    let is_path = |cell: &[u8]| is_field(name_of(cell));
+    (is_key(&cells[key]) || is_path(&cells[key])) && cells.iter().any(is_key) && cells.iter().any(is_path)
+}
+
+fn entry(columns: &SheetColumns, cells: &ByteRecord, style: Style, typing: &Typing) -> Result<Entry, String> {
+    let width = columns.width;
     if cells.len() < width || cells.iter().skip(width).any(|cell| !cell.is_empty()) {
         return Err(format!("the header has {width} columns, but the row has {}", cells.len()));
     }
-    if &cells[0] == b"key" && cells[1].starts_with(b"/") {
+    if is_header(cells, columns.key) {
         return Err("the row is another header; import each table separately".to_owned());
     }
-    let key = String::from_utf8_lossy(&cells[0]);
+    let key = String::from_utf8_lossy(&cells[columns.key]);
     cell::check_is_unrounded(&key, true)?;
     let key = checked_key(Content::Text(cell::text(&key).into()))?;
     let empty = Value::Object(Map::new());
     let mut document = empty.clone();
-    for (column, text) in columns.iter().zip(cells.iter().skip(1)).filter(|(_, text)| !text.is_empty()) {
+    for column in columns.fields.iter().filter(|column| !cells[column.at].is_empty()) {
+        let text = String::from_utf8_lossy(&cells[column.at]);
         let in_column = |cause: &str| format!("column {}: {cause}", quoted(&column.path));
-        let value = column.value(&String::from_utf8_lossy(text), style, typing).map_err(|cause| in_column(&cause))?;
+        let value = column.value(&text, style, typing).map_err(|cause| in_column(&cause))?;
         let place = column.path.split('/').skip(1).try_fold(&mut document, |outer, name| {
             Some(outer.as_object_mut()?.entry(unescaped(name)).or_insert_with(|| empty.clone()))
         });
@@ -129,9 +116,12 @@ fn entry(columns: &[Column], cells: &ByteRecord, style: Style, typing: &Typing) 
 
 #[cfg(test)]
 mod tests {
+    use polyarch_crdt::document::ValueType;
     use serde_json::json;
 
     use super::*;
+    use crate::formats::source::{Dialect, Selection};
+    use crate::formats::table;
     use crate::sheet::DocumentSheet;
 
     impl Sink for Vec<(String, Value)> {
@@ -161,9 +151,56 @@ mod tests {
     }
 
     fn read_back(text: &str) -> Result<Vec<(String, Value)>, InputError> {
+        read_with(text, &Typing::default())
+    }
+
+    fn read_with(text: &str, typing: &Typing) -> Result<Vec<(String, Value)>, InputError> {
         let mut documents = Vec::new();
-        read(text.as_bytes(), delimiter(text.as_bytes()).unwrap(), &Typing::default(), &mut documents)
-            .map(|()| documents)
+        table::read(text.as_bytes(), Dialect::default(), &Selection::default(), typing, &mut documents)?;
+        Ok(documents)
+    }
+
+    #[test]
+    fn a_date_that_a_spreadsheet_has_respelled_is_rejected() {
+        let documents = [
+            ("2026-03-02".to_owned(), json!({"day": "2026-03-01", "mixed": "2026-03-03"})),
+            ("k".to_owned(), json!({"day": null, "mixed": 46082})),
+        ];
+        let text = written(Style::Comma, &documents);
+        for (saved, cause) in [("46082", "serial"), ("46082.5", "serial"), ("1 Mar 2026", "--date-format")] {
+            assert!(read_back(&text.replace("2026-03-01", saved)).unwrap_err().cause.contains(cause), "{saved}");
+        }
+        assert_eq!(text, "key,/day~time,/mixed\n'2026-03-02,2026-03-01,'2026-03-03\nk,null,46082");
+        assert_eq!(read_back(&text).unwrap(), documents);
+        assert_eq!(read_back("key,/day~time\nk,'soon").unwrap()[0].1, json!({"day": "soon"}));
+    }
+
+    #[test]
+    fn a_rearranged_table_has_the_same_documents() {
+        let typing = Typing { declared_names: vec!["a".to_owned(), "netPrice".to_owned()], ..Typing::default() };
+        for text in [
+            "/netPrice~text,/a,key\n2.50,1,k",
+            "KEY,/A,/NETPRICE~TEXT\nk,1,2.50",
+            "key ,/a ,/netPrice~text \nk,1,2.50",
+            "key, /a, /netPrice~text\nk, 1, 2.50",
+            "remark,key,/a,,/netPrice~text\nx,k,1,,2.50",
+            "Prices,,\n,,\nkey,/a,/netPrice~text\nk,1,2.50",
+            "key;/a;/netPrice~text\nk;1;2.50",
+            "key\t/a\t/netPrice~text\nk\t1\t2,50",
+            "sep=;\nkey;/a;/netPrice~text\nk;1;2,50",
+        ] {
+            let expected = [("k".to_owned(), json!({"a": 1, "netPrice": "2.50"}))];
+            assert_eq!(read_with(text, &typing).unwrap(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn unusual_names_and_cells_do_not_change_the_header() {
+        let documents = [("/a".to_owned(), json!({"a ": "x ", "A": "key", "b\r": 1, "May 1": 2, "c,key,/d": 3}))];
+        for style in [Style::Comma, Style::Semicolon] {
+            assert_eq!(read_back(&written(style, &documents)).unwrap(), documents);
+        }
+        assert_eq!(read_back("key,value,/x\nkey,/usr,1").unwrap(), [("key".to_owned(), json!("/usr"))]);
     }
 
     #[test]
@@ -208,7 +245,14 @@ mod tests {
         for (text, cause) in [
             ("key,/a,/a/b\nk,1,2", "above or inside"),
             ("key,/a,/a~text\nk,1,2", "several columns"),
-            ("key,/a,b\nk,1,2", "not the path"),
+            ("key,/a,/b~x\nk,1,2", "not the path"),
+            ("key,/a,key\nk,1,l", "several columns"),
+            ("KEY,/A\nk,1", "case of the header"),
+            ("key,/Net Price~Text\nk,1", "case of the header"),
+            ("key;/a;/b\nk;1.5;1,200", "decimal point"),
+            ("key;/a;/b\nk;1.5;1,5", "decimal comma"),
+            ("a,1\nkey,/a\nz,2", "a record or a title"),
+            ("key,/a\nk,1\n/a,key", "another header"),
             ("key,/a\nk,1\nkey,/b", "another header"),
             ("key;/a\nk;1\u{a0}200", "plain number"),
             ("key,/a\nk,\u{2212}9.8", "plain number"),
@@ -246,8 +290,7 @@ mod tests {
         declarations.types = [("/at".parse().unwrap(), ValueType::Time)].into_iter().collect();
         let mut typing = Typing { declarations: Some(declarations), ..Typing::default() };
         typing.times.formats.push("%s".to_owned());
-        let mut documents: Vec<(String, Value)> = Vec::new();
-        read("key,/at,/n\nk,86400,5".as_bytes(), b',', &typing, &mut documents).unwrap();
+        let documents = read_with("key,/at,/n\nk,86400,5", &typing).unwrap();
         assert_eq!(documents[0].1, json!({"at": "1970-01-02T00:00:00+00:00", "n": 5}));
     }
 }
