@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::io::{self, IsTerminal};
 
+use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::{Controls, QueryWarning, Session, WarningCause, WriteConcern};
 use polyarch_transfer::bulk::{Outcome, Run, RunId, Task};
@@ -23,10 +24,17 @@ const LISTED_MAX: usize = 1_000;
 pub(super) const RUN_UNDO: &str = "reverts this run";
 pub(super) const PRUNE_UNDO: &str = "restores the deleted keys, but not the replaced values";
 
-#[derive(Debug, Clone, Copy)]
+/// The flags of a change of many documents.
+#[derive(Debug, Clone, Copy, Args)]
 pub(super) struct BulkOptions {
-    pub(super) yes: bool,
+    /// Show what would change, and change nothing
+    #[arg(long)]
     pub(super) dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(super) yes: bool,
+    /// Print JSON
+    #[arg(long)]
     pub(super) json: bool,
 }
 
@@ -244,6 +252,11 @@ async fn confirm(verb: &str) -> Result<(), Failure> {
         return Err(declined.hint("pass --yes to proceed, or --dry-run to list the keys"));
     }
     note("proceed? [y/N]");
+    if is_confirmed().await? { Ok(()) } else { Err(declined) }
+}
+
+/// Reads the answer to a question whose default is no.
+pub(super) async fn is_confirmed() -> Result<bool, Failure> {
     let answer = answer().await?.unwrap_or_default().trim().to_lowercase();
-    if matches!(answer.as_str(), "y" | "yes") { Ok(()) } else { Err(declined) }
+    Ok(matches!(answer.as_str(), "y" | "yes"))
 }

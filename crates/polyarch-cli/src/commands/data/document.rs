@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
-use std::time::Duration;
 
 use clap::Args;
 use polyarch_client::{
@@ -17,10 +16,11 @@ use super::authors::Authors;
 use super::conditions::ConditionArguments;
 use super::declarations::check_field;
 use super::open_conflicts::note_unresolved;
+use super::read_flags::LookupArguments;
 use super::record::{RecordPlace, value_of};
 use super::text::is_redis;
-use super::write_flags::WriteArguments;
-use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
+use super::write_flags::{StoreArguments, WriteArguments};
+use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::ExplanationObject;
 use crate::terminal::{Output, escaped, moment};
@@ -40,13 +40,8 @@ pub(crate) struct Patch {
     place: RecordPlace,
     /// The patch, or `-` to read it from standard input
     patch: OsString,
-    /// Make the key expire after this time, such as 30s, 15m or 8h
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    ttl: Option<Duration>,
     #[command(flatten)]
-    conditions: ConditionArguments,
-    #[command(flatten)]
-    write: WriteArguments,
+    store: StoreArguments,
 }
 
 /// Show the writes behind a key's value, their concurrent values, and the merge rule applied
@@ -75,11 +70,8 @@ Example:
 pub(crate) struct Explain {
     #[command(flatten)]
     place: RecordPlace,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    session: SessionArguments,
+    lookup: LookupArguments,
 }
 
 /// Add elements to a set, or remove them
@@ -137,15 +129,13 @@ pub(crate) struct Increment {
 
 impl Patch {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let (patch, conditions) = (super::text::decoded(value_of(&self.patch)?)?, self.conditions.parse()?);
+        let patch = super::text::decoded(value_of(&self.patch)?)?;
+        let conditions = self.store.conditions.parse()?;
         connection.run(async |connection| {
-            let session = self.write.session(&connection.client)?;
+            let session = self.store.write.session(&connection.client)?;
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
-            let mut batch = session.batch().patch(keyspace, key, patch);
-            if let Some(ttl) = self.ttl {
-                batch = batch.expire(keyspace, key, ttl);
-            }
-            self.write.commit_and_print(conditions.add_to(batch, keyspace, key)).await?;
+            let batch = session.batch().patch(keyspace, key, patch);
+            self.store.commit(batch, conditions, keyspace, key).await?;
             note_unresolved(&session, keyspace, key).await;
             Ok(())
         })
@@ -225,13 +215,13 @@ fn parse_sum(text: &str) -> Result<FieldPath, String> {
 impl Explain {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.lookup.session(&connection.client)?;
             let explanation = session.explain(&self.place.keyspace, self.place.key()).await?;
             let is_redis = explanation.kind == KeyspaceKind::Lww && is_redis(&session, &self.place.keyspace).await?;
             let mut output = Output::stdout();
             let writes = explanation.fields.iter().flat_map(|field| &field.siblings).map(|one| (one.dot, one.hlc));
             let authors = Authors::of(&session, &self.place.keyspace, self.place.key(), writes).await?;
-            if self.json {
+            if self.lookup.json {
                 let mut object = ExplanationObject::new(&explanation, is_redis, &session.token());
                 object.authors = authors.by_gtid();
                 output.json(&object)?;

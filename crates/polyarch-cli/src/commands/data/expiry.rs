@@ -5,9 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use polyarch_client::Lifetime;
 
+use super::read_flags::LookupArguments;
 use super::record::RecordPlace;
 use super::write_flags::WriteArguments;
-use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
+use crate::connection::{ConnectionArguments, parse_duration};
 use crate::failure::Failure;
 use crate::json::LifetimeObject;
 use crate::terminal::Output;
@@ -60,11 +61,8 @@ Example:
 pub(crate) struct Ttl {
     #[command(flatten)]
     place: RecordPlace,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    session: SessionArguments,
+    lookup: LookupArguments,
 }
 
 impl Expire {
@@ -95,11 +93,13 @@ impl Persist {
 impl Ttl {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.lookup.session(&connection.client)?;
             let lifetime = session.ttl(&self.place.keyspace, self.place.key()).await?;
             let mut output = Output::stdout();
             match lifetime {
-                _ if self.json => output.json(&LifetimeObject::new(self.place.key(), lifetime, &session.token()))?,
+                _ if self.lookup.json => {
+                    output.json(&LifetimeObject::new(self.place.key(), lifetime, &session.token()))?
+                }
                 Lifetime::Limited { ttl_ms, .. } => output.line(format_args!("{}s", ttl_ms.div_ceil(1_000)))?,
                 Lifetime::Unlimited => output.line("none")?,
                 Lifetime::Absent => {}

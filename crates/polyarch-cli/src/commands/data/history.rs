@@ -4,9 +4,10 @@ use clap::Args;
 use polyarch_client::{Client, HistoryEntry, HistorySetting, LargeValue, PathChange};
 use serde_json::json;
 
+use super::read_flags::LookupArguments;
 use super::record::RecordPlace;
 use crate::commands::announce;
-use crate::connection::{ConnectionArguments, SessionArguments};
+use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::terminal::{Output, note, printable_line, quoted};
 
@@ -26,11 +27,8 @@ pub(crate) struct History {
     /// Only this many entries
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Print JSON lines
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    session: SessionArguments,
+    lookup: LookupArguments,
 }
 
 /// Show, start or end the history of a document keyspace
@@ -90,7 +88,7 @@ impl KeyspaceHistory {
 impl History {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.lookup.session(&connection.client)?;
             let keyspace = self.history_keyspace(&session).await?;
             let prefix = [self.place.key(), b"@"].concat();
             // A scan would omit the entries outside the grants without an error.
@@ -106,7 +104,7 @@ impl History {
                 }
                 let entry: HistoryEntry = serde_json::from_slice(&record.siblings()[0].value)
                     .map_err(|error| Failure::refused(format_args!("{} is not an entry: {error}", quoted(&key))))?;
-                if self.json {
+                if self.lookup.json {
                     output.json(&entry)?;
                 } else {
                     lines(&entry).iter().try_for_each(|line| output.line(printable_line(line)))?;

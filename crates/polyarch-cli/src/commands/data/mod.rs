@@ -26,6 +26,7 @@ pub(crate) mod merge;
 pub(crate) mod mirror;
 mod open_conflicts;
 pub(crate) mod ranges;
+mod read_flags;
 pub(crate) mod record;
 mod rejected_change;
 mod required;

@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Record, Supersede};
 use polyarch_protocol::limits::wire;
 
-use super::conditions::ConditionArguments;
 use super::context::parse_context;
 use super::open_conflicts;
-use super::write_flags::WriteArguments;
+use super::read_flags::LookupArguments;
+use super::write_flags::StoreArguments;
 use crate::advice::VALUE_LIMIT;
-use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments, parse_duration};
+use crate::connection::{ConnectionArguments, ReadArguments};
 use crate::failure::Failure;
 use crate::json::RecordObject;
 use crate::terminal::{Output, escaped, note, read_bounded, unreadable};
@@ -44,11 +43,8 @@ pub(crate) struct Get {
     place: RecordPlace,
     #[command(flatten)]
     read: ReadArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    session: SessionArguments,
+    lookup: LookupArguments,
 }
 
 /// Write the value of a key
@@ -89,13 +85,8 @@ pub(crate) struct Put {
     /// Replace nothing: in an mv keyspace, the value becomes a sibling of any existing values
     #[arg(long, conflicts_with = "context")]
     nothing_seen: bool,
-    /// Make the key expire after this time, such as 30s, 15m or 8h
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    ttl: Option<Duration>,
     #[command(flatten)]
-    conditions: ConditionArguments,
-    #[command(flatten)]
-    write: WriteArguments,
+    store: StoreArguments,
 }
 
 /// The keyspace and key of a record.
@@ -150,12 +141,12 @@ impl Seen {
 impl Get {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&self.read.client(&connection.client))?;
+            let session = self.lookup.session(&self.read.client(&connection.client))?;
             let key = self.place.key();
             let read = session.get_with_remnants(&self.place.keyspace, key).await?;
             let record = read.record();
             let mut output = Output::stdout();
-            if self.json {
+            if self.lookup.json {
                 let object = match (&record, read.shown()) {
                     (Some(record), _) => RecordObject::read(key, record, &session.token()),
                     (None, Supersede::Shown(context)) => RecordObject::absent(key, Some(&context), &session.token()),
@@ -196,17 +187,15 @@ fn print_values(record: &Record, output: &mut Output) -> Result<(), Failure> {
 
 impl Put {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let (supersede, conditions) = (self.seen.supersede(self.nothing_seen)?, self.conditions.parse()?);
+        let supersede = self.seen.supersede(self.nothing_seen)?;
+        let conditions = self.store.conditions.parse()?;
         let value = value_of(&self.value)?;
         connection.run(async |connection| {
-            let session = self.write.session(&connection.client)?;
+            let session = self.store.write.session(&connection.client)?;
             let value = super::text::value_for(&session, &self.place.keyspace, value).await?;
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
-            let mut batch = session.batch().put_with(keyspace, key, value, supersede);
-            if let Some(ttl) = self.ttl {
-                batch = batch.expire(keyspace, key, ttl);
-            }
-            self.write.commit_and_print(conditions.add_to(batch, keyspace, key)).await?;
+            let batch = session.batch().put_with(keyspace, key, value, supersede);
+            self.store.commit(batch, conditions, keyspace, key).await?;
             if self.seen.context.is_some() {
                 open_conflicts::note_unresolved_among(&session, &[(keyspace.as_str(), key)]).await;
             }

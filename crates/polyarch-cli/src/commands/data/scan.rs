@@ -1,6 +1,5 @@
 //! `polyarch scan`: list or count a range of keys.
 
-use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
@@ -8,6 +7,7 @@ use clap::Args;
 use polyarch_client::{Record, Session};
 use polyarch_protocol::plural;
 
+use super::read_flags::KeyRangeArguments;
 use super::record::different_values;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::failure::Failure;
@@ -26,7 +26,8 @@ and bytes that are not UTF-8 are escaped.
 With --json, prints one object per line in the format of `polyarch get --json`; a set has one object per element. With \
 --keys-only the objects are {\"key\"}, and with --count the result is {\"count\"}.
 
-A scan is not a snapshot: keys that are written or deleted during the scan may or may not appear.
+A scan is not a snapshot: keys that are written or deleted during the scan may or may not appear. To continue a \
+scan, pass its last key as --after.
 
 Examples:
   polyarch scan notes --prefix user/ --limit 10
@@ -36,15 +37,8 @@ Examples:
 pub(crate) struct ScanCommand {
     /// Keyspace name or id
     keyspace: String,
-    /// Only keys that start with this prefix
-    #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
-    prefix: OsString,
-    /// Only keys greater than this one; pass the last key of a scan to continue it
-    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
-    after: Option<OsString>,
-    /// Only keys less than this one
-    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
-    before: Option<OsString>,
+    #[command(flatten)]
+    range: KeyRangeArguments,
     /// List in descending order; pass the last key as --before to continue
     #[arg(long)]
     reverse: bool,
@@ -84,12 +78,12 @@ impl ScanCommand {
     /// Prints the selected records and returns the number of their keys.
     async fn print_range(&self, session: &Session, output: &mut Output) -> Result<u64, Failure> {
         let limit = self.limit.unwrap_or(u64::MAX);
-        let mut scan = session.scan(&self.keyspace, self.prefix.as_bytes());
+        let mut scan = session.scan(&self.keyspace, self.range.prefix.as_bytes());
         scan = scan.page_records(u32::try_from(limit).unwrap_or(u32::MAX).min(PAGE_RECORDS));
         if self.reverse {
             scan = scan.reverse();
         }
-        if let Some(start) = if self.reverse { &self.before } else { &self.after } {
+        if let Some(start) = if self.reverse { &self.range.before } else { &self.range.after } {
             scan = scan.after(start.as_bytes());
         }
         // A set arrives as one record per element, and those records have no context. Each counts towards the limit,
@@ -125,9 +119,9 @@ impl ScanCommand {
     /// Whether the scan has left its range at this key.
     fn ends_at(&self, key: &[u8]) -> bool {
         if self.reverse {
-            self.after.as_ref().is_some_and(|after| key <= after.as_bytes())
+            self.range.after.as_ref().is_some_and(|after| key <= after.as_bytes())
         } else {
-            self.before.as_ref().is_some_and(|before| key >= before.as_bytes())
+            self.range.before.as_ref().is_some_and(|before| key >= before.as_bytes())
         }
     }
 }

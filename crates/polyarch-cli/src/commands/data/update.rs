@@ -24,7 +24,8 @@ use crate::terminal::{counted, note, printable_line, shell_word, warn};
 #[command(group = ArgGroup::new("operation").required(true).multiple(true))]
 #[command(after_help = "\
 Conditions, paths and values are those of `polyarch find`, so * is any element or member. Each operation can be \
-repeated for other paths. The command prints a count and asks. A document is written only if it still matches.
+repeated for other paths. The command prints a count and asks; --dry-run lists the keys. \
+A document is written only if it still matches.
 
 A run is not atomic, and can be repeated. It prints the `polyarch undo --run` that reverts it. If it skips a document, \
 as for an open conflict in a changed or tested field, it names the cause and the exit status is 6.
@@ -80,22 +81,15 @@ pub(crate) struct UpdateCommand {
     force: bool,
     #[command(flatten)]
     spelling: SpellingArguments,
-    /// List the keys that would change, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// Do not ask
-    #[arg(long)]
-    yes: bool,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    options: BulkOptions,
     #[command(flatten)]
     session: SessionArguments,
 }
 
 impl UpdateCommand {
     pub(crate) fn check_several(&self) -> Result<(), Failure> {
-        self.options().check_several(RUN_UNDO)
+        self.options.check_several(RUN_UNDO)
     }
 
     pub(crate) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {
@@ -151,11 +145,11 @@ impl UpdateCommand {
                 }
                 Ok(())
             };
-            let mut report = self.options().execute(&run, &self.conditions, declare).await?;
-            if !self.rename.is_empty() && !self.dry_run {
+            let mut report = self.options.execute(&run, &self.conditions, declare).await?;
+            if !self.rename.is_empty() && !self.options.dry_run {
                 report.remaining = Some(self.count_remaining(&run).await?);
             }
-            self.options().conclude(&run, &report, concern).await
+            self.options.conclude(&run, &report, concern).await
         })
     }
 
@@ -167,10 +161,6 @@ impl UpdateCommand {
             }
         }
         Ok(())
-    }
-
-    fn options(&self) -> BulkOptions {
-        BulkOptions { yes: self.yes, dry_run: self.dry_run, json: self.json }
     }
 
     fn operations(&self) -> Vec<(String, Operation)> {

@@ -3,7 +3,6 @@
 pub(crate) mod report;
 mod several;
 
-use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -17,6 +16,7 @@ use serde::Serialize;
 use self::several::Summed as _;
 use super::expression::{OrderArguments, Paths, Term, ZONE_HINT, filter_of};
 use super::filter::{Condition, parse_path};
+use super::read_flags::KeyRangeArguments;
 use super::scan::{note_conflicts, print_key, print_record};
 use crate::commands::spinner;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
@@ -113,24 +113,17 @@ struct SelectionArguments {
     /// Such as /customer=ada or '/total>=100'
     #[arg(value_name = "CONDITION", value_parser = Term::parse)]
     conditions: Vec<Term>,
-    /// Only keys that start with this prefix
-    #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
-    prefix: OsString,
-    /// Only keys greater than this one
-    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
-    after: Option<OsString>,
-    /// Only keys less than this one
-    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
-    before: Option<OsString>,
+    #[command(flatten)]
+    range: KeyRangeArguments,
 }
 
 impl SelectionArguments {
     fn query(&self, session: &Session, conditions: &[Term]) -> Result<Find, Failure> {
-        let mut find = session.find(&self.keyspace, filter_of(conditions)?).prefix(self.prefix.as_bytes());
-        if let Some(after) = &self.after {
+        let mut find = session.find(&self.keyspace, filter_of(conditions)?).prefix(self.range.prefix.as_bytes());
+        if let Some(after) = &self.range.after {
             find = find.start([after.as_bytes(), b"\0"].concat());
         }
-        if let Some(before) = &self.before {
+        if let Some(before) = &self.range.before {
             find = find.end(before.as_bytes());
         }
         Ok(find)

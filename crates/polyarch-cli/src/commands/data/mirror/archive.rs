@@ -1,7 +1,5 @@
 //! `polyarch mirror archive`.
 
-use std::io::{self, IsTerminal};
-
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::{Client, Filter, PlacementName};
@@ -9,12 +7,13 @@ use polyarch_mirror::{Archive, Archived, MirrorError};
 use serde::Serialize;
 
 use super::{DatabaseArguments, take_patterns};
+use crate::commands::data::bulk::{BulkOptions, can_ask, is_confirmed};
 use crate::commands::data::expression::{Term, filter_of};
 use crate::commands::spinner;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::placements::selected;
-use crate::terminal::{Output, answer, counted, note, warn};
+use crate::terminal::{Output, counted, note, warn};
 
 /// Move the documents that match conditions to the table KEYSPACE_archive
 #[derive(Debug, Args)]
@@ -35,15 +34,8 @@ pub(crate) struct ArchiveCommand {
     conditions: Vec<Term>,
     #[command(flatten)]
     database: DatabaseArguments,
-    /// Count the documents, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    options: BulkOptions,
 }
 
 #[derive(Default, Serialize)]
@@ -91,7 +83,7 @@ impl ArchiveCommand {
         progress.finish_and_clear();
         let total = progress.position();
         self.confirm(total, planned.len(), archive.destination()).await?;
-        if !self.dry_run && total > 0 && !archive.try_lock().await? {
+        if !self.options.dry_run && total > 0 && !archive.try_lock().await? {
             note("waiting for another `mirror archive` of this keyspace to end");
         }
         let progress = progress_bar(total);
@@ -99,7 +91,7 @@ impl ArchiveCommand {
         let mut with_remnants = 0;
         for (placement, mut counts) in planned {
             let mut result = Ok(());
-            if !self.dry_run && total > 0 {
+            if !self.options.dry_run && total > 0 {
                 let count = |outcome| {
                     counts.archived += u64::from(outcome == Archived::Moved);
                     counts.changed += u64::from(outcome == Archived::Changed);
@@ -137,28 +129,25 @@ impl ArchiveCommand {
     }
 
     async fn confirm(&self, total: u64, placements: usize, destination: &str) -> Result<(), Failure> {
-        if self.yes || self.dry_run || total == 0 {
+        if !self.options.asks() || total == 0 {
             return Ok(());
         }
         let documents = counted(total, "document");
         let placements = counted(placements as u64, "placement");
         let effect = format!("this moves {documents} of `{}` from {placements} to {destination}", self.keyspace);
-        if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        if !can_ask() {
             return Err(Failure::usage(format_args!("{effect}; nothing was changed")).hint("pass --yes to proceed"));
         }
         note(&format!("{effect}, and any that match by then. Proceed? [y/N]"));
-        match answer().await?.unwrap_or_default().trim().to_lowercase().as_str() {
-            "y" | "yes" => Ok(()),
-            _ => Err(Failure::usage("not confirmed; nothing was changed")),
-        }
+        if is_confirmed().await? { Ok(()) } else { Err(Failure::usage("not confirmed; nothing was changed")) }
     }
 
     fn print(&self, counts: &Counts) -> Result<(), Failure> {
         let mut output = Output::stdout();
         let place = if counts.placement.is_empty() { String::new() } else { format!("{}\t", counts.placement) };
-        if self.json {
+        if self.options.json {
             output.json(counts)?;
-        } else if self.dry_run {
+        } else if self.options.dry_run {
             output.line(format_args!("{place}would archive {}", counted(counts.matching, "document")))?;
         } else {
             output.line(format_args!("{place}archived {}", counted(counts.archived, "document")))?;
