@@ -7,7 +7,7 @@
 //! - `plan`: the choice of indexes.
 //! - `run`: the work on one request, and the cursor that continues it.
 //! - `report`: the groups and measures of a report.
-//! - `index`: the entries of an index, their updates and searches.
+//! - `index`: the entries of an index, their updates, searches and cached form.
 //! - `documents`: records as conditions see them.
 //! - `warnings`: the values that a query could not compare.
 //!
@@ -27,6 +27,7 @@ mod warnings;
 
 pub use documents::Documents;
 pub use index::Index;
+pub use index::image::IndexImage;
 pub use index::indexer::Indexer;
 pub use plan::proposed_keys;
 pub use plan::scans::Scans;

@@ -1,5 +1,6 @@
 //! One index: the keys of a keyspace's documents, in the order of their values at up to four paths.
 
+pub(crate) mod image;
 pub(crate) mod indexer;
 pub(crate) mod search;
 

@@ -72,12 +72,18 @@ impl Documents {
     pub(super) fn add_index(&self, paths: &[&str]) {
         let paths = owned(paths);
         self.node.borrow_mut().command(Command::AddIndex { keyspace: "doc".into(), paths: paths.clone() }).unwrap();
+        let index = self.build_index(&paths);
+        self.indexes.borrow_mut().insert(paths, index);
+    }
+
+    /// An index that no query uses, and no write updates.
+    pub(super) fn build_index(&self, paths: &[String]) -> Arc<Index> {
         let node = self.node.borrow();
         let source = source(&node);
-        let index = Arc::new(Index::new(index_paths(&paths).unwrap(), source.declarations()));
+        let index = Arc::new(Index::new(index_paths(paths).unwrap(), source.declarations()));
         let all = source.scan(b"", Bound::Unbounded, ScanBudget::UNLIMITED).unwrap();
         Indexer::new(&source, std::slice::from_ref(&index), usize::MAX).add(&all.records, &|| false).unwrap();
-        self.indexes.borrow_mut().insert(paths, index);
+        index
     }
 
     pub(super) fn remove_index(&self, paths: &[&str]) {
@@ -152,6 +158,6 @@ fn source(node: &Node) -> Memory<'_> {
     Memory { catalog, keyspace: catalog.keyspace("doc").unwrap().0, records: node.replica.storage().all_records() }
 }
 
-fn owned(paths: &[&str]) -> Vec<String> {
+pub(super) fn owned(paths: &[&str]) -> Vec<String> {
     paths.iter().map(|path| (*path).to_owned()).collect()
 }

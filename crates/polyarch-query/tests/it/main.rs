@@ -8,6 +8,7 @@ mod bounds;
 mod divided;
 mod documents;
 mod generator;
+mod images;
 mod json;
 mod oracle;
 mod pages;

@@ -14,6 +14,10 @@ const QUERIES_PER_ROUND: usize = 14;
 pub(super) fn seeded_generator() -> Generator {
     let seed = std::env::var("POLYARCH_SEED").unwrap_or_else(|_| "1".to_owned());
     println!("POLYARCH_SEED={seed}");
+    generator_of(&seed)
+}
+
+pub(super) fn generator_of(seed: &str) -> Generator {
     let mut stream = blake3::Hasher::new().update(seed.as_bytes()).finalize_xof();
     Generator::new(move || {
         let mut bytes = [0; 8];
