@@ -15,6 +15,7 @@ pub mod state;
 
 mod checkpointer;
 mod config;
+mod index_cache;
 mod ledger;
 mod lock;
 mod maintenance;
@@ -30,6 +31,7 @@ mod store;
 
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
 pub use config::StoreConfig;
+pub use index_cache::INDEX_CACHE;
 pub use ledger::retention::LedgerBounds;
 pub use lock::{DirectoryLock, LockError};
 pub use log::check_thread::LogFinding;
@@ -58,7 +60,7 @@ pub use pins::Pin;
 pub use seeded::SeededBugs;
 pub use snapshot::merge::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use snapshot::{DonorRecords, SequenceError, SnapshotError, SnapshotPhase, SnapshotProgress, SnapshotReceiver};
-pub use space::{SpaceDeficit, unclaimed_bytes};
+pub use space::{SpaceDeficit, spare_bytes, unclaimed_bytes};
 pub use store::{
     AdoptError, Compacted, CompactionError, CompactionJob, CompactionLimits, DiskStore, RewriteJob, Store, StoreFiles,
 };

@@ -1,4 +1,5 @@
-//! Offline removal of all that is not a current value: the log, the resolved conflicts, and the state store's old files.
+//! Offline removal of all that is not a current value: the log, the resolved conflicts, the state store's old files, and
+//! the index cache.
 //!
 //! Each step leaves a valid directory. The log goes last, because it can rebuild a state store whose copy fails.
 
@@ -14,6 +15,7 @@ use super::convert::{ConvertError, ConvertProgress, replace};
 use crate::checkpointer::CheckpointError;
 use crate::config::StoreConfig;
 use crate::files::{Directory, Files};
+use crate::index_cache::{self, INDEX_CACHE};
 use crate::lock::DirectoryLock;
 use crate::log::LogError;
 use crate::open::OpenError;
@@ -74,6 +76,7 @@ pub fn purge(
     let segments = store.remove_log_before(store.durable_end())?.len() as u64;
     let snapshot = directory.join(SNAPSHOT);
     remove_files(&snapshot).map_err(|source| PurgeError::Io { path: snapshot, source })?;
+    index_cache::clear(directory).map_err(|source| PurgeError::Io { path: directory.join(INDEX_CACHE), source })?;
     let kept = set_aside(directory).map_err(|source| PurgeError::Io { path: directory.to_owned(), source })?;
     Ok(Purged { applied: frontier.heads.applied().clone(), segments, kept })
 }

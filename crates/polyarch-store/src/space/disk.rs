@@ -215,6 +215,13 @@ pub fn unclaimed_bytes(directory: &Directory) -> Option<u64> {
     Some(directory.free_bytes()?.saturating_sub(claimed_bytes))
 }
 
+/// The part of [`unclaimed_bytes`] that the stores of this process do not need for copies of their state stores.
+pub fn spare_bytes(directory: &Directory) -> Option<u64> {
+    let shared = device(directory.path()).and_then(|device| SHARED.lock().get(&device)?.upgrade());
+    let needed_bytes = shared.map_or(0, |shared| shared.needed.load(Ordering::Relaxed));
+    Some(unclaimed_bytes(directory)?.saturating_sub(needed_bytes))
+}
+
 /// Zeros would take no space on a file system that compresses.
 fn write_noise(file: &impl LogFile, bytes: u64) -> io::Result<()> {
     let mut noise = vec![0; NOISE_BYTES];

@@ -15,7 +15,7 @@ use crate::state::StateStore;
 pub(crate) use budget::{Budget, Shortage, written_bytes};
 pub(crate) use disk::Disk;
 use disk::Share;
-pub use disk::unclaimed_bytes;
+pub use disk::{spare_bytes, unclaimed_bytes};
 
 /// The size of the ballast file, unless half of the reserve is less.
 const BALLAST_BYTES_MAX: u64 = 64 << 20;

@@ -332,6 +332,8 @@ impl<S: StateStore> StateOpener for StateDirectory<S> {
         let location = &self.location;
         let rename = || {
             let aside = location.data.join(set_aside_name(set_aside_count(&location.data)? + 1));
+            // The indexes may have been built from damaged records.
+            crate::index_cache::clear(&location.data)?;
             fs::rename(location.state(), &aside)?;
             File::open(&location.data)?.sync_all()?;
             Ok(aside.display().to_string())
