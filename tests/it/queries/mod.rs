@@ -7,6 +7,7 @@ mod oracle;
 #[path = "../../../crates/polyarch-query/tests/it/pages.rs"]
 mod pages;
 
+mod cache;
 mod cli;
 mod documents;
 mod grants;

@@ -121,10 +121,13 @@ fn a_backup_that_exceeds_the_memory_is_restored_into_fjall() {
 async fn a_clean_stop_leaves_nothing_to_replay() {
     let mut cluster = Cluster::start(1);
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.unwrap();
-    fill(&cluster.client_of(1), "k", 9).await;
-    cluster.node(1).stop();
-    cluster.node(1).serve();
-    let log = fs::read_to_string(cluster.node(1).log()).unwrap();
-    assert!(log.lines().rfind(|line| line.contains("replayed=")).unwrap().contains("replayed=0 "), "{log}");
+    // Once the state store is large, a short log is worth a checkpoint too.
+    for mib in [9, 1] {
+        fill(&cluster.client_of(1), "k", mib).await;
+        cluster.node(1).stop();
+        cluster.node(1).serve();
+        let log = fs::read_to_string(cluster.node(1).log()).unwrap();
+        assert!(log.lines().rfind(|line| line.contains("replayed=")).unwrap().contains("replayed=0 "), "{log}");
+    }
     assert_has(&cluster, "sled", 9);
 }

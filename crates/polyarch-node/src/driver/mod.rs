@@ -538,6 +538,8 @@ impl Driver {
         let has_finished = self.checkpoints.stop(&mut self.committer);
         let is_intact = !self.committer.failed && self.recovery.alarm(&self.committer).is_none();
         self.recovery.stop(&self.committer);
-        LastCheckpoint::of(self.committer.replica).filter(|_| is_intact && has_finished && has_memory)
+        let is_published = self.committer.is_published() && !self.committer.replica.storage().has_staged_snapshot();
+        let replica = is_intact.then_some(self.committer.replica)?;
+        LastCheckpoint::of(replica, has_finished && has_memory, is_published)
     }
 }

@@ -34,6 +34,7 @@ use crate::service::access::AccessControl;
 use crate::service::admission::Clients;
 use crate::service::load::Meters;
 use crate::service::merge::Merging;
+use crate::service::query::{IndexCache, Indexes};
 use crate::service::redis::Redis;
 use crate::service::scope::Scope;
 use crate::service::sites::Sites;
@@ -63,6 +64,7 @@ impl Instance {
 
         let availability = availability_files.update(&replica);
         let view = Arc::new(View::new(records, published, availability, process.scan_permits.clone()));
+        let index_cache = IndexCache::new(config, &process.rules, &view, replica.frontier().heads.clone());
         let broker = Arc::new(Broker::new(server_id, view.clone()));
         broker.subscriptions.set_event_flags(settings.redis.key_events());
         replica.set_audience(broker.subscriptions.clone());
@@ -138,7 +140,7 @@ impl Instance {
             redis: Redis { scripts, script_runs: script_runs.clone(), broker: broker.clone(), router },
             meters: Meters::new(latencies, process.gateways.clone()),
             read_barrier: Default::default(),
-            indexes: crate::service::query::Indexes::new(process.index_memory.clone()),
+            indexes: Indexes::new(process.index_memory.clone(), index_cache),
         });
         let collector =
             config.metrics.listen.map(|_| Arc::new(Collector::new(service.clone(), process.cluster.clone(), alarms)));

@@ -76,6 +76,11 @@ impl IndexBacklog {
         self.keyspaces.lock().get(&keyspace).map(|backlog| backlog.keys.len())
     }
 
+    /// A copy of the keys; `None` if changes are missing.
+    pub(crate) fn keys(&self, keyspace: KeyspaceId) -> Option<VecDeque<RecordKey>> {
+        self.keyspaces.lock().get(&keyspace).map(|backlog| backlog.keys.clone())
+    }
+
     /// Removes the oldest key.
     pub(crate) fn pop(&self, keyspace: KeyspaceId) -> Option<RecordKey> {
         let mut keyspaces = self.keyspaces.lock();

@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::query::{IndexState, IndexView, index_paths};
-use polyarch_protocol::{Event, KeyspaceId};
+use polyarch_protocol::{Event, KeyspaceId, RecordKey};
 use polyarch_query::{Index, Indexer, Scans};
 
 use super::build::{Build, Progress};
+use super::cache::IndexCache;
 use super::{KeyspaceSource, Slice};
 use crate::channels::ToDriver;
 use crate::service::Service;
@@ -40,14 +41,51 @@ impl IndexMemory {
         Self { bytes_max, used_bytes: AtomicUsize::new(0) }
     }
 
-    fn free_bytes(&self) -> usize {
+    pub(super) fn free_bytes(&self) -> usize {
         self.bytes_max.saturating_sub(self.used_bytes.load(Ordering::Relaxed))
+    }
+
+    /// `None` if less is free.
+    pub(super) fn reserve(&self, bytes: usize) -> Option<Reservation<'_>> {
+        let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.bytes_max);
+        self.used_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        Some(Reservation { memory: self, bytes })
+    }
+}
+
+/// Memory that counts as used until this is dropped.
+pub(super) struct Reservation<'a> {
+    memory: &'a IndexMemory,
+    bytes: usize,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.memory.used_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The ready indexes of a keyspace, on their way to or from its cache file.
+pub(super) struct ReadyIndexes {
+    /// In the order of their paths.
+    pub(super) indexes: Vec<(Vec<String>, Arc<Index>)>,
+    pub(super) rendering: u64,
+    /// How many changed keys were indexed since the start.
+    pub(super) updates: u64,
+}
+
+impl ReadyIndexes {
+    /// The entries and the bytes.
+    pub(super) fn size(&self) -> (usize, usize) {
+        let sizes = self.indexes.iter().map(|(_, index)| index.size());
+        sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
     }
 }
 
 /// The indexes of the root or of one placement.
 pub(crate) struct Indexes {
-    memory: Arc<IndexMemory>,
+    pub(super) memory: Arc<IndexMemory>,
+    pub(crate) cache: IndexCache,
     keyspaces: Mutex<BTreeMap<KeyspaceId, Arc<Shared>>>,
     /// Set for good when the node first has its data, and each index is ready, dropped or unreadable. A later build affects
     /// all nodes at the same time, so it must not end their readiness.
@@ -64,6 +102,12 @@ struct Shared {
     was_unreadable: AtomicBool,
 }
 
+impl Shared {
+    fn new(indexes: KeyspaceIndexes) -> Arc<Self> {
+        Arc::new(Self { state: Mutex::new(indexes), sizes: Mutex::default(), was_unreadable: AtomicBool::new(false) })
+    }
+}
+
 /// The indexes of one keyspace.
 struct KeyspaceIndexes {
     /// The catalog with which records are indexed, and its [`rendering`].
@@ -72,6 +116,8 @@ struct KeyspaceIndexes {
     slots: BTreeMap<Vec<String>, Slot>,
     /// How many keys were taken from the backlog.
     updates: u64,
+    /// Those keys, while the indexes are copied for their cache file.
+    updated_keys: Option<Vec<RecordKey>>,
     /// The state store could not be read. The next write or query starts the build again.
     has_failed: bool,
     /// When the dropped indexes are built again, because the documents may have changed.
@@ -118,8 +164,14 @@ impl Slot {
 }
 
 impl Indexes {
-    pub(crate) fn new(memory: Arc<IndexMemory>) -> Self {
-        Self { memory, keyspaces: Mutex::default(), has_started: AtomicBool::new(false), scans: Scans::default() }
+    pub(crate) fn new(memory: Arc<IndexMemory>, cache: IndexCache) -> Self {
+        Self {
+            memory,
+            cache,
+            keyspaces: Mutex::default(),
+            has_started: AtomicBool::new(false),
+            scans: Scans::default(),
+        }
     }
 
     /// The indexes that the node has yet to build after its start.
@@ -178,7 +230,7 @@ impl Indexes {
         target: &mut Option<u64>,
         slice: &Slice,
     ) -> Option<Vec<Arc<Index>>> {
-        if found.catalog.indexes(found.keyspace).is_empty() {
+        if found.catalog.indexes(found.keyspace).is_empty() || self.cache.is_loading() {
             return Some(Vec::new());
         }
         let current = self.work_on(service, found, |indexes| {
@@ -217,6 +269,47 @@ impl Indexes {
         catalog.indexes(keyspace).iter().map(view).collect()
     }
 
+    /// Adds the loaded indexes of a keyspace, which cover all but its backlog.
+    pub(super) fn install(&self, service: &Service, found: &Found, ready: &ReadyIndexes) {
+        let mut indexes = KeyspaceIndexes::new(found, self.memory.clone());
+        indexes.rendering = ready.rendering;
+        indexes.updates = ready.updates;
+        indexes.slots.extend(ready.indexes.iter().cloned().map(|(paths, index)| (paths, Slot::Ready(index))));
+        indexes.fit_memory(service);
+        let earlier = self.keyspaces.lock().insert(found.keyspace, Shared::new(indexes));
+        debug_assert!(earlier.is_none(), "nothing has used the backlog");
+    }
+
+    /// The indexes of a keyspace that a cache file can have.
+    pub(super) fn ready(&self, service: &Service, found: &Found) -> Option<ReadyIndexes> {
+        self.work_on(service, found, |state| {
+            let ready = state.slots.iter().filter(|(_, slot)| matches!(slot, Slot::Ready(_)));
+            let indexes = ready.filter_map(|(paths, slot)| Some((paths.clone(), slot.index()?.clone()))).collect();
+            Ok(ReadyIndexes { indexes, rendering: state.rendering, updates: state.updates })
+        })
+    }
+
+    /// Records the keys that are updated until [`Indexes::end_copy`].
+    pub(super) fn begin_copy(&self, service: &Service, found: &Found) -> Option<()> {
+        self.work_on(service, found, |indexes| {
+            indexes.updated_keys = Some(Vec::new());
+            Ok(())
+        })
+    }
+
+    /// Those keys, and the keys of the backlog. `None` if one of the copied indexes has missed a change.
+    pub(super) fn end_copy(&self, service: &Service, found: &Found, copied: &ReadyIndexes) -> Option<Vec<Bytes>> {
+        let keys = self.work_on(service, found, |indexes| {
+            let is_current = copied.indexes.iter().all(|(paths, copy)| {
+                matches!(indexes.slots.get(paths), Some(Slot::Ready(index)) if Arc::ptr_eq(index, copy))
+            });
+            let updated = indexes.updated_keys.take().filter(|_| is_current);
+            Ok(updated.zip(service.view.index_backlog.keys(found.keyspace)))
+        });
+        let (updated, waiting) = keys.flatten()?;
+        Some(updated.iter().chain(&waiting).map(RecordKey::key_bytes).collect())
+    }
+
     /// Runs `work` on indexes that follow the newest catalog. Returns `None` after an error, which restarts them.
     fn work_on<T>(
         &self,
@@ -224,10 +317,7 @@ impl Indexes {
         found: &Found,
         work: impl FnOnce(&mut KeyspaceIndexes) -> Result<T, Refusal>,
     ) -> Option<T> {
-        let new = || {
-            let state = Mutex::new(KeyspaceIndexes::new(found, self.memory.clone()));
-            Arc::new(Shared { state, sizes: Mutex::default(), was_unreadable: AtomicBool::new(false) })
-        };
+        let new = || Shared::new(KeyspaceIndexes::new(found, self.memory.clone()));
         let shared = self.keyspaces.lock().entry(found.keyspace).or_insert_with(new).clone();
         let mut indexes = shared.state.lock();
         // Only the current indexes of a keyspace may take keys from its backlog.
@@ -260,7 +350,7 @@ fn discard(slot: Slot) {
 }
 
 /// It changes if the values of a read may change without a write or a deadline.
-fn rendering(found: &Found) -> u64 {
+pub(super) fn rendering(found: &Found) -> u64 {
     let mut hasher = DefaultHasher::new();
     found.catalog.schema().level().number().hash(&mut hasher);
     hash_values(&found.catalog, found.keyspace, &mut hasher);
@@ -275,6 +365,7 @@ impl KeyspaceIndexes {
             rendering: 0,
             slots: BTreeMap::new(),
             updates: 0,
+            updated_keys: None,
             has_failed: false,
             retry_at: None,
             retry_delay: RETRY_MIN,
@@ -334,6 +425,9 @@ impl KeyspaceIndexes {
         {
             self.updates += 1;
             indexer.update(key.key())?;
+            if let Some(keys) = &mut self.updated_keys {
+                keys.push(key);
+            }
             if slice.is_over() || indexer.is_full() {
                 break;
             }

@@ -1,6 +1,7 @@
 //! Runs [`polyarch_query`] in slices on blocking threads, and keeps its indexes current.
 
 mod build;
+mod cache;
 mod indexes;
 mod source;
 mod workers;
@@ -22,6 +23,7 @@ use super::admission::Client;
 use super::lua_rules::{RuleBudget, ScanPermit};
 use super::reads::Found;
 use super::{Service, blocking};
+pub(crate) use cache::IndexCache;
 pub(crate) use indexes::{IndexMemory, Indexes};
 pub(super) use source::KeyspaceSource;
 use workers::ScanWorkers;
@@ -205,8 +207,32 @@ impl Service {
         dropped.map(|view| Event::IndexDropped { keyspace: view.keyspace, paths: view.paths }).collect()
     }
 
-    /// Builds and updates the indexes until the node stops. It needs no scan permit, so it never waits behind scans.
+    /// Loads the cached indexes, and then maintains the indexes and their cache until the node stops.
     pub(crate) async fn maintain_indexes(self: Arc<Self>) {
+        self.with_index_cache(IndexCache::load).await;
+        self.indexes.cache.end_loading();
+        tokio::join!(self.clone().update_indexes(), self.maintain_index_cache());
+    }
+
+    async fn maintain_index_cache(self: &Arc<Self>) {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if self.indexes.cache.is_in_use(&self.view.published().catalog) {
+                self.with_index_cache(IndexCache::maintain).await;
+            }
+        }
+    }
+
+    /// Runs work on a blocking thread, which logs in the current span.
+    pub(crate) async fn with_index_cache(self: &Arc<Self>, work: fn(&IndexCache, &Self)) {
+        let service = self.clone();
+        let span = tracing::Span::current();
+        // The node works without the cache.
+        let _ = tokio::task::spawn_blocking(move || span.in_scope(|| work(&service.indexes.cache, &service))).await;
+    }
+
+    /// Builds and updates the indexes. It needs no scan permit, so it never waits behind scans.
+    async fn update_indexes(self: Arc<Self>) {
         /// Changes that arrive within this time are applied together. A query applies them itself.
         const PAUSE: Duration = Duration::from_millis(50);
         loop {
