@@ -21,7 +21,7 @@ pub(crate) enum Index {
     /// Add an index to a keyspace of the kind doc, and wait until the node has built it
     #[command(after_help = "\
 An index serves equalities on its first paths, and then one range or the sort on the next path. It changes the cost of a \
-query, never its result. The definition replicates, and each node builds the index in its memory, also after a restart. \
+query, never its result. The definition replicates, and each node builds the index in memory and caches it on disk. \
 Adding an existing index changes nothing.
 
 The exit status is 3 if the node drops the index for lack of memory. Ctrl-C stops only the wait.
