@@ -3,6 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use polyarch_crdt::document::ParsedWrite;
+use polyarch_protocol::RecordKey;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Supersede;
 use polyarch_protocol::edit::{Action, Edit};
@@ -22,7 +23,9 @@ const TEXT_BYTES_MIN: usize = 64;
 pub(super) fn parse_ahead(view: &View, request: &Request, parsed: &mut Parsed) {
     let Request::Write(Write::Batch(batch)) = request else { return };
     let mut catalog = None;
-    for Edit { keyspace, action, supersede, .. } in batch.edits() {
+    // The first put stands for the batch. After a wrong guess, the driver parses a document again.
+    let mut has_new_keys = None;
+    for Edit { keyspace, key, action, supersede } in batch.edits() {
         let (Action::Put(text) | Action::Patch(text)) = action else { continue };
         if text.len() < TEXT_BYTES_MIN || !text.starts_with(b"{") {
             continue;
@@ -38,9 +41,11 @@ pub(super) fn parse_ahead(view: &View, request: &Request, parsed: &mut Parsed) {
         let Ok(permit) = BUDGET.clone().try_acquire_many_owned(u32::try_from(text.len()).unwrap_or(u32::MAX)) else {
             return;
         };
+        let is_new = || view.records.get_stored(&RecordKey::new(id, key)).is_ok_and(|record| record.is_empty());
         let may_create = matches!(action, Action::Put(_))
             && !matches!(supersede, Supersede::Shown(_))
-            && catalog.declarations(id).is_empty();
+            && catalog.declarations(id).is_empty()
+            && *has_new_keys.get_or_insert_with(is_new);
         let write = if may_create { ParsedWrite::of_creation(text) } else { ParsedWrite::new(text) };
         // The driver reports an error.
         let Ok(write) = write else { return };
