@@ -39,11 +39,6 @@ impl ScanPermit {
         SCAN_PERMIT.set(Some(Box::new(permit)));
         Self(())
     }
-
-    /// Releases the calling thread's permit before a long wait.
-    pub(crate) fn release() {
-        SCAN_PERMIT.set(None);
-    }
 }
 
 impl Drop for ScanPermit {
@@ -76,7 +71,7 @@ impl LuaRules {
         let input = hash_of(source, path, candidates, accounting);
         let recall = || self.failures.lock().get(&input).cloned().map_or(Ok(()), Err);
         recall()?;
-        ScanPermit::release();
+        SCAN_PERMIT.set(None);
         let turn = self.turn_of(source);
         let _turn = turn.lock();
         // The run before may have had the same input.

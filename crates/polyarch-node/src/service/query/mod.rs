@@ -88,7 +88,7 @@ impl QueryTask {
             self.run.plan(indexes);
             self.needs_plan = false;
         }
-        let workers = ScanWorkers { slice, client: self.client.as_deref(), cores: &service.view.scans };
+        let workers = ScanWorkers { slice, client: self.client.as_deref(), found, cores: &service.view.scans };
         self.run.advance(&KeyspaceSource { service, found }, service.view.expiry_clock(), &workers)
     }
 }

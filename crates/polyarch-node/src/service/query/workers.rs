@@ -1,14 +1,13 @@
 //! The threads among which a slice divides a long scan.
 
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::{iter, thread};
 
 use polyarch_query::{Work, Workers};
 use tokio::sync::Semaphore;
 
-use super::{SLICE, Slice};
+use super::Slice;
 use crate::service::admission::Client;
-use crate::service::lua_rules::ScanPermit;
+use crate::service::reads::Found;
 use crate::service::usage::SpareTurn;
 
 /// One thread at a time reads a page, so more would only wait.
@@ -18,6 +17,7 @@ pub(super) struct ScanWorkers<'a> {
     pub(super) slice: &'a Slice,
     /// Without a login, the calling thread works alone.
     pub(super) client: Option<&'a Client>,
+    pub(super) found: &'a Found,
     pub(super) cores: &'a Semaphore,
 }
 
@@ -27,13 +27,14 @@ impl Workers for ScanWorkers<'_> {
     }
 
     fn run(&self, work: &Work<'_>) {
-        let turns = iter::from_fn(|| SpareTurn::take(&self.client?.usage, self.cores)).take(THREADS_MAX - 1);
-        let (running, finished) = mpsc::channel::<()>();
+        let Found { catalog, keyspace, .. } = self.found;
+        // The long runs of a rule in Lua take turns, so a slice would wait for one on each thread.
+        let has_lua = catalog.field_rules(*keyspace).iter().any(|one| catalog.stored_rule(&one.rule).is_some());
+        let client = self.client.filter(|_| !has_lua);
+        let turns = iter::from_fn(|| SpareTurn::take(&client?.usage, self.cores)).take(THREADS_MAX - 1);
         thread::scope(|scope| {
             for turn in turns {
-                let running = running.clone();
                 let assist = move || {
-                    let _running = running;
                     let slice = self.slice.on_this_thread();
                     work(&|| slice.is_over() || turn.is_needed_elsewhere());
                 };
@@ -42,11 +43,6 @@ impl Workers for ScanWorkers<'_> {
                 }
             }
             work(&|| self.is_over());
-            drop(running);
-            // Another thread can be in the long run of a merge rule, for which no other scan must wait.
-            if finished.recv_timeout(SLICE) == Err(RecvTimeoutError::Timeout) {
-                ScanPermit::release();
-            }
         });
     }
 }
