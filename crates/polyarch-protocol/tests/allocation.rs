@@ -164,7 +164,13 @@ fn many_small_items_cost_a_small_multiple_of_what_was_sent() {
     };
     let snapshot_record = [&[b'N', 1, 2, 1, 28][..], &[1; 28]].concat();
     let origin = |i: u64| [postcard_number(1 + i), vec![0, 1]].concat();
+    let count = postcard_number(wire::CHANGES_MAX as u64);
+    let by_record = |change: &[u8]| {
+        [&[b'W', 2, 1, 1, 2, 0][..], &count, &[1, 0, 0, 0, 0, 0, 0], &count, &change.repeat(wire::CHANGES_MAX)].concat()
+    };
     let messages = [
+        ("record's changes", by_record(&[1, b'a', 0, 0])),
+        ("record's unnamed changes", by_record(&[0, 0, 0])),
         ("heartbeat's applied-set", dense(&[b'P', 1, 1], &origin)),
         ("heartbeat's links", dense(&[b'P', 1, 1, 0, 0, 0], &|_| vec![1])),
         ("write set's dependencies", dense(&[b'W', 1, 1, 1, 2, 0, 1], &origin)),

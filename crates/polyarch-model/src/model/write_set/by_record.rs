@@ -8,8 +8,9 @@ use serde::Deserialize;
 use super::{Change, HEAD_BYTES, KIND, VERSION_BY_RECORD, WriteSet};
 use crate::limits::wire;
 
-/// The lengths of a change's field and dots, and the variant of its effect.
-const CHANGE_BYTES_MIN: usize = 3;
+/// The lengths of a change's field and dots, the variant of its effect, and a byte of its field. A record has at most one
+/// field without a name, for which its own bytes make up.
+const CHANGE_BYTES_MIN: usize = 4;
 /// The usual size of a GTID with its timestamp.
 const STAMP_BYTES: usize = 18;
 
