@@ -3,6 +3,10 @@
 //! A cluster's level is the newest release that all of its members are known to run. It only rises. A feature names the
 //! level of the release that introduced it, so a later release keeps it enabled during its own rolling upgrade.
 
+use bytes::Bytes;
+
+use crate::model::write_set::{WriteSet, by_record};
+
 /// A cluster's upgrade level. Its number is the oldest peer protocol that members may speak, or 0 before any upgrade
 /// was finished.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +50,14 @@ impl Level {
             7 => 6,
             8.. => 7,
         }
+    }
+}
+
+impl WriteSet {
+    /// The bytes that are sent and stored in a cluster with this level.
+    pub fn encode_at(&self, level: Level) -> Bytes {
+        let may_share_keys = self.changes.len() > 1 && level >= Feature::ChangesByRecord.level();
+        may_share_keys.then(|| by_record::encode(self)).flatten().unwrap_or_else(|| self.encode())
     }
 }
 

@@ -1,13 +1,12 @@
 //! Write sets, the unit of logging and replication, and their encoding.
 
-mod by_record;
+pub(crate) mod by_record;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, append_encoded};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::level::{Feature, Level};
 use crate::codec;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -155,12 +154,6 @@ impl WriteSet {
     #[doc(hidden)]
     pub fn resets_timestamps(&self) -> bool {
         matches!(&self.changes[..], [only] if only.keyspace == KeyspaceId::SYSTEM && only.key.starts_with(b"clock-reset/"))
-    }
-
-    /// The bytes that are sent and stored in a cluster with this level.
-    pub fn encode_at(&self, level: Level) -> Bytes {
-        let may_share_keys = self.changes.len() > 1 && level >= Feature::ChangesByRecord.level();
-        may_share_keys.then(|| by_record::encode(self)).flatten().unwrap_or_else(|| self.encode())
     }
 
     /// About how many bytes an encoded write set takes as records, which repeat its GTID in each field.

@@ -15,7 +15,7 @@ const CHANGE_BYTES_MIN: usize = 4;
 const STAMP_BYTES: usize = 18;
 
 /// `None` if no two changes share their record, or beyond the limits of this layout.
-pub(super) fn encode(WriteSet { dot, hlc, dependencies, changes }: &WriteSet) -> Option<Bytes> {
+pub(crate) fn encode(WriteSet { dot, hlc, dependencies, changes }: &WriteSet) -> Option<Bytes> {
     let records = changes.chunk_by(Change::shares_record);
     if records.clone().all(|record| record.len() == 1) || !is_within_limits(changes) {
         return None;
