@@ -7,7 +7,7 @@ use crate::{assert_clean, assert_objects};
 /// enables seeded bugs to show that the power-cut test detects them.
 const NEVER_SHIPPED: &[&str] = &["seeded-bugs", "simulated-disk", "power-cut"];
 /// The crates that may enable those features. No shipped crate may depend on one of them.
-const NOT_SHIPPED: &[&str] = &["polyarch-bench", "polyarch-sim", "polyarch-fuzz", "polyarch-rogue"];
+const NOT_SHIPPED: &[&str] = &["polyarch-sim", "polyarch-fuzz", "polyarch-rogue"];
 
 /// `polyarch-store/seeded-bugs`, `polyarch-store?/seeded-bugs` and `seeded-bugs` alike.
 fn is_never_shipped(feature: &str) -> bool {

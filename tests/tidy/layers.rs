@@ -15,7 +15,6 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-protocol", 3),
     ("polyarch-store", 3),
     ("polyarch-transport", 3),
-    ("polyarch-bench", 4),
     ("polyarch-certify", 4),
     ("polyarch-client", 4),
     ("polyarch-query", 4),
@@ -37,7 +36,6 @@ const LAYERS: &[(&str, u8)] = &[
 const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     // The root only selects its features for the tests.
     ("crdts", &["polyarch-crdt", "polyarch"]),
-    ("criterion", &["polyarch-bench"]),
     ("lua-src", &["polyarch-lua"]),
     ("mlua", &["polyarch-lua"]),
     ("mlua-sys", &["polyarch-lua"]),
