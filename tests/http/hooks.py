@@ -70,9 +70,7 @@ def replace(part: object, known: dict[str, str]) -> None:
 
 
 @schemathesis.hook
-def before_call(
-    context: schemathesis.HookContext, case: schemathesis.Case, kwargs: object
-) -> None:
+def before_call(context: schemathesis.HookContext, case: schemathesis.Case, kwargs: object) -> None:
     operation = case.operation.definition.raw["operationId"]
     path = case.path_parameters
     body = case.body if isinstance(case.body, dict) else None

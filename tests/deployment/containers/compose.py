@@ -34,9 +34,7 @@ KNOWN_KEYS = {
 
 class Project:
     def __init__(self) -> None:
-        text = subprocess.check_output(
-            ["docker-compose", "--profile", "*", "config", "--format", "json"]
-        )
+        text = subprocess.check_output(["docker-compose", "--profile", "*", "config", "--format", "json"])
         config = json.loads(text.replace(b"$$", b"$"))
         self.services: dict[str, Any] = config["services"]
         self.volumes: dict[str, Any] = config["volumes"]
@@ -101,9 +99,7 @@ class Project:
 
     def up(self, names: list[str], should_wait: bool) -> None:
         names = names or [
-            name
-            for name, service in self.services.items()
-            if "restart" in service and "profiles" not in service
+            name for name, service in self.services.items() if "restart" in service and "profiles" not in service
         ]
         self.run_dependencies(names)
         for name in names:
@@ -134,9 +130,7 @@ class Project:
             return
         Container(name).stop(seconds_of(self.services[name]["stop_grace_period"]))
         path = SERVICES / f"{name}.status"
-        status = eventually(
-            "an exit status", lambda: path.exists() and path.read_text()
-        )
+        status = eventually("an exit status", lambda: path.exists() and path.read_text())
         assert status in ("0", "143"), f"{name} ended with status {status}"
         path.unlink()
         (SERVICES / name).unlink()
@@ -189,9 +183,7 @@ def compose(options: argparse.Namespace) -> None:
             sys.exit(project.run_once(words[0], options.entrypoint, words[1:]))
         case "cp":
             name, path = words[0].split(":")
-            shutil.copy(
-                Path("/proc", str(Container(name).pid()), "root", path[1:]), words[1]
-            )
+            shutil.copy(Path("/proc", str(Container(name).pid()), "root", path[1:]), words[1])
         case "rm" | "down":
             for name in words or project.services:
                 project.remove(name)

@@ -45,9 +45,7 @@ class ControlPlane:
         sh("kubectl create namespace us")
         self.call("POST", "/apis/storage.k8s.io/v1/storageclasses", STORAGE_CLASS)
         for namespace in NAMESPACES:
-            sh(
-                f"kubectl label namespace {namespace} pod-security.kubernetes.io/enforce=restricted"
-            )
+            sh(f"kubectl label namespace {namespace} pod-security.kubernetes.io/enforce=restricted")
             account = f"/api/v1/namespaces/{namespace}/serviceaccounts/default"
             eventually("the controllers", lambda account=account: self.exists(account))
 

@@ -25,9 +25,7 @@ DNS_ANNOTATION = "external-dns.alpha.kubernetes.io/hostname"
 
 
 class Kubelet:
-    def __init__(
-        self, api: ControlPlane, layers: dict[str, list[str]], is_ipv6: bool
-    ) -> None:
+    def __init__(self, api: ControlPlane, layers: dict[str, list[str]], is_ipv6: bool) -> None:
         """`layers` has the names of the images that exist, and what each adds to Polyarch's."""
         self.api = api
         self.layers = layers
@@ -83,9 +81,7 @@ class Kubelet:
         for volume in pod["spec"]["volumes"]:
             if claim := volume.get("persistentVolumeClaim"):
                 namespace = pod["metadata"]["namespace"]
-                found = self.find(
-                    "persistentvolumeclaims", namespace, claim["claimName"]
-                )
+                found = self.find("persistentvolumeclaims", namespace, claim["claimName"])
                 if not found or "deletionTimestamp" in found["metadata"]:
                     return False
         return True
@@ -101,10 +97,7 @@ class Kubelet:
                 self.objects["pods"],
             ):
                 names = [domain]
-                if (
-                    spec["clusterIP"] == "None"
-                    and pod["spec"].get("subdomain") == meta["name"]
-                ):
+                if spec["clusterIP"] == "None" and pod["spec"].get("subdomain") == meta["name"]:
                     names.append(f"{pod['spec']['hostname']}.{domain}")
                 names += [f"{name}.cluster.local" for name in names]
                 if spec["type"] == "LoadBalancer":
@@ -116,29 +109,15 @@ class Kubelet:
 
 def is_endpoint(pod: Any, service: Any) -> bool:
     meta, spec = pod["metadata"], service["spec"]
-    if (
-        meta["namespace"] != service["metadata"]["namespace"]
-        or "podIP" not in pod["status"]
-    ):
+    if meta["namespace"] != service["metadata"]["namespace"] or "podIP" not in pod["status"]:
         return False
     if "selector" not in spec or not spec["selector"].items() <= meta["labels"].items():
         return False
-    ports = {
-        (port["containerPort"], port["protocol"])
-        for port in pod["spec"]["containers"][0]["ports"]
-    }
+    ports = {(port["containerPort"], port["protocol"]) for port in pod["spec"]["containers"][0]["ports"]}
     for port in spec["ports"]:
-        assert (
-            port["port"] == port["targetPort"]
-            and (port["port"], port["protocol"]) in ports
-        )
-    is_ready = any(
-        it["type"] == "Ready" and it["status"] == "True"
-        for it in pod["status"]["conditions"]
-    )
-    return spec.get("publishNotReadyAddresses") or (
-        is_ready and "deletionTimestamp" not in meta
-    )
+        assert port["port"] == port["targetPort"] and (port["port"], port["protocol"]) in ports
+    is_ready = any(it["type"] == "Ready" and it["status"] == "True" for it in pod["status"]["conditions"])
+    return spec.get("publishNotReadyAddresses") or (is_ready and "deletionTimestamp" not in meta)
 
 
 class Pod:
@@ -157,9 +136,7 @@ class Pod:
         call = self.kubelet.api.call
         binding = {"metadata": {"name": self.name}, "target": {"name": "machine"}}
         call("POST", f"{self.path}/binding", binding)
-        self.volumes = {
-            it["name"]: self.create_volume(it) for it in self.spec["volumes"]
-        }
+        self.volumes = {it["name"]: self.create_volume(it) for it in self.spec["volumes"]}
         eventually("the Secrets of a pod", self.update_volumes)
         with ExitStack() as stack:
             network = sandbox.network(is_ipv6=self.kubelet.is_ipv6)
@@ -189,9 +166,7 @@ class Pod:
         container = Container(f"{self.namespace}.{self.name}.{definition['name']}")
         process = container.start(self.container_spec(definition), namespace)
         probe = container.entering(definition["startupProbe"]["exec"]["command"])
-        eventually(
-            f"the start of {container.name}", lambda: subprocess.call(probe) == 0
-        )
+        eventually(f"the start of {container.name}", lambda: subprocess.call(probe) == 0)
         yield
         assert process.poll() is None, f"{container.name} ended by itself"
         container.stop(self.spec["terminationGracePeriodSeconds"])
@@ -200,10 +175,7 @@ class Pod:
     def run_container(self, definition: Any, namespace: str) -> None:
         container = Container(f"{self.namespace}.{self.name}")
         process = container.start(self.container_spec(definition), namespace)
-        probes = {
-            kind: Probe(definition, kind, self.address)
-            for kind in ("startup", "liveness", "readiness")
-        }
+        probes = {kind: Probe(definition, kind, self.address) for kind in ("startup", "liveness", "readiness")}
         reported = None
         while process.poll() is None and not self.is_ending():
             self.update_volumes()
@@ -211,10 +183,7 @@ class Pod:
             if probes["startup"].is_passing or probes["startup"].poll():
                 probes["liveness"].poll()
                 is_ready = probes["readiness"].poll()
-            assert (
-                not probes["startup"].has_failed()
-                and not probes["liveness"].has_failed()
-            ), self.name
+            assert not probes["startup"].has_failed() and not probes["liveness"].has_failed(), self.name
             if is_ready != reported:
                 self.report("Running", is_ready)
                 reported = is_ready
@@ -223,9 +192,7 @@ class Pod:
         is_expected = self.is_ending() or self.spec["restartPolicy"] == "Never"
         container.stop(self.spec["terminationGracePeriodSeconds"])
         status = process.wait()
-        assert is_expected and status in (0, 143), (
-            f"{self.name} ended with status {status}"
-        )
+        assert is_expected and status in (0, 143), f"{self.name} ended with status {status}"
 
     def container_spec(self, definition: Any) -> Spec:
         image, security = sandbox.image_config(), self.spec["securityContext"]
@@ -233,21 +200,14 @@ class Pod:
         assert not self.spec["enableServiceLinks"]
         environment = sandbox.image_environment()
         for source in definition.get("envFrom", []):
-            secret = self.kubelet.find(
-                "secrets", self.namespace, source["secretRef"]["name"]
-            )
-            environment |= {
-                name: base64.b64decode(text).decode()
-                for name, text in secret["data"].items()
-            }
+            secret = self.kubelet.find("secrets", self.namespace, source["secretRef"]["name"])
+            environment |= {name: base64.b64decode(text).decode() for name, text in secret["data"].items()}
         for variable in definition.get("env", []):
             environment[variable["name"]] = variable.get("value", "")
             if "valueFrom" in variable:
                 assert variable["valueFrom"]["fieldRef"]["fieldPath"] == "status.podIP"
                 environment[variable["name"]] = self.address
-        arguments = definition.get(
-            "args", [] if "command" in definition else image["Cmd"]
-        )
+        arguments = definition.get("args", [] if "command" in definition else image["Cmd"])
         return Spec(
             command=definition.get("command", image["Entrypoint"]) + arguments,
             environment=environment,
@@ -268,16 +228,12 @@ class Pod:
     def create_volume(self, volume: Any) -> Path:
         """A volume belongs to root and the `fsGroup`. A claim has a `lost+found`, as a new ext4 does."""
         if claim := volume.get("persistentVolumeClaim"):
-            found = self.kubelet.find(
-                "persistentvolumeclaims", self.namespace, claim["claimName"]
-            )
+            found = self.kubelet.find("persistentvolumeclaims", self.namespace, claim["claimName"])
             path = DIRECTORY / found["metadata"]["uid"]
             (path / "lost+found").mkdir(mode=0o700, parents=True, exist_ok=True)
             claims = f"/api/v1/namespaces/{self.namespace}/persistentvolumeclaims"
             bound = {"status": {"phase": "Bound"}}
-            self.kubelet.api.call(
-                "PATCH", f"{claims}/{claim['claimName']}/status", bound
-            )
+            self.kubelet.api.call("PATCH", f"{claims}/{claim['claimName']}/status", bound)
         else:
             path = Path(tempfile.mkdtemp(dir=DIRECTORY))
         os.chown(path, 0, self.group)
@@ -288,11 +244,7 @@ class Pod:
         """False while an object or a key is missing. Its volume then keeps the previous files."""
         is_complete = True
         for volume in self.spec["volumes"]:
-            source = (
-                volume.get("projected")
-                or volume.get("secret")
-                or volume.get("configMap")
-            )
+            source = volume.get("projected") or volume.get("secret") or volume.get("configMap")
             if not source:
                 continue
             files: dict[str, bytes] = {}
@@ -367,10 +319,7 @@ class Probe:
         return self.is_passing
 
     def has_failed(self) -> bool:
-        return (
-            bool(self.definition)
-            and self.failures >= self.definition["failureThreshold"]
-        )
+        return bool(self.definition) and self.failures >= self.definition["failureThreshold"]
 
 
 def running_pod(namespace: str, deployment: str) -> str:

@@ -84,9 +84,7 @@ def set_names(owner: str, addresses: dict[str, str]) -> None:
 
 
 @contextmanager
-def network(
-    is_connected: bool = True, is_ipv6: bool = False
-) -> Iterator[tuple[str, str]]:
+def network(is_connected: bool = True, is_ipv6: bool = False) -> Iterator[tuple[str, str]]:
     """The name of a new network namespace, and its address, which was never used before."""
     with locked():
         counter = Path("/run/addresses")
@@ -137,9 +135,7 @@ class Container:
         self.directory = CONTAINERS / name
         self.log = LOGS / name
 
-    def start(
-        self, spec: Spec, namespace: str, is_attached: bool = False
-    ) -> subprocess.Popen[bytes]:
+    def start(self, spec: Spec, namespace: str, is_attached: bool = False) -> subprocess.Popen[bytes]:
         """Starts the command as process 1, with a read-only root."""
         shutil.rmtree(self.directory, ignore_errors=True)
         for part in ("upper", "work", "merged"):
@@ -184,9 +180,7 @@ class Container:
             mode = "ro" if is_read_only else "rw"
             lines.append(f"mount --bind -o {mode} {source} merged{target}")
         lines.append("mount -o remount,bind,ro merged")
-        lines.append(
-            f"exec chroot merged {shlex.join(spec.unprivileged(spec.command))}"
-        )
+        lines.append(f"exec chroot merged {shlex.join(spec.unprivileged(spec.command))}")
         return "\n".join(lines)
 
     def pid(self) -> int | None:

@@ -74,9 +74,7 @@ class Scenario(unittest.TestCase):
         save = f"{{ export -p; echo cd $PWD; }} > {self.state}"
         lines = f". {self.state}\nset -a\n{script}\n{save}"
         command = ["timeout", "600", "bash", "-euo", "pipefail", "-c", lines]
-        ended = subprocess.run(
-            command, input="", capture_output=True, text=True, check=False
-        )
+        ended = subprocess.run(command, input="", capture_output=True, text=True, check=False)
         self.assertEqual(ended.returncode, 0, f"{script}\n{ended.stdout}{ended.stderr}")
         return ended.stdout
 
@@ -107,9 +105,7 @@ class Scenario(unittest.TestCase):
             self.write_keys(gateways[0], (token, 1), count=20, size=10)
         self.check_databases(gateways)
 
-    def write_keys(
-        self, gateway: Gateway, database: tuple[str, int], count: int, size: int
-    ) -> None:
+    def write_keys(self, gateway: Gateway, database: tuple[str, int], count: int, size: int) -> None:
         keys = {os.urandom(8): os.urandom(size) for _ in range(count)}
         with self.redis_client(gateway, *database) as client:
             for key, value in keys.items():
@@ -148,9 +144,7 @@ class Scenario(unittest.TestCase):
     def announced(self, gateway: Gateway) -> Gateway:
         """The address that a Sentinel client is sent to."""
         with self.redis_client(gateway, self.token, 0) as client:
-            host, port = client.execute_command(
-                "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "polyarch"
-            )
+            host, port = client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "polyarch")
         return host.decode(), int(port)
 
     def check_backends(self, backend: str, count: int) -> None:
@@ -171,12 +165,8 @@ class Scenario(unittest.TestCase):
         self.check_acknowledged(urls)
         self.assertNotIn("later", eventually("a listing", partial(self.keys, urls[-1])))
 
-    def http(
-        self, method: str, url: str, body: bytes | None = None, seconds: int = 30
-    ) -> Any:
-        request = Request(
-            url, body, {"Authorization": f"Bearer {self.token}"}, method=method
-        )
+    def http(self, method: str, url: str, body: bytes | None = None, seconds: int = 30) -> Any:
+        request = Request(url, body, {"Authorization": f"Bearer {self.token}"}, method=method)
         tls = ssl.create_default_context(cafile=self.ca)
         with urlopen(request, context=tls, timeout=seconds) as response:
             return json.load(response)
@@ -226,17 +216,13 @@ class Scenario(unittest.TestCase):
         keys, after = set(), ""
         with suppress(OSError):
             while after is not None:
-                page = self.http(
-                    "GET", f"{url}/v1/keyspaces/accounts/keys?limit=1000&after={after}"
-                )
+                page = self.http("GET", f"{url}/v1/keyspaces/accounts/keys?limit=1000&after={after}")
                 keys |= {item["key"] for item in page["items"]}
                 after = page["next"]
             return keys
         return None
 
-    def check_cluster(
-        self, prefixes: list[str], members: list[int], voters: list[int]
-    ) -> str:
+    def check_cluster(self, prefixes: list[str], members: list[int], voters: list[int]) -> str:
         """Returns the id of the one cluster. Each prefix runs a command in a node's container."""
         ids = set()
         for prefix in prefixes:
@@ -269,18 +255,14 @@ class Scenario(unittest.TestCase):
 
     def check_secrets(self, prefix: str, password: str) -> None:
         """No log and no `config check` shows the password, the token or a private key."""
-        key = self.shell(f"{prefix} cat /etc/polyarch/certs/gateway.key").splitlines()[
-            1
-        ]
+        key = self.shell(f"{prefix} cat /etc/polyarch/certs/gateway.key").splitlines()[1]
         texts = [log.read_text() for log in sandbox.LOGS.iterdir()]
         texts.append(self.shell(f"{prefix} polyarch config check 2>&1"))
         for secret in (password.strip(), key, self.token):
             self.assertFalse(any(secret in text for text in texts))
         self.assertFalse(any("panicked" in text for text in texts))
 
-    def check_clients(
-        self, host: str, redis_port: int, http_port: int, password: str
-    ) -> None:
+    def check_clients(self, host: str, redis_port: int, http_port: int, password: str) -> None:
         """Each client accepts the gateway under its name, and rejects it under another."""
         sandbox.set_names("other", {"other.test": socket.gethostbyname(host)})
         connect = partial(
@@ -296,18 +278,14 @@ class Scenario(unittest.TestCase):
             {"username": "admin", "password": password},
         ):
             with connect(host, **login) as client:
-                self.assertEqual(
-                    client.pipeline().set("k", "v").get("k").execute(), [True, b"v"]
-                )
+                self.assertEqual(client.pipeline().set("k", "v").get("k").execute(), [True, b"v"])
         with (
             connect("other.test") as client,
             self.assertRaisesRegex(redis.ConnectionError, "Hostname mismatch"),
         ):
             client.ping()
 
-        url, other_url = (
-            f"https://{name}:{http_port}" for name in (host, "other.test")
-        )
+        url, other_url = (f"https://{name}:{http_port}" for name in (host, "other.test"))
         curl = f"curl -sS --cacert {self.ca} -H 'Authorization: Bearer {self.token}'"
         self.assertEqual(json.loads(self.shell(f"{curl} {url}/v1/me"))["name"], "shop")
         self.assertEqual(self.shell(f"{curl} {other_url}/v1/me || echo $?"), "60\n")
@@ -347,9 +325,7 @@ class Scenario(unittest.TestCase):
     def renew_certificates(self, host: str, port: int) -> None:
         before = self.served_certificate(host, port)
         self.follow("Renew certificates")
-        eventually(
-            "the new certificate", lambda: self.served_certificate(host, port) != before
-        )
+        eventually("the new certificate", lambda: self.served_certificate(host, port) != before)
 
 
 @contextmanager

@@ -69,22 +69,16 @@ class Compose(ComposeScenario):
             # Without the CA's volume, the nodes must keep their certificates.
             certificates = "cat /run/volumes/polyarch_certs*/*.pem"
             before = self.shell(certificates)
-            self.shell(
-                "docker compose down; docker volume rm polyarch_{ca,node-1,node-2}"
-            )
+            self.shell("docker compose down; docker volume rm polyarch_{ca,node-1,node-2}")
             self.start_and_see_it_wait("node-1")
             self.start_and_see_it_wait("node-2")
             self.shell("docker compose up --wait")
-            ids = self.shell(
-                "grep -h cluster_id /run/volumes/polyarch_node-?/identity.toml"
-            )
+            ids = self.shell("grep -h cluster_id /run/volumes/polyarch_node-?/identity.toml")
             self.assertEqual(ids.count(cluster), 3, ids)
             self.assertEqual(self.shell(certificates), before)
 
     def test_a_misspelled_setting_is_named(self) -> None:
-        self.shell(
-            "cd deploy/compose; echo POLYARCH_HTTP_ALOWED_ORIGINS=x > polyarch.env"
-        )
+        self.shell("cd deploy/compose; echo POLYARCH_HTTP_ALOWED_ORIGINS=x > polyarch.env")
         output = self.shell("docker compose run --rm node-1 2>&1 || echo status $?")
         self.assertIn("POLYARCH_HTTP_ALOWED_ORIGINS", output)
         self.assertIn("status 78", output)
@@ -97,7 +91,5 @@ class Compose(ComposeScenario):
         self.shell(f"docker compose exec {name} polyarch probe live")
         self.assertIn(
             "status 1",
-            self.shell(
-                f"docker compose exec {name} polyarch probe ready || echo status $?"
-            ),
+            self.shell(f"docker compose exec {name} polyarch probe ready || echo status $?"),
         )

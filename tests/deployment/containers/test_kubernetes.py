@@ -16,31 +16,20 @@ from scenario import CLONE, Gateway, Scenario
 
 BUCKET = Path("/run/s3/backups")
 CHART = "deploy/helm/polyarch"
-VERSION = tomllib.loads((CLONE / "Cargo.toml").read_text())["workspace"]["package"][
-    "version"
-]
+VERSION = tomllib.loads((CLONE / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 THREE, FIVE = [1, 2, 3], [1, 2, 3, 4, 5]
 
 
 def prefixes(count: int, context: str = "default") -> list[str]:
-    return [
-        f"kubectl --context {context} exec polyarch-{ordinal} --"
-        for ordinal in range(count)
-    ]
+    return [f"kubectl --context {context} exec polyarch-{ordinal} --" for ordinal in range(count)]
 
 
 def urls(count: int) -> list[str]:
-    return [
-        f"https://polyarch-{ordinal}.polyarch-nodes.default.svc:7480"
-        for ordinal in range(count)
-    ]
+    return [f"https://polyarch-{ordinal}.polyarch-nodes.default.svc:7480" for ordinal in range(count)]
 
 
 def gateways(count: int) -> list[Gateway]:
-    return [
-        (f"polyarch-{ordinal}.polyarch-nodes.default.svc", 6379)
-        for ordinal in range(count)
-    ]
+    return [(f"polyarch-{ordinal}.polyarch-nodes.default.svc", 6379) for ordinal in range(count)]
 
 
 class KubernetesScenario(Scenario):
@@ -62,9 +51,7 @@ class KubernetesScenario(Scenario):
 class Kubernetes(KubernetesScenario):
     def test_the_chart_is_valid_and_names_wrong_values(self) -> None:
         self.shell(f"helm lint --strict {CHART} --set image.repository=polyarch")
-        template = (
-            f"helm template polyarch {CHART} --set image.repository=polyarch --set"
-        )
+        template = f"helm template polyarch {CHART} --set image.repository=polyarch --set"
         backup = "backup.enabled=true,backup.upload.image=i,backup.upload.args[0]=a"
         for values, expected in {
             "settings.POLYARCH_LIMITS_VALUE_BYTES_MAX=2000000": 'value: "2000000"',
@@ -128,13 +115,9 @@ class Kubernetes(KubernetesScenario):
             with self.certified_writes(urls(3)):
                 self.follow("Enlarge the volumes")
                 self.follow("Change settings")
-            self.assertEqual(
-                len(self.kubelet.workers), pods + 3, "each node was replaced once"
-            )
+            self.assertEqual(len(self.kubelet.workers), pods + 3, "each node was replaced once")
             password = (CLONE / "certs/orders/admin-password").read_text()
-            self.check_clients(
-                "polyarch.default.svc.cluster.local", 6379, 7480, password
-            )
+            self.check_clients("polyarch.default.svc.cluster.local", 6379, 7480, password)
             with self.certified_writes(urls(3)):
                 self.check_disruption_budget()
 
@@ -164,15 +147,11 @@ class Kubernetes(KubernetesScenario):
             self.assertEqual(self.check_cluster(pods, ids, THREE), cluster)
             for prefix, server_id in zip(pods, ids, strict=True):
                 self.check_confinement(prefix, server_id)
-            self.assertNotIn(
-                "node-101", self.shell("kubectl describe secret polyarch-certs")
-            )
+            self.assertNotIn("node-101", self.shell("kubectl describe secret polyarch-certs"))
 
             us_admin = "kubectl --context us exec deploy/polyarch-admin -- polyarch"
             self.shell(f"{us_admin} put accounts region us")
-            self.assertEqual(
-                self.shell(f"{self.admin} get accounts region").strip(), "us"
-            )
+            self.assertEqual(self.shell(f"{self.admin} get accounts region").strip(), "us")
             in_eu = f"{us_admin} keyspace list --placement eu --node polyarch-0.eu.example.com:7400"
             self.assertEqual(self.shell(f"{in_eu} || echo status $?"), "status 3\n")
 
@@ -188,9 +167,7 @@ class Kubernetes(KubernetesScenario):
         with self.kubernetes(is_ipv6=True):
             self.follow("Install")
             self.add_users()
-            self.write_keys(
-                ("polyarch.default.svc", 6379), (self.token, 0), count=1, size=1
-            )
+            self.write_keys(("polyarch.default.svc", 6379), (self.token, 0), count=1, size=1)
             self.check_databases(gateways(3))
             self.assertIn(self.announced(("polyarch.default.svc", 6379)), gateways(3))
             self.assertEqual(self.http("GET", f"{urls(3)[2]}/v1/me")["server_id"], 3)
@@ -202,9 +179,7 @@ class Kubernetes(KubernetesScenario):
                 "kind": "Eviction",
                 "metadata": {"name": pod},
             }
-            self.api.call(
-                "POST", f"/api/v1/namespaces/default/pods/{pod}/eviction", eviction
-            )
+            self.api.call("POST", f"/api/v1/namespaces/default/pods/{pod}/eviction", eviction)
 
         budget = "/apis/policy/v1/namespaces/default/poddisruptionbudgets/polyarch"
 

@@ -27,9 +27,7 @@ class Chart(test_kubernetes.KubernetesScenario):
         gateways = test_kubernetes.gateways(3)
         with self.kubernetes():
             install = self.commands("Install", RELEASE)
-            self.shell(
-                f"cd {RELEASE}\n{install.replace('--cluster orders', '--cluster orders --placement eu')}"
-            )
+            self.shell(f"cd {RELEASE}\n{install.replace('--cluster orders', '--cluster orders --placement eu')}")
             self.shell(f"mv certs/orders {CLONE}/certs; cd {CLONE}")
             self.add_users(RELEASE)
             self.admin = f"{pods[0]} polyarch"
@@ -38,11 +36,7 @@ class Chart(test_kubernetes.KubernetesScenario):
             self.shell(f"{self.admin} placement create eu")
             holders = f"{self.admin} node list --placement eu"
             eventually("the holders", lambda: self.shell(holders).count("active") == 3)
-            self.shell(
-                self.commands("Add a placement").replace(
-                    "deploy/polyarch-admin", "polyarch-0"
-                )
-            )
+            self.shell(self.commands("Add a placement").replace("deploy/polyarch-admin", "polyarch-0"))
             self.fill_databases(gateways, size=10)
             cluster = self.check_cluster(pods, THREE, THREE)
 
@@ -54,9 +48,7 @@ class Chart(test_kubernetes.KubernetesScenario):
             self.assertEqual(self.check_cluster(pods, THREE, THREE), cluster)
             for prefix, server_id in zip(pods, THREE, strict=True):
                 self.check_confinement(prefix, server_id)
-            self.assertNotIn(
-                "client-admin", self.shell("kubectl describe secret polyarch-certs")
-            )
+            self.assertNotIn("client-admin", self.shell("kubectl describe secret polyarch-certs"))
 
 
 class Compose(test_compose.ComposeScenario):

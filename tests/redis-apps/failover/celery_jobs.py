@@ -14,10 +14,7 @@ from kombu.exceptions import OperationalError
 
 role, queue, ports = sys.argv[1:]
 app = Celery("jobs")
-app.conf.broker_url = ";".join(
-    f"sentinel://app:{os.environ['TOKEN']}@127.0.0.1:{port}/1"
-    for port in ports.split(",")
-)
+app.conf.broker_url = ";".join(f"sentinel://app:{os.environ['TOKEN']}@127.0.0.1:{port}/1" for port in ports.split(","))
 app.conf.broker_transport_options = {
     "master_name": "polyarch-certified",
     "sentinel_kwargs": {

@@ -15,9 +15,7 @@ SERVER_IDS = (1, 2, 3)
 class Nodes:
     """Each fault hits node 1, which the clients list first."""
 
-    def __init__(
-        self, binary: str, setup: str, directory: Path, cleanup: ExitStack
-    ) -> None:
+    def __init__(self, binary: str, setup: str, directory: Path, cleanup: ExitStack) -> None:
         self.binary = binary
         self.setup = setup
         self.directory = directory
@@ -84,9 +82,7 @@ class Nodes:
     def serve(self, server_id: int) -> None:
         command = [self.binary, "serve", "--config", f"node-{server_id}.toml"]
         with (self.directory / f"node-{server_id}.log").open("a") as log:
-            process = subprocess.Popen(
-                command, cwd=self.directory, stdout=subprocess.PIPE, stderr=log
-            )
+            process = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE, stderr=log)
         self.cleanup.enter_context(process)
         self.cleanup.callback(process.kill)
         self.processes[server_id] = process

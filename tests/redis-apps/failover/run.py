@@ -50,9 +50,7 @@ class Application:
         self.producer = self.start("produce", "none", nodes, cleanup)
         self.workers = [self.start("work", queue, nodes, cleanup) for queue in QUEUES]
 
-    def start(
-        self, role: str, queue: str, nodes: Nodes, cleanup: ExitStack
-    ) -> subprocess.Popen[bytes]:
+    def start(self, role: str, queue: str, nodes: Nodes, cleanup: ExitStack) -> subprocess.Popen[bytes]:
         interpreter, program = LIBRARIES[self.library]
         ports = ",".join(map(str, nodes.sentinel_ports))
         log_path = nodes.directory / f"{self.library}-{role}-{queue}.log"

@@ -73,9 +73,7 @@ def due(queue: Queue, count: int) -> None:
     enqueue_scheduled(queue)
     work(queue, RUN_COUNT)
     finished = queue.finished_job_registry.get_job_ids()
-    assert [queue.fetch_job(id).return_value() for id in finished] == [
-        SMALL_BYTES
-    ] * RUN_COUNT
+    assert [queue.fetch_job(id).return_value() for id in finished] == [SMALL_BYTES] * RUN_COUNT
     assert sorted(map(int, finished + queue.get_job_ids())) == list(range(count))
 
 
@@ -96,6 +94,4 @@ def clean(queue: Queue, count: int) -> None:
 if __name__ == "__main__":
     scenario = {"large": large, "due": due, "clean": clean}[sys.argv[1]]
     connection = connect(sys.argv[2])
-    scenario(
-        Queue(connection=connection, default_timeout=WAIT_SECONDS_MAX), int(sys.argv[3])
-    )
+    scenario(Queue(connection=connection, default_timeout=WAIT_SECONDS_MAX), int(sys.argv[3]))

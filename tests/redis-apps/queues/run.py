@@ -43,12 +43,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--library", nargs="+", choices=LIBRARIES, default=LIBRARIES)
     parser.add_argument("--scenario", nargs="+", choices=COUNTS, default=COUNTS)
     parser.add_argument("--kind", nargs="+", choices=DATABASES, default=DATABASES)
-    parser.add_argument(
-        "--scale", type=float, default=1, help="multiplies the counts; at least 0.01"
-    )
-    parser.add_argument(
-        "--reference", action="store_true", help="the binary is redis-server"
-    )
+    parser.add_argument("--scale", type=float, default=1, help="multiplies the counts; at least 0.01")
+    parser.add_argument("--reference", action="store_true", help="the binary is redis-server")
     options = parser.parse_args()
     if options.scale < 0.01:
         parser.error("--scale must be at least 0.01")
