@@ -43,7 +43,7 @@ wait
 qemu-aarch64-static "$emulated" serve --config polyarch-dev/node-3.toml > 3.log 2>&1 &
 eventually polyarch put lww ready yes --write-concern all --node 127.0.0.1:7403
 
-story=$(awk '/^## Clients/ { exit } /^```/ { inside = /console$/; next } inside' "$repository/README.md")
+story=$(python3 "$repository/tests/manual/page.py" "$repository/README.md" console)
 output=$(set -e; eval "$(sed -n 's/^\$ //p' <<< "$story")" 2>&1) || true
 # `get` ends a value with a line break only on a terminal.
 diff <(grep -v '^\$ ' <<< "$story" | tr -d '\n') <(tr -d '\n' <<< "$output")

@@ -1,7 +1,6 @@
-// The manual and the exchange with the Python client, against `polyarch dev`.
+// The exchange with the Python client and the resolution of a conflict, against `polyarch dev`.
 
 import assert from 'node:assert/strict';
-import { readFile, writeFile } from 'node:fs/promises';
 import { after, before, describe, it } from 'node:test';
 import { connect, json } from 'polyarch';
 import { Cluster, collect, DEADLINE_MS, run } from './cluster.js';
@@ -10,18 +9,6 @@ describe('the examples', () => {
     const cluster = new Cluster();
     before(() => cluster.start());
     after(() => cluster.remove());
-
-    it('of the manual print what it says', async () => {
-        const manual = await readFile(`${process.env.POLYARCH_REPOSITORY}/docs/clients/javascript.md`, 'utf8');
-        const source = [...manual.matchAll(/^```js\n([^]*?)^```/gm)].map((match) => match[1]).join('\n');
-        const expected = [...source.matchAll(/\/\/ Prints: (.*)/g)].map((match) => match[1]);
-        const program = source.replace(/http:\/\/127\.0\.0\.1:(\d+)/g, (_, port) => cluster.urls[port - 7405]);
-        const options = `connect(NODES, { timeoutMs: ${DEADLINE_MS}, $1})`;
-        await writeFile('manual.js', program.replace(/connect\(NODES(?:, \{(.*)\})?\)/g, options));
-        const env = { ...process.env, POLYARCH_TOKEN: cluster.token, FORCE_COLOR: '0' };
-        const { stdout } = await run(process.execPath, ['manual.js'], { env });
-        assert.deepEqual(stdout.trimEnd().split('\n'), expected);
-    });
 
     it('exchange large integers, null, keys with a slash and bytes with Python', async () => {
         const db = connect(cluster.urls, { timeoutMs: DEADLINE_MS });

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The machines of docs/deployment/chain.md, each with a directory and a network namespace. The desk is the caller's own.
 
-page=$PWD/docs/deployment/chain.md
+commands=(python3 "$PWD/tests/manual/page.py" "$PWD/docs/deployment/chain.md" sh)
 work=$(mktemp -d)
 declare -A process_of
 
@@ -22,12 +22,7 @@ fail() {
 
 # block HEADING NUMBER [SHOP]: prints commands of the page.
 block() {
-    awk -v heading="## $1" -v number="$2" '
-        /^## / { in_section = $0 == heading }
-        /^```/ { in_block = in_section && $0 == "```sh" && ++seen == number; next }
-        in_block { print }
-        END { if (seen < number) print "false" }
-    ' "$page" | sed "s/shop-07/${3:-shop-07}/g"
+    { "${commands[@]}" --section "$1" --number "$2" || echo false; } | sed "s/shop-07/${3:-shop-07}/g"
 }
 
 at_desk() {

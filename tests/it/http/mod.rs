@@ -6,7 +6,6 @@ mod browsing;
 mod changes;
 mod conflicts;
 mod documents;
-mod examples;
 mod keys;
 mod lifetimes;
 mod load;

@@ -10,7 +10,6 @@ mod eviction;
 mod large;
 mod limits;
 mod long_names;
-mod manual;
 mod monitoring;
 mod notifications;
 mod pubsub;

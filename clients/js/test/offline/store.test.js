@@ -1,14 +1,13 @@
 // The offline store against one node, case by case. A name such as "RxDB 6439" is the report of that bug elsewhere.
 
 import assert from 'node:assert/strict';
-import { readFile } from 'node:fs/promises';
 import { after, before, describe, it } from 'node:test';
 import { build } from 'esbuild';
 import { IDBDatabase, IDBObjectStore, indexedDB } from 'fake-indexeddb';
 import fc from 'fast-check';
 import { connect, OpenConflictError } from 'polyarch';
 import { openStore } from 'polyarch/offline';
-import { collect, DEADLINE_MS, eventually, run } from '../cluster.js';
+import { collect, DEADLINE_MS, eventually } from '../cluster.js';
 import { isWrite, jwtOf, valuesOf } from './fixture.js';
 import { admin, cluster, loseResponse, open, race, start } from './tab.js';
 
@@ -406,15 +405,6 @@ describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
         await assert.rejects(openStore(admin.withOptions({ writeConcern: 'all' }), { user: 'ada' }), /write concern/);
         assert.throws(() => store.documents('jobs', { limit: 5 }), /no option `limit`/);
         assert.equal(store.status.pending, 0);
-    });
-
-    it('prints what its manual says', async () => {
-        const manual = await readFile(`${process.env.POLYARCH_REPOSITORY}/docs/clients/offline.md`, 'utf8');
-        const source = manual.match(/(?<=^```js\n)[^]*?(?=^```)/gm).join('\n');
-        const program = source.replace('http://127.0.0.1:7405', cluster.urls[0]);
-        const words = ['--input-type=module', '--eval', `import 'fake-indexeddb/auto';\n${program}`];
-        const { stdout } = await run(process.execPath, words, { env: { ...process.env, FORCE_COLOR: '0' } });
-        assert.deepEqual(stdout.trimEnd().split('\n'), source.match(/(?<=\/\/ Prints: ).*/g));
     });
 
     it('is not loaded by the client alone, nor is React', async () => {
