@@ -5,6 +5,7 @@ import os
 import re
 import sys
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 DOCS = ROOT / "docs"
@@ -26,7 +27,7 @@ def site_link(match: re.Match[str], page: Path) -> str:
     return match[0].replace("README.md", "index.md")
 
 
-def rewrite_chapter(chapter: dict) -> None:
+def rewrite_chapter(chapter: dict[str, Any]) -> None:
     page = DOCS / chapter["source_path"]
     # The search takes `table.key` for one word, and would not find the key alone.
     text = SETTING.sub(r"\g<0>\n\n<div hidden>\g<key></div>", chapter["content"])
@@ -34,7 +35,7 @@ def rewrite_chapter(chapter: dict) -> None:
     rewrite_items(chapter["sub_items"])
 
 
-def rewrite_items(items: list) -> None:
+def rewrite_items(items: list[Any]) -> None:
     for item in items:
         if "Chapter" in item:
             rewrite_chapter(item["Chapter"])

@@ -1,13 +1,12 @@
 # shellcheck shell=bash
-# What .ci/run and .ci/long share: the build settings, timed steps and the installation of packages.
+# What .ci/run and .ci/long share: timed steps, and the selection of Rust tests.
 
-# For the builds of tools and of earlier releases, which have their own profiles.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+. .ci/install.sh
+
 export CARGO_TERM_COLOR=never
 export CARGO_TERM_PROGRESS_WHEN=never
 export RUST_BACKTRACE=1
 
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 rows=()
 current=
 started=0
@@ -76,82 +75,12 @@ finish_background() {
     return "$status"
 }
 
-fail() {
-    printf 'error: %s\n' "$*" >&2
-    exit 1
-}
-
-# install_packages PACKAGE...: needs root and apt.
-install_packages() {
-    if [ "$(id -u)" -ne 0 ] || ! command -v apt-get > /dev/null; then
-        fail "install these packages first: $*"
-    fi
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
-}
-
-# need PROGRAM:PACKAGE...: installs the packages of the programs that are missing.
-need() {
-    local pair missing=()
-    for pair in "$@"; do
-        command -v "${pair%:*}" > /dev/null || missing+=("${pair#*:}")
-    done
-    [ ${#missing[@]} -eq 0 ] || install_packages "${missing[@]}"
-}
-
-# need_conda PROGRAM PACKAGE=VERSION: if the program is missing, installs it from conda-forge and adds it to PATH.
-need_conda() {
-    local prefix=$target/tools/${2/=/-}
-    export PATH=$PATH:$prefix/bin
-    if command -v "$1" > /dev/null; then return; fi
-    command -v micromamba > /dev/null || fail "install $1, or micromamba, which fetches $2 from conda-forge"
-    rm -rf "$prefix"
-    micromamba create --yes --prefix "$prefix" --channel conda-forge "$2"
-}
-
-# need_crate NAME VERSION: a program written in Rust. Without micromamba, the first call compiles it, which takes minutes.
-need_crate() {
-    if command -v micromamba > /dev/null; then
-        need_conda "$1" "$1=$2"
-    elif ! command -v "$1" > /dev/null; then
-        cargo install --quiet --debug --locked --root "$target/tools" --version "$2" "$1"
-        export PATH=$PATH:$target/tools/bin
-    fi
-}
-
-need_cargo_deny() {
-    need_crate cargo-deny 0.19.0
-}
-
-# Installs what deploy/build-deb.sh needs.
-need_cargo_deb() {
-    need dpkg-shlibdeps:dpkg-dev xz:xz-utils
-    cargo install --quiet --debug --locked --root "$target/tools" --version 3.8.0 cargo-deb
-    export PATH=$target/tools/bin:$PATH
-}
-
-# The tests start their own servers, so the package must not create and start its default one.
-need_postgresql() {
-    if command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null; then return; fi
-    [ "$(id -u)" -eq 0 ] || fail 'install this package first: postgresql'
-    install -D -m 644 /dev/stdin /etc/postgresql-common/createcluster.d/tests.conf <<< 'create_main_cluster = false'
-    install_packages postgresql
-}
-
 # Installs what the tests of .ci/run need.
 prepare_tests() {
     command -v cargo > /dev/null || fail 'cargo is missing: install the Rust version that Cargo.toml names'
-    # Debian installs nginx there.
-    export PATH=$PATH:/usr/sbin
-    local nginx_before
-    nginx_before=$(command -v nginx || true)
     need cc:gcc c++:g++ git:git openssl:openssl redis-server:redis-server redis-cli:redis-tools curl:curl jq:jq \
-        python3:python3 node:nodejs kill:procps nginx:nginx-light
-    # The package enables a service on port 80. The tests start their own nginx.
-    if [ -z "$nginx_before" ]; then
-        invoke-rc.d nginx stop || true
-        update-rc.d nginx disable || true
-    fi
+        python3:python3 node:nodejs kill:procps
+    need_nginx
     need_postgresql
     [ -e /usr/include/stdio.h ] || install_packages libc6-dev
     # The tests of full disks mount file systems in their own namespaces.

@@ -1,10 +1,10 @@
-// The rules for the package and its tests. `.ci/console` also lints the JavaScript of the whole repository.
+// The rules for the package and its tests. `.ci/lint` also lints the JavaScript of the whole repository.
 
 import js from '@eslint/js';
 import globals from 'globals';
 import typescript from 'typescript-eslint';
 
-// `.ci/js-client` lints the example from the root of the repository.
+// `.ci/lint` lints the example from the root of the repository.
 const SOURCE = ['src/**/*.ts', 'examples/jobs/src/*.{ts,tsx}'];
 
 export default [

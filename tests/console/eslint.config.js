@@ -1,4 +1,4 @@
-// The rules for all JavaScript in the repository. Paths are relative to its root, where `.ci/console` runs ESLint.
+// The rules for all JavaScript in the repository. Paths are relative to its root, where `.ci/lint` runs ESLint.
 
 import js from '@eslint/js';
 import globals from 'globals';
