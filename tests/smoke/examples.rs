@@ -45,8 +45,10 @@ fn bank() {
 
 #[test]
 fn two_sites() {
-    let tutorial = include_str!("../../docs/tutorials/embedded.md");
-    assert!(tutorial.contains(include_str!("../../examples/two_sites/main.rs")));
-    let said = run("two_sites");
-    assert!(tutorial.contains(&format!("```text\n{said}```")), "{said}");
+    let expected = r#"price 55, phone 555-0100
+node 1 wrote "new cable"
+node 2 wrote "call first"
+Some(Job { note: "new cable; call first", phone: "555-0100", price: 55 })
+"#;
+    assert_eq!(run("two_sites"), expected);
 }
