@@ -38,7 +38,7 @@ export type KeyspaceKind = 'lww' | 'mv' | 'doc' | 'set' | 'counter';
 
 export interface KeyspaceOptions {
     certified?: boolean;
-    /** The required members of a `doc` keyspace, as for `Client.setRequiredMembers`. */
+    /** The required fields of a `doc` keyspace, as for `Client.setRequiredMembers`. */
     required?: readonly string[];
     /** Accepts an existing keyspace that has the same kind and `certified`, and requires all of `required`. */
     existOk?: boolean;
@@ -192,7 +192,7 @@ export class Client {
         return (await this.#transport.read<{ members: string[] }>({ method: 'GET', path })).members;
     }
 
-    /** Replaces the required members. Without `force`, throws `RejectedError` if stored documents would lose parts. */
+    /** Replaces the required fields. Without `force`, throws `RejectedError` if stored documents would lose parts. */
     async setRequiredMembers(keyspace: string, members: readonly string[], options?: RequireOptions): Promise<void> {
         checkOptions({ ...options }, OPTIONS.require);
         const body = { members: patternsOf(members), force: options?.force ?? false };

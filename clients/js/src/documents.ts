@@ -45,7 +45,7 @@ export interface Candidate {
     text?: string;
 }
 
-/** An object or array that reads omit because it lacks a required member, as after a delete and an edit. */
+/** An object or array that reads omit because it lacks a required field, as after a delete and an edit. */
 export interface Remnant {
     /** Its JSON Pointer, which is empty for the whole document. */
     path: string;
@@ -359,7 +359,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /**
      * Sets members inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
-     * Throws `RejectedError` if a member is in no remnant, or if a required member is still missing.
+     * Throws `RejectedError` if a member is in no remnant, or if a required field is still missing.
      */
     async completeRemnants(target: Data | Document<T>, members: Record<string, JsonInput>): Promise<void> {
         const fields = Object.entries(members).map(([path, value]) => ({ path, value: stringify(value, path) }));

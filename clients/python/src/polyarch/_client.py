@@ -167,7 +167,7 @@ class Client(Bound[F]):
     def create_keyspace(
         self, name: str, kind: Kind, *, certified: bool = False, required: Iterable[str] = (), exist_ok: bool = False
     ) -> Steps[None]:
-        """Creates a keyspace. `required` has the required members of its documents, as for `set_required_members`.
+        """Creates a keyspace. `required` has the required fields of its documents, as for `set_required_members`.
 
         `exist_ok` accepts an existing one that has the same kind and certification, and requires these members.
         """
@@ -196,7 +196,7 @@ class Client(Bound[F]):
 
     @operation
     def set_required_members(self, keyspace: str, members: Iterable[str], *, force: bool = False) -> Steps[None]:
-        """Replaces the required members. Without `force`, raises `Rejected` if stored documents would lose parts."""
+        """Replaces the required fields. Without `force`, raises `Rejected` if stored documents would lose parts."""
         body = {"members": patterns_of(members), "force": force}
         return self._administer("PUT", f"/v1/keyspaces/{wire.segment(keyspace)}/required", body)
 

@@ -51,7 +51,7 @@ class Candidate:
 
 @dataclass(frozen=True)
 class Remnant:
-    """An object or array that reads omit because it lacks a required member, as after a delete and an edit."""
+    """An object or array that reads omit because it lacks a required field, as after a delete and an edit."""
 
     path: str
     """Its JSON Pointer, which is empty for the whole document."""
@@ -293,7 +293,7 @@ class Documents(Queries[F, T, Document[T]]):
     def complete_remnants(self, target: Key | Document[T], members: Mapping[str, object]) -> Steps[None]:
         """Sets members inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
 
-        Raises `Rejected` if a member is in no remnant, or if a required member is still missing.
+        Raises `Rejected` if a member is in no remnant, or if a required field is still missing.
         """
         fields = [field_edit(path, value) for path, value in members.items()]
 
