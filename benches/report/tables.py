@@ -117,6 +117,9 @@ TABLES = {
     "idle-links": Table(["link", "settings"], [Column("mb_per_day", "MB a day", 1)], is_sorted=True),
 }
 
+# As benches/compare.sh names a load.
+LOAD = re.compile(r"(?P<operation>[a-z]+) (?P<clients>\d+) (?P<pipeline>\d+)")
+OPERATIONS = {"documents": "new document", "jobs": "BullMQ job", "script": "Lua script"}
 BLOCK = re.compile(r"(<!-- results: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
@@ -165,9 +168,20 @@ def render_table(table: Table, rows: list[Row]) -> str:
         "|" + "---|" * len(table.name_headers) + "---:|" * len(table.columns),
     ]
     for row in rows:
-        names = [f"{int(name):,}" if name.isdigit() else name for name in row.names]
+        names = [render_name(name) for name in row.names]
         lines.append(render_line(names + [render_cell(column, row) for column in table.columns]))
     return "\n".join(lines)
+
+
+def render_name(name: str) -> str:
+    if name.isdigit():
+        return f"{int(name):,}"
+    if not (load := LOAD.fullmatch(name)):
+        return name
+    operation = OPERATIONS.get(load["operation"], load["operation"].upper())
+    clients = "1 client" if load["clients"] == "1" else f"{load['clients']} clients"
+    pipeline = "" if load["pipeline"] == "1" else f", pipelines of {load['pipeline']}"
+    return f"{operation}, {clients}{pipeline}"
 
 
 def render_line(cells: list[str]) -> str:

@@ -42,7 +42,7 @@ class Report(unittest.TestCase):
         lines = [record("writes", ["set 64 1", "A"], per_s=n, ratio=r, checkpoints=None) for n, r in rounds]
         results = Results({"writes": setup() + "".join(lines)})
         page = fill_page("before\n<!-- results: writes -->\nold\n<!-- end -->\nafter\n", results)
-        self.assertIn("| set 64 1 | A | 2,000 | 0.20 (0.10–0.90) | n/a | n/a | n/a |", page)
+        self.assertIn("| SET, 64 clients | A | 2,000 | 0.20 (0.10–0.90) | n/a | n/a | n/a |", page)
         self.assertNotIn("old", page)
         self.assertTrue(page.startswith("before\n") and page.endswith("\nafter\n"))
         self.assertEqual(fill_page(page, results), page)
