@@ -14,6 +14,8 @@ from pathlib import Path
 # Only ends a step that hangs.
 STEP_SECONDS_MAX = 300
 END_OF_COMMAND = re.compile(rb"(.*)<status (\d+)>\n", re.DOTALL)
+# jq 1.6 ignores NO_COLOR.
+COLOUR = re.compile(r"\x1b\[[\d;]*m")
 
 
 class Failure(Exception):
@@ -49,7 +51,7 @@ class Terminal:
                 output += os.read(self.screen, 65536)
             elif self.shell.poll() is not None or time.monotonic() >= deadline:
                 raise Failure(f"`{command}` failed or did not end. Its output:\n{output.decode(errors='replace')}")
-        return int(ended[2]), ended[1].decode()
+        return int(ended[2]), COLOUR.sub("", ended[1].decode())
 
     def run_script(self, script: str) -> str:
         """Returns the output of commands that must all succeed."""
