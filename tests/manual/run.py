@@ -32,7 +32,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 CONCURRENT_PAGES = 3
 PAGE_BASE_PORT = 7401
 PAGE_PORT = re.compile(r"\b740[1-7]\b")
-INTERPRETERS = {"python": "python3", "js": "node --input-type=module"}
+INTERPRETERS = {"python": "python3 -B", "js": "node --input-type=module"}
 # A command continues after a backslash, and inside quotes.
 STEP = re.compile(r"""(\$|redis>) ((?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^\n])*)\n(.*)""", re.DOTALL)
 VARYING = {
