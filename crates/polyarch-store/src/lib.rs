@@ -31,7 +31,7 @@ mod store;
 
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
 pub use config::StoreConfig;
-pub use index_cache::INDEX_CACHE;
+pub use index_cache::{INDEX_CACHE, is_index_cache_file};
 pub use ledger::retention::LedgerBounds;
 pub use lock::{DirectoryLock, LockError};
 pub use log::check_thread::LogFinding;

@@ -22,7 +22,7 @@ use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::{ChainHeads, KeyspaceId, Level, LogPosition};
 use polyarch_query::{Index, IndexImage};
 use polyarch_store::files::{Directory, Files};
-use polyarch_store::{INDEX_CACHE, spare_bytes};
+use polyarch_store::{INDEX_CACHE, is_index_cache_file, spare_bytes};
 use tokio::sync::oneshot;
 use tracing::{debug, info, warn};
 
@@ -134,7 +134,7 @@ impl IndexCache {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// Installs the indexes of the usable files, and removes all other files.
+    /// Installs the indexes of the usable files, and removes the others.
     pub(super) fn load(&self, service: &Service) {
         let mut state = self.state.lock();
         let Some((heads, catalog)) = state.start.take() else { return };
@@ -154,7 +154,7 @@ impl IndexCache {
         }
         let used: Vec<String> = state.files.keys().copied().map(file_name).collect();
         for name in self.directory.list().unwrap_or_default() {
-            if !used.contains(&name) && !self.is_stopping() {
+            if is_index_cache_file(&name) && !used.contains(&name) && !self.is_stopping() {
                 self.remove(&name);
             }
         }
