@@ -50,6 +50,7 @@ pub use self::text::text;
 pub(crate) use self::tree::show_fields;
 pub use self::tree::{ShownDocument, StoredForm, show};
 pub use self::types::{Types, UnknownType, ValueType};
+use crate::duplicates::RESERVED_PREFIX;
 pub use crate::duplicates::duplicate_name;
 pub use crate::number::{have_one_value, is_same_text, is_same_value, normalized};
 use crate::{CausalContext, Dot, Field, FieldPath, Record, Sibling, seeded_bug};
@@ -117,6 +118,9 @@ pub enum DocumentError {
         /// The first 48 characters of the name.
         name: String,
     },
+    /// A member has a name that the JSON parser reserves, so a read would return another value.
+    #[error("a field's name cannot begin with `{RESERVED_PREFIX}`, so nothing was written; rename the field")]
+    ReservedName,
     /// The result of the write does not have a member that the keyspace requires.
     #[error("the required member `{}` is missing, so nothing was written", printable(path))]
     MissingMember {
@@ -293,6 +297,9 @@ fn checked_with(
     let mut checked = Vec::with_capacity(edits.len());
     for FieldEdit { path, put } in edits {
         check_path(path)?;
+        if put.is_some() && path.as_str().split('/').any(|name| name.starts_with(RESERVED_PREFIX)) {
+            return Err(DocumentError::ReservedName);
+        }
         check_depth(path.as_str(), &Value::Null)?;
         if let Some(above) = path.ancestors().find(|above| puts.contains(above)) {
             let (above, below) = (above.to_owned(), path.as_str().to_owned());

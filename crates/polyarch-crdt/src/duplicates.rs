@@ -1,19 +1,33 @@
-//! Detection of duplicate member names in a document, of which a parser keeps only the last.
+//! Detection of member names that a parser would lose: duplicates, and those that it reserves.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
+/// `serde_json` reads an object with a name that begins so as another value.
+pub(crate) const RESERVED_PREFIX: &str = "$serde_json::private::";
+
 /// The first name that two members of one object have, at any depth. The search ends where the text is not JSON.
 pub fn duplicate_name(json: &[u8]) -> Option<String> {
-    let mut duplicate = None;
-    let _ = Search(&mut duplicate).deserialize(&mut serde_json::Deserializer::from_slice(json));
-    duplicate
+    first_name(json, |name, earlier| earlier.contains(name))
 }
 
-/// Visits all values, and stops with an error at the first duplicate name.
-struct Search<'a>(&'a mut Option<String>);
+pub(crate) fn has_reserved_name(json: &[u8]) -> bool {
+    first_name(json, |name, _| name.starts_with(RESERVED_PREFIX)).is_some()
+}
+
+fn first_name(json: &[u8], is_wanted: NameTest) -> Option<String> {
+    let mut found = None;
+    let _ = Search(&mut found, is_wanted).deserialize(&mut serde_json::Deserializer::from_slice(json));
+    found
+}
+
+/// Receives a name, and the earlier names of its object.
+type NameTest = fn(&str, &BTreeSet<String>) -> bool;
+
+/// Visits all values, and stops with an error at the first name that passes the test.
+struct Search<'a>(&'a mut Option<String>, NameTest);
 
 impl<'de> DeserializeSeed<'de> for Search<'_> {
     type Value = ();
@@ -33,17 +47,18 @@ impl<'de> Visitor<'de> for Search<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let mut names = BTreeSet::new();
         while let Some(name) = map.next_key::<String>()? {
-            if let Some(duplicate) = names.replace(name) {
-                *self.0 = Some(duplicate);
-                return Err(A::Error::custom("duplicate name"));
+            if self.1(&name, &names) {
+                *self.0 = Some(name);
+                return Err(A::Error::custom("the name is found"));
             }
-            map.next_value_seed(Search(self.0))?;
+            names.insert(name);
+            map.next_value_seed(Search(self.0, self.1))?;
         }
         Ok(())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<(), A::Error> {
-        while sequence.next_element_seed(Search(self.0))?.is_some() {}
+        while sequence.next_element_seed(Search(self.0, self.1))?.is_some() {}
         Ok(())
     }
 
@@ -75,6 +90,22 @@ impl<'de> Visitor<'de> for Search<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::document::{DocumentError, FieldEdit, ParsedWrite, checked};
+
+    #[test]
+    fn a_write_with_a_name_of_the_parser_is_rejected() {
+        for json in [
+            r#"{"v":{"$serde_json::private::RawValue":"[1,2]"}}"#,
+            r#"{"v":[{"z":1,"\u0024serde_json::private::RawValue":"hello"}]}"#,
+            r#"{"$serde_json::private::Number":"1","z":2}"#,
+        ] {
+            assert_eq!(ParsedWrite::of_creation(&json.into()).unwrap_err(), DocumentError::ReservedName);
+        }
+        assert!(ParsedWrite::of_creation(&r#"{"$serde_json":"$serde_json::private::RawValue"}"#.into()).is_ok());
+        let edit = |put| [FieldEdit { path: "/v/$serde_json::private::RawValue".into(), put }];
+        assert_eq!(checked(&edit(Some("1".into()))).unwrap_err(), DocumentError::ReservedName);
+        assert!(checked(&edit(None)).is_ok());
+    }
 
     #[test]
     fn only_names_within_one_object_are_duplicates() {

@@ -9,18 +9,22 @@ use serde_json::{Map, Value};
 
 use super::flatten::flatten;
 use super::{DocumentError, FIELD_BYTES_MAX, FieldWrite, duplicate_name, leaves, read, text};
+use crate::duplicates::has_reserved_name;
 use crate::number;
 
 /// Reads JSON text.
 ///
 /// # Errors
-/// [`DocumentError::NotJson`], [`DocumentError::DuplicateName`], and [`DocumentError::InexactNumber`] for a number whose
-/// value would change.
+/// [`DocumentError::NotJson`], [`DocumentError::DuplicateName`], [`DocumentError::ReservedName`], and
+/// [`DocumentError::InexactNumber`] for a number whose value would change.
 pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
     if let Ok(Distinct(value)) = serde_json::from_slice(text)
         && number::first_inexact(text).is_none()
     {
         return Ok(value);
+    }
+    if has_reserved_name(text) {
+        return Err(DocumentError::ReservedName);
     }
     let parsed = serde_json::from_slice(text);
     // A number that is out of range fails the first parse only.
