@@ -98,7 +98,7 @@ impl Ttl {
             let mut output = Output::stdout();
             match lifetime {
                 _ if self.lookup.json => {
-                    output.json(&LifetimeObject::new(self.place.key(), lifetime, &session.token()))?
+                    output.json(&LifetimeObject::new(self.place.key(), lifetime, &session.token()))?;
                 }
                 Lifetime::Limited { ttl_ms, .. } => output.line(format_args!("{}s", ttl_ms.div_ceil(1_000)))?,
                 Lifetime::Unlimited => output.line("none")?,

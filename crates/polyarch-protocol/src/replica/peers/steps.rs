@@ -399,8 +399,8 @@ impl<S: Storage> Replica<S> {
                 continue;
             }
             let result = self.commit_remote(&write_set, bytes, now);
-            if self.is_stopped_by(result, &write_set, WriteSet::applied_bytes(&bytes), now) {
-                return self.stop_certifying(&write_set, WriteSet::applied_bytes(&bytes));
+            if self.is_stopped_by(result, &write_set, WriteSet::applied_bytes(bytes), now) {
+                return self.stop_certifying(&write_set, WriteSet::applied_bytes(bytes));
             }
         }
         self.take_waiting(now);
