@@ -1,4 +1,4 @@
-// The review of documents, remnants, required members and whole objects.
+// The review of documents, remnants, required fields and whole objects.
 
 import assert from 'node:assert/strict';
 import { button, field, link, region } from './browser.js';
@@ -153,7 +153,7 @@ export function documentScenarios(scenario, cluster) {
         await cluster.expectValues(key, ['{"address":{"city":"Paris","street":"Cler","zip":2},"name":"Ada"}']);
     });
 
-    scenario('edits required members, and asks before it hides stored documents', async (open) => {
+    scenario('edits required fields, and asks before it hides stored documents', async (open) => {
         const key = { keyspace: 'catalog', key: 'nameless' };
         await create(key.keyspace);
         await cluster.write(1, { ...key, value: '{"id":1}' });
@@ -161,8 +161,8 @@ export function documentScenarios(scenario, cluster) {
         const page = await open(1, dataPath({ keyspace: 'catalog' }), 'admin');
         await link(page, 'Structure of catalog').click();
         async function request(member) {
-            await button(page, 'Require a member').click();
-            await field(page, 'Member').fill(member);
+            await button(page, 'Require a field').click();
+            await field(page, 'Field').fill(member);
             await confirm(page, 'Require');
         }
         await request('id');
@@ -182,7 +182,7 @@ export function documentScenarios(scenario, cluster) {
         await cluster.expectValues(key, ['{"id":1}']);
 
         const visitor = await open(3, 'data/structure?keyspace=catalog', 'writer');
-        await see(region(visitor, 'Required members'), '/id');
+        await see(region(visitor, 'Required fields'), '/id');
         assert.deepEqual(await visitor.getByRole('button').allTextContents(), ['Log out']);
     });
 

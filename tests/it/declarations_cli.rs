@@ -1,4 +1,4 @@
-//! Required members and declared forms on the command line.
+//! Required fields and declared forms on the command line.
 
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ fn required_members_are_added_listed_and_removed() {
     let run = |line: &str| cluster.at(1, line);
     run("keyspace create a --kind lww --require /name").exits(2).says("--require needs --kind doc");
     run("keyspace create a --kind doc --certified --require /name").exits(2).says("cannot be combined");
-    run("keyspace create a --kind doc --require name").exits(2).says("does not name a required member");
+    run("keyspace create a --kind doc --require name").exits(2).says("does not name a required field");
     run("keyspace create shop --kind doc --require /name").ok();
     run("keyspace create shop --kind doc --require /name --if-not-exists").ok();
     run("keyspace create shop --kind doc --require /sku --if-not-exists").exits(3).says("does not require /sku");
@@ -51,8 +51,8 @@ fn required_members_are_added_listed_and_removed() {
     assert_eq!(run("keyspace list --json").ok().json()["required"], listed["required"]);
     assert_eq!(run("merge list shop --json").ok().json()["required"], listed["required"]);
     assert!(run("keyspace list").ok().text().contains("\trequires /name, /sku"));
-    assert!(run("merge list shop").ok().text().contains("required members: /name, /sku\n"));
-    run("get shop a").exits(1).says("the required member /sku is missing");
+    assert!(run("merge list shop").ok().text().contains("required fields: /name, /sku\n"));
+    run("get shop a").exits(1).says("the required field /sku is missing");
     assert_eq!(run("export shop").ok().says("omitted the remnants of 1 document").json_lines().len(), 1);
 
     run("keyspace require shop /other --remove").exits(1).says("does not require `/other`");
@@ -133,7 +133,7 @@ fn remnants_are_shown_discarded_and_completed() {
 
     run("get shop a")
         .exits(1)
-        .says(r#"the document is omitted because the required member /name is missing; its remnant is {"price":2}"#);
+        .says(r#"the document is omitted because the required field /name is missing; its remnant is {"price":2}"#);
     let read = run("get shop a --json").exits(1).json();
     assert_eq!((&read["siblings"], &read["remnants"][0]["value"]), (&json!([]), &json!({"price": 2})));
     let backup = cluster.directory().join("backup").display().to_string();
@@ -163,7 +163,7 @@ fn remnants_are_shown_discarded_and_completed() {
     assert_eq!(get(&cluster, "e")["items"], json!([{"id": "x", "qty": 2}]));
 
     let reviewed = cluster.at_with_input(1, "review", b"1\nd\n").ok().text();
-    assert!(reviewed.contains("the required member /name is missing") && reviewed.contains("1 resolved"), "{reviewed}");
+    assert!(reviewed.contains("the required field /name is missing") && reviewed.contains("1 resolved"), "{reviewed}");
     assert!(run("conflicts list --state open --json").ok().text().is_empty());
     run("get shop d").exits(1);
 }
@@ -203,7 +203,7 @@ fn an_import_overwrites_sums_and_rejects_incomplete_documents() {
     let file = r#"{"a": {"name": "a", "stock": 10, "tags": ["y", "x"], "items": [{"id": 2, "qty": 3}, {"id": 1}]},
         "bad": {"stock": 1}}"#;
     let stored = json!({"name": "a", "stock": 10, "tags": ["x", "y"], "items": [{"id": 2, "qty": 3}, {"id": 1}]});
-    import(" --dry-run", file).exits(6).says("1 document rejected because a required member is missing: `bad`");
+    import(" --dry-run", file).exits(6).says("1 document rejected because a required field is missing: `bad`");
     import("", file).exits(6).says("1 put, 0 unchanged, 1 rejected");
     for flags in [" --json --allow-partial", " --json --allow-partial --merge"] {
         let counts = import(flags, file).ok().json();

@@ -73,10 +73,9 @@ fn a_later_run_makes_the_steps_that_remained_and_an_undo_restores_a_value_that_d
         .says("--force");
     cluster.heal(2);
     cluster.at(1, r#"patch orders old {"customer":"Ada"}"#).ok();
-    assert_eq!(
-        cluster.at(1, &apply).ok().text(),
-        "orders: convert 1 document\norders: add required member /customer\n"
-    );
+    let planned = cluster.at(1, &format!("{apply} --dry-run --json")).text();
+    assert!(planned.contains(r#""setting":"required member /customer""#), "the value of 0.7: {planned}");
+    assert_eq!(cluster.at(1, &apply).ok().text(), "orders: convert 1 document\norders: add required field /customer\n");
 
     let deleted = cluster.at(1, "delete orders old --json").ok().json();
     cluster.at(1, &format!("undo {} --yes", deleted["gtid"].as_str().unwrap())).ok();

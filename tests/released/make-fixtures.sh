@@ -204,7 +204,7 @@ write_coordinated() {
     on 1 put accounts "$1" 100 --if-absent --timeout 30s
 }
 
-# create_shop [OPTION...]: creates a keyspace with every declared form, required members and indexes.
+# create_shop [OPTION...]: creates a keyspace with every declared form, required fields and indexes.
 create_shop() {
     on 1 keyspace create shop --kind doc --require /name --require '/items/*/id' "$@"
     on 1 put shop unconverted '{"name": "Jam", "stock": 1, "tags": ["b", "a"], "items": [{"id": "a", "qty": 1}]}' "$@"

@@ -291,7 +291,7 @@ export class Client {
 }
 
 function patternsOf(members: readonly string[]): string[] {
-    if (typeof members === 'string') throw new TypeError('expected an array of required members, found one string');
+    if (typeof members === 'string') throw new TypeError('expected an array of required fields, found one string');
     return [...members];
 }
 

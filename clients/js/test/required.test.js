@@ -1,4 +1,4 @@
-// Removed objects, required members, remnants and whole objects.
+// Removed objects, required fields, remnants and whole objects.
 
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
@@ -87,7 +87,7 @@ describe('documents with a structure', () => {
         assert.deepEqual([exists, remnants], [false, []]);
     });
 
-    it('are hidden by new required members only by force', async () => {
+    it('are hidden by new required fields only by force', async () => {
         await db.createKeyspace('forced', 'doc', { required: ['/name'] });
         await db.createKeyspace('forced', 'doc', { required: ['/name'], existOk: true });
         await assert.rejects(db.createKeyspace('forced', 'doc', { required: ['/id'], existOk: true }), /require all/);

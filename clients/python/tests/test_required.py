@@ -1,4 +1,4 @@
-"""Removed objects, required members, remnants and whole objects."""
+"""Removed objects, required fields, remnants and whole objects."""
 
 import asyncio
 import json

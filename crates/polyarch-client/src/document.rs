@@ -29,7 +29,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::get`] and [`Client::put`]. [`Refusal::Document`] if the result is nested too deeply or is missing
-    /// a required member. [`Refusal::Outdated`] if an object that `change` edits was deleted after the read.
+    /// a required field. [`Refusal::Outdated`] if an object that `change` edits was deleted after the read.
     /// [`Error::OpenConflict`] if a changed field has an open conflict.
     pub async fn update(
         &self,

@@ -305,7 +305,7 @@ fn remedy(keyspace: &str, cause: &serde_json::Error) -> String {
     if !cause.to_string().starts_with("missing field") {
         return String::new();
     }
-    format!(". If a concurrent delete removed it, `polyarch keyspace require {keyspace} /MEMBER` lets deletes win")
+    format!(". If a concurrent delete removed it, `polyarch keyspace require {keyspace} /FIELD` lets deletes win")
 }
 
 fn place(keyspace: &str, key: &[u8]) -> String {

@@ -13,7 +13,7 @@ use crate::record::Record;
 /// A document with its remnants, from [`Client::get_with_remnants`].
 ///
 /// A remnant is what concurrent edits leave of a deleted object in a keyspace with
-/// [required members](Client::set_required). Reads omit it, so the document itself can be absent.
+/// [required fields](Client::set_required). Reads omit it, so the document itself can be absent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DocumentRead(RecordRead);
 

@@ -122,7 +122,7 @@ pub enum DocumentError {
     #[error("a field's name cannot begin with `{RESERVED_PREFIX}`, so nothing was written; rename the field")]
     ReservedName,
     /// The result of the write does not have a member that the keyspace requires.
-    #[error("the required member `{}` is missing, so nothing was written", printable(path))]
+    #[error("the required field `{}` is missing, so nothing was written", printable(path))]
     MissingMember {
         /// The JSON Pointer of the member.
         path: String,

@@ -63,7 +63,7 @@ pub(crate) struct ProblemObject {
     /// If a read finds no key in an `lww`, `mv` or `doc` keyspace: the context of a write that has seen nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
-    /// If the document is absent because it is missing a required member: its values. The context covers them.
+    /// If the document is absent because it is missing a required field: its values. The context covers them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     remnants: Vec<RemnantObject>,

@@ -83,7 +83,7 @@ pub fn plan(held: Option<&KeyspaceSchema>, target: &KeyspaceSchema) -> Vec<Diffe
             push(Part::Fields, change, field.to_string());
         }
         for field in one.required.difference(&other.required) {
-            push(Part::Required, change, format!("required member {field}"));
+            push(Part::Required, change, format!("required field {field}"));
         }
         for paths in one.indexes.difference(&other.indexes) {
             push(Part::Indexes, change, format!("index {}", paths.join(" ")));

@@ -10,7 +10,7 @@ fn derived(model: &Value) -> Result<String, String> {
     let printed: Schema = schema.to_toml().parse().unwrap();
     assert_eq!(plan(Some(&printed.keyspaces["k"]), keyspace), []);
     let settings: Vec<String> = plan(Some(&keyspace.bare()), keyspace).into_iter().map(|one| one.setting).collect();
-    Ok(settings.join(" ").replace("required member ", "!"))
+    Ok(settings.join(" ").replace("required field ", "!"))
 }
 
 fn of_field(field: &Value) -> Result<String, String> {

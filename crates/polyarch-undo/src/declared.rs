@@ -1,4 +1,4 @@
-//! The revert of a document with sums, sets, lists, whole objects or required members.
+//! The revert of a document with sums, sets, lists, whole objects or required fields.
 //!
 //! A revert is stored in the declared forms, which need not be those of the old values. The two versions are therefore
 //! compared as reads return them, and not field by field. One round makes the returned documents equal, and the next

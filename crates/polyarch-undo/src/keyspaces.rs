@@ -60,7 +60,7 @@ pub enum Setting {
     Definition,
     /// The merge rules and declarations.
     Rules,
-    /// The required members.
+    /// The required fields.
     Required,
     /// The indexes of queries.
     Indexes,
@@ -305,7 +305,7 @@ impl Setting {
         match self {
             Self::Definition => "create the keyspace".to_owned(),
             Self::Rules => "restore the merge rules".to_owned(),
-            Self::Required => "restore the required members".to_owned(),
+            Self::Required => "restore the required fields".to_owned(),
             Self::Indexes => "restore the indexes".to_owned(),
             Self::SizeLimit => "restore the size limit".to_owned(),
             Self::Ranges => "restore the key ranges".to_owned(),

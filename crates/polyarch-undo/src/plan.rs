@@ -63,7 +63,7 @@ pub enum Unsafe {
     RepeatedId,
     #[error("an undo with another selection has changed it since")]
     OtherUndo,
-    #[error("without the selected writes, an object would be missing a required member")]
+    #[error("without the selected writes, an object would be missing a required field")]
     Incomplete,
     #[error("it had conflicting values of a sum, an array or an object, which cannot be written again")]
     Conflict,

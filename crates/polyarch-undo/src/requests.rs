@@ -132,7 +132,7 @@ impl Commits<'_> {
             (Revert::Declared { edits, overwrites, deadline_ms }, Some(context)) => {
                 let read = Supersede::Shown(context.clone());
                 let first = if overwrites { Supersede::Held } else { read.clone() };
-                // Without the read, a further value would be missing the required members.
+                // Without the read, a further value would be missing the required fields.
                 self.layers(edits, first, &read, context, deadline_ms)
             }
             (Revert::Edit(actions), _) => {

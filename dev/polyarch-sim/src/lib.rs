@@ -12,7 +12,7 @@
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
-//! - [`fields`]: histories of one document with sums, sets, lists, whole objects and required members
+//! - [`fields`]: histories of one document with sums, sets, lists, whole objects and required fields
 //! - [`rules`]: scenarios for merge rules in Lua
 //! - [`documents`]: scenarios for declared forms, shapes and resolutions
 //! - [`certified`]: scenarios for certified keyspaces and Redis databases, with their Raft voters

@@ -1,4 +1,4 @@
-//! Required members, whole objects, sums, sets and lists, through HTTP and the Rust client.
+//! Required fields, whole objects, sums, sets and lists, through HTTP and the Rust client.
 
 mod arrays;
 mod conversions;

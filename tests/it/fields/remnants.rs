@@ -1,4 +1,4 @@
-//! Required members: a delete wins over a concurrent edit, which is kept as a conflict.
+//! Required fields: a delete wins over a concurrent edit, which is kept as a conflict.
 
 use std::io::{BufRead, BufReader};
 

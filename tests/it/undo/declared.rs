@@ -1,4 +1,4 @@
-//! Documents with required members, whole objects, sums, sets and lists.
+//! Documents with required fields, whole objects, sums, sets and lists.
 
 use serde_json::{Value, json};
 

@@ -345,7 +345,7 @@ def connect_async(urls: str | Iterable[str], **options: Unpack[Options]) -> Clie
 
 def patterns_of(members: Iterable[str]) -> list[str]:
     if isinstance(members, str):
-        raise TypeError("the required members must be a collection of patterns, not one pattern")
+        raise TypeError("the required fields must be a collection of patterns, not one pattern")
     return list(members)
 
 

@@ -1,4 +1,4 @@
-//! The required members of a document keyspace, and the conversion of documents to their declared forms.
+//! The required fields of a document keyspace, and the conversion of documents to their declared forms.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -39,9 +39,9 @@ pub struct ConversionReport {
     pub rejected: Vec<(Bytes, Refusal)>,
 }
 
-/// # Schema: required members and conversion
+/// # Schema: required fields and conversion
 impl Client {
-    /// Creates a `doc` keyspace with [required members](Client::set_required). Requires the role `admin`.
+    /// Creates a `doc` keyspace with [required fields](Client::set_required). Requires the role `admin`.
     ///
     /// # Errors
     /// As [`Client::create_keyspace`].
@@ -55,7 +55,7 @@ impl Client {
             .await
     }
 
-    /// Returns the required members of a `doc` keyspace.
+    /// Returns the required fields of a `doc` keyspace.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -67,10 +67,10 @@ impl Client {
         self.read(RequestV3::Required { keyspace: keyspace.to_owned() }, members).await
     }
 
-    /// Replaces the required members of a `doc` keyspace. Requires the role `admin`.
+    /// Replaces the required fields of a `doc` keyspace. Requires the role `admin`.
     ///
-    /// Reads omit an object that is missing a required member, so a delete wins over a concurrent edit. A member is a
-    /// JSON Pointer, in which `*` stands for any member or element.
+    /// Reads omit an object that is missing a required field, so a delete wins over a concurrent edit. A field is a
+    /// JSON Pointer, in which `*` stands for any field or element.
     ///
     /// ```no_run
     /// # async fn example(client: polyarch_client::Client) -> Result<(), polyarch_client::Error> {
@@ -89,8 +89,8 @@ impl Client {
         self.force_required(keyspace, members).await
     }
 
-    /// Like [`Client::set_required`], even if stored documents are missing the members. They become remnants, and
-    /// reappear when the member is no longer required.
+    /// Like [`Client::set_required`], even if stored documents are missing the fields. They become remnants, and
+    /// reappear when the field is no longer required.
     ///
     /// # Errors
     /// As [`Client::put`].

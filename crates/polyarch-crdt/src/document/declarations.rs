@@ -1,4 +1,4 @@
-//! What a keyspace declares about its documents: the form in which values are stored, and the required members.
+//! What a keyspace declares about its documents: the form in which values are stored, and the required fields.
 //!
 //! A stored form describes itself, so only writes consult the declared forms.
 
@@ -71,7 +71,7 @@ impl std::str::FromStr for Form {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Declarations {
-    /// The required members.
+    /// The required fields.
     pub required: Required,
     /// The declared forms. The first pattern that matches a path applies.
     pub forms: Vec<(PathPattern, Form)>,

@@ -1,8 +1,8 @@
-//! Required members, and the remnants that reads omit.
+//! Required fields, and the remnants that reads omit.
 //!
 //! A delete removes only the values that its writer saw, so a concurrent edit leaves a part of the object. If that part
-//! is missing a required member, it is a *remnant*. Reads omit a remnant, and the record keeps it until a write discards
-//! or completes it. Nothing is stored about that state, so a change of the required members takes effect immediately.
+//! is missing a required field, it is a *remnant*. Reads omit a remnant, and the record keeps it until a write discards
+//! or completes it. Nothing is stored about that state, so a change of the required fields takes effect immediately.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use crate::decimal::Decimal;
 use crate::encoded::EncodedRecord;
 use crate::{FieldPath, Record, Sibling, seeded_bug};
 
-/// The most required members of a keyspace. Each read matches its fields against all of them.
+/// The most required fields of a keyspace. Each read matches its fields against all of them.
 pub const REQUIRED_MAX: usize = 256;
 /// In a pattern, any member of an object or element of an array.
 const ANY: &str = "*";
@@ -29,23 +29,23 @@ pub struct Required {
     patterns: Vec<String>,
 }
 
-/// Why a list of required members is invalid.
+/// Why a list of required fields is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequiredError {
     /// A pattern does not name a member.
     #[error(
-        "`{}` does not name a required member; expected a path that ends with a name, such as `/name`, \
+        "`{}` does not name a required field; expected a path that ends with a name, such as `/name`, \
          `/address/city` or `/items/*/id`",
         .0.escape_debug()
     )]
     Pattern(String),
     /// The list is too long.
-    #[error("{0} required members, the limit is {REQUIRED_MAX}")]
+    #[error("{0} required fields, the limit is {REQUIRED_MAX}")]
     TooMany(usize),
 }
 
-/// The values of a document, object or array that is missing a required member. Reads omit them.
+/// The values of a document, object or array that is missing a required field. Reads omit them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Remnant {
@@ -77,7 +77,7 @@ impl Remnant {
 }
 
 impl Required {
-    /// No required members.
+    /// No required fields.
     pub const NONE: Self = Self { patterns: Vec::new() };
 
     /// Checks a list from a client.
@@ -104,12 +104,12 @@ impl Required {
         self.patterns.is_empty()
     }
 
-    /// Whether the value at a path is a required member of its object.
+    /// Whether the value at a path is a required field of its object.
     pub fn is_member(&self, path: &str) -> bool {
         self.patterns.iter().any(|pattern| rest_of(pattern, path) == Some(""))
     }
 
-    /// The path of a required member that is missing anywhere in the value at `path`.
+    /// The path of a required field that is missing anywhere in the value at `path`.
     pub fn missing(&self, path: &str, value: &Value) -> Option<FieldPath> {
         let missing = self.patterns.iter().find_map(|pattern| missing_below(rest_of(pattern, path)?, value))?;
         Some(FieldPath::from(&*format!("{path}{missing}")))

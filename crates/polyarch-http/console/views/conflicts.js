@@ -10,7 +10,7 @@ import { button, input, select } from '../widgets/controls.js';
 import { badge, empty, failure, hint, loading, pageHeader, table } from '../widgets/layout.js';
 import { isOfRemnant, stateBadge } from '../widgets/values.js';
 
-/** A listing scans each keyspace that has required members. */
+/** A listing scans each keyspace that has required fields. */
 const POLL_MS = 60_000;
 const LISTED_MAX = 200;
 const PREVIEWS_MAX = 3;

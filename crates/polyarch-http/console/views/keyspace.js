@@ -1,8 +1,8 @@
-// The structure of the documents in a keyspace: required members, and declarations such as whole objects.
+// The structure of the documents in a keyspace: required fields, and declarations such as whole objects.
 
 /** @import { Assignments } from '../types.js' */
 /** @import { OpenView } from '../lib/session.js' */
-/** @typedef {{ fields: string, rule?: string }} Pattern A required member has no rule. */
+/** @typedef {{ fields: string, rule?: string }} Pattern A required field has no rule. */
 /**
  * @typedef {object} Target
  * @property {string} path The route of the keyspace.
@@ -69,25 +69,25 @@ export async function keyspaceView(session, params, signal) {
 function requiredCard(target, members) {
     function add() {
         const pattern = input({ required: true, placeholder: '/name' });
-        dialog('Require a member', 'Require', () => addRequired(target, pattern.value, false),
-            labelled('Member', pattern),
+        dialog('Require a field', 'Require', () => addRequired(target, pattern.value, false),
+            labelled('Field', pattern),
             hint('A JSON Pointer, in which * matches one name or element. ',
-                'Choose a member that never changes, such as an id.'));
+                'Choose a field that never changes, such as an id.'));
     }
     /** @param {Pattern} pattern */
     function remove({ fields: member }) {
         const without = () => changeRequired(target, (all) => all.filter((other) => other !== member), false);
-        dialog('Stop requiring this member?', 'Remove', without,
+        dialog('Stop requiring this field?', 'Remove', without,
             h('p', {}, 'Reads will return objects without ', h('code', {}, visible(member)), ' again.'));
     }
-    return card('Required members', target.isAdmin && button('Require a member', add),
+    return card('Required fields', target.isAdmin && button('Require a field', add),
         hint('Reads omit an object that is missing one of these. A delete then wins over a concurrent edit, ',
             'which is kept for review as a remnant.'),
         patternList(target, members.map((fields) => ({ fields })), remove));
 }
 
 /**
- * Adds a required member. If the node rejects that, returns the dialog that can force it.
+ * Adds a required field. If the node rejects that, returns the dialog that can force it.
  * @type {(target: Target, member: string, force: boolean) => Promise<(() => void) | undefined>}
  */
 async function addRequired(target, member, force) {
@@ -99,7 +99,7 @@ async function addRequired(target, member, force) {
         return () => dialog('Hide parts of stored documents?', 'Require anyway', confirm,
             message(error.message),
             h('p', {}, 'Objects without ', h('code', {}, visible(member)), ' become remnants, which reads omit. ',
-                'They return if you stop requiring the member.'));
+                'They return if you stop requiring the field.'));
     }
 }
 
@@ -109,7 +109,7 @@ async function addRequired(target, member, force) {
  */
 async function changeRequired(target, change, force) {
     await send('PUT', `${target.path}/required`, { members: change(await requiredMembers(target)), force });
-    await target.changed('The required members are saved.');
+    await target.changed('The required fields are saved.');
 }
 
 /** @type {(target: Target, types: Pattern[], outcome: HTMLElement) => HTMLElement} */

@@ -23,7 +23,7 @@ export function remnantsCard(session, { remnants = [], context }, resolve) {
     const label = remnants.length > 1 ? 'Discard all' : 'Discard';
     return remnants.length > 0 && card('Remnants',
         session.mayWrite && button(label, () => discard(remnants, decide), { class: 'danger' }),
-        hint('Reads omit these values, because a required member is missing. ',
+        hint('Reads omit these values, because a required field is missing. ',
             'This happens when one site deletes an object while another edits it.'),
         h('ul', { class: 'list remnants' }, remnants.map((remnant) => remnantItem(session, remnant, decide))));
 }
@@ -90,7 +90,7 @@ function complete(remnant, decide) {
         return decide({ fields }, 'Completed.');
     }
     const advice = shown === undefined
-        ? ' Add the missing members, so that reads return it again.'
-        : ' Reads will return it with these values. Add any other missing members.';
+        ? ' Add the missing fields, so that reads return it again.'
+        : ' Reads will return it with these values. Add any other missing fields.';
     dialog('Complete this remnant', 'Complete', save, h('p', {}, summary(remnant), advice), editor.element);
 }

@@ -20,7 +20,7 @@ pub struct DocumentObject {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = BTreeMap<String, Vec<CandidateObject>>, required = false)]
     conflicts: Option<ConflictsObject>,
-    /// The parts that are omitted because they are missing a required member. Only a read of single keys has them.
+    /// The parts that are omitted because they are missing a required field. Only a read of single keys has them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     remnants: Vec<RemnantObject>,
@@ -50,7 +50,7 @@ impl From<&RecordRead> for DocumentObject {
 pub struct RemnantObject {
     /// The JSON Pointer of the object or array. It is empty for the document.
     path: String,
-    /// The JSON Pointer of a required member that it is missing.
+    /// The JSON Pointer of a required field that it is missing.
     missing: String,
     /// The remnant, with the latest value of each field.
     value: serde_json::Value,

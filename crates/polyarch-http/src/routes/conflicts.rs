@@ -121,7 +121,7 @@ struct KeyConflicts {
     /// The newest conflicts of the key, in all states.
     conflicts: Vec<Conflict>,
     has_more: bool,
-    /// The parts of the document that are missing a required member.
+    /// The parts of the document that are missing a required field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     remnants: Vec<RemnantObject>,

@@ -1,4 +1,4 @@
-//! The required members of a document keyspace, and the conversion of documents to their declared forms.
+//! The required fields of a document keyspace, and the conversion of documents to their declared forms.
 
 use polyarch_model::admin::Command;
 use polyarch_model::client::{Refusal, Request, RequestV3, ResponseV3};
@@ -21,7 +21,7 @@ struct RequiredMembers {
     members: Vec<String>,
 }
 
-/// Get the required members of a document keyspace
+/// Get the required fields of a document keyspace
 #[utoipa::path(
     get, path = "/v1/keyspaces/{keyspace}/required", tag = "keyspaces",
     responses((status = 200, body = RequiredMembers)),
@@ -36,17 +36,17 @@ async fn get_required(call: Call) -> Reply {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RequiredInput {
-    /// JSON Pointers, in which `*` stands for any member or element.
+    /// JSON Pointers, in which `*` stands for any field or element.
     #[schema(max_items = 256, example = json!(["/name", "/items/*/id"]))]
     members: Vec<String>,
-    /// Accepts the list even if stored documents are missing its members.
+    /// Accepts the list even if stored documents are missing its fields.
     #[serde(default)]
     force: bool,
 }
 
-/// Replace the required members of a document keyspace
+/// Replace the required fields of a document keyspace
 ///
-/// Reads omit an object that is missing a required member, so a delete wins over a concurrent edit. If that would affect
+/// Reads omit an object that is missing a required field, so a delete wins over a concurrent edit. If that would affect
 /// this node's documents, the status is 409 with the code `documents-affected`.
 #[utoipa::path(
     put, path = "/v1/keyspaces/{keyspace}/required", tag = "keyspaces", request_body = RequiredInput,

@@ -101,7 +101,7 @@ struct KeyspaceInput {
     id_increment: Option<u64>,
     /// The number of sequence ids of a group of `id_increment` servers. Default: 2^40.
     id_span: Option<u64>,
-    /// The required members of a `doc` keyspace that is not certified.
+    /// The required fields of a `doc` keyspace that is not certified.
     #[serde(default)]
     #[schema(max_items = 256)]
     required: Vec<String>,

@@ -198,7 +198,7 @@ pub enum Command {
         /// The assignment's pattern. If it has both a merge rule and a declaration, the rule is removed.
         pattern: String,
     },
-    /// Replaces the required members of a document keyspace.
+    /// Replaces the required fields of a document keyspace.
     Require {
         /// The keyspace.
         keyspace: String,
@@ -206,7 +206,7 @@ pub enum Command {
         #[serde(deserialize_with = "codec::changes")]
         members: Vec<String>,
     },
-    /// Creates a document keyspace with required members.
+    /// Creates a document keyspace with required fields.
     CreateRequiring {
         /// The name.
         name: String,

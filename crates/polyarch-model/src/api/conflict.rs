@@ -12,7 +12,7 @@ use crate::codec;
 pub use crate::ledger::review::Claim;
 use crate::limits::wire;
 
-/// The [rule](ConflictView::rule) of the fields of a remnant, which conflict with the removal of a required member.
+/// The [rule](ConflictView::rule) of the fields of a remnant, which conflict with the removal of a required field.
 pub const REMNANT_RULE: &str = "@required";
 
 /// The filter of a conflict listing.

@@ -37,7 +37,7 @@ pub struct RecordRead {
     pub view: RecordView,
     /// The open conflicts in the order of their fields, if the record is known to be of a `doc` keyspace.
     pub conflicts: Option<Vec<OpenConflict>>,
-    /// The parts of a document that are omitted because they are missing a required member. Only the read of a single
+    /// The parts of a document that are omitted because they are missing a required field. Only the read of a single
     /// key has them.
     #[serde(skip)]
     pub remnants: Vec<Remnant>,

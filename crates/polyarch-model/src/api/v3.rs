@@ -69,7 +69,7 @@ pub enum RequestV3 {
     LogStart,
     /// Records in the node's audit trail that an undo begins, with this description. The response is [`Response::Done`].
     AuditUndo(String),
-    /// Reads the required members of a keyspace.
+    /// Reads the required fields of a keyspace.
     Required {
         /// The keyspace's name, or its id as text.
         keyspace: String,

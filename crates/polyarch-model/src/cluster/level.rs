@@ -139,7 +139,7 @@ pub enum Feature {
     ScriptHashes,
     /// Declared forms of values, such as whole objects, which an older member would misread.
     Declarations,
-    /// Required members. An older member would return remnants.
+    /// Required fields. An older member would return remnants.
     RequiredMembers,
     /// The error for a write inside an object that has changed, which an older member could not decode.
     OutdatedErrors,
@@ -221,7 +221,7 @@ impl Feature {
             Self::FlushReports => (Level::V5, "the report of a flush in a script"),
             Self::ScriptHashes => (Level::V5, "forwarding a script by its hash"),
             Self::Declarations => (Level::V6, "a declaration such as `@whole`"),
-            Self::RequiredMembers => (Level::V6, "a required member"),
+            Self::RequiredMembers => (Level::V6, "a required field"),
             Self::OutdatedErrors => (Level::V6, "the path in the error of an outdated write"),
             Self::PreferRules => (Level::V6, "a `prefer` merge rule"),
             Self::RuleStringWork => (Level::V6, "charging a merge rule only for the strings that it processes"),

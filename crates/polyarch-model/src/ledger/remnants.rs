@@ -1,6 +1,6 @@
 //! The markers by which a write set names the remnants that it discards or completes.
 //!
-//! The ledger knows no required members, and must follow from the write sets alone. A marker is a change that deletes a
+//! The ledger knows no required fields, and must follow from the write sets alone. A marker is a change that deletes a
 //! nonexistent field of the document: `!` and the remnant's path. The ledger keeps all values that the write set
 //! supersedes at that path and below it.
 //!

@@ -186,7 +186,7 @@ impl BackupReader {
         Ok(())
     }
 
-    /// The number of documents of which a scan omits all or a part, because a required member is missing.
+    /// The number of documents of which a scan omits all or a part, because a required field is missing.
     ///
     /// # Errors
     /// As for [`scan`](Self::scan).

@@ -97,7 +97,7 @@ impl Merging {
                 if let Some(missing) = catalog.declarations(keyspace).required.missing(path.as_str(), &value) =>
             {
                 let obstacle =
-                    format!("its result is missing the required member `{}`", missing.as_str().escape_debug());
+                    format!("its result is missing the required field `{}`", missing.as_str().escape_debug());
                 FieldMerged { merged: unmerged, obstacle: Some(obstacle) }
             }
             Ok(Some(value))

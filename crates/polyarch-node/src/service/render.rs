@@ -230,7 +230,7 @@ pub(super) fn hash_rendering(catalog: &Catalog, keyspace: KeyspaceId, hasher: &m
     hash_untyped(catalog, keyspace, hasher);
 }
 
-/// Hashes the required members, the merge rules and the types of a keyspace.
+/// Hashes the required fields, the merge rules and the types of a keyspace.
 pub(super) fn hash_values(catalog: &Catalog, keyspace: KeyspaceId, hasher: &mut DefaultHasher) {
     hash_untyped(catalog, keyspace, hasher);
     declared_types(catalog, keyspace).for_each(|declared| declared.hash(hasher));

@@ -25,7 +25,7 @@ impl Service {
     pub(super) fn survey(&self, survey: &Survey) -> Result<SurveyPage, Refusal> {
         let found = self.resolve(&survey.keyspace)?;
         if found.kind != KeyspaceKind::Doc {
-            let action = "a declaration or a required member".to_owned();
+            let action = "a declaration or a required field".to_owned();
             return Err(Refusal::WrongKind { keyspace: survey.keyspace.clone(), kind: found.kind, action });
         }
         let proposed = match &survey.subject {

@@ -54,7 +54,7 @@ pub struct Summary {
     unchanged: u64,
     newer: u64,
     skipped: Cases,
-    /// Documents that are missing a required member.
+    /// Documents that are missing a required field.
     #[serde(skip_serializing_if = "Cases::is_empty")]
     rejected: Cases,
     /// Whether one of those contradicts a declaration instead.
@@ -161,7 +161,7 @@ impl Summary {
                 .filter(|_| !self.merges),
             self.rejected.note("document", |n| if self.has_misfits {
 format!("{n} rejected by a declaration; restoring a value that does not fit needs the role admin and a finished upgrade")
-} else { format!("{n} rejected because a required member is missing") }),
+} else { format!("{n} rejected because a required field is missing") }),
             self.repeated.note("record", |n| format!("{n} {yielded} record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),
             self.expired.note("value", |n| format!("{n} omitted because the deadline has passed")),

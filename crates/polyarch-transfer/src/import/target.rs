@@ -52,7 +52,7 @@ pub(super) enum Outcome {
     Newer,
     /// The record has no valid context, and the key has another value. Or the key expires before the record.
     Skipped,
-    /// The document is missing a required member.
+    /// The document is missing a required field.
     Rejected,
     /// The exported document contradicts a declaration, and the client cannot restore it.
     Misfit,
@@ -143,7 +143,7 @@ impl Target {
         Ok((outcome, is_context_invalid))
     }
 
-    /// A required member that the record's document does not have.
+    /// A required field that the record's document does not have.
     pub(super) fn missing_member(&self, record: &InputRecord) -> Option<FieldPath> {
         let required = &self.declarations.required;
         if required.is_empty() {

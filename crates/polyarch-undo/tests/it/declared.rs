@@ -1,4 +1,4 @@
-//! Documents with required members, whole objects, sums, sets and lists.
+//! Documents with required fields, whole objects, sums, sets and lists.
 
 use crate::case::{Case, expect, expect_doubt};
 use crate::sites::Data::Declared;

@@ -16,7 +16,7 @@ pub fn documents(data: &[u8]) {
 }
 
 /// The same operations with every declared form. Each printed document equals the assembled one, has its required
-/// members, and can be written back without a change.
+/// fields, and can be written back without a change.
 pub fn declared_forms(data: &[u8]) {
     let mut declarations = Declarations::NONE_WITH_DEFAULTS;
     let forms = [("/n", "@sum"), ("/s", "@set"), ("/l", "@list:i"), ("/*/*/n", "@sum"), ("/w", "@whole")];

@@ -1,4 +1,4 @@
-//! Random histories of one document with sums, sets, lists, whole objects and required members.
+//! Random histories of one document with sums, sets, lists, whole objects and required fields.
 //!
 //! Three sites run the production algebra: drafts, contexts, expiry, sweeps and the join of records. Write sets are
 //! delivered late, as after a cut. Sites exchange snapshots, restart from old states, pass a deadline at different times,

@@ -3,7 +3,7 @@
 use polyarch_crdt::document::{Declarations, is_within};
 use serde_json::Value;
 
-/// Declared forms and required members. In both, `*` stands for an element.
+/// Declared forms and required fields. In both, `*` stands for an element.
 #[derive(Debug)]
 pub(super) struct Schema {
     forms: &'static [(&'static str, &'static str)],
@@ -43,7 +43,7 @@ impl Schema {
         split.filter(|(object, _)| *object == pattern_of(path)).map(|(_, name)| name).collect()
     }
 
-    /// Whether a value has an object without a required member.
+    /// Whether a value has an object without a required field.
     pub(super) fn lacks(&self, path: &str, value: &Value) -> bool {
         match value {
             _ if !self.required.iter().any(|member| is_within(member, &pattern_of(path))) => false,

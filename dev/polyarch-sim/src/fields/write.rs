@@ -150,7 +150,7 @@ impl Write<'_> {
         }
     }
 
-    /// The document that the application writes. A new one has all required members.
+    /// The document that the application writes. A new one has all required fields.
     fn after(&self, action: &Action) -> Option<(&'static str, Map<String, Value>)> {
         let required = self.source.schema().members("").into_iter();
         let new = required.map(|name| (name.to_owned(), if name == "addr" { paris() } else { json!(5) }));

@@ -1,4 +1,4 @@
-//! Documents with declared forms and required members follow their specification, which detects its seeded bugs.
+//! Documents with declared forms and required fields follow their specification, which detects its seeded bugs.
 
 use polyarch_sim::fields::{BUGS, run};
 

@@ -29,7 +29,7 @@ write sets list the same unresolved conflicts, and a conflict has the same name 
   settled   a later write superseded all values; the ledger retains them for a limited time
   benign    settled, and the values were equal; listed only on request
 
-A remnant is what concurrent edits leave of a deleted object in a keyspace with required members. Each of its fields is \
+A remnant is what concurrent edits leave of a deleted object in a keyspace with required fields. Each of its fields is \
 listed as a conflict with the rule @required.
 
 With --json, one line per conflict:

@@ -23,8 +23,8 @@ For a document, --value is the whole document, or one field with --field. It is 
 otherwise a string. For a Redis collection, --value needs --field, and both have the form that `conflicts show` \
 prints. An element of a declared set or list is named by its id, as in /items/~[id]\"a\"/qty. A sum is overwritten.
 
-A remnant is what concurrent edits leave of a deleted object in a keyspace with required members. --discard removes all \
-remnants of the key, or the one that contains --field. Setting the missing member brings the object back with the \
+A remnant is what concurrent edits leave of a deleted object in a keyspace with required fields. --discard removes all \
+remnants of the key, or the one that contains --field. Setting the missing field brings the object back with the \
 remnant's values. The ledger keeps those values in both cases.
 
 Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key.
@@ -82,7 +82,7 @@ impl Resolve {
         }
         if contested.is_empty() && has_remnant && decision.sibling.is_some() {
             return Err(Failure::usage(format_args!("{within}`{id}` is a remnant, so there is no value to choose"))
-                .hint("remove it with --discard, or set its missing member with --field and --value"));
+                .hint("remove it with --discard, or set its missing field with --field and --value"));
         }
         if contested.is_empty() && !has_remnant {
             return Err(Failure::not_found(format_args!("{within}`{id}` has no unresolved conflict on this node"))

@@ -1,4 +1,4 @@
-//! The declared forms and the required members of a keyspace, as commands read and use them.
+//! The declared forms and the required fields of a keyspace, as commands read and use them.
 
 use polyarch_client::{Client, Error, FieldPath, Refusal};
 use polyarch_crdt::document::{Declarations, DocumentError, elements};

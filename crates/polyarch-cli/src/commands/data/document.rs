@@ -248,7 +248,7 @@ fn print_field(field: &ExplainedField, is_redis: bool, authors: &Authors, output
             format!("{name} includes changes of {} since its last overwrite", shown(value))
         }
         FieldOutcome::Hidden if rule == REMNANT_RULE => {
-            format!("{name} is in a remnant: reads omit it because a required member is missing")
+            format!("{name} is in a remnant: reads omit it because a required field is missing")
         }
         FieldOutcome::Agreed(value) => format!("{name} = {}", shown(value)),
         FieldOutcome::Merged(value) => format!("{name} = {}, made by rule `{rule}` of", shown(value)),

@@ -43,12 +43,12 @@ pub(crate) enum Keyspace {
         /// majority of the voters (`polyarch certify`)
         #[arg(long)]
         certified: bool,
-        /// A member that all documents must have, as in `keyspace require`. Needs the kind doc. Can be repeated
-        #[arg(long, value_name = "MEMBER", value_parser = required::parse_member)]
+        /// A field that all documents must have, as in `keyspace require`. Needs the kind doc. Can be repeated
+        #[arg(long, value_name = "FIELD", value_parser = required::parse_member)]
         require: Vec<String>,
         #[command(flatten)]
         sequence: SequenceArguments,
-        /// Succeed if a keyspace with this name, kind, certification and these required members already exists, whatever
+        /// Succeed if a keyspace with this name, kind, certification and these required fields already exists, whatever
         /// its id settings
         #[arg(long)]
         if_not_exists: bool,
@@ -60,7 +60,7 @@ pub(crate) enum Keyspace {
     #[command(
         after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\", \"certified\"}\n\
         If \"by_name\" is false, another keyspace has the same name, and this one must be addressed by its id. \
-        \"certified\" is null for a user without the role `operate`. A keyspace with required members also has \
+        \"certified\" is null for a user without the role `operate`. A keyspace with required fields also has \
         \"required\"."
     )]
     List {
@@ -87,7 +87,7 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Replace a keyspace with an empty one of the same name, kind, merge rules, required members, indexes and ranges
+    /// Replace a keyspace with an empty one of the same name, kind, merge rules, required fields, indexes and ranges
     #[command(after_help = "\
 The keyspace gets a new id, its sequence ids restart, and its watches end. Writes that a member accepts before it learns of the truncation are \
 deleted too.
@@ -349,7 +349,7 @@ impl Keyspace {
 
 fn check_can_require(kind: Kind, is_certified: bool) -> Result<(), Failure> {
     if kind != Kind::Doc {
-        return Err(Failure::usage("--require needs --kind doc, because only documents have members"));
+        return Err(Failure::usage("--require needs --kind doc, because only documents have fields"));
     }
     if is_certified {
         return Err(Failure::usage("--require cannot be combined with --certified")
@@ -466,7 +466,7 @@ async fn existing(
             return Err(Failure::refused(format_args!(
                 "keyspace `{name}` already exists, and does not require {missing}"
             ))
-            .hint("`polyarch keyspace require` adds required members"));
+            .hint("`polyarch keyspace require` adds required fields"));
         }
     }
     if let Some(concern) = connection.write_concern {

@@ -227,7 +227,7 @@ async fn list(client: &Client, keyspace: &str, json: bool) -> Result<(), Failure
         output.line(format_args!("{pattern}\t{name}{mark}"))?;
     }
     if !required.is_empty() {
-        output.line(format_args!("required members: {}", super::required::listed(&required)))?;
+        output.line(format_args!("required fields: {}", super::required::listed(&required)))?;
     }
     for (rule, members) in &view.disagreements {
         let members: Vec<String> = members.iter().map(u32::to_string).collect();

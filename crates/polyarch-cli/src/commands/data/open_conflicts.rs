@@ -24,7 +24,7 @@ pub(super) fn note_remnants(remnants: &[Remnant]) {
     for remnant in remnants.iter().take(FIELDS_NAMED_MAX) {
         let path = escaped(remnant.path.as_str().as_bytes());
         note(&format!(
-            "{} is omitted because the required member {} is missing; its remnant is {}",
+            "{} is omitted because the required field {} is missing; its remnant is {}",
             if path.is_empty() { "the document" } else { &path },
             escaped(remnant.missing.as_str().as_bytes()),
             shortened(escaped(&document::text(&remnant.value())), REMNANT_CHARS_MAX)

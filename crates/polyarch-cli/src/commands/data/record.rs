@@ -26,7 +26,7 @@ use crate::terminal::{Output, escaped, note, read_bounded, unreadable};
 Prints the exact bytes of the value. On a terminal, control characters are escaped and a newline is added. Conflicting \
 values and the elements of a set are each followed by a newline. A document has the latest value of each conflicting \
 field, and a note names those fields. Another note names each remnant: an object that is omitted because it is missing a \
-required member.
+required field.
 
 With --json: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\", \"token\"}
 Keys and values that are not UTF-8 appear as \"key_base64\" and \"value_base64\".

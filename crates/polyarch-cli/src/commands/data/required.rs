@@ -1,4 +1,4 @@
-//! `polyarch keyspace require`: the required members of a document keyspace.
+//! `polyarch keyspace require`: the required fields of a document keyspace.
 
 use clap::Args;
 use polyarch_client::{Client, Survey, SurveySubject};
@@ -10,18 +10,18 @@ use crate::commands::print_written;
 use crate::failure::Failure;
 use crate::terminal::{Output, counted, escaped, note, quoted};
 
-/// Show, add or remove the members that the documents of a keyspace must have
+/// Show, add or remove the fields that the documents of a keyspace must have
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A write without a required member is rejected. If a delete is concurrent with an edit, the edited fields remain as a \
-remnant, which reads omit and `polyarch conflicts list` shows. The delete therefore wins. Require a member that never \
+A write without a required field is rejected. If a delete is concurrent with an edit, the edited fields remain as a \
+remnant, which reads omit and `polyarch conflicts list` shows. The delete therefore wins. Require a field that never \
 changes, such as an id.
 
-The command first counts the node's documents that are missing a new member. If there are any, nothing changes and the \
+The command first counts the node's documents that are missing a new field. If there are any, nothing changes and the \
 exit status is 3, unless you use --force. Reads return such documents again after --remove.
 
 With --json: {\"keyspace\", \"required\"}
-With MEMBER and --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
+With FIELD and --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
 Examples:
   polyarch keyspace require shop /name '/items/*/id'
@@ -30,13 +30,13 @@ Examples:
 pub(crate) struct Require {
     /// Keyspace name or id
     keyspace: String,
-    /// The members to add: JSON Pointers, in which `*` matches any member or element
-    #[arg(value_name = "MEMBER", value_parser = parse_member)]
+    /// The fields to add: JSON Pointers, in which `*` matches any field or element
+    #[arg(value_name = "FIELD", value_parser = parse_member)]
     members: Vec<String>,
-    /// Remove these members from the list instead
+    /// Remove these fields from the list instead
     #[arg(long, requires = "members")]
     remove: bool,
-    /// Add the members even if reads then omit stored documents or parts of them
+    /// Add the fields even if reads then omit stored documents or parts of them
     #[arg(long, requires = "members", conflicts_with = "remove")]
     force: bool,
     /// Print one JSON object
@@ -95,7 +95,7 @@ impl Require {
             output.line(output.cell(member))?;
         }
         if required.is_empty() {
-            note(&format!("keyspace `{}` has no required members", self.keyspace));
+            note(&format!("keyspace `{}` has no required fields", self.keyspace));
         }
         output.flush()
     }
@@ -106,7 +106,7 @@ pub(super) fn parse_member(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// The members on one line.
+/// The fields on one line.
 pub(super) fn listed(members: &[String]) -> String {
     members.iter().map(|member| escaped(member.as_bytes())).collect::<Vec<_>>().join(", ")
 }

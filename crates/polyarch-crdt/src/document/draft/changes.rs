@@ -77,7 +77,7 @@ impl Comparison<'_> {
         }
         let base = self.assumed.at(path).filter(|_| is_absent).and_then(sums::amount_of).unwrap_or_default().to_json();
         if !seeded_bug("no-first-zero") {
-            // Concurrent first changes then agree on their base, and the number counts as a required member.
+            // Concurrent first changes then agree on their base, and the number counts as a required field.
             let stored = text(&base.clone().into());
             self.put(path, if declarations.has_defaults { defaults::marked(&stored) } else { stored });
         }

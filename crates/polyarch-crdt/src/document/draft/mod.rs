@@ -1,7 +1,7 @@
 //! A client's write of a document, from its operation to the writes of fields.
 //!
 //! A [`Draft`] compares the operation with the writer's *read*: its context, or else the node's document. The result is
-//! [`Edits`] of stored fields in the declared forms, which are checked against the required members and against what the
+//! [`Edits`] of stored fields in the declared forms, which are checked against the required fields and against what the
 //! node now returns. The edits then become writes, which supersede what the writer read.
 
 mod changes;
@@ -217,7 +217,7 @@ impl<'a> Draft<'a> {
     /// latest.
     ///
     /// # Errors
-    /// If the operation is invalid, its result is missing a required member, or it changes an object that is gone.
+    /// If the operation is invalid, its result is missing a required field, or it changes an object that is gone.
     pub fn edits(
         &self,
         operation: Operation<'_>,

@@ -53,7 +53,7 @@ pub(super) fn outdated(keyspace: &str, key: &[u8], path: &str) -> String {
 pub(super) fn affected(count: u64, key: &[u8], opt_in: &str) -> String {
     let documents = if count == 1 { "1 document is".to_owned() } else { format!("{count} documents are") };
     format!(
-        "{documents} missing a member that would be required, such as `{}`, so nothing was changed. Reads would omit \
+        "{documents} missing a field that would be required, such as `{}`, so nothing was changed. Reads would omit \
          the incomplete objects; complete them first, or {opt_in}",
         String::from_utf8_lossy(key).escape_debug()
     )

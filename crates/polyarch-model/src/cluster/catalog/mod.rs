@@ -70,7 +70,7 @@ pub struct Catalog {
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
     /// The write sets of rules that were set concurrently with those in force, and differ.
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
-    /// The required members of each keyspace, and the declarations among its rules.
+    /// The required fields of each keyspace, and the declarations among its rules.
     declarations: BTreeMap<KeyspaceId, Declarations>,
     models: BTreeMap<KeyspaceId, ModelFields>,
     has_types: bool,
@@ -242,7 +242,7 @@ impl Catalog {
         &self.field_rules_losers
     }
 
-    /// The declared forms and the required members of a keyspace.
+    /// The declared forms and the required fields of a keyspace.
     pub fn declarations(&self, keyspace: KeyspaceId) -> &Declarations {
         static NONE: Declarations = Declarations::NONE;
         static NONE_WITH_DEFAULTS: Declarations = Declarations::NONE_WITH_DEFAULTS;

@@ -79,7 +79,7 @@ pub enum SystemRecord {
     StoredRule(RuleDefinition),
     /// The node that wrote this record was restored from a backup. Older releases ignore it, so it needs no level.
     Restore,
-    /// The required members of a document keyspace.
+    /// The required fields of a document keyspace.
     Required(#[serde(deserialize_with = "codec::changes")] Vec<String>),
     /// The paths of an index of a document keyspace.
     Index(#[serde(deserialize_with = "codec::changes")] Vec<String>),
@@ -150,7 +150,7 @@ pub fn field_rules_key(id: KeyspaceId) -> Bytes {
     format!("field-rules/{id}").into()
 }
 
-/// The key of a keyspace's required members.
+/// The key of a keyspace's required fields.
 pub fn required_key(id: KeyspaceId) -> Bytes {
     format!("required/{id}").into()
 }

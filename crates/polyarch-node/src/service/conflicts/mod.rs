@@ -1,8 +1,8 @@
 //! Reads of the conflict ledger.
 //!
 //! The ledger only indexes open conflicts, whose values are read from the records. Resolved conflicts are stored in the
-//! ledger. Remnants depend on the required members and on the clock, so no index has them: a listing scans the keyspaces
-//! that have required members. A value that an entry names but does not contain may be in another entry of its key, or in the log.
+//! ledger. Remnants depend on the required fields and on the clock, so no index has them: a listing scans the keyspaces
+//! that have required fields. A value that an entry names but does not contain may be in another entry of its key, or in the log.
 
 mod places;
 
@@ -343,7 +343,7 @@ impl ConflictReader<'_> {
         Ok(None)
     }
 
-    /// The keyspaces of the scopes that have required members, in order, each with the prefix of its keys.
+    /// The keyspaces of the scopes that have required fields, in order, each with the prefix of its keys.
     fn scanned<'s>(&self, scopes: &'s [LedgerScope]) -> Vec<(KeyspaceId, &'s LedgerScope, Vec<u8>)> {
         let is_scanned = |(id, definition, _): &(KeyspaceId, &KeyspaceDefinition, bool)| {
             self.is_scanned(*id) && self.permissions.allows_some(&definition.name, Access::Read)

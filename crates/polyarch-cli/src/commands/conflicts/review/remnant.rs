@@ -48,7 +48,7 @@ impl Reviewer<'_> {
         self.show_heading(id, &remnant.path)?;
         let missing = escaped(remnant.missing.as_str().as_bytes());
         self.output
-            .line(format_args!("a remnant: the required member {missing} is missing, so reads omit these values"))?;
+            .line(format_args!("a remnant: the required field {missing} is missing, so reads omit these values"))?;
         for field in remnant.values.fields() {
             for sibling in field.siblings() {
                 self.output.line(format_args!(

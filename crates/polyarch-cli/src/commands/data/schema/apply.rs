@@ -166,7 +166,9 @@ impl Applying<'_> {
         self.differences += 1;
         let mut output = Output::stdout();
         if self.options.json {
-            output.json(&Difference { change, keyspace, setting })?;
+            // Released programs match this word.
+            let released = setting.strip_prefix("required field ").map(|field| format!("required member {field}"));
+            output.json(&Difference { change, keyspace, setting: released.as_deref().unwrap_or(setting) })?;
         } else if !self.options.quiet {
             let place = keyspace.map(|name| format!("{name}: ")).unwrap_or_default();
             output.line(printable_line(&format!("{place}{change} {setting}")))?;
@@ -263,7 +265,7 @@ impl Applying<'_> {
         };
         match result {
             Err(Error::Refused(Refusal::DocumentsAffected { count, key })) => self.remaining.push(format!(
-                "the required members of `{name}` are unchanged, because reads would omit parts of {}, such as {}. Complete \
+                "the required fields of `{name}` are unchanged, because reads would omit parts of {}, such as {}. Complete \
                  them with `polyarch update {name} {}`, or run `polyarch keyspace require` with --force",
                 counted(count, "document"),
                 quoted(&key),

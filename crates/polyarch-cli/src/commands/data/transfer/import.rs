@@ -76,7 +76,7 @@ A document is a JSON object, a counter is an integer, and a set is an array or o
 A record is written if its key does not exist. If the key has another value, the record is skipped and reported, \
 unless you use --replace. This includes counters and sums: an import sets them and never adds to them. Elements are always \
 added to a set. A record from `polyarch export` has a context. Without --replace, it never replaces a value written \
-after the export. It keeps its deadline, and is omitted if the deadline has passed. A document that is missing a required member is \
+after the export. It keeps its deadline, and is omitted if the deadline has passed. A document that is missing a required field is \
 rejected and left out. With the role admin, an exported value is restored even if it does not fit its type or form.
 
 --merge undoes a delete while applications keep writing. It adds missing keys, fields and members, and changes no \

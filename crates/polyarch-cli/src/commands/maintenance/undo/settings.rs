@@ -66,7 +66,7 @@ async fn restore_required(keyspace: &SelectedKeyspace, client: &Client) -> Resul
     match client.set_required(&keyspace.name, keyspace.declarations.required.patterns()).await {
         Ok(_) => Ok(()),
         Err(Error::Refused(Refusal::DocumentsAffected { count, key })) => Err(Failure::refused(format_args!(
-            "keyspace `{}` now has {} without a member that it required, such as {}",
+            "keyspace `{}` now has {} without a field that it required, such as {}",
             keyspace.name,
             counted(count, "document"),
             quoted(&key)

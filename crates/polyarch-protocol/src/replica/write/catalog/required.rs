@@ -1,4 +1,4 @@
-//! The required members of a document keyspace.
+//! The required fields of a document keyspace.
 
 use polyarch_crdt::document::Required;
 
