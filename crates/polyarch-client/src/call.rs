@@ -324,6 +324,8 @@ impl Course<'_> {
                 self.nodes.leave(index, link, false);
                 Err(Error::Refused(refusal))
             }
+            // Released programs match `Malformed`.
+            (_, Refusal::Query { fault, cause }) => Err(Error::Refused(fault.because(cause))),
             _ => Err(Error::Refused(refusal)),
         }
     }

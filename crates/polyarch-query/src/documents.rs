@@ -101,7 +101,7 @@ pub(crate) fn check_steps(key: &[u8], steps: &Steps) -> Result<(), Refusal> {
     if !steps.is_exceeded() {
         return Ok(());
     }
-    Err(QueryFault::Limit.because(format_args!(
+    Err(QueryFault::Limit.refusal(format_args!(
         "the query needs more than {STEPS_MAX} steps for the document `{:.200}`; use fewer conditions, fields or \
          defaults below `*`, or split the document",
         String::from_utf8_lossy(key).escape_debug().to_string()

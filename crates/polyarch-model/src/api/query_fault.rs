@@ -3,13 +3,13 @@
 use std::fmt::Display;
 
 use polyarch_crdt::query::QueryError;
+use serde::{Deserialize, Serialize};
 
 use crate::api::Refusal;
 use crate::api::report::ReportError;
 
-/// Why a node rejects a query. Released programs expect a [`Refusal::Malformed`], so its text ends with the code in
-/// brackets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Why a node rejects a query. Variants are appended only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum QueryFault {
     /// A path, a value or a combination of options is invalid.
@@ -26,6 +26,7 @@ impl QueryFault {
     /// The fault that an error reports, if it is one of a query.
     pub fn of(refusal: &Refusal) -> Option<Self> {
         let text = match refusal {
+            Refusal::Query { fault, .. } => return Some(*fault),
             Refusal::Malformed(text) => text,
             Refusal::Report(ReportError::UnknownZone(_) | ReportError::SeparateLists(..) | ReportError::InvalidTop) => {
                 return Some(Self::Invalid);
@@ -47,7 +48,12 @@ impl QueryFault {
         }
     }
 
-    /// The error with this code.
+    /// The error with this fault, as a node returns it.
+    pub fn refusal(self, cause: impl Display) -> Refusal {
+        Refusal::Query { fault: self, cause: cause.to_string() }
+    }
+
+    /// The same error as released programs expect it: a [`Refusal::Malformed`] whose text ends with the code in brackets.
     pub fn because(self, cause: impl Display) -> Refusal {
         Refusal::Malformed(format!("{cause} [{}]", self.code()))
     }
@@ -57,9 +63,9 @@ impl From<QueryError> for Refusal {
     fn from(error: QueryError) -> Self {
         match error {
             QueryError::TooLarge | QueryError::TooNested | QueryError::DefaultsTooLarge => {
-                QueryFault::Limit.because(error)
+                QueryFault::Limit.refusal(error)
             }
-            _ => QueryFault::Invalid.because(error),
+            _ => QueryFault::Invalid.refusal(error),
         }
     }
 }

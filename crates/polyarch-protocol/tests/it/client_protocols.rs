@@ -13,7 +13,8 @@ use polyarch_protocol::client::{
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::{AuditedCommit, Commit};
 use polyarch_protocol::query::{
-    Condition, GroupTotal, IndexReport, IndexState, IndexView, Operator, Query, QueryPage, QueryWarning, WarningCause,
+    Condition, GroupTotal, IndexReport, IndexState, IndexView, Operator, Query, QueryFault, QueryPage, QueryWarning,
+    WarningCause,
 };
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial};
@@ -157,6 +158,16 @@ fn an_error_is_replaced_only_if_a_client_of_the_connection_may_not_know_it() {
             assert_eq!(received(&node(version), &refusal) == refusal, variant < known, "{refusal:?}");
         }
     }
+}
+
+#[test]
+fn an_older_client_gets_the_fault_of_a_query_in_brackets() {
+    let typed = QueryFault::Cursor.refusal("no [query-limit]");
+    let released = Refusal::Malformed("no [query-limit] [invalid-cursor]".to_owned());
+    assert_eq!(received(&node(5), &typed), released);
+    assert_eq!(received(&node(6), &typed), typed);
+    assert_eq!(typed.to_string(), released.to_string());
+    assert_eq!([&typed, &released].map(QueryFault::of), [Some(QueryFault::Cursor); 2]);
 }
 
 #[test]

@@ -135,7 +135,7 @@ impl Cursor {
 }
 
 pub(crate) fn invalid_cursor() -> Refusal {
-    QueryFault::Cursor.because(
+    QueryFault::Cursor.refusal(
         "the cursor is not from this query; pass `next` of its previous page, or start again if a type has changed",
     )
 }
@@ -270,7 +270,7 @@ impl Groups {
         if !self.has(&key) {
             self.bytes = self.bytes.saturating_add(key.len());
             if self.totals.len() >= GROUPS_MAX || self.bytes > GROUPS_BYTES_MAX {
-                return Err(QueryFault::Limit.because(format!(
+                return Err(QueryFault::Limit.refusal(format!(
                     "totals can have at most {GROUPS_MAX} groups, with {GROUPS_BYTES_MAX} bytes of values; add conditions"
                 )));
             }

@@ -284,7 +284,7 @@ impl Run {
             _ => {
                 let command =
                     index_command(&catalog.name_of(*keyspace), &ideal_index(filter.implied().0.tests(), &order.paths));
-                return Err(QueryFault::MissingIndex.because(format!(
+                return Err(QueryFault::MissingIndex.refusal(format!(
                     "a sort without a ready index returns at most {RANKED_MAX} documents; run `{command}`, and continue \
                      when `polyarch index list` shows it as ready"
                 )));

@@ -122,7 +122,7 @@ impl Selection {
                 report,
             });
         };
-        Err(QueryFault::Invalid.because(fault))
+        Err(QueryFault::Invalid.refusal(fault))
     }
 
     /// Its conditions.
@@ -234,7 +234,7 @@ fn check_limits(query: &Query) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(QueryFault::Limit.because(cause))
+    Err(QueryFault::Limit.refusal(cause))
 }
 
 /// The intersections of prefixes with one other prefix.

@@ -20,14 +20,14 @@ pub(crate) struct Order {
 impl Order {
     pub(crate) fn of(query: &Query, parser: &Parser<'_>) -> Result<Self, Refusal> {
         if query.options.then_by.len() >= PATHS_MAX {
-            return Err(QueryFault::Limit.because(format_args!("a sort can have at most {PATHS_MAX} paths")));
+            return Err(QueryFault::Limit.refusal(format_args!("a sort can have at most {PATHS_MAX} paths")));
         }
         let mut order = Self::default();
         for text in query.sort.iter().flat_map(|first| [first].into_iter().chain(&query.options.then_by)) {
             let path = parser.path(text.strip_prefix('-').unwrap_or(text))?;
             if path.has_wildcard() {
                 let cause = "the path of a sort cannot have `*`, because a document needs one value to be sorted by";
-                return Err(QueryFault::Invalid.because(cause));
+                return Err(QueryFault::Invalid.refusal(cause));
             }
             order.paths.push(path.without_defaults());
             order.descends.push(text.starts_with('-') != query.is_reverse);

@@ -46,6 +46,8 @@ impl KnownErrors {
     pub(in crate::api) fn adapt(self, refusal: Refusal, server_id: u32) -> Refusal {
         if self.includes(&refusal) {
             refusal
+        } else if let Refusal::Query { fault, cause } = refusal {
+            fault.because(cause)
         } else if self == Self::OF_0_2 {
             refusal.for_version_1()
         } else if let Refusal::Guarded(violation) = refusal {
@@ -68,6 +70,7 @@ impl Refusal {
     pub fn for_version_1(self) -> Self {
         match (&self, self.retry_advice()) {
             _ if KnownErrors::OF_0_2.includes(&self) => self,
+            (Self::Query { fault, cause }, _) => fault.because(cause),
             // It is the only error of protocol 1 after which a request may have had an effect.
             (Self::OutcomeUnknown { owner }, _) => {
                 Self::StorageFailed(format!("no response from the owner, member {owner}"))

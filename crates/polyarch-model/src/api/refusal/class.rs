@@ -156,7 +156,7 @@ impl Refusal {
             Self::Forbidden { .. } | Self::Guarded(_) | Self::HistoryEntry(_) => class("forbidden", Kind::Forbidden),
             Self::UnknownMember(_) => class("unknown-member", Kind::NotFound),
             Self::Stopping => class("stopping", Kind::Unavailable).retry(Retry::AnyNode).of_node(),
-            Self::Malformed(_) | Self::Report(_) => class("malformed", Kind::Malformed),
+            Self::Malformed(_) | Self::Report(_) | Self::Query { .. } => class("malformed", Kind::Malformed),
             Self::Unreadable(_) => class("unreadable", Kind::Storage),
             Self::WritesStopped(_) => class("writes-stopped", Kind::ReadOnly).retry(Retry::AnyNode).of_node(),
             Self::RecordTooLong { .. } => class("record-too-long", Kind::Conflict),

@@ -9,6 +9,7 @@ use polyarch_crdt::{ContextError, Dot, Origin};
 use polyarch_redis::CommandError;
 use serde::{Deserialize, Serialize};
 
+use crate::api::query_fault::QueryFault;
 use crate::api::report::ReportError;
 use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
 use crate::ledger::review::Claim;
@@ -625,6 +626,15 @@ pub enum Refusal {
     /// A client writes to the history keyspace with this name. Its code is that of [`Refusal::Forbidden`] too.
     #[error("`{0}` is a history: only nodes write its entries, and only an administrator deletes them")]
     HistoryEntry(String),
+    /// A node rejects a query. Older clients and callers of the client library receive [`QueryFault::because`] instead,
+    /// which has the same code and text.
+    #[error("{}", fault.because(cause))]
+    Query {
+        /// The kind of error.
+        fault: QueryFault,
+        /// The explanation.
+        cause: String,
+    },
 }
 
 impl From<ContextError> for Refusal {

@@ -69,7 +69,7 @@ impl Leaders {
         while self.positions.len() > self.limit + RESERVE || self.bytes > BYTES_MAX {
             if self.positions.len() <= self.limit {
                 let cause = format!("the keys and sort values of a view can have {BYTES_MAX} bytes; lower its limit");
-                return Err(QueryFault::Limit.because(cause));
+                return Err(QueryFault::Limit.refusal(cause));
             }
             self.remove(&self.last().key.clone());
             self.extent = Extent::UpTo(self.last().clone());

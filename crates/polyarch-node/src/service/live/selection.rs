@@ -136,10 +136,10 @@ impl Selection {
 fn query_of(request: &StateRequest) -> Result<Option<Query>, Refusal> {
     let options = &request.options;
     if options.limit.is_none() && (options.is_reverse || !options.sort.is_empty()) {
-        return Err(QueryFault::Invalid.because("a live view with an order needs a limit"));
+        return Err(QueryFault::Invalid.refusal("a live view with an order needs a limit"));
     }
     if options.is_one_key && (options.limit.is_some() || request.prefix.is_empty()) {
-        return Err(QueryFault::Invalid.because("a live view of one key needs that key, and has no limit"));
+        return Err(QueryFault::Invalid.refusal("a live view of one key needs that key, and has no limit"));
     }
     if options.limit.is_none() && request.conditions.is_empty() {
         return Ok(None);
