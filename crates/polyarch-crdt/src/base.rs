@@ -84,6 +84,7 @@ impl Base {
 
     /// Every epoch of `added` must go beyond the parent.
     fn over(name: Dot, parent: Option<&Base>, added: Vec<ClosedEpoch>) -> Result<Self, BaseError> {
+        debug_assert!(added.is_sorted_by(|one, next| one.last.origin < next.last.origin));
         let Some(parent) = parent else {
             let write_sets = added.iter().fold(0_u64, |sum, epoch| sum.saturating_add(epoch.last.seq));
             let origins = added.len();
@@ -92,6 +93,7 @@ impl Base {
                 false => Ok(Self { name, length: 1, origins, write_sets, top: Level::new(added, None) }),
             };
         };
+        debug_assert!(added.iter().all(|epoch| !parent.includes(epoch.last)));
         let gained = |epoch: &ClosedEpoch| epoch.last.seq - parent.seq(epoch.last.origin);
         Ok(Self {
             name,

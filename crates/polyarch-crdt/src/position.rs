@@ -54,6 +54,7 @@ pub fn between(before: &[u8], after: &[u8], dot: Dot) -> Bytes {
                 (None, Some(_)) => high - half.min(INSERT_STEP),
                 _ => low + half,
             };
+            debug_assert!(low < number && number < high);
             position.extend(component(number, dot));
             return position.into();
         }

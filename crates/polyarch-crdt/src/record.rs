@@ -257,6 +257,7 @@ impl Record {
 
     /// Replaces the siblings of a field with at least one other.
     pub(crate) fn replace_siblings(&mut self, path: &FieldPath, siblings: Vec<Sibling>) {
+        debug_assert!(!siblings.is_empty(), "a record keeps no empty field");
         let at = self.field_index(path);
         self.fields[at].siblings.clear();
         self.fields[at].add_siblings(siblings.into_iter());

@@ -145,6 +145,7 @@ impl Frontier {
                 && record.is_empty()
                 && let Some(created) = creation::new_document(write_set, at)
             {
+                debug_assert!((2..=changes.len() + 1).contains(&created.fields().len()), "each field is one change");
                 changes.nth(created.fields().len() - 2);
                 self.digest.add_record(key, &created);
                 *record = created;

@@ -89,6 +89,9 @@ impl Schema {
             _ => {}
         }
         let target = held.as_ref().unwrap_or(&wanted.bare()).ensuring(name, &wanted).map_err(refused)?;
+        // `ensure` only adds.
+        debug_assert!(held.iter().all(|held| held.required.is_subset(&target.required)));
+        debug_assert!(held.iter().all(|held| held.indexes.is_subset(&target.indexes)));
         if wanted.controls.history_of.is_some()
             && held.as_ref().is_some_and(|held| held.controls.history_of.is_none())
             && survey(cluster, name, SurveySubject::Remnants).await?.examined > 0

@@ -365,10 +365,12 @@ fn list(key: &KeyHistory, differences: &[&Difference<'_>], deadlines: Deadlines)
     let (Some(first_missing), Some(last_missing)) = (missing.first(), missing.last()) else {
         return Ok(edit_elements(&present));
     };
+    debug_assert!(missing.is_sorted_by_key(|one| one.record_key));
     let is_survivor = |cell: &Cell| !cell.old.is_deleted() && !cell.live.is_deleted();
     let is_missing = |record_key| missing.binary_search_by_key(&record_key, |one| one.record_key).is_ok();
     let survivors = key.elements(LIST).filter(|(record_key, cell)| is_survivor(cell) && !is_missing(*record_key));
     let survivors: Vec<&Bytes> = survivors.map(|(record_key, _)| record_key).collect();
+    debug_assert!(survivors.is_sorted());
     let is_tail = survivors.last().is_none_or(|last| *last < first_missing.record_key);
     let is_head = survivors.first().is_some_and(|first| *first > last_missing.record_key);
     if key.later.has_written && key.pushed == 0 || !(is_tail || is_head) {

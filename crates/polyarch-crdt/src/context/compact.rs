@@ -64,6 +64,7 @@ impl<'a> Compact<'a> {
 
     /// A context without remnants and renewals. The paths are in order.
     pub(super) fn of_paths(paths: Vec<AtPath<'a>>) -> Self {
+        debug_assert!(paths.is_sorted_by(|one, next| one.path < next.path));
         let mut all_dots: Vec<Dot> = paths.iter().flat_map(|one| &one.dots).copied().collect();
         all_dots.dedup();
         all_dots.sort_unstable();

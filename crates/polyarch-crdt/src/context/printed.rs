@@ -79,6 +79,7 @@ impl<'a> ContextSource<'a> {
             let part = parts.next_if(|(own, _)| *own == path).map(|(_, part)| part);
             paths.push(AtPath { path, dots, hash: Some(hash), part });
         }
+        debug_assert!(parts.peek().is_none(), "each part belongs to a leaf");
         paths.extend(fields);
         paths
     }

@@ -169,6 +169,7 @@ impl Declarations {
                     open.extend(members.iter().map(|(name, member)| (member_path(&path, name), member)));
                 }
                 (Some(StoredForm::Elements(ArrayForm::List(_), elements)), Value::Array(items)) => {
+                    debug_assert_eq!(elements.len(), items.len());
                     open.extend(elements.iter().cloned().zip(items));
                 }
                 _ => {}

@@ -201,6 +201,7 @@ pub(super) fn fold<'a>(record: &'a Record, unrounded: &mut Unrounded) -> (Cow<'a
     let is_kept = |field: &&Field| number_of_field(field.path()).is_none();
     let mut folded = Record::of_sorted(counting.fields().iter().filter(is_kept).cloned());
     numbers.into_iter().for_each(|(path, values)| folded.replace_siblings(&path, values));
+    debug_assert!(only_changes.iter().all(|path| folded.siblings(path).len() == 1));
     (Cow::Owned(folded), only_changes)
 }
 

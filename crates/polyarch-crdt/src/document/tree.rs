@@ -46,6 +46,7 @@ impl ShownDocument {
                     leaves.extend(elements.iter().map(|element| (FieldPath::from(&**element), &Value::Bool(true))));
                 }
                 (Some(StoredForm::Elements(_, elements)), Value::Array(items)) => {
+                    debug_assert_eq!(elements.len(), items.len());
                     open.extend(elements.iter().cloned().zip(items));
                 }
                 _ => {}

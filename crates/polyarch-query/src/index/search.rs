@@ -22,9 +22,14 @@ pub(crate) struct Search<'a> {
 }
 
 impl Search<'_> {
+    fn has_ordered_spans(&self) -> bool {
+        self.spans.is_sorted_by(|one, next| one.end <= next.start)
+    }
+
     /// Visits the spans. `is_in_key_order`: whether the entries of each have the same columns. Returns `None` if they have
     /// so many entries that [`Search::by_key`] is faster.
     pub(crate) fn by_value<'e>(&self, entries: &'e Entries, is_in_key_order: bool) -> Option<Vec<&'e [u8]>> {
+        debug_assert!(self.has_ordered_spans());
         let Self { after, is_reverse, limit, .. } = *self;
         let follows = |key: &[u8], other: &[u8]| if is_reverse { key < other } else { key > other };
         let mut visits_left = VISITS_MAX + 4 * limit;
@@ -53,6 +58,7 @@ impl Search<'_> {
 
     /// The first entries of allowed keys, in the order of their values. Other keys affect only the cost.
     pub(crate) fn sample<'e>(&self, entries: &'e Entries) -> Vec<&'e Entry> {
+        debug_assert!(self.has_ordered_spans());
         let is_allowed = |entry: &&Entry| self.allowed.contains(entry.key());
         let mut rest = self.spans.iter().flat_map(|span| entries.range(span, false)).peekable();
         let mut found: Vec<&Entry> =

@@ -114,6 +114,10 @@ impl Candidates {
             let len = page.records.len();
             let is_last = !page.is_full() && prefixes.len() == 0;
             let mut records = page.records;
+            debug_assert!(
+                records.is_sorted_by_key(|(key, _)| !range.contains(key.key())),
+                "a page leaves the range once"
+            );
             records.truncate(records.partition_point(|(key, _)| range.contains(key.key())));
             if len > 0 {
                 self.has_more = records.len() == len && !is_last;

@@ -83,6 +83,7 @@ impl Selection {
         query: &Query,
         prefixes: Vec<Bytes>,
     ) -> Result<Self, Refusal> {
+        debug_assert!(prefixes.is_sorted_by(|one, next| one < next && !next.starts_with(one)));
         check_limits(query)?;
         let mut parser = Parser::new(catalog.declarations(keyspace), &query.options.defaults)?;
         let report = query.report.as_ref().map(|request| Report::new(request, &parser)).transpose()?;

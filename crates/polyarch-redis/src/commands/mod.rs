@@ -46,6 +46,7 @@ static GROUPS: &[&[Spec]] = &[
 static BY_NAME: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
     let mut all: Vec<&Spec> = GROUPS.iter().copied().flatten().collect();
     all.sort_unstable_by_key(|spec| spec.name);
+    debug_assert!(all.is_sorted_by(|one, next| one.name < next.name), "two commands have one name");
     all
 });
 

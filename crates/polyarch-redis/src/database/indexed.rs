@@ -163,6 +163,7 @@ impl Database<'_> {
             indexes.set_stored(&record_key, &draft);
             records.push((record_key, draft));
         }
+        debug_assert!(records.is_sorted_by(|one, next| one.0 < next.0), "reads search this page");
         self.last_page = records;
         self.index_drafts(prefix, after.as_deref());
         Ok(())

@@ -116,6 +116,7 @@ impl Index {
     }
 
     fn insert(&mut self, element: &[u8], sort_key: Option<Key>, fingerprint: u32) {
+        debug_assert!(self.elements.find(element).is_none(), "its bytes would count twice");
         let shared = sort_key.as_ref().and_then(|key| key.suffix(element, fingerprint));
         let element = shared.unwrap_or_else(|| Key::new(element, fingerprint));
         self.bytes += ELEMENT_BYTES + element.len();
@@ -125,6 +126,7 @@ impl Index {
             self.sort_keys.insert(element.clone(), key);
         }
         self.elements.insert(element);
+        debug_assert_eq!(self.sorted.len(), self.sort_keys.len(), "each element has its own sort key");
     }
 
     fn remove(&mut self, element: &[u8]) -> bool {
@@ -136,6 +138,7 @@ impl Index {
         if is_removed {
             self.bytes -= ELEMENT_BYTES + element.len();
         }
+        debug_assert!(self.elements.len() > 0 || self.sort_keys.is_empty());
         is_removed
     }
 

@@ -165,6 +165,7 @@ impl Comparison<'_> {
         let read = self.read;
         let position = |element: &String| read.position(element).filter(|_| read.shows(element));
         let kept = longest_run(&elements.iter().map(position).collect::<Vec<_>>());
+        debug_assert!(kept.iter().map(|index| position(&elements[*index])).is_sorted_by(|one, next| one < next));
         let WritingNode { dot, now_ms, .. } = self.node;
         let mut previous: Option<Bytes> = None;
         for (index, element) in elements.iter().enumerate() {

@@ -40,7 +40,9 @@ impl Draft<'_> {
 
     /// Adds the writes that remnants, sums, positions, required objects and the conflict ledger need.
     pub fn complete(&self, edits: &Edits, writes: Vec<FieldWrite>) -> Vec<FieldWrite> {
+        let given = writes.len();
         let mut writes = Writes(writes.into_iter().map(|write| (write.path.clone(), write)).collect());
+        debug_assert_eq!(writes.0.len(), given, "a write set changes a field once");
         if !self.is_plain {
             let mut resets = self.discard_remnants(edits, &mut writes);
             let is_reset = |number: &str| writes.0.contains_key(number) && !edits.rebased.contains(number);
@@ -70,6 +72,7 @@ impl Draft<'_> {
     /// The paths at which the writes remove values of one shape and leave a conflicting one. The ledger recognizes only
     /// a write that supersedes both, so the write set must name these.
     pub fn removed_shapes(&self, edits: &Edits, writes: &[FieldWrite]) -> BTreeSet<FieldPath> {
+        debug_assert!(writes.is_sorted_by(|one, next| one.path < next.path));
         let remains = |field: &FieldPath| {
             let write = writes.binary_search_by(|write| write.path.cmp(field)).ok().map(|at| &writes[at]);
             let yields = |dot: &Dot| {
