@@ -49,7 +49,7 @@ export interface Candidate {
 export interface Remnant {
     /** Its JSON Pointer, which is empty for the whole document. */
     path: string;
-    /** The JSON Pointer of the first missing member. */
+    /** The JSON Pointer of the first missing field. */
     missing: string;
     /** The remaining values. */
     value: Json;

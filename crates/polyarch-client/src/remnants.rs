@@ -61,7 +61,7 @@ impl Client {
         self.read(request, ResponseV3::into_record).await.map(DocumentRead)
     }
 
-    /// Resolves the remnants of a read. An edit inside a remnant, such as of its missing member, keeps the remnant's other
+    /// Resolves the remnants of a read. An edit inside a remnant, such as of its missing field, keeps the remnant's other
     /// values, so the object returns. The conflict ledger keeps all values.
     ///
     /// # Errors

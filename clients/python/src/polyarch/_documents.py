@@ -56,7 +56,7 @@ class Remnant:
     path: str
     """Its JSON Pointer, which is empty for the whole document."""
     missing: str
-    """The JSON Pointer of the first missing member."""
+    """The JSON Pointer of the first missing field."""
     value: Any
     """The remaining values, as plain JSON."""
     fields: dict[str, list[Candidate]]

@@ -51,7 +51,7 @@ pub enum RequiredError {
 pub struct Remnant {
     /// The JSON Pointer of the object or array. It is empty for the document.
     pub path: FieldPath,
-    /// The JSON Pointer of a missing member.
+    /// The JSON Pointer of a missing field.
     pub missing: FieldPath,
     /// The values, by field.
     pub values: Record,

@@ -23,7 +23,7 @@ pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(
     output.flush()?;
     if !json && conflicts.iter().any(|conflict| conflict.is_remnant() && conflict.state < ConflictState::Settled) {
         note(
-            "`conflicts resolve` removes a remnant with --discard, or sets its missing member with --field and --value",
+            "`conflicts resolve` removes a remnant with --discard, or sets its missing field with --field and --value",
         );
     }
     match conflicts.is_empty() {
