@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs what the scripts of this folder need, unless it is there. Debian's packages need root; the rest goes to
+# Installs what the checks and benchmarks need, unless it is there. Debian's packages need root; the rest goes to
 # target/tools or node_modules. Source this file in the root of the repository.
 
 # For the builds of tools and of earlier releases, which have their own profiles.
@@ -32,14 +32,18 @@ need() {
     [ ${#missing[@]} -eq 0 ] || install_packages "${missing[@]}"
 }
 
+# install_conda PREFIX PACKAGE...
+install_conda() {
+    command -v micromamba > /dev/null || fail "install micromamba, which fetches ${*:2} from conda-forge"
+    rm -rf "$1"
+    micromamba create --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}"
+}
+
 # need_conda PROGRAM PACKAGE=VERSION: if the program is missing, installs it from conda-forge and adds it to PATH.
 need_conda() {
     local prefix=$target/tools/${2/=/-}
     export PATH=$PATH:$prefix/bin
-    if command -v "$1" > /dev/null; then return; fi
-    command -v micromamba > /dev/null || fail "install $1, or micromamba, which fetches $2 from conda-forge"
-    rm -rf "$prefix"
-    micromamba create --yes --prefix "$prefix" --channel conda-forge "$2"
+    command -v "$1" > /dev/null || install_conda "$prefix" "$2"
 }
 
 # need_crate NAME VERSION: a program written in Rust. Without micromamba, the first call compiles it, which takes minutes.
@@ -112,6 +116,13 @@ need_modules() {
         env --chdir "$1" npm ci --include=dev --ignore-scripts
 }
 
+# need_modules_in DIRECTORY SOURCE: the same for the lock file in SOURCE.
+need_modules_in() {
+    mkdir -p "$1"
+    cp --update "$2"/package{,-lock}.json "$1"
+    need_modules "$1"
+}
+
 # Each example installs its own dependencies, and builds the JavaScript client.
 need_jobs_example() {
     need_modules clients/js
@@ -127,8 +138,7 @@ need_retail_example() {
 # Installs the Python and JavaScript libraries of tests/redis-apps in `$tools`.
 need_redis_libraries() {
     need_venv redis-apps "$(< tests/redis-apps/requirements.txt)"
-    cp --update tests/redis-apps/package{,-lock}.json "$tools"
-    need_modules "$tools"
+    need_modules_in "$tools" tests/redis-apps
     export NODE_PATH=$tools/node_modules
 }
 

@@ -121,7 +121,6 @@ done
 [ ${#sections[@]} -gt 0 ] || sections=("${all_sections[@]}")
 
 if [ -n "$installs" ]; then
-    command -v python3 > /dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends python3; }
     "$here/compare.sh" --install-only
     if [ "$polyarch" = "$target/dist/polyarch" ]; then "$here/../deploy/build-dist.sh" > /dev/null; fi
 fi

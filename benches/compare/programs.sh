@@ -59,41 +59,23 @@ version_of() {
     esac
 }
 
-is_from_conda() {
-    case $1 in
-        kvrocks | couchdb | mongodb | postgresql) true ;;
-        valkey) ! apt-cache show valkey-server > /dev/null 2>&1 ;;
-        *) false ;;
-    esac
-}
-
 # install_missing SYSTEM|OPERATION...: needs root on Debian. All output goes to stderr.
-install_missing() {
-    local name names
+install_missing() (
+    cd "$here/.." || exit
+    # shellcheck source=/dev/null
+    . .ci/install.sh
+    need python3:python3
     for name in "$@"; do
         ! is_installed "$name" || continue
-        apt-get update -qq
         read -ra names <<< "${packages[$name]}"
-        if is_from_conda "$name"; then
-            have micromamba || fail "this Debian has no $name; install micromamba, which fetches it from conda-forge"
-            micromamba create --yes --prefix "$tools/$name" --override-channels --channel conda-forge "${names[@]}"
-        elif [ "${names[*]}" != 'nodejs npm' ] || ! have node npm; then
-            DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${names[@]}"
-        fi
         case $name in
-            jobs) install_modules "$here/../tests/redis-apps" "$tools" ;;
+            valkey | kvrocks | couchdb | mongodb | postgresql) install_conda "$tools/$name" "${names[@]}" ;;
+            jobs) need_modules_in "$tools" tests/redis-apps ;;
             orders)
-                install_modules "$here/compare/orders" "$tools/orders"
-                [ -d "$js_client/node_modules" ] \
-                    || (cd "$js_client" && npm ci --include=dev --ignore-scripts --no-audit --no-fund)
+                need_modules_in "$tools/orders" benches/compare/orders
+                need_modules clients/js
                 ;;
+            *) install_packages "${names[@]}" ;;
         esac
-    done >&2
-}
-
-# install_modules SOURCE DIRECTORY: the Node.js modules that the lock file in SOURCE lists.
-install_modules() {
-    mkdir -p "$2"
-    cp "$1"/package{,-lock}.json "$2"
-    (cd "$2" && npm ci --ignore-scripts --no-audit --no-fund)
-}
+    done
+) >&2
