@@ -7,7 +7,6 @@ Needs npm, and Python 3.11 with venv. It uses no GNU tools, because the workflow
 
 import contextlib
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -18,7 +17,8 @@ import unittest
 from pathlib import Path
 
 ARTIFACTS = Path(sys.argv.pop(1)).resolve() if len(sys.argv) > 1 else sys.exit(__doc__)
-PAGE = (Path(__file__).resolve().parents[2] / "docs/clients/testing.md").read_text()
+REPOSITORY = Path(__file__).resolve().parents[2]
+PRINT_EXAMPLE = [Path(sys.executable), REPOSITORY / "tests/manual/page.py", REPOSITORY / "docs/clients/testing.md"]
 [CLIENT_WHEEL] = ARTIFACTS.glob("polyarch-*.whl")
 VERSION = CLIENT_WHEEL.name.split("-")[1]
 # Without --only-binary, pip would treat the npm package as a source archive if no wheel fits.
@@ -50,8 +50,7 @@ def setUpModule() -> None:
         npm_config_update_notifier="false",
     )
     for language, name in {"toml": "schema.toml", "python": "test_stock.py", "js": "stock.test.mjs"}.items():
-        [example] = re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE)
-        Path(name).write_text(example)
+        Path(name).write_text(run(*PRINT_EXAMPLE, language))
 
 
 def check_dev(*launcher: str, is_ctrl_c: bool) -> None:

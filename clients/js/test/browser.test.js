@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFile, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
@@ -211,9 +211,9 @@ describe('a page', () => {
         const address = `127.0.0.1:${basePort + 6}`;
         const certificate = 'req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout db.key -out db.pem';
         await run('openssl', certificate.split(' '), { cwd: directory });
-        const manual = await readFile(`${process.env.POLYARCH_REPOSITORY}/docs/clients/http.md`, 'utf8');
-        const block = manual
-            .match(/^```nginx\n([^]*?)^```/m)[1]
+        const printBlock = ['tests/manual/page.py', 'docs/clients/http.md', 'nginx', '--number=1'];
+        const { stdout } = await run('python3', printBlock, { cwd: process.env.POLYARCH_REPOSITORY });
+        const block = stdout
             .replace('listen 443', `listen ${address}`)
             .replace('http://127.0.0.1:7405', cluster.urls[0])
             .replaceAll('/etc/nginx/', '');

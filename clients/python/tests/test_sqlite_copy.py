@@ -1,7 +1,6 @@
 """The example that keeps a SQLite file current."""
 
 import json
-import re
 import runpy
 import sqlite3
 import subprocess
@@ -57,9 +56,8 @@ def test_the_copy_follows_changes_and_resumes_at_another_node_after_a_kill(dev, 
     orders.put_many({"c": {"shop": "rome", "total": 3}, "d": {"shop": "köln", "total": 4}})
     resumed = subprocess.run([*command, dev.urls[1], "--once"], capture_output=True, text=True, check=True)
     assert resumed.stdout == "the copy is current\n"
-    (report,) = re.findall(
-        r"^```sql\n(.*?)^```", (ROOT / "docs/clients/python.md").read_text(), re.DOTALL | re.MULTILINE
-    )
+    print_report = [sys.executable, "tests/manual/page.py", "docs/clients/python.md", "sql"]
+    report = subprocess.check_output(print_report, cwd=ROOT, text=True)
     assert select(file, report) == [("rome", 2, 8), ("köln", 1, 4)]
 
 
