@@ -12,7 +12,7 @@ mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p
 packages=(
     linux-image-cloud-amd64 tiny-initramfs systemd-sysv systemd-container udev dbus kmod apparmor iproute2 iptables
     docker.io docker-cli docker-compose docker-buildx
-    curl jq openssh-server procps prometheus promtool redis-tools sudo zsh
+    curl jq openssh-server procps prometheus promtool python3 redis-tools sudo zsh
 )
 
 mmdebstrap --quiet --variant=minbase --include="${packages[*]}" trixie root "$mirror"

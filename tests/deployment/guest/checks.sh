@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the tests of both pages share.
+# What all tests in the guest share.
 set -Eeuo pipefail
 shopt -s inherit_errexit
 trap 'echo "failed in ${BASH_SOURCE[0]}:$LINENO: $BASH_COMMAND" >&2' ERR
@@ -10,6 +10,11 @@ fail() {
 }
 
 [ "$PWD" = /mnt/clone ] || fail 'this test changes its machine; run it with .ci/guest'
+
+# blocks PAGE LANGUAGE [OPTION...]
+blocks() {
+    python3 /mnt/clone/tests/manual/page.py "$@"
+}
 
 # expect WHAT ACTUAL EXPECTED
 expect() {

@@ -1,104 +1,50 @@
 # shellcheck shell=bash disable=SC2016
 # Runs the commands of docs/deployment/compose.md as typed, in zsh and on the guest's Docker engine.
-. tests/deployment/guest/checks.sh
-
-page=$PWD/docs/deployment/compose.md
-nodes=(1 2 3)
-
-# follow HEADING [COMMAND]: runs a section of the page and then the command. Neither may print a warning of Compose.
-follow() {
-    local commands
-    commands=$(awk -v heading="## $1" '/^## / { inside = $0 == heading } /^```/ { code = /sh$/; next } inside && code' \
-        "$page")
-    [ -n "$commands" ] || fail "the section $1 has no commands"
-    echo "$commands"
-    timeout 900 zsh -e -o pipefail -c "$commands"$'\n'"${2-}" < /dev/null 2>&1 | tee /run/output
-    ! grep -e level=warning -e 'WARN\[' /run/output || fail 'Compose has printed warnings'
-}
-
-admin() {
-    docker compose run --rm -T admin "$@"
-}
-
-# http ID PATH [OPTION...]: a request of the user `shop`.
-http() {
-    curl -fsS --max-time 10 --cacert ca.pem -H "Authorization: Bearer $(< /run/token)" "${@:3}" \
-        "https://localhost:748$1/v1/$2"
-}
-
-# redis ID TOKEN_FILE ARGUMENT...
-redis() {
-    REDISCLI_AUTH=$(< "$2") timeout 60 redis-cli -e --tls --cacert ca.pem -p "638$1" "${@:3}"
-}
-
-# inspect ID TEMPLATE
-inspect() {
-    docker inspect --format "$2" "polyarch-node-$1-1"
-}
-
-write_to_each_node_in_turn() {
-    local attempt key
-    for attempt in {1..2000}; do
-        [ -e /run/writing ] || return 0
-        key=$EPOCHREALTIME
-        if http $((attempt % ${#nodes[@]} + 1)) "keyspaces/accounts/keys/$key" -X PUT -d 1 &> /dev/null; then
-            echo "$key" >> /run/acknowledged
-        fi
-        sleep 2
-    done
-}
-
-# has_data ID: the node has every acknowledged write, in the root and in the placement.
-has_data() {
-    http "$1" 'keyspaces/accounts/keys?limit=1000' | jq -r '.items[].key' > /run/keys &&
-        ! grep -vxFf /run/keys /run/acknowledged &&
-        redis "$1" /run/token get visits | grep -x 1 &&
-        { [ "$1" -gt 3 ] || redis "$1" /run/eu-token -n 1 get order | grep -x paid; }
-}
-
-check_data() {
-    local id
-    for id in "${nodes[@]}"; do
-        eventually has_data "$id"
-    done
-}
-
-# follow_with_certified_writes HEADING
-follow_with_certified_writes() {
-    local before writer
-    touch /run/writing /run/acknowledged
-    before=$(wc -l < /run/acknowledged)
-    write_to_each_node_in_turn &
-    writer=$!
-    follow "$1"
-    rm /run/writing
-    wait "$writer"
-    [ "$(wc -l < /run/acknowledged)" -gt $((before + 1)) ] || fail 'certified writes did not continue'
-    check_data
-}
-
-# Without a registry, a minimal Debian is the base image, and the build stage only copies the binary.
-prepare_docker() {
-    local base
-    systemctl start docker
-    docker --version
-    docker compose version
-    base=$(awk '$1 == "FROM" { image = $2 } END { print image }' deploy/Dockerfile)
-    docker import /mnt/bookworm.tar "$base"
-    sed -i '/^FROM .* AS build$/,/^$/c FROM scratch AS build\nCOPY deploy/polyarch /polyarch' deploy/Dockerfile
-    echo '!deploy/polyarch' >> .dockerignore
-}
+. tests/deployment/guest/docker.sh
 
 start() {
     follow Start
     grep -F '"role":"admin"' /run/output
     cd deploy/compose || exit
     follow 'Add users' 'echo $TOKEN > /run/token'
+    cluster=$(cluster_id 1)
+    check_cluster "$cluster"
+    check_backends fjall
 }
 
+# fill_database TOKEN_FILE NUMBER VALUE_BYTES: writes 20 keys, and saves their values in TOKEN_FILE.NUMBER.
+fill_database() {
+    head -c $((15 * $3)) /dev/urandom | base64 --wrap "$3" > "$1.$2"
+    eventually redis 1 "$1" -n "$2" dbsize
+    awk '{ print "set key-" NR, $0 }' "$1.$2" | redis 1 "$1" -n "$2" | uniq --count
+}
+
+# The root and the placement each get an active-active and a certified database.
 add_a_placement() {
+    local token
     follow 'Add a placement' 'echo $EU_TOKEN > /run/eu-token'
-    eventually redis 1 /run/eu-token -n 1 set order paid
+    admin keyspace certify redis-1
+    for token in /run/{token,eu-token}; do
+        fill_database "$token" 0 20000
+        fill_database "$token" 1 10
+    done
+    check_databases
+}
+
+# has_databases ID TOKEN_FILE
+has_databases() {
+    local number
+    for number in 0 1; do
+        redis "$1" "$2" -n $number mget key-{1..20} | cmp - "$2.$number" || return
+    done
+}
+
+check_databases() {
+    local id
+    for id in "${nodes[@]}"; do
+        eventually has_databases "$id" /run/token
+        [ "$id" -gt 3 ] || eventually has_databases "$id" /run/eu-token
+    done
 }
 
 # has_name HOST: the gateway's certificate is valid for this name.
@@ -106,10 +52,11 @@ has_name() {
     curl -fsS --max-time 10 --cacert ca.pem --connect-to ::127.0.0.1: "https://$1:7482/"
 }
 
-# The new names are those of the section "Accept other machines".
+# The new names are those of the section "Accept other machines". They replace PLACEMENTS in .env, because a renewal
+# must keep the placement by itself. The new disks then need it in the certificates.
 renew_certificates() {
     local host
-    awk '/^```/ { code = /ini$/; next } code' "$page" >> .env
+    blocks "$page" ini > .env
     ! has_name db.example.com || fail 'the old certificate has the new name'
     follow 'Renew certificates'
     for host in db.example.com 192.0.2.10 node-2; do
@@ -132,47 +79,54 @@ change_settings() {
         'db.example.com 6382'
 }
 
-replace_a_disk() {
-    follow_with_certified_writes 'Replace a disk'
+replace_each_disk() {
+    local id
+    for id in "${nodes[@]}"; do
+        NODE=node-$id follow_with_certified_writes 'Replace a disk'
+    done
+    check_databases
 }
 
+# The shell has no `-e` here, so the commands must stop by themselves.
+check_that_a_damaged_backup_deletes_nothing() {
+    mv monday.tar intact.tar
+    head -c 2000 intact.tar > monday.tar
+    ! "$shell" -c "$(blocks "$page" sh --section 'Restore all nodes')" < /dev/null 2>&1 | tee /run/output ||
+        fail 'a truncated archive was restored'
+    tail -n 1 /run/output | grep 'standard input'
+    mv intact.tar monday.tar
+    check_data
+}
+
+# Arrays and word splitting differ between the shells.
 back_up_and_restore() {
     local volumes
     follow 'Back up'
-    eventually http 3 keyspaces/accounts/keys/later -X PUT -d 1
-    follow 'Restore all nodes'
-    ! grep error: /run/output || fail 'a successful restore has printed errors'
+    for shell in bash zsh; do
+        check_that_a_damaged_backup_deletes_nothing
+        eventually http 3 keyspaces/accounts/keys/later -X PUT -d 1
+        follow 'Restore all nodes'
+        ! grep error: /run/output || fail 'a successful restore has printed errors'
+        check_data
+        ! grep -x later /run/keys || fail 'the restore has kept a later write'
+        check_databases
+    done
     volumes=$(docker volume ls --quiet --filter dangling=true)
     expect 'the orphaned volumes' "$volumes" ''
-    check_data
-    ! grep -x later /run/keys || fail 'the restore has kept a later write'
+    check_cluster "$cluster"
 }
 
 grow_to_five_nodes() {
     nodes+=(4 5)
     follow_with_certified_writes 'Grow to five nodes'
-    expect 'the voters' "$(admin certify status --json | jq -c .voters)" '[1,2,3,4,5]'
+    check_cluster "$cluster"
+    check_databases
 }
 
 check_restart_after_a_crash() {
     kill -KILL "$(inspect 5 '{{.State.Pid}}')"
     eventually has_data 5
     expect 'the restarts' "$(inspect 5 '{{.RestartCount}}')" 1
-}
-
-# A node has no privileges, no secret but its own, and a bounded log.
-check_confinement() {
-    local id process line files
-    for id in "${nodes[@]}"; do
-        process=/proc/$(inspect "$id" '{{.State.Pid}}')
-        for line in 'Name:\tpolyarch' 'Uid:\t10001' 'CapBnd:\t0+$' 'NoNewPrivs:\t1' 'Seccomp:\t2' ' / overlay ro,'; do
-            grep -qP "$line" "$process"/{status,mounts} || fail "node-$id does not have $line"
-        done
-        files=$(cd "$process/root" && find etc/polyarch tmp -type f -size +0 -printf '%f\n' | sort | xargs)
-        [ "$id" -ne 1 ] || files=${files#admin-password }
-        expect "the files of node-$id" "$files" "ca.pem gateway.key gateway.pem node-$id.key node-$id.pem"
-        inspect "$id" '{{json .HostConfig.LogConfig.Config}}' | jq -e '."max-size"'
-    done
 }
 
 check_that_no_secret_is_logged() {
@@ -195,6 +149,5 @@ stop() {
     expect 'the remaining volumes' "$volumes" ''
 }
 
-trap '[ $? -eq 0 ] || { rm -f /run/writing; docker compose --project-name polyarch logs --tail 20; }' EXIT
-run_steps prepare_docker start add_a_placement renew_certificates change_settings replace_a_disk back_up_and_restore \
-    grow_to_five_nodes check_restart_after_a_crash check_confinement check_that_no_secret_is_logged stop
+run_steps prepare_docker start add_a_placement renew_certificates change_settings replace_each_disk back_up_and_restore \
+    grow_to_five_nodes check_exit_statuses check_restart_after_a_crash check_confinement check_that_no_secret_is_logged stop

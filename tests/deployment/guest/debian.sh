@@ -54,10 +54,10 @@ boot_machines() {
     done
 }
 
-# The page's blocks that begin with `# On ...`, in order.
+# The first block builds the package. Each other block begins with `# On ...`.
 follow_page() {
     local block ids id
-    awk '/^```/ { file = "" } /^# On / { file = sprintf("/run/block-%02d", ++count) } file { print > file }' "$page"
+    blocks "$page" sh --skip 1 | csplit --quiet --elide-empty-files --prefix /run/block- - '/^# On /' '{*}'
     for block in /run/block-*; do
         case $(head -n 1 "$block") in
             '# On every machine') ids=("${machines[@]}") ;;
@@ -122,10 +122,10 @@ has_logged() {
     on "$1" "sudo journalctl --identifier polyarch --output cat --priority $2..$2" | grep "$3"
 }
 
-# edit_unit ID SETTING: adds the page's block with this setting to the unit, and restarts the node.
+# edit_unit ID NUMBER: adds this `ini` block of the page to the unit, and restarts the node.
 edit_unit() {
     local block
-    block=$(awk -v RS='```' "/^ini\n/ && /$2=/" "$page" | sed 1d)
+    block=$(blocks "$page" ini --number "$2")
     on "$1" "sudo systemctl edit --stdin polyarch <<< ${block@Q}; sudo systemctl restart polyarch"
 }
 
@@ -138,7 +138,7 @@ check_restart_after_a_crash() {
 
 check_port_443() {
     on 3 'sudo sed -i s/:7480/:443/ /etc/polyarch/node.toml'
-    edit_unit 3 AmbientCapabilities
+    edit_unit 3 2
     eventually on "$workstation" 'curl -fsS --cacert orders/ca.pem https://10.0.0.3/'
 }
 
@@ -163,7 +163,7 @@ check_another_data_directory() {
         sudo sed -i s,/var/lib/,/srv/, /etc/polyarch/node.toml
         ! sudo systemctl start polyarch || exit 1'
     eventually has_logged 2 err '^hint: .*ReadWritePaths='
-    edit_unit 2 ReadWritePaths
+    edit_unit 2 1
     eventually serves 2 sled
 }
 

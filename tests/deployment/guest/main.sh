@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Usage: main.sh PAGE
+# Usage: main.sh TEST
 # The guest's systemd runs this after the boot. It reports to .ci/guest on the serial ports.
 cd /mnt/clone || exit
 stty --file /dev/ttyS1 115200 raw
