@@ -198,7 +198,7 @@ class Pod:
         image, security = sandbox.image_config(), self.spec["securityContext"]
         assert definition["securityContext"]["readOnlyRootFilesystem"]
         assert not self.spec["enableServiceLinks"]
-        environment = sandbox.image_environment()
+        environment = dict(pair.split("=", 1) for pair in image["Env"])
         for source in definition.get("envFrom", []):
             secret = self.kubelet.find("secrets", self.namespace, source["secretRef"]["name"])
             environment |= {name: base64.b64decode(text).decode() for name, text in secret["data"].items()}

@@ -1,6 +1,6 @@
-"""Containers as processes in namespaces. The state is in /run, so the tests and the programs in bin/ share it."""
+"""Containers as processes in namespaces. Their state is in /run, so the tests and bin/kubectl share it."""
 
-import fcntl
+import itertools
 import json
 import os
 import shlex
@@ -8,22 +8,26 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
 IMAGE_FILES = Path("/run/image/files")
 CONTAINERS = Path("/run/containers")
 LOGS = Path("/run/logs")
-NAMES = Path("/run/names")
 HOSTS = Path("/run/hosts")
 BRIDGE_ADDRESS = "10.88.0.1"
 # The files of release 0.4.0. Laid over the image, the layer makes it that release's.
 RELEASE = Path("/run/release")
 RELEASE_LAYER = RELEASE / "layer"
+
+network_lock = threading.Lock()
+network_numbers = itertools.count(2)
+records_by_owner: dict[str, str] = {}
 
 
 def sh(line: str) -> None:
@@ -43,17 +47,12 @@ def image_config() -> dict[str, Any]:
     return json.loads(Path("/run/image/inspect.json").read_text())["OCIv1"]["config"]
 
 
-def image_environment() -> dict[str, str]:
-    return dict(pair.split("=", 1) for pair in image_config()["Env"])
-
-
 def create_bridge() -> None:
     """Prepares the test's own namespaces, once."""
     if HOSTS.exists():
         return
-    for directory in (CONTAINERS, LOGS, NAMES):
+    for directory in (CONTAINERS, LOGS):
         directory.mkdir()
-    Path("/run/addresses").write_text("1")
     HOSTS.touch()
     set_names("localhost", {"localhost": "127.0.0.1"})
     sh(f"""ip link set lo up
@@ -66,41 +65,30 @@ def create_bridge() -> None:
         mount --bind /dev/null /etc/resolv.conf""")
 
 
-@contextmanager
-def locked() -> Iterator[None]:
-    with open("/run/network.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
-
-
 def set_names(owner: str, addresses: dict[str, str]) -> None:
     """Replaces the DNS records of an owner."""
-    with locked(), HOSTS.open("r+b", buffering=0) as hosts:
-        lines = (f"{address} {name}\n" for name, address in addresses.items())
-        (NAMES / owner).write_text("".join(lines))
-        text = "".join(path.read_text() for path in sorted(NAMES.iterdir()))
+    with network_lock, HOSTS.open("r+b", buffering=0) as hosts:
+        records_by_owner[owner] = "".join(f"{address} {name}\n" for name, address in addresses.items())
+        text = "".join(records_by_owner.values())
         # One write of a fixed size, because the file is mounted and is read meanwhile.
         hosts.write(text.ljust(8192, "\n").encode())
 
 
 @contextmanager
-def network(is_connected: bool = True, is_ipv6: bool = False) -> Iterator[tuple[str, str]]:
+def network(is_ipv6: bool) -> Iterator[tuple[str, str]]:
     """The name of a new network namespace, and its address, which was never used before."""
-    with locked():
-        counter = Path("/run/addresses")
-        number = int(counter.read_text()) + 1
-        counter.write_text(str(number))
+    with network_lock:
+        number = next(network_numbers)
         name, address = f"net{number}", f"10.88.{number // 256}.{number % 256}"
         sh(f"ip netns add {name}; ip -n {name} link set lo up")
     assignment = f"{address}/16"
     if is_ipv6:
         address = f"fd88::{number:x}"
         assignment = f"{address}/64 nodad"
-    if is_connected:
-        sh(f"""ip link add {name} type veth peer name eth0 netns {name}
-            ip link set {name} master lan up
-            ip -n {name} address add dev eth0 {assignment}
-            ip -n {name} link set eth0 up""")
+    sh(f"""ip link add {name} type veth peer name eth0 netns {name}
+        ip link set {name} master lan up
+        ip -n {name} address add dev eth0 {assignment}
+        ip -n {name} link set eth0 up""")
     try:
         yield name, address
     finally:
@@ -115,9 +103,9 @@ class Spec:
     user: str
     # The source, the target, and whether the mount is read-only.
     mounts: list[tuple[str, str, bool]]
-    groups: list[int] = field(default_factory=list)
+    groups: list[int]
     # Directories that are laid over the image's files.
-    layers: list[str] = field(default_factory=list)
+    layers: list[str]
 
     def unprivileged(self, command: list[str]) -> list[str]:
         user, group = self.user.split(":")
@@ -135,7 +123,7 @@ class Container:
         self.directory = CONTAINERS / name
         self.log = LOGS / name
 
-    def start(self, spec: Spec, namespace: str, is_attached: bool = False) -> subprocess.Popen[bytes]:
+    def start(self, spec: Spec, namespace: str) -> subprocess.Popen[bytes]:
         """Starts the command as process 1, with a read-only root."""
         shutil.rmtree(self.directory, ignore_errors=True)
         for part in ("upper", "work", "merged"):
@@ -144,8 +132,7 @@ class Container:
         enter = f"nsenter --net=/run/netns/{namespace} unshare --mount --pid --uts --ipc --fork"
         command = [*enter.split(), "sh", "-ec", self.setup_script(spec)]
         with self.log.open("ab") as log:
-            streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
-            process = subprocess.Popen(command, **({} if is_attached else streams))
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
         def has_started() -> bool:
             found = [

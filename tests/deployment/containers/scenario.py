@@ -1,9 +1,9 @@
-"""What the tests of both platforms share: a terminal, the manual's commands, and clients."""
+"""What the tests share: Kubernetes, a terminal, the manual's commands, and clients."""
 
 import json
 import os
-import re
 import shlex
+import shutil
 import socket
 import ssl
 import subprocess
@@ -13,7 +13,7 @@ import time
 import tomllib
 import unittest
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from http.client import HTTPException
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -24,9 +24,14 @@ from urllib.request import Request, urlopen
 
 import redis
 import sandbox
-from sandbox import eventually
+from control_plane import ControlPlane
+from kubelet import Kubelet
+from sandbox import RELEASE_LAYER, eventually
+
+from page import read_blocks
 
 CLONE = Path("/run/clone")
+VERSION = tomllib.loads((CLONE / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 # The origin that the manual allows, and another one.
 ALLOWED_PORT, FOREIGN_PORT = 5173, 5174
 PAGE = """<body><script>
@@ -42,12 +47,21 @@ fetch(url, {method: 'PUT', body: 'hello', headers})
 Gateway = tuple[str, int]
 
 
+def prefixes(count: int, context: str = "default") -> list[str]:
+    return [f"kubectl --context {context} exec polyarch-{ordinal} --" for ordinal in range(count)]
+
+
+def urls(count: int) -> list[str]:
+    return [f"https://polyarch-{ordinal}.polyarch-nodes.default.svc:7480" for ordinal in range(count)]
+
+
+def gateways(count: int) -> list[Gateway]:
+    return [(f"polyarch-{ordinal}.polyarch-nodes.default.svc", 6379) for ordinal in range(count)]
+
+
 class Scenario(unittest.TestCase):
-    # The page of the manual, and the file of the CA that its commands create.
-    page: str
-    ca: Path
-    # The command that runs `polyarch` as the administrator.
-    admin: str
+    ca = CLONE / "certs/orders/ca.pem"
+    admin = "kubectl exec deploy/polyarch-admin -- polyarch"
 
     def setUp(self) -> None:
         sandbox.create_bridge()
@@ -61,13 +75,19 @@ class Scenario(unittest.TestCase):
             log.unlink()
 
     @contextmanager
-    def logs_on_failure(self) -> Iterator[None]:
-        try:
-            yield
-        except BaseException:
-            for log in sorted(sandbox.LOGS.iterdir()):
-                print(f"--- {log.name}", *log.read_text().splitlines()[-25:], sep="\n")
-            raise
+    def kubernetes(self, is_ipv6: bool = False) -> Iterator[ExitStack]:
+        with ExitStack() as stack:
+            stack.callback(shutil.rmtree, self.ca.parent, ignore_errors=True)
+            self.api = ControlPlane(stack)
+            self.kubelet = Kubelet(self.api, images(), is_ipv6)
+            stack.callback(self.kubelet.stop)
+            try:
+                yield stack
+            except BaseException:
+                for log in sorted(sandbox.LOGS.iterdir()):
+                    print(f"--- {log.name}", *log.read_text().splitlines()[-25:], sep="\n")
+                raise
+        self.assertEqual(self.kubelet.failures, [])
 
     def shell(self, script: str) -> str:
         """Runs commands as in one terminal: the directory and the variables persist."""
@@ -79,31 +99,30 @@ class Scenario(unittest.TestCase):
         return ended.stdout
 
     def commands(self, heading: str, root: Path = CLONE) -> str:
-        text = (root / "docs/deployment" / self.page).read_text()
-        section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-        blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
-        self.assertTrue(blocks, heading)
-        return "".join(blocks)
+        blocks = read_blocks(root / "docs/deployment/kubernetes.md")
+        commands = "".join(block.text for block in blocks if block.section == heading and block.language == "sh")
+        self.assertTrue(commands, heading)
+        return commands
 
     def follow(self, heading: str, variables: str = "") -> str:
         """Runs the commands of a section of the manual."""
         started = time.monotonic()
         output = self.shell(f"{variables}\n{self.commands(heading)}")
-        print(f"{self.page}: {heading} {variables}: {time.monotonic() - started:.0f} s")
+        print(f"{heading} {variables}: {time.monotonic() - started:.0f} s")
         return output
 
     def add_users(self, root: Path = CLONE) -> None:
         self.shell(self.commands("Add users", root))
         self.token = self.shell("echo $TOKEN").strip()
 
-    def fill_databases(self, gateways: list[Gateway], size: int = 200_000) -> None:
+    def fill_databases(self, size: int = 200_000) -> None:
         """Fills an active-active and a certified database, in the root and in the placement `eu`."""
         self.shell(f"{self.admin} keyspace certify redis-1")
         for token in (self.token, self.shell("echo $EU_TOKEN").strip()):
             # By default, enough data that fetching it takes longer than starting a node.
-            self.write_keys(gateways[0], (token, 0), count=100, size=size)
-            self.write_keys(gateways[0], (token, 1), count=20, size=10)
-        self.check_databases(gateways)
+            self.write_keys(gateways(1)[0], (token, 0), count=100, size=size)
+            self.write_keys(gateways(1)[0], (token, 1), count=20, size=10)
+        self.check_databases(3)
 
     def write_keys(self, gateway: Gateway, database: tuple[str, int], count: int, size: int) -> None:
         keys = {os.urandom(8): os.urandom(size) for _ in range(count)}
@@ -112,7 +131,7 @@ class Scenario(unittest.TestCase):
                 client.set(key, value)
         self.databases.setdefault(database, {}).update(keys)
 
-    def check_databases(self, gateways: list[Gateway]) -> None:
+    def check_databases(self, count: int) -> None:
         """Every node has every key."""
 
         def is_complete(gateway: Gateway, database: tuple[str, int]) -> bool:
@@ -124,7 +143,7 @@ class Scenario(unittest.TestCase):
                 return all(client.get(key) == value for key, value in keys.items())
             return False
 
-        for gateway, database in product(gateways, self.databases):
+        for gateway, database in product(gateways(count), self.databases):
             eventually(
                 f"the keys of database {database[1]} at {gateway}",
                 partial(is_complete, gateway, database),
@@ -152,18 +171,18 @@ class Scenario(unittest.TestCase):
         backends = [json.loads(line)["disk"]["backend"] for line in lines]
         self.assertEqual(backends, [backend] * count)
 
-    def restore_all_nodes(self, urls: list[str]) -> None:
+    def restore_all_nodes(self) -> None:
         """Restores from monday.tar, after an attempt with a truncated copy."""
         commands = shlex.quote(self.commands("Restore all nodes"))
         output = self.shell(f"""mv monday.tar whole.tar
             head -c 2000 whole.tar > monday.tar
             bash -c {commands} 2>&1 || mv whole.tar monday.tar""")
         self.assertIn("standard input", output.splitlines()[-1])
-        self.check_acknowledged(urls)
-        self.http("PUT", f"{urls[-1]}/v1/keyspaces/accounts/keys/later", b"1")
+        self.check_acknowledged(3)
+        self.http("PUT", f"{urls(3)[-1]}/v1/keyspaces/accounts/keys/later", b"1")
         self.follow("Restore all nodes")
-        self.check_acknowledged(urls)
-        self.assertNotIn("later", eventually("a listing", partial(self.keys, urls[-1])))
+        self.check_acknowledged(3)
+        self.assertNotIn("later", eventually("a listing", partial(self.keys, urls(3)[-1])))
 
     def http(self, method: str, url: str, body: bytes | None = None, seconds: int = 30) -> Any:
         request = Request(url, body, {"Authorization": f"Bearer {self.token}"}, method=method)
@@ -172,15 +191,15 @@ class Scenario(unittest.TestCase):
             return json.load(response)
 
     @contextmanager
-    def certified_writes(self, urls: list[str]) -> Iterator[None]:
-        """Writes to each node in turn meanwhile. Afterwards, every node must have every acknowledged write."""
+    def certified_writes(self) -> Iterator[None]:
+        """Writes to three nodes in turn meanwhile. Afterwards, each must have every acknowledged write."""
         is_done, times = threading.Event(), [time.monotonic()]
 
         def write() -> None:
             for attempt in range(100_000):
                 if is_done.wait(0.05):
                     return
-                key, url = str(time.time_ns()), urls[attempt % len(urls)]
+                key, url = str(time.time_ns()), urls(3)[attempt % 3]
                 with suppress(OSError, HTTPException):
                     # The address of a removed container is silent, and delays the next write by this timeout.
                     self.http(
@@ -198,16 +217,16 @@ class Scenario(unittest.TestCase):
             eventually("the first write", lambda: len(times) > 1)
             yield
             count = len(times)
-            eventually("further writes", lambda: len(times) > count + len(urls))
+            eventually("further writes", lambda: len(times) > count + 3)
         finally:
             is_done.set()
             writer.join()
         pause = max(later - earlier for earlier, later in pairwise(times))
         print(f"  {len(times) - 1} certified writes, longest pause {pause:.1f} s")
-        self.check_acknowledged(urls)
+        self.check_acknowledged(3)
 
-    def check_acknowledged(self, urls: list[str]) -> None:
-        for url in urls:
+    def check_acknowledged(self, count: int) -> None:
+        for url in urls(count):
             keys = eventually(f"a listing of {url}", partial(self.keys, url))
             self.assertEqual(set(self.acknowledged) - keys, set(), url)
 
@@ -337,3 +356,15 @@ def web_server(directory: str, port: int) -> Iterator[None]:
             yield
         finally:
             server.shutdown()
+
+
+def images() -> dict[str, list[str]]:
+    """The images of the manual. That of rclone is Polyarch's with one more program."""
+    programs = Path("/run/rclone/usr/local/bin")
+    programs.mkdir(parents=True, exist_ok=True)
+    shutil.copy(shutil.which("rclone"), programs)
+    return {
+        f"registry.example.com/polyarch:{VERSION}": [],
+        "registry.example.com/polyarch:0.4.0": [str(RELEASE_LAYER)],
+        "docker.io/rclone/rclone:1": ["/run/rclone"],
+    }

@@ -3,52 +3,19 @@
 import secrets
 import shutil
 import subprocess
-import tomllib
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from urllib.error import HTTPError
 
-from control_plane import ControlPlane
-from kubelet import Kubelet
-from sandbox import BRIDGE_ADDRESS, RELEASE_LAYER, eventually
-from scenario import CLONE, Gateway, Scenario
+from sandbox import BRIDGE_ADDRESS, eventually
+from scenario import CLONE, Scenario, gateways, prefixes, urls
 
 BUCKET = Path("/run/s3/backups")
 CHART = "deploy/helm/polyarch"
-VERSION = tomllib.loads((CLONE / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 THREE, FIVE = [1, 2, 3], [1, 2, 3, 4, 5]
 
 
-def prefixes(count: int, context: str = "default") -> list[str]:
-    return [f"kubectl --context {context} exec polyarch-{ordinal} --" for ordinal in range(count)]
-
-
-def urls(count: int) -> list[str]:
-    return [f"https://polyarch-{ordinal}.polyarch-nodes.default.svc:7480" for ordinal in range(count)]
-
-
-def gateways(count: int) -> list[Gateway]:
-    return [(f"polyarch-{ordinal}.polyarch-nodes.default.svc", 6379) for ordinal in range(count)]
-
-
-class KubernetesScenario(Scenario):
-    page = "kubernetes.md"
-    ca = CLONE / "certs/orders/ca.pem"
-    admin = "kubectl exec deploy/polyarch-admin -- polyarch"
-
-    @contextmanager
-    def kubernetes(self, is_ipv6: bool = False) -> Iterator[ExitStack]:
-        with ExitStack() as stack, self.logs_on_failure():
-            stack.callback(shutil.rmtree, self.ca.parent, ignore_errors=True)
-            self.api = ControlPlane(stack)
-            self.kubelet = Kubelet(self.api, images(), is_ipv6)
-            stack.callback(self.kubelet.stop)
-            yield stack
-        self.assertEqual(self.kubelet.failures, [])
-
-
-class Kubernetes(KubernetesScenario):
+class Kubernetes(Scenario):
     def test_the_chart_is_valid_and_names_wrong_values(self) -> None:
         self.shell(f"helm lint --strict {CHART} --set image.repository=polyarch")
         template = f"helm template polyarch {CHART} --set image.repository=polyarch --set"
@@ -85,16 +52,16 @@ class Kubernetes(KubernetesScenario):
             self.check_backends("fjall", 3)
             self.add_users()
             self.follow("Add a placement")
-            self.fill_databases(gateways(3))
+            self.fill_databases()
             # The new disks need the placement in the renewed certificates.
             self.renew_certificates("polyarch-2.polyarch-nodes.default.svc", 7480)
-            with self.certified_writes(urls(3)):
+            with self.certified_writes():
                 for ordinal in range(3):
                     self.follow("Replace a disk", f"POD=polyarch-{ordinal}")
-            self.check_databases(gateways(3))
+            self.check_databases(3)
             self.back_up_a_chain(stack)
-            self.restore_all_nodes(urls(3))
-            self.check_databases(gateways(3))
+            self.restore_all_nodes()
+            self.check_databases(3)
             self.assertEqual(self.check_cluster(prefixes(3), THREE, THREE), cluster)
             self.assertTrue(self.run_backup_job("restored").name.endswith("-0000.tar"))
 
@@ -112,21 +79,21 @@ class Kubernetes(KubernetesScenario):
             )
 
             pods = len(self.kubelet.workers)
-            with self.certified_writes(urls(3)):
+            with self.certified_writes():
                 self.follow("Enlarge the volumes")
                 self.follow("Change settings")
             self.assertEqual(len(self.kubelet.workers), pods + 3, "each node was replaced once")
             password = (CLONE / "certs/orders/admin-password").read_text()
             self.check_clients("polyarch.default.svc.cluster.local", 6379, 7480, password)
-            with self.certified_writes(urls(3)):
+            with self.certified_writes():
                 self.check_disruption_budget()
 
-            with self.certified_writes(urls(3)):
+            with self.certified_writes():
                 self.follow("Grow to five nodes")
                 self.follow("Shrink to three nodes")
                 self.follow("Grow to five nodes")
-            self.check_acknowledged(urls(5))
-            self.check_databases(gateways(5))
+            self.check_acknowledged(5)
+            self.check_databases(5)
             self.assertEqual(self.check_cluster(prefixes(5), FIVE, FIVE), cluster)
             sizes = self.shell("kubectl get pvc -o jsonpath='{..requests.storage}'")
             self.assertEqual(sizes.split(), ["20Gi"] * 5)
@@ -138,7 +105,7 @@ class Kubernetes(KubernetesScenario):
             cluster = self.check_cluster(prefixes(3), THREE, THREE)
             self.add_users()
             self.follow("Add a placement")
-            with self.certified_writes(urls(3)):
+            with self.certified_writes():
                 members = self.follow("Link several regions")
             for region in ("eu", "us"):
                 self.assertIn(f"polyarch-2.{region}.example.com:7400", members)
@@ -168,7 +135,7 @@ class Kubernetes(KubernetesScenario):
             self.follow("Install")
             self.add_users()
             self.write_keys(("polyarch.default.svc", 6379), (self.token, 0), count=1, size=1)
-            self.check_databases(gateways(3))
+            self.check_databases(3)
             self.assertIn(self.announced(("polyarch.default.svc", 6379)), gateways(3))
             self.assertEqual(self.http("GET", f"{urls(3)[2]}/v1/me")["server_id"], 3)
 
@@ -210,7 +177,7 @@ class Kubernetes(KubernetesScenario):
         (full,) = BUCKET.iterdir()
         for database in self.databases:
             self.write_keys(gateways(1)[0], database, count=5, size=10)
-        self.check_databases(gateways(3))
+        self.check_databases(3)
         increment = self.run_backup_job("second-backup")
         self.assertEqual(increment.name, full.name.replace("-0000.tar", "-0001.tar"))
         self.assertLess(increment.stat().st_size, full.stat().st_size / 10)
@@ -223,15 +190,3 @@ class Kubernetes(KubernetesScenario):
             kubectl wait job/{name} --for=condition=Complete --timeout=5m""")
         (archive,) = set(BUCKET.iterdir()) - before
         return archive
-
-
-def images() -> dict[str, list[str]]:
-    """The images of the manual. That of rclone is Polyarch's with one more program."""
-    programs = Path("/run/rclone/usr/local/bin")
-    programs.mkdir(parents=True, exist_ok=True)
-    shutil.copy(shutil.which("rclone"), programs)
-    return {
-        f"registry.example.com/polyarch:{VERSION}": [],
-        "registry.example.com/polyarch:0.4.0": [str(RELEASE_LAYER)],
-        "docker.io/rclone/rclone:1": ["/run/rclone"],
-    }

@@ -1,9 +1,7 @@
-"""Installs clusters with the files, the manual and the binary of 0.4.0, and upgrades them as today's manual says."""
+"""Installs a cluster with the chart, the manual and the binary of 0.4.0, and upgrades it as today's manual says."""
 
-import test_compose
-import test_kubernetes
 from sandbox import RELEASE, RELEASE_LAYER, eventually
-from scenario import CLONE
+from scenario import CLONE, Scenario, prefixes
 
 THREE = [1, 2, 3]
 # The image of 0.4.0 did not have this variable.
@@ -21,10 +19,9 @@ def setUpModule() -> None:
     launcher.chmod(0o755)
 
 
-class Chart(test_kubernetes.KubernetesScenario):
+class Chart(Scenario):
     def test_a_cluster_of_the_released_chart_keeps_its_data(self) -> None:
-        pods = test_kubernetes.prefixes(3)
-        gateways = test_kubernetes.gateways(3)
+        pods = prefixes(3)
         with self.kubernetes():
             install = self.commands("Install", RELEASE)
             self.shell(f"cd {RELEASE}\n{install.replace('--cluster orders', '--cluster orders --placement eu')}")
@@ -37,31 +34,15 @@ class Chart(test_kubernetes.KubernetesScenario):
             holders = f"{self.admin} node list --placement eu"
             eventually("the holders", lambda: self.shell(holders).count("active") == 3)
             self.shell(self.commands("Add a placement").replace("deploy/polyarch-admin", "polyarch-0"))
-            self.fill_databases(gateways, size=10)
+            self.fill_databases(size=10)
             cluster = self.check_cluster(pods, THREE, THREE)
 
             del self.admin
-            with self.certified_writes(test_kubernetes.urls(3)):
+            with self.certified_writes():
                 self.follow("Upgrade from 0.4.0")
-            self.check_databases(gateways)
+            self.check_databases(3)
             self.check_backends("sled", 3)
             self.assertEqual(self.check_cluster(pods, THREE, THREE), cluster)
             for prefix, server_id in zip(pods, THREE, strict=True):
                 self.check_confinement(prefix, server_id)
             self.assertNotIn("client-admin", self.shell("kubectl describe secret polyarch-certs"))
-
-
-class Compose(test_compose.ComposeScenario):
-    def test_a_cluster_of_the_released_file_keeps_its_data(self) -> None:
-        containers = test_compose.prefixes(THREE)
-        with self.logs_on_failure():
-            self.shell(f"cd {RELEASE}\n{self.commands('Start', RELEASE)}")
-            self.add_users(RELEASE)
-            self.assertIn("0.4.0", self.shell(f"{containers[0]} polyarch --version"))
-            self.shell(f"cp ca.pem {self.ca}; cd {self.ca.parent}")
-            with self.certified_writes(test_compose.urls(THREE)):
-                self.follow("Upgrade from 0.4.0")
-            self.check_backends("sled", 3)
-            self.check_cluster(containers, THREE, THREE)
-            for prefix, server_id in zip(containers, THREE, strict=True):
-                self.check_confinement(prefix, server_id)
