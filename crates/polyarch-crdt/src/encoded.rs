@@ -63,9 +63,8 @@ impl<'a> EncodedRecord<'a> {
         last
     }
 
-    /// Decodes the fields within some paths, which are in order.
+    /// Decodes the fields within some paths. Those of each path must sort before those of the next.
     pub(crate) fn decode_within(&self, paths: &[String]) -> Record {
-        debug_assert!(paths.is_sorted());
         let fields = paths.iter().flat_map(|path| self.fields_within(path));
         Record::of_sorted(fields.filter_map(|field| postcard::from_bytes::<Field>(field.start).ok()))
     }
