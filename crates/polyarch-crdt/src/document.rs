@@ -121,7 +121,7 @@ pub enum DocumentError {
     /// A member has a name that the JSON parser reserves, so a read would return another value.
     #[error("a field's name cannot begin with `{RESERVED_PREFIX}`, so nothing was written; rename the field")]
     ReservedName,
-    /// The result of the write does not have a member that the keyspace requires.
+    /// The result of the write does not have a field that the keyspace requires.
     #[error("the required field `{}` is missing, so nothing was written", printable(path))]
     MissingMember {
         /// The JSON Pointer of the member.

@@ -22,7 +22,7 @@ pub const REQUIRED_MAX: usize = 256;
 /// In a pattern, any member of an object or element of an array.
 const ANY: &str = "*";
 
-/// The members that the objects of a keyspace's documents must have.
+/// The fields that the objects of a keyspace's documents must have.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Required {
     /// JSON Pointers in which `*` stands for any member or element. Sorted and distinct.
@@ -99,7 +99,7 @@ impl Required {
         &self.patterns
     }
 
-    /// Whether no member is required.
+    /// Whether no field is required.
     pub fn is_empty(&self) -> bool {
         self.patterns.is_empty()
     }
@@ -288,7 +288,7 @@ fn split_first(path: &str) -> Option<(&str, &str)> {
     Some(path.split_at(path.find('/').unwrap_or(path.len())))
 }
 
-/// The path, relative to `value`, of a member that the pattern requires and the value does not have.
+/// The path, relative to `value`, of a field that the pattern requires and the value does not have.
 fn missing_below(pattern: &str, value: &Value) -> Option<String> {
     let (part, rest) = split_first(pattern)?;
     let inside = |name: &str, member: &Value| Some(member_path("", name) + &missing_below(rest, member)?);
