@@ -107,6 +107,14 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, "malformed", detail)
     }
 
+    /// Gives a malformed query the reason that a node would. Other problems stay as they are.
+    pub(crate) fn of_query(mut self, fault: QueryFault) -> Self {
+        if self.code == "malformed" {
+            self.reason = Some(fault.code());
+        }
+        self
+    }
+
     pub(crate) fn unauthenticated(detail: impl Display) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", detail)
     }

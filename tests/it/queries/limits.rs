@@ -98,6 +98,10 @@ fn each_kind_of_error_has_its_code() {
     let deep = (0..5).fold(json!([]), |inner, _| json!([{"path": "", "op": "any", "value": [inner]}]));
     for (query, reason) in [
         (json!({"where": deep}), "query-limit"),
+        (json!({"limit": 1001}), "query-limit"),
+        (json!({"limit": 0}), "invalid-query"),
+        (json!({"after": "nil"}), "invalid-cursor"),
+        (json!({"where": [{"path": "/a", "op": "like"}]}), "invalid-query"),
         (json!({"skip": 100_001}), "query-limit"),
         (json!({"order": vec!["/a"; 9]}), "query-limit"),
         (json!({"sort": "/a", "skip": 10_000}), "missing-index"),

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use polyarch_model::client::{RequestV3, ResponseV3, StateOptions};
-use polyarch_model::query::{Condition, Operator, Query, QueryPage, QueryWarning, ReportRequest, Totals};
+use polyarch_model::query::{Condition, Operator, Query, QueryFault, QueryPage, QueryWarning, ReportRequest, Totals};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -93,6 +93,10 @@ impl From<FilterInput> for Condition {
     }
 }
 
+fn invalid_query(problem: Problem) -> Problem {
+    problem.of_query(QueryFault::Invalid)
+}
+
 fn text_of(value: &RawValue) -> Bytes {
     Bytes::copy_from_slice(value.get().as_bytes())
 }
@@ -110,10 +114,13 @@ pub(super) fn state_options(call: &Call) -> Result<StateOptions, Problem> {
     options.is_reverse = call.flag("reverse")?;
     options.sort.extend(call.query::<String>("sort")?);
     if let Some(text) = call.query_bytes("order") {
-        options.sort.append(&mut serde_json::from_slice(&text).map_err(|error| invalid("order", error))?);
+        options
+            .sort
+            .append(&mut serde_json::from_slice(&text).map_err(|error| invalid_query(invalid("order", error)))?);
     }
     if let Some(text) = call.query_bytes("defaults") {
-        options.defaults = defaults_of(&serde_json::from_slice(&text).map_err(|error| invalid("defaults", error))?);
+        options.defaults =
+            defaults_of(&serde_json::from_slice(&text).map_err(|error| invalid_query(invalid("defaults", error)))?);
     }
     Ok(options)
 }
@@ -121,7 +128,8 @@ pub(super) fn state_options(call: &Call) -> Result<StateOptions, Problem> {
 /// The conditions in the query parameter `where`.
 pub(super) fn conditions(call: &Call) -> Result<Vec<Condition>, Problem> {
     let Some(text) = call.query_bytes("where") else { return Ok(Vec::new()) };
-    let inputs: Vec<FilterInput> = serde_json::from_slice(&text).map_err(|error| invalid("where", error))?;
+    let inputs: Vec<FilterInput> =
+        serde_json::from_slice(&text).map_err(|error| invalid_query(invalid("where", error)))?;
     Ok(inputs.into_iter().map(Condition::from).collect())
 }
 
@@ -161,10 +169,17 @@ macro_rules! with_selection {
                 let mut query = Query::new(call.keyspace()?);
                 query.conditions = self.conditions.drain(..).map(Condition::from).collect();
                 query.options.defaults = defaults_of(&self.defaults);
-                query.prefix = edits::bytes("prefix", self.prefix.take(), self.prefix_base64.take())?.unwrap_or_default();
-                query.start = edits::bytes("start", self.start.take(), self.start_base64.take())?.unwrap_or_default();
-                query.end = edits::bytes("end", self.end.take(), self.end_base64.take())?.filter(|end| !end.is_empty());
-                query.after = edits::position(self.after.as_deref())?;
+                query.prefix = edits::bytes("prefix", self.prefix.take(), self.prefix_base64.take())
+                    .map_err(invalid_query)?
+                    .unwrap_or_default();
+                query.start = edits::bytes("start", self.start.take(), self.start_base64.take())
+                    .map_err(invalid_query)?
+                    .unwrap_or_default();
+                query.end = edits::bytes("end", self.end.take(), self.end_base64.take())
+                    .map_err(invalid_query)?
+                    .filter(|end| !end.is_empty());
+                query.after =
+                    edits::position(self.after.as_deref()).map_err(|problem| problem.of_query(QueryFault::Cursor))?;
                 query.is_stale = self.stale;
                 Ok(query)
             }
@@ -296,13 +311,13 @@ struct FoundPage {
     responses((status = 200, body = FoundPage)),
 )]
 async fn find_documents(call: Call) -> Reply {
-    let mut input: FindInput = call.json()?;
+    let mut input: FindInput = call.json().map_err(invalid_query)?;
     let mut query = input.take_query(&call)?;
     input.sort.into_iter().chain(input.order).for_each(|path| query.add_sort(path));
     query.options.skip = input.skip.try_into().unwrap_or(u32::MAX);
     query.options.fields = input.fields;
     query.is_reverse = input.reverse;
-    query.limit = scans::limit(input.limit)?;
+    query.limit = scans::limit(input.limit).map_err(|problem| problem.of_query(QueryFault::Limit))?;
     query.has_contexts = input.context.unwrap_or(true);
     let page = send(&call, query).await?;
     let mut items = Items::for_documents(page.documents.iter().map(|(_, read)| read));
@@ -330,7 +345,7 @@ struct TotalsPage {
     responses((status = 200, body = TotalsPage)),
 )]
 async fn total_documents(call: Call) -> Reply {
-    let mut input: TotalsInput = call.json()?;
+    let mut input: TotalsInput = call.json().map_err(invalid_query)?;
     let mut query = input.take_query(&call)?;
     query.totals = Some(Totals::new(input.sum, input.by));
     let page = send(&call, query).await?;
@@ -356,7 +371,7 @@ struct ReportPage {
     responses((status = 200, body = ReportPage)),
 )]
 async fn report_documents(call: Call) -> Reply {
-    let mut input: ReportInput = call.json()?;
+    let mut input: ReportInput = call.json().map_err(invalid_query)?;
     let mut query = input.take_query(&call)?;
     let mut request = ReportRequest::of_measures([input.sum, input.avg, input.min, input.max]);
     request.by = input.by;
