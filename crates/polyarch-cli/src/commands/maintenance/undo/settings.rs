@@ -71,7 +71,7 @@ async fn restore_required(keyspace: &SelectedKeyspace, client: &Client) -> Resul
             counted(count, "document"),
             quoted(&key)
         ))
-        .hint("complete or delete such documents, or set other members with `polyarch keyspace require`")),
+        .hint("complete or delete such documents, or set other fields with `polyarch keyspace require`")),
         Err(error) => Err(error.into()),
     }
 }
