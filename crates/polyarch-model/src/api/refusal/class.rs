@@ -256,7 +256,7 @@ mod tests {
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
         transaction-too-large delete-too-large watch script-stopped converting conversion-running
         conversion-cancelled certified-delete-too-large placement placement-not-permitted not-held placement-closed
-        changed documents-affected already-saved malformed forbidden forbidden";
+        changed documents-affected already-saved malformed forbidden forbidden malformed";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {
