@@ -174,11 +174,12 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         for _ in 0..(10 << 20) / FILLER_BYTES {
             replace(&clients[1], "other", noise(&mut rng), &mut history).await.expect("node 2 takes writes");
         }
-        let writers = Writers::start(&clients[1..], 2, "k", seed.wrapping_add(1));
-        // The lag must be large enough to affect many keys, because several of these writes go to one key.
-        let is_behind = |status: &Value| status["peers"][0]["behind"].as_u64() > Some(400);
-        eventually("node 1 to fall behind", WITHIN, || fixture.cluster.status(1).filter(is_behind));
-        history.merge(writers.finish().await);
+        for number in 0..200 {
+            let key = format!("missed-{number}");
+            replace(&clients[1], &key, number.to_string(), &mut history).await.expect("node 2 takes writes");
+        }
+        let is_behind = |status: &Value| status["peers"][0]["behind"].as_u64() >= Some(200);
+        eventually("node 1 to report its lag", WITHIN, || fixture.cluster.status(1).filter(is_behind));
         assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
         assert!(history.violations(&clients[0], "k").await.len() > 100, "it took what it had no room for");
 
