@@ -74,6 +74,10 @@ class Reader:
         for start in self.page.scripts:
             if not any(block.language == "sh" and block.text.startswith(start) for block in blocks):
                 raise Failure(f"no script begins with `{start}`; update pages.toml")
+        if not (self.page.scripts or self.page.programs or any(block.language == "console" for block in blocks)):
+            raise Failure("the page has nothing to run; update pages.toml")
+        if any(block.language != "console" and block.text.startswith("$ ") for block in blocks):
+            raise Failure("a transcript must be a `console` block")
         self.terminal.run_script(self.adapt(self.page.setup))
         for block in blocks:
             if block.file:
@@ -169,7 +173,7 @@ def main() -> None:
     binary = options.binary.resolve(strict=True)
     entries = tomllib.loads(Path(__file__).with_name("pages.toml").read_text())
     for path in sorted(REPOSITORY.glob("docs/data/*.md")):
-        if any(block.language == "console" for block in read_blocks(path)):
+        if any(block.language == "console" or block.text.startswith("$ ") for block in read_blocks(path)):
             entries.setdefault(str(path.relative_to(REPOSITORY)), {"nodes": 1})
     paths = options.pages or [path for path, entry in entries.items() if entry.get("library") == options.library]
     pages = [Page(path, **entries.get(path, {})) for path in paths]
