@@ -27,9 +27,10 @@ start_with() {
     docker compose up --wait
 }
 
+# Node 1 initializes the cluster, and starts first, second or last. The other two nodes are interchangeable.
 check_each_start_order() {
     local order
-    for order in 1,2 1,3 2,1 2,3 3,1 3,2; do
+    for order in 1,2 3,1 2,3; do
         docker compose down --volumes
         start_with "${order%,*}" "${order#*,}"
         check_cluster "$(cluster_id 1)"
