@@ -87,6 +87,11 @@ impl<E: Entry> Flooded<E> {
         self.others.get(&server_id)
     }
 
+    /// Whether the known entry of the same server is from another of its processes.
+    pub(crate) fn has_rival_of(&self, entry: &E) -> bool {
+        self.other(entry.server_id()).is_some_and(|known| known.boot_id() != entry.boot_id())
+    }
+
     /// The entries of all other servers.
     pub(crate) fn others(&self) -> impl Iterator<Item = &E> {
         self.others.values()

@@ -186,6 +186,11 @@ impl LinkStates {
         self.entries().filter(|entry| !entry.relays()).map(|entry| entry.server_id).collect()
     }
 
+    /// See [`Flooded::has_rival_of`].
+    pub(crate) fn has_rival_of(&self, entry: &LinkState) -> bool {
+        self.entries.has_rival_of(entry)
+    }
+
     /// Handles an entry that a peer issued or forwarded.
     pub fn take(&mut self, entry: &LinkState) -> LinkStateUpdate {
         match self.entries.take(entry) {

@@ -135,6 +135,11 @@ impl Progress {
         self.is_unsent = true;
     }
 
+    /// See [`Flooded::has_rival_of`].
+    pub(crate) fn has_rival_of(&self, entry: &MemberProgress) -> bool {
+        self.entries.has_rival_of(entry)
+    }
+
     /// Handles an entry that a peer issued or forwarded.
     pub fn take(&mut self, entry: &MemberProgress) -> ProgressUpdate {
         match self.entries.take(entry) {

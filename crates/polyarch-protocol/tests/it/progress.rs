@@ -116,6 +116,48 @@ fn a_member_that_is_down_keeps_the_log_until_it_is_back_or_removed() {
 }
 
 #[test]
+fn progress_advances_after_a_member_has_restarted_together_with_its_neighbours() {
+    for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [1, 2, 0]] {
+        let mut cluster = line(4);
+        for _ in 0..5 {
+            cluster.nodes[0].put("k", "before").expect("it is writable");
+            cluster.run_ms(6_000);
+        }
+        cluster.unlink_all();
+        cluster.nodes[1..].iter_mut().for_each(Node::crash);
+        for at in order {
+            cluster.link(at, at + 1);
+            cluster.run_ms(100);
+        }
+        cluster.nodes[0].put("k", "after").expect("it is writable");
+        let written = cluster.nodes[0].applied();
+        cluster.run_ms(11_000);
+        assert!(cluster.nodes[0].replica.all_members_have(&written), "{order:?}");
+    }
+}
+
+#[test]
+fn a_new_link_becomes_known_after_a_member_has_restarted_together_with_its_neighbours() {
+    let mut cluster = line(5);
+    for _ in 0..5 {
+        cluster.unlink_between(3, 4);
+        cluster.run_ms(200);
+        cluster.link(3, 4);
+        cluster.run_ms(200);
+    }
+    cluster.unlink_between(3, 4);
+    cluster.run_ms(200);
+    cluster.unlink_all();
+    cluster.nodes[1..].iter_mut().for_each(Node::crash);
+    for at in (0..4).rev() {
+        cluster.link(at, at + 1);
+        cluster.run_ms(100);
+    }
+    cluster.run_ms(1_000);
+    assert!(cluster.nodes[0].replica.reachable_servers().contains(&5));
+}
+
+#[test]
 fn the_progress_of_a_linked_member_comes_from_its_heartbeat() {
     let mut cluster = Cluster::of(2);
     let node = &mut cluster.nodes[0];

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::Dot;
 
+use super::rivals::Winners;
 use super::twins::UNKNOWN_ADDRESS;
 use super::{Linker, Peers};
 use crate::api::Refusal;
@@ -81,8 +82,14 @@ impl Linker<'_> {
     /// when a mesh forms.
     pub(super) fn take_link_states(&mut self, from: LinkId, entries: Vec<LinkState>, now: Now) {
         let mut newer = Vec::new();
+        let mut winners = Winners::default();
         for entry in entries {
-            match self.state.link_states.take(&entry) {
+            let has_rival = self.state.link_states.has_rival_of(&entry);
+            let update = self.state.link_states.take(&entry);
+            if has_rival {
+                winners.note(entry.server_id, from, update == LinkStateUpdate::Newer, self.state);
+            }
+            match update {
                 LinkStateUpdate::Newer => newer.push(entry),
                 LinkStateUpdate::Stale => {}
                 // Sent with the next tick, because two running processes supersede each other endlessly.
@@ -100,6 +107,11 @@ impl Linker<'_> {
                     break;
                 }
             }
+        }
+        for (link, authors) in winners.0 {
+            let entries = self.state.link_states.entries().filter(|entry| authors.contains(&entry.server_id));
+            let entries: Vec<LinkState> = entries.cloned().collect();
+            self.send_link_states(link, &entries);
         }
         self.flood_link_states(newer, Some(from));
     }

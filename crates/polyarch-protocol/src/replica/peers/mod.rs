@@ -22,6 +22,7 @@ pub(super) mod progress;
 mod quarantine;
 mod queries;
 mod relaying;
+mod rivals;
 mod routes;
 pub(super) mod sessions;
 mod snapshots;

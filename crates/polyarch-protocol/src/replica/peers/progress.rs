@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::{AppliedSet, Origin};
 
+use super::rivals::Winners;
 use super::{Linker, Peers};
 use crate::cluster::bases::Bases;
 use crate::cluster::packed_progress::PackedProgress;
@@ -116,8 +117,14 @@ impl Linker<'_> {
     /// Handles progress entries from a peer.
     pub(super) fn take_progress(&mut self, from: LinkId, entries: Vec<MemberProgress>) {
         let mut newer = Vec::new();
+        let mut winners = Winners::default();
         for entry in entries {
-            match self.state.progress.take(&entry) {
+            let has_rival = self.state.progress.has_rival_of(&entry);
+            let update = self.state.progress.take(&entry);
+            if has_rival {
+                winners.note(entry.server_id, from, update == ProgressUpdate::Newer, self.state);
+            }
+            match update {
                 ProgressUpdate::Newer => newer.push(entry),
                 ProgressUpdate::Nothing => {}
                 ProgressUpdate::Invalid => {
@@ -125,6 +132,9 @@ impl Linker<'_> {
                     break;
                 }
             }
+        }
+        for (link, authors) in winners.0 {
+            self.send_entries(&[link], self.state.progress.messages_of(|id| authors.contains(&id)));
         }
         if self.state.has_many_links() {
             self.state.held_progress.server_ids.extend(newer.iter().map(|entry| entry.server_id));
