@@ -10,12 +10,19 @@ use crate::types::{LogId, Vote};
 pub(crate) struct Contradiction {
     /// The greatest term of a leader's request. The stored vote can be behind the commit that such a request caused.
     term: u64,
+    /// The last commit that a current leader has named. `openraft` applies up to it as soon as its log has a greater id.
+    announced: Option<LogId>,
     is_found: bool,
 }
 
 impl Contradiction {
     pub(crate) fn is_found(&self) -> bool {
         self.is_found
+    }
+
+    /// An entry that every later leader must have, although this voter may not have it yet.
+    pub(crate) fn announced(&self) -> Option<LogId> {
+        self.announced
     }
 
     /// Compares a request with this voter's stored vote and its last committed entry.
@@ -32,10 +39,14 @@ impl Contradiction {
             return;
         }
         let is_second_leader = own.is_some_and(|own| own.committed && own.leader_id.term == term && own != vote);
+        let known = [committed, self.announced];
         // In one log, the order of the log ids is that of their indexes.
-        let is_misplaced = |id: LogId| committed.is_some_and(|held| id.cmp(&held) != id.index.cmp(&held.index));
+        let is_misplaced = |id: LogId| known.iter().flatten().any(|held| id.cmp(held) != id.index.cmp(&held.index));
         let mut ids = named.into_iter().flatten().chain(entries.iter().map(|entry| entry.log_id));
         self.is_found |= is_second_leader || ids.any(is_misplaced);
+        if let Request::Append(append) = request {
+            self.announced = self.announced.max(append.leader_commit);
+        }
     }
 }
 
@@ -64,6 +75,22 @@ mod tests {
         }
         for previous in [(3, 9), (3, 10), (1, 10), (1, 11)] {
             assert!(contradicts(4, 2, previous), "{previous:?}");
+        }
+    }
+
+    #[test]
+    fn a_later_leader_must_have_a_commit_that_this_voter_has_not_received() {
+        let heartbeat = |term, index| {
+            let last = Some(log_id::<Types>(term, 1, index));
+            let vote = Vote::new_committed(term, 1);
+            Request::Append(AppendEntriesRequest { vote, prev_log_id: last, entries: vec![], leader_commit: last })
+        };
+        for (index, is_found) in [(59, true), (60, true), (61, false)] {
+            let mut contradiction = Contradiction::default();
+            contradiction.check(&heartbeat(2, 60), None, None);
+            assert_eq!(contradiction.announced(), Some(log_id::<Types>(2, 1, 60)));
+            contradiction.check(&heartbeat(3, index), None, None);
+            assert_eq!(contradiction.is_found(), is_found, "{index}");
         }
     }
 

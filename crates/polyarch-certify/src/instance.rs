@@ -185,7 +185,7 @@ impl Instance {
     /// The least last entry that a candidate must have.
     fn floor(&self, group: &Group) -> Option<LogId> {
         let reported = self.reports.as_ref().and_then(|reports| reports.floor(group));
-        reported.max(self.journal.contents().header.floor)
+        reported.max(self.journal.contents().header.floor).max(self.contradiction.announced())
     }
 
     fn may_campaign(&self, group: &Group) -> bool {
