@@ -63,7 +63,10 @@ fn a_large_transaction_waits_for_the_end_of_the_upgrade() {
     if older.is_before((0, 5)) {
         redis.rejects(&large, "the limit is 8388608");
         redis.rejects(&many, "the limit is 65534");
-        redis.expect(&format!("SET c {}; SELECT 1; SET k 1", "v".repeat(7 << 20)), "OK; OK; OK");
+        redis.expect(&format!("SET c {}", "v".repeat(7 << 20)), "OK");
+        // Otherwise the owner must apply that value within the timeout of a forwarded write.
+        cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+        redis.expect("SELECT 1; SET k 1", "OK; OK");
         redis.rejects(&large, "the limit is 15728640");
         redis.rejects(&format!("MULTI; {}EXEC", "INCR k; ".repeat(70_000)), "the limit is 65535");
         cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
