@@ -87,9 +87,10 @@ impl<E: Entry> Flooded<E> {
         self.others.get(&server_id)
     }
 
-    /// Whether the known entry of the same server is from another of its processes.
+    /// Whether the known entry of the same server is from another of its processes. An entry that does not fit has no
+    /// rival: it loses even if it is newer, so two nodes would exchange their entries endlessly.
     pub(crate) fn has_rival_of(&self, entry: &E) -> bool {
-        self.other(entry.server_id()).is_some_and(|known| known.boot_id() != entry.boot_id())
+        self.other(entry.server_id()).is_some_and(|known| known.boot_id() != entry.boot_id()) && self.fits(entry)
     }
 
     /// The entries of all other servers.
@@ -117,10 +118,7 @@ impl<E: Entry> Flooded<E> {
             return if is_older { FloodUpdate::Stale } else { FloodUpdate::OwnOutdated };
         }
         let known = self.others.get(&entry.server_id());
-        let full = known.is_none_or(|known| known.weight() < entry.weight())
-            && !self.members.contains(&entry.server_id())
-            && self.unknown_servers() >= UNKNOWN_SERVERS_MAX;
-        if full || known.is_some_and(|known| !entry.is_newer_than(known)) {
+        if !self.fits(entry) || known.is_some_and(|known| !entry.is_newer_than(known)) {
             return FloodUpdate::Stale;
         }
         self.others.insert(entry.server_id(), entry.clone());
@@ -156,6 +154,13 @@ impl<E: Entry> Flooded<E> {
         }
         self.members.clone_from(members);
         has_changed
+    }
+
+    /// Whether [`UNKNOWN_SERVERS_MAX`] permits storing the entry.
+    fn fits(&self, entry: &E) -> bool {
+        self.other(entry.server_id()).is_some_and(|known| known.weight() >= entry.weight())
+            || self.members.contains(&entry.server_id())
+            || self.unknown_servers() < UNKNOWN_SERVERS_MAX
     }
 
     fn unknown_servers(&self) -> usize {

@@ -248,6 +248,19 @@ mod tests {
     }
 
     #[test]
+    fn a_newer_entry_that_does_not_fit_has_no_rival() {
+        let mut progress = Progress::new(1, 100, &applied(1));
+        for id in (2..).take(UNKNOWN_SERVERS_MAX) {
+            assert_eq!(progress.take(&entry(id, 1, 1, 1)), ProgressUpdate::Newer);
+        }
+        let restarted = entry(2, 7, 2, 1);
+        assert!(progress.has_rival_of(&restarted));
+        let larger = MemberProgress { applied: BasedSet::from(&origins(2_048)), ..restarted };
+        assert!(!progress.has_rival_of(&larger));
+        assert_eq!(progress.take(&larger), ProgressUpdate::Nothing);
+    }
+
+    #[test]
     fn a_set_that_is_too_large_for_an_entry_is_not_sent() {
         let mut progress = Progress::new(1, 100, &origins(MemberProgress::ORIGINS_MAX + 1));
         assert_eq!(
