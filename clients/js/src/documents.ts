@@ -358,8 +358,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /**
-     * Sets members inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
-     * Throws `RejectedError` if a member is in no remnant, or if a required field is still missing.
+     * Sets fields inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
+     * Throws `RejectedError` if a field is in no remnant, or if a required field is still missing.
      */
     async completeRemnants(target: Data | Document<T>, members: Record<string, JsonInput>): Promise<void> {
         const fields = Object.entries(members).map(([path, value]) => ({ path, value: stringify(value, path) }));

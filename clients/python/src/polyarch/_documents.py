@@ -291,9 +291,9 @@ class Documents(Queries[F, T, Document[T]]):
 
     @operation
     def complete_remnants(self, target: Key | Document[T], members: Mapping[str, object]) -> Steps[None]:
-        """Sets members inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
+        """Sets fields inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
 
-        Raises `Rejected` if a member is in no remnant, or if a required field is still missing.
+        Raises `Rejected` if a field is in no remnant, or if a required field is still missing.
         """
         fields = [field_edit(path, value) for path, value in members.items()]
 

@@ -7,7 +7,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Map, Value};
 use serde_path_to_error::{Error, Path, Segment};
 
-/// Deserializes a document. A missing member that `T` has as a map is empty.
+/// Deserializes a document. A missing field that `T` has as a map is empty.
 pub(super) fn from_json<T: DeserializeOwned>(mut document: Value) -> Result<T, serde_json::Error> {
     loop {
         match serde_path_to_error::deserialize(&document) {

@@ -32,7 +32,7 @@ pub struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// `defaults` are paths, with the JSON text that stands for each missing member.
+    /// `defaults` are paths, with the JSON text that stands for each missing field.
     ///
     /// # Errors
     /// If one of them is invalid, or they exceed a limit.

@@ -37,7 +37,7 @@ pub struct QueryPath {
     /// The document and the members on the way to the first `*`.
     stems: Vec<Stem>,
     value_type: Option<ValueType>,
-    /// The values that stand for missing members, by the index of their names.
+    /// The values that stand for missing fields, by the index of their names.
     defaults: Vec<(usize, Arc<Value>)>,
 }
 
