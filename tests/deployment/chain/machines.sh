@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The machines of docs/deployment/chain.md, each with a directory and a network namespace. The desk is the caller's own.
 
-commands=(python3 "$PWD/tests/manual/page.py" "$PWD/docs/deployment/chain.md" sh)
+page=(python3 "$PWD/tests/manual/page.py" "$PWD/docs/deployment/chain.md")
 work=$(mktemp -d)
 declare -A process_of
 
@@ -22,12 +22,20 @@ fail() {
 
 # block HEADING NUMBER [SHOP]: prints commands of the page.
 block() {
-    { "${commands[@]}" --section "$1" --number "$2" || echo false; } | sed "s/shop-07/${3:-shop-07}/g"
+    { "${page[@]}" sh --section "$1" --number "$2" || echo false; } | sed "s/shop-07/${3:-shop-07}/g"
 }
 
 at_desk() {
     echo "--- ${SECONDS} s: $*"
     eval "$(block "$@")"
+}
+
+# prints_transcript HEADING STATUS: the command of that transcript prints its output, except for the numbers.
+prints_transcript() {
+    local transcript output status=0 numbers='s/[0-9][0-9.]*/N/g'
+    transcript=$("${page[@]}" console --section "$1") || return
+    output=$(eval "$(sed -n 's/^\$ //p' <<< "$transcript")" 2>&1) || status=$?
+    diff <(sed "1d; $numbers" <<< "$transcript") <(sed "$numbers" <<< "$output") && [ "$status" -eq "$2" ]
 }
 
 # on MACHINE COMMAND...
