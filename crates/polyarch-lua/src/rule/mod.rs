@@ -89,13 +89,14 @@ pub fn run(source: &str, path: &str, candidates: &[Candidate], accounting: Accou
 
 /// The result of [`run`], and about how many steps it took.
 pub fn run_counting(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> (RuleResult, usize) {
-    if !accounting.allows_short_run(source) {
-        return long(source, path, candidates, accounting);
+    if accounting.allows_short_run(source)
+        && let Some(ended) = short(source, path, candidates)
+    {
+        return ended;
     }
-    short(source, path, candidates).unwrap_or_else(|| {
-        let (result, steps) = long(source, path, candidates, accounting);
-        (result, SHORT.steps + steps)
-    })
+    let (result, steps) = long(source, path, candidates, accounting);
+    // A long run creates a sandbox, so it is expensive even if the rule takes few steps.
+    (result, SHORT.steps + steps)
 }
 
 /// The result of [`run`], if it takes so little time that the caller need not leave its thread.

@@ -308,6 +308,15 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_that_needs_a_sandbox_for_each_case_is_checked_with_fewer_cases() {
+        let source = format!("local power = 2 ^ 3 {STAGE}");
+        for accounting in [Accounting::LongestString, Accounting::HostPowers] {
+            let report = check_lua("r", &source, &[json!("new"), json!("repaired")], accounting).unwrap();
+            assert!((100..1_000).contains(&report.cases), "{report:?}");
+        }
+    }
+
+    #[test]
     fn an_expensive_rule_is_checked_with_fewer_cases() {
         let source = format!("for _ = 1, 1e6 do end {STAGE}");
         let report = checked(&source, &[json!("new"), json!("repaired")]).unwrap();
