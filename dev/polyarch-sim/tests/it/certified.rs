@@ -42,6 +42,7 @@ fn the_first_seeds_break_no_invariant() {
 }
 
 #[test]
+#[ignore = "long; .ci/long runs it"]
 fn every_seeded_bug_is_detected() {
     for bug in BUGS {
         let is_detected = |seed| run(Workload::Lists, seed, Some(bug), Sink::Nowhere).violation.is_some();
@@ -82,6 +83,7 @@ fn the_first_redis_seeds_break_no_invariant() {
 }
 
 #[test]
+#[ignore = "long; .ci/long runs it"]
 fn every_seeded_bug_of_redis_databases_is_detected() {
     for bug in databases::BUGS {
         let is_detected = |seed| run(Workload::Databases, seed, Some(bug), Sink::Nowhere).violation.is_some();

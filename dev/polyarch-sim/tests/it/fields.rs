@@ -37,6 +37,7 @@ fn a_current_read_of_an_array_in_two_forms_is_not_outdated() {
 }
 
 #[test]
+#[ignore = "long; .ci/long runs it"]
 fn each_seeded_bug_is_detected() {
     for bug in BUGS {
         polyarch_crdt::switch_on(Some(bug));
