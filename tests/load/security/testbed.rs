@@ -33,6 +33,8 @@ pub(crate) struct Testbed {
     pub(crate) cluster: Cluster,
     load: Load,
     baseline: Duration,
+    /// Whether an attack must leave the honest clients' latency within its bound. That depends on the host's other load.
+    pub(crate) checks_latency: bool,
 }
 
 impl Testbed {
@@ -49,7 +51,7 @@ impl Testbed {
         // The first calls connect.
         tokio::time::sleep(window() / 4).await;
         let baseline = baseline(&load).await;
-        Self { cluster, load, baseline }
+        Self { cluster, load, baseline, checks_latency: true }
     }
 
     /// Runs an attack for at least one window, and checks that the honest clients are unaffected. Memory may grow by
@@ -74,6 +76,9 @@ impl Testbed {
             growth_kib as f64 / 1024.0
         );
         assert!(growth_kib <= growth_mib_max << 10, "{name}: the node grew by {growth_kib} KiB");
+        if !self.checks_latency {
+            return outcome;
+        }
         if p99 > self.baseline.max(P99_FLOOR) * SLOWER_MAX {
             // Other load on the machine may have started since. In that case the baseline is slower too.
             self.baseline = self.baseline.max(baseline(&self.load).await);
