@@ -15,12 +15,13 @@ const STORAGE: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_
 const KEEP_LOG: &str = "log_retention = 'all'\n";
 const WITHIN: Duration = Duration::from_secs(120);
 
-fn start(storage: &str) -> (SmallDisk, Cluster) {
+/// The disk is last, so that it is unmounted before the cluster removes its directory.
+fn start(storage: &str) -> (Cluster, SmallDisk) {
     let mut cluster = Cluster::prepare(1);
     let disk = SmallDisk::under(&mut cluster, 1, DISK_MIB);
     enable_probes(&mut cluster, 1);
     cluster.begin(&format!("{}{storage}", open_gateway()));
-    (disk, cluster)
+    (cluster, disk)
 }
 
 /// Writes new keys until the node rejects one, and returns their number.
@@ -42,7 +43,7 @@ fn await_reply(redis: &mut Redis, command: &str, reply: &str) {
 fn a_full_node_stays_ready_and_accepts_only_deletes() {
     run_isolated_on_each_backend("disk_full::deletes::a_full_node_stays_ready_and_accepts_only_deletes", async || {
         let (_, mut rng) = Rng::from_environment();
-        let (disk, cluster) = start(&format!("{STORAGE}{KEEP_LOG}"));
+        let (mut cluster, disk) = start(&format!("{STORAGE}{KEEP_LOG}"));
         cluster.at(1, "keyspace create k --kind lww").ok();
         cluster.at(1, "put k a value").ok();
         cluster.at(1, "certify voters 1").ok();
@@ -56,7 +57,7 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
             fill(&mut redis, &mut rng);
         }
         // Little more than the node's ballast is left, which is too little for replication.
-        disk.fill_leaving(1 << 20);
+        disk.fill_beside_idle(cluster.node(1), 32, 1 << 20);
 
         redis.rejects("SET new value", "OOM");
         certified.rejects("SET new value", "OOM");
@@ -80,7 +81,7 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
 fn deletes_free_a_full_disk() {
     run_isolated_on_each_backend("disk_full::deletes::deletes_free_a_full_disk", async || {
         let (_, mut rng) = Rng::from_environment();
-        let (disk, cluster) = start(STORAGE);
+        let (cluster, disk) = start(STORAGE);
         let mut redis = cluster.redis(1);
         let keys = fill(&mut redis, &mut rng);
         assert!(keys > 30, "{keys} keys");
@@ -132,7 +133,7 @@ fn a_disk_that_the_active_segment_fills_is_freed_without_deletes() {
     let test = "disk_full::deletes::a_disk_that_the_active_segment_fills_is_freed_without_deletes";
     run_isolated_on_each_backend(test, async || {
         let (_, mut rng) = Rng::from_environment();
-        let (_disk, cluster) = start("[storage]\nsegment_mib = 128\ndisk_reserve_mib = 64\n");
+        let (cluster, _disk) = start("[storage]\nsegment_mib = 128\ndisk_reserve_mib = 64\n");
         let mut redis = cluster.redis(1);
         for _ in 0..(DISK_MIB << 20) / FILLER_BYTES as u64 / 2 {
             await_reply(&mut redis, &format!("SET key {}", noise(&mut rng)), "OK");
@@ -145,7 +146,7 @@ fn a_disk_that_the_active_segment_fills_is_freed_without_deletes() {
 fn the_history_stays_until_writes_need_its_space() {
     run_isolated_on_each_backend("disk_full::deletes::the_history_stays_until_writes_need_its_space", async || {
         let (_, mut rng) = Rng::from_environment();
-        let (_disk, cluster) = start(STORAGE);
+        let (cluster, _disk) = start(STORAGE);
         let mut redis = cluster.redis(1);
         let mut overwrite = |mib: usize| {
             for _ in 0..(mib << 20) / FILLER_BYTES {
@@ -171,7 +172,7 @@ fn the_history_stays_until_writes_need_its_space() {
 fn deletes_free_a_disk_that_is_nearly_full() {
     run_isolated_on_each_backend("disk_full::deletes::deletes_free_a_disk_that_is_nearly_full", async || {
         let (_, mut rng) = Rng::from_environment();
-        let (_disk, cluster) = start(STORAGE);
+        let (cluster, _disk) = start(STORAGE);
         let mut redis = cluster.redis(1);
         let state_bytes = || cluster.status(1)?["disk"]["state_bytes"].as_u64();
         for number in 0..96 {

@@ -2,12 +2,14 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::namespace::{mount_tmpfs, unmount};
-use crate::support::Cluster;
+use crate::support::{Cluster, ClusterNode, eventually};
 
 /// The sizes of ballast writes. Each size is repeated until it no longer fits.
 const PIECES: [usize; 3] = [64 << 10, 4 << 10, 1];
+const IDLE_WITHIN: Duration = Duration::from_secs(120);
 
 /// A node's own small disk, with a ballast file that consumes its space. Dropping it unmounts lazily, so processes that
 /// still use the disk keep it.
@@ -52,6 +54,22 @@ impl SmallDisk {
         ballast.set_len(taken.saturating_sub(bytes)).expect("a file can be cut");
     }
 
+    /// Like `fill_leaving`, at a moment when the node holds its own ballast file and writes no checkpoint. A checkpoint
+    /// can release that file, and fails if its space is taken.
+    pub(crate) fn fill_beside_idle(&self, node: &ClusterNode, ballast_mib: u64, bytes: u64) {
+        let ballast = node.data_dir().join("ballast");
+        eventually("the node's ballast", IDLE_WITHIN, || {
+            node.pause();
+            let has_ballast = ballast.metadata().is_ok_and(|metadata| metadata.len() == ballast_mib << 20);
+            let is_idle = has_ballast && !is_checkpointing(node);
+            if is_idle {
+                self.fill_leaving(bytes);
+            }
+            node.signal("CONT");
+            is_idle.then_some(())
+        });
+    }
+
     /// Removes all ballast.
     pub(crate) fn remove_ballast(&self) {
         fs::remove_file(&self.ballast).expect("there is ballast");
@@ -66,4 +84,10 @@ impl Drop for SmallDisk {
     fn drop(&mut self) {
         unmount(&self.mounted_at);
     }
+}
+
+fn is_checkpointing(node: &ClusterNode) -> bool {
+    let pid = node.pid().expect("the node runs");
+    let mut threads = fs::read_dir(format!("/proc/{pid}/task")).expect("a process has threads").flatten();
+    threads.any(|thread| fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.trim() == "checkpoint"))
 }

@@ -92,21 +92,6 @@ impl Fixture {
         }
     }
 
-    /// Takes all free space at a moment when node 1 holds its ballast, which a checkpoint or a rewrite can release.
-    fn take_free_space(&mut self, ballast_mib: u64) {
-        let node = self.cluster.node(1);
-        let ballast = node.data_dir().join("ballast");
-        eventually("the ballast", WITHIN, || {
-            node.pause();
-            let has_ballast = ballast.metadata().is_ok_and(|metadata| metadata.len() == ballast_mib << 20);
-            if has_ballast {
-                self.disk.fill_leaving(0);
-            }
-            node.signal("CONT");
-            has_ballast.then_some(())
-        });
-    }
-
     #[track_caller]
     fn wait_for_alarm(&self, words: &str) {
         eventually(words, WITHIN, || self.cluster.at(1, "alarms").text().contains(words).then_some(()));
@@ -139,7 +124,7 @@ fn lose_the_free_space_and_recover(disk_mib: u64, ballast_mib: u64, storage: &st
     // A sled node is full when its values take a fifth of the disk.
     fixture.data.write(&mut fixture.cluster.redis(1), (disk_mib << 20) / 6);
     // A checkpoint that loses its space while it runs stops the state store until the restart.
-    fixture.take_free_space(ballast_mib);
+    fixture.disk.fill_beside_idle(fixture.cluster.node(1), ballast_mib, 0);
     fixture.restart();
     // The disk has no space for a copy of the other half.
     fixture.data.delete_half(&mut fixture.cluster.redis(1));
@@ -259,7 +244,7 @@ fn an_alarm_names_what_keeps_the_disk_full() {
         fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
         fixture.fill();
 
-        fixture.take_free_space(SMALL_BALLAST_MIB);
+        fixture.disk.fill_beside_idle(fixture.cluster.node(1), SMALL_BALLAST_MIB, 0);
         fixture.data.delete_half(&mut redis);
         fixture.wait_for_alarm("delete more data, or free disk space");
         fixture.disk.remove_ballast();
