@@ -26,7 +26,7 @@ Each finished round is kept in target/benchmarks, under the binary's hash, so th
 continues an interrupted run. At the end, the script replaces the files of the given sections in
 benches/results, and runs benches/report. The other sections keep their results, builds and dates.
 
-Allow 70 minutes on two cores, during which nothing else should run. The sections recovery, sites,
+Allow two hours on two cores, during which nothing else should run. The sections recovery, sites,
 stars and links also compile the test harness; their nodes run the given binary. The data is stored
 in TMPDIR, which must be on a disk. Needs jq, redis-benchmark and Python 3.11 or newer.
 END
