@@ -11,7 +11,7 @@ Usage: benches/measure.sh [OPTIONS] [SECTION...]
 
   --polyarch FILE  the binary [default: target/dist/polyarch, which deploy/build-dist.sh writes]
   --build TEXT     the kind of build, such as 'release build'; needed unless that script built it
-  --rounds N       measurements of each result [default: 3, and 1 for links]
+  --rounds N       measurements of each result [default: 3, and 1 for million, stars and links]
   --again          discard the earlier rounds of these sections
   --install        first install the other systems, and build the default binary, as
                    benches/compare.sh does
@@ -68,8 +68,8 @@ describe_setup() {
 # measure_section SECTION: a round counts only once it is complete.
 measure_section() {
     local round count=${rounds:-3} begun
-    # The links limit these times, and not the machine.
-    [ "$1" != links ] || count=${rounds:-1}
+    # The first two take long, and the links limit the times of the third.
+    [[ ! $1 =~ ^(million|stars|links)$ ]] || count=${rounds:-1}
     for ((round = 1; round <= count; round++)); do
         [ ! -e "$kept/$1.$round.jsonl" ] || continue
         printf '=== %s, round %d of %d\n' "$1" "$round" "$count" >&2
