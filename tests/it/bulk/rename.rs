@@ -1,6 +1,7 @@
 //! Renames that meet kills, cut-off sites and concurrent writers.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -8,6 +9,8 @@ use super::{assert_contents, converge, key, load, numbered, shop};
 use crate::support::{EQUAL_MAX, as_soon_as, command};
 
 const RENAME: &str = "update shop --rename /qty=/stock --rename /items=/lines --rename /note=/remark --yes --json";
+/// For each document.
+const PLANNING_MAX: Duration = Duration::from_millis(5);
 
 #[test]
 fn a_killed_rename_loses_and_doubles_no_write_of_a_cut_off_site() {
@@ -40,7 +43,10 @@ fn kill_and_repeat(count: usize) {
     let mut killed = command();
     killed.env("POLYARCH_PROFILE", cluster.profile()).args(forced.split(' ')).args(["--node", &cluster.address(1)]);
     let mut killed = killed.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    as_soon_as("the first write", EQUAL_MAX, || {
+    // A rename that declares a sum plans all documents before it writes one.
+    let planning_max = PLANNING_MAX * count as u32;
+    as_soon_as("the first write", EQUAL_MAX + planning_max, || {
+        assert_eq!(killed.try_wait().unwrap(), None, "the rename ended before it was killed");
         cluster.at(1, "get shop 000000").text().contains("stock").then_some(())
     });
     killed.kill().unwrap();
