@@ -10,6 +10,11 @@ const { setTimeout: sleep } = require('node:timers/promises');
 
 const START_MS_MAX = 300_000;
 const GATEWAY = 'listen = "127.0.0.1:0"\nanonymous_role = "write"\n';
+/**
+ * Leaves out the thread for background scans. The sweeper's passes follow the clock, so the speed of the machine decides
+ * whether one falls among the counted requests. The order matters: the first option alone would count nothing else.
+ */
+const WITHOUT_SCANS = ['--toggle-collect=*::BackgroundScans::start::{{closure}}', '--collect-atstart=yes'];
 
 /**
  * @typedef {object} Node
@@ -107,10 +112,10 @@ async function withNode(binary, wrapper, use) {
  * Runs a load against a new node under callgrind.
  * @param {string} binary
  * @param {Load} load
- * @returns {Promise<string>} Callgrind's profile of all threads during `measured`.
+ * @returns {Promise<string>} Callgrind's profile during `measured`, of all threads but that for scans.
  */
 function profile(binary, { prepare, measured }) {
-    const callgrind = ['valgrind', '--tool=callgrind', '--callgrind-out-file=callgrind.out'];
+    const callgrind = ['valgrind', '--tool=callgrind', '--callgrind-out-file=callgrind.out', ...WITHOUT_SCANS];
     return withNode(binary, callgrind, async (node) => {
         // The node's timers wake it soon, so vgdb needs no permission to trace it.
         const target = [`--pid=${node.pid}`, '--max-invoke-ms=0'];
