@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Writes the archives, openapi.json, schema.toml and the clients' fixtures with release 0.7.0 or later. Run it in a
-# checkout of the release, with clients/js built and clients/python installed. Needs curl, jq, redis-cli and GNU tar.
+# Writes the archives, openapi.json, schema.toml and the clients' fixtures with release 0.8.0 or later. Run it in a
+# checkout of the release, with clients/js built and clients/python installed. Needs curl, faketime, jq, redis-cli,
+# GNU tar and Debian's PostgreSQL.
 #
 # Usage: make-fixtures.sh BINARY OUTPUT_DIRECTORY [BASE_PORT]
 #
@@ -9,7 +10,12 @@
 # The backup of the placement `eu` is `placements/eu/`. In chain.tar.gz, `increment-1/` and `increment-2.tar` continue
 # `data/`, and all three cover the placement. A data directory comes with `held.json`: the contexts, cursors and the
 # session token that a client holds. It also comes with `device.v8`, the database of an offline store.
+#
+# sites.tar.gz has no `expected.jsonl`. It has a hub's `data/`, the CA's directory `certs/`, the directory of the site
+# `shop-07`, its invitation, the unused invitation of `shop-08`, and `mirror.sql`, a dump of the mirror's database.
 set -euo pipefail
+# The mirror gets a temporary PostgreSQL server.
+[ -n "${PG_CLUSTER_CONF_ROOT:-}" ] || exec pg_virtualenv -t -i '--encoding=UTF8 --no-locale' "$0" "$@"
 
 binary=$(realpath "${1:?the path of the released binary}")
 mkdir -p "${2:?the output directory}"
@@ -45,9 +51,12 @@ eventually() {
     done
 }
 
-serve() {
+serve() { launch "$1" "$binary" serve --config "node-$1.toml"; }
+
+# launch NODE COMMAND...
+launch() {
     : > "node-$1.out"
-    "$binary" serve --config "node-$1.toml" > "node-$1.out" 2>> "node-$1.log" &
+    "${@:2}" > "node-$1.out" 2>> "node-$1.log" &
     pids[$1]=$!
     eventually grep -q '^listening on' "node-$1.out"
 }
@@ -258,17 +267,64 @@ create_payments() {
     on 1 index add payments /paid
 }
 
+# `invoices` has a history, and guards with every key. The user `max` is exempt from them.
+create_invoices() {
+    on 1 schema apply - << 'END'
+[keyspaces.invoices]
+kind = "doc"
+fields."/total" = { type = "number" }
+fields."/reminders" = { merge = "sum" }
+history = { into = "invoice-history", keep = "36500d" }
+guards.paid-is-final = { when = ["/stage=paid"], protect = ["/total"], except = ["managers"] }
+guards.true-author = { protect = ["/author"], becomes = ["/author!={sub}"], except = ["managers"] }
+END
+    on 1 user add max --write invoices
+    on 1 user grant max --group managers
+}
+
+# write_invoices PREFIX: the history gets concurrent writes, an addition, a large value, and entries of four kinds.
+write_invoices() {
+    local node
+    on 1 put invoices "$1/paid" '{"stage": "paid", "total": "90.00"}'
+    on 1 put invoices "$1/deleted" "$(jq -nc '{note: ("large" * 300)}')"
+    on 1 expire invoices "$1/deleted" 36500d
+    on 1 delete invoices "$1/deleted"
+    eventually converged
+    for node in 1 2; do on "$node" put invoices "$1/open" "{\"total\": $node}" --nothing-seen; done
+    eventually converged
+    on 2 conflicts resolve "invoices/$1/open" --field /total --value 3
+    on 2 increment invoices "$1/paid" 1 --field /reminders
+    eventually converged
+}
+
+# Only a keyspace with 1,000 index entries gets a file in index-cache/.
+create_readings() {
+    on 1 keyspace create readings --kind doc
+    jq -nc 'range(1010) | {id: ., n: .}' | on 1 import readings - --key-field id
+    on 1 index add readings /n
+    eventually compgen -G 'data/node-1/index-cache/*.idx'
+}
+
+# These writes are too few for a new index cache, so the file is outdated.
+write_readings() {
+    on 1 delete readings 0
+    on 1 patch readings 1 '{"n": 7}'
+    on 1 patch readings 9 '{"n": 1}'
+}
+
 # The clients store their texts and the offline database. The texts of the last call belong to sled.tar.gz.
 run_clients() {
     local url=http://127.0.0.1:$((port + 2))
     on 1 keyspace create marks --kind lww
-    on 1 user add ada --write shop --write marks:ada/
+    on 1 user add ada --write shop --write invoices --write marks:ada/
     node "$clients/js/test/freeze.js" "$url" "$(on 1 user token ada)" > "$output/javascript-stored.json"
     python3 - "$url" > "$output/python-stored.json" << 'END'
 import json, sys, polyarch
-shop = polyarch.connect(sys.argv[1]).documents("shop")
+db = polyarch.connect(sys.argv[1])
+shop = db.documents("shop")
 views = {"view": shop.live(where={"name": "Tea"}), "top": shop.live("device/", sort="-stock", limit=2)}
 stored = {name: next(view).to_json() for name, view in views.items()}
+stored["invoice"] = db.documents("invoices").get("tail/paid").to_json()
 print(json.dumps({"document": shop.get("tea").to_json(), **stored}, indent=2))
 END
 }
@@ -368,7 +424,7 @@ record_shop() {
 }
 
 record_all() {
-    local kind prefix
+    local key kind prefix
     eventually redis 1 -n 1 DBSIZE >&2
     eventually is_holder 1 >&2
     record keyspace list --json
@@ -377,6 +433,7 @@ record_all() {
         record explain doc "$prefix/open" --json
         record get doc "$prefix/ruled" --json
         record get set "$prefix/tags" --json
+        for key in paid open deleted; do record history invoices "$prefix/$key" --json; done
         record_redis_keys "$prefix"
         record_each_type 0 "$prefix"
         record_each_type 1 "$prefix"
@@ -394,6 +451,9 @@ record_all() {
     record find payments --sort -/parts,/payer --skip 1 --fields /payer --json
     record find payments '/amount>0' --sum /amount --by /payer --json
     record find payments '/amount mistyped' --json
+    record guard list invoices --json
+    record keyspace history invoices --json
+    record find invoice-history /by=ada --json
     record scan orders --json
     record scan accounts --stale --json
     record ranges list orders --json
@@ -408,8 +468,10 @@ pack() {
     mkdir -p "$1"
     mv expected.jsonl "$1"
     mv "$2" "$1/data"
-    tar -C "$1" --sort=name --owner=0 --group=0 --numeric-owner -c . | gzip -9n > "$output/$1.tar.gz"
+    archive "$1"
 }
+
+archive() { tar -C "$1" --sort=name --owner=0 --group=0 --numeric-owner -c . | gzip -9n > "$output/$1.tar.gz"; }
 
 make_data_directory() {
     "$binary" certs dev --nodes 2 --base-port "$port" --dir "$scratch/$1" --quiet
@@ -442,7 +504,10 @@ make_data_directory() {
     create_shop
     create_shop --placement eu
     create_payments
+    create_invoices
+    create_readings
     on 1 user block jwt:mallory
+    write_invoices checkpointed
     write_payments checkpointed
     write_shop checkpointed
     write_all_kinds checkpointed
@@ -462,16 +527,19 @@ make_data_directory() {
     write_placement tail
     write_coordinated tail
     write_payments tail
+    write_invoices tail
     write_shop tail
     write_shop tail --placement eu
     on 1 certify voters 1 --timeout 30s
     # Without other members, a node that opens the fixture dials none of the addresses stored in it.
     on 1 node drain 2 --placement eu
     on 1 node remove 2 --placement eu
-    on 1 node drain 2
+    # The root learns of that removal a moment later.
+    eventually on 1 node drain 2
     stop 2 TERM
     on 1 node remove 2
     run_clients
+    write_readings
     hold_client_state
     on 1 schema export > "$output/schema.toml"
     mkdir "$1"
@@ -536,7 +604,83 @@ make_chain() {
     pack chain full
 }
 
+# order NODE KEY YEAR [OPTION...]: writes an order of `shop-07`.
+order() { on "$1" put orders "$2" "{\"total\": \"4.50\", \"closed\": \"$3-01-01\"}" --placement shop-07 "${@:4}"; }
+
+start_hub() {
+    "$binary" certs ca --cluster dev --days 36500
+    "$binary" certs cluster --cluster dev --nodes 1 --days 36500 --placement 'shop-*' --address "127.0.0.1:$port"
+    printf '%s\n' "data_dir = 'data'" "listen = '127.0.0.1:$port'" "ca = 'certs/ca.pem'" \
+        "cert = 'certs/node-1.pem'" "key = 'certs/node-1.key'" "storage.log_retention = 'all'" > node-1.toml
+    "$binary" init --config node-1.toml
+    serve 1
+    on 1 topology set star --hubs 1
+}
+
+start_site() {
+    launch 2 env "POLYARCH_LISTEN=127.0.0.1:$((port + 1))" "POLYARCH_HTTP_LISTEN=127.0.0.1:$((port + 2))" \
+        "$binary" start shop-07.invitation --dir shop-07
+    eventually converged --placement shop-07
+}
+
+has_rows() { [ "$(psql -XAtc 'SELECT count(*) FROM orders')" = "$1" ]; }
+
+# The table has a conflict, a raw row and a long key. The last three writes follow the mirror's cursor.
+make_mirror() {
+    local key long_key mirror
+    long_key=$(jq -nr '"long" * 501')
+    for key in kept changed "$long_key"; do order 1 "$key" 2019; done
+    order 1 archived 2017
+    order 1 kept 2018 --nothing-seen
+    on 1 put orders raw '{"total": 1, "note": "\u0000"}' --placement shop-07
+    on 1 mirror archive orders '/closed<2018-01-01[UTC]' --placement shop-07 --yes
+    "$binary" mirror run orders --placement shop-07 &
+    mirror=$!
+    eventually has_rows 4
+    eventually psql -Xc 'TABLE orders_view'
+    kill "$mirror"
+    wait "$mirror"
+    # Older releases of psql do not have these commands.
+    pg_dump --no-owner | grep -Ev '^\\(un)?restrict ' > sites/mirror.sql
+    on 1 patch orders changed '{"total": "9.00"}' --placement shop-07
+    on 1 delete orders "$long_key" --placement shop-07
+    order 1 added 2019
+}
+
+# The clock is set to 2020. The invitations and their certificates have therefore expired from the start, and a test
+# that passes cannot begin to fail when they do. The site can link only with the renewal in its data directory.
+make_sites() (
+    trap 'jobs -p | xargs -r kill -KILL' EXIT
+    LD_PRELOAD=$(faketime -m now printenv LD_PRELOAD)
+    export LD_PRELOAD FAKETIME=$((1577836800 - EPOCHSECONDS)) FAKETIME_DONT_FAKE_MONOTONIC=1
+    export POLYARCH_PROFILE=certs/client.toml
+    mkdir -p "$scratch/desk/sites"
+    cd "$scratch/desk"
+    start_hub
+    on 1 site add shop-07 --peer "127.0.0.1:$port" --host 127.0.0.1
+    on 1 site add shop-08 --peer "127.0.0.1:$port"
+    on 1 keyspace create orders --kind doc --require /total --placement shop-07
+    on 1 keyspace type orders /total=number /closed=time --placement shop-07
+    on 1 keyspace create notes --kind lww --placement shop-08
+    on 1 put notes welcome hello --placement shop-08
+    start_site
+    on 1 certs renew --days 36000
+    make_mirror
+    # Without the hub's address, a site that opens the fixture dials only the peers that it is given.
+    stop 1 TERM
+    POLYARCH_ADVERTISE=none serve 1
+    eventually converged
+    eventually converged --placement shop-07
+    stop 1 TERM
+    order 2 unsent 2019
+    stop 2 TERM
+    find data shop-07 -name peer-addresses -delete
+    mv certs data shop-07 ./*.invitation sites
+    archive sites
+)
+
 {
+    make_sites
     make_data_directory fjall
     make_data_directory sled
     make_backup
