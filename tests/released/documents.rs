@@ -1,4 +1,4 @@
-//! The declarations and indexes of releases still apply, and so do the contexts and cursors that their clients hold.
+//! The declarations, indexes and guards of releases still apply, and so do the contexts and cursors of their clients.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::watcher::Watcher;
 use crate::support::{Cluster, EQUAL_MAX, eventually, gateways, http};
-use crate::{Fixture, PLACEMENT, extends, fixture_text, install, serve};
+use crate::{Fixture, PLACEMENT, extends, file_names, fixture_text, install, serve};
 
 fn start(fixture: &Fixture) -> Cluster {
     let mut cluster = install(fixture, "sled");
@@ -56,6 +56,11 @@ fn the_cursors_and_the_context_of_a_client_of_0_7_0_stay_valid() {
 }
 
 #[test]
+fn the_cursors_and_the_context_of_a_client_of_0_8_0_stay_valid() {
+    check_client_state("0.8.0");
+}
+
+#[test]
 fn the_types_and_the_blocked_login_of_0_7_0_still_apply() {
     let cluster = start(&Fixture::unpack("0.7.0", "sled"));
     cluster.at(1, r#"put payments new {"paid":1}"#).exits(3).says("has the type time");
@@ -83,14 +88,62 @@ fn a_rule_follows_its_type_and_an_import_restores_misfits_only_after_the_upgrade
 }
 
 #[test]
+fn the_guards_and_the_groups_of_0_8_0_still_apply() {
+    let cluster = start(&Fixture::unpack("0.8.0", "sled"));
+    for key in ["checkpointed/paid", "tail/paid"] {
+        let patch =
+            |user: &str, patch: &str| cluster.at(1, &format!("guard try invoices {key} --as {user} --patch {patch}"));
+        patch("ada", r#"{"total":9}"#).exits(1).says("paid-is-final");
+        patch("ada", r#"{"author":"max"}"#).exits(1).says("true-author");
+        patch("ada", r#"{"author":"ada"}"#).ok();
+        patch("max", r#"{"total":9}"#).ok();
+    }
+}
+
+#[test]
+fn the_history_of_0_8_0_is_continued() {
+    let cluster = start(&Fixture::unpack("0.8.0", "sled"));
+    let entries = || cluster.at(1, "history invoices tail/paid --json").ok().json_lines();
+    let released = entries();
+    cluster.at(1, r#"patch invoices tail/paid {"total":9}"#).ok();
+    let mut added = entries();
+    added.retain(|entry| !released.contains(entry));
+    let expected = json!([{"by": "admin", "changes": [{"path": "/total", "old": ["90.00"], "new": 9}]}]);
+    assert!(extends(&json!(added), &expected), "{added:?}");
+    cluster.at(1, "put invoice-history forged {}").exits(3).says("is a history");
+}
+
+/// The node may continue the file or build the index. The keys 0, 1 and 9 have changed since the file was written.
+#[test]
+fn the_index_cache_of_0_8_0_leads_to_a_current_index() {
+    let fixture = Fixture::unpack("0.8.0", "sled");
+    assert_eq!(file_names(&fixture.data().join("index-cache")).len(), 1);
+    let cluster = start(&fixture);
+    let find = |options: &str| cluster.at(1, &format!("find readings /n<3 {options}")).ok();
+    eventually("the index", EQUAL_MAX, || (find("--explain --json").json()["index"] == json!(["/n"])).then_some(()));
+    assert_eq!(find("--sort /n --keys-only").text(), "9\n2\n");
+    // A count reads only the index.
+    assert_eq!(find("--count").text(), "2\n");
+}
+
+#[test]
 fn the_schema_file_of_0_7_0_creates_the_schema_of_its_data_directory() {
-    let text = fixture_text("0.7.0/schema.toml");
+    check_schema_file("0.7.0");
+}
+
+#[test]
+fn the_schema_file_of_0_8_0_creates_the_schema_of_its_data_directory() {
+    check_schema_file("0.8.0");
+}
+
+fn check_schema_file(version: &str) {
+    let text = fixture_text(&format!("{version}/schema.toml"));
     let created = Cluster::start(1);
     let file = created.directory().join("schema.toml");
     fs::write(&file, &text).unwrap();
     created.at(1, "certify voters 1 --timeout 60s").ok();
     created.polyarch([Path::new("schema"), Path::new("apply"), &file, Path::new("--timeout=60s")]).ok();
-    for cluster in [created, start(&Fixture::unpack("0.7.0", "sled"))] {
+    for cluster in [created, start(&Fixture::unpack(version, "sled"))] {
         let exported = cluster.at(1, "schema export").ok().text();
         assert!(extends(&toml::from_str(&exported).unwrap(), &toml::from_str(&text).unwrap()), "{exported}");
     }

@@ -5,20 +5,24 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use polyarch::{Client, FieldRule, Invitation, KeyspaceKind, Node, Profile};
+use polyarch::{Client, FieldRule, KeyspaceKind, Node, Profile};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::invitations::refreshed;
 use crate::new_fixtures;
 use crate::support::archives::unpack_released;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_directory_the_invitation_and_the_form_of_0_7_0_work() {
     check(unpack_released("0.7.0", "embedded").path()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_directory_the_invitation_and_the_form_of_0_8_0_work() {
+    check(unpack_released("0.8.0", "embedded").path()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,20 +60,13 @@ async fn check(directory: &Path) {
         form["stock"] = json!(9);
         shop.save(form).await.unwrap();
     }
-    for invitation in [addressed_to(&office, &read("invitation.txt")), office.invite(3).unwrap()] {
+    // A node moves if its port is taken, and the invitation then names the port of another program.
+    let released = refreshed(&read("invitation.txt"), &office.address().to_string(), &directory.join("office/certs"));
+    for invitation in [released, office.invite(3).unwrap()] {
         let branch = Node::join(directory.join(invitation.server_id().to_string()), &invitation).await.unwrap();
         let tea = branch.client().documents::<Value>("shop").get("tea").await.unwrap();
         assert_eq!(tea, Some(json!({"stock": 6})));
         branch.stop().await;
     }
     office.stop().await;
-}
-
-/// A node moves if its port is taken, and the invitation then names the port of another program.
-fn addressed_to(node: &Node, invitation: &str) -> Invitation {
-    invitation.parse::<Invitation>().expect("the unchanged text is valid");
-    let (prefix, encoded) = invitation.split_once(':').unwrap();
-    let mut contents: Value = serde_json::from_slice(&BASE64.decode(encoded).unwrap()).unwrap();
-    contents["peers"][0] = json!(node.address());
-    format!("{prefix}:{}", BASE64.encode(contents.to_string())).parse().unwrap()
 }

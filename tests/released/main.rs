@@ -7,6 +7,7 @@
 //! Since 0.4.0, the data has the certified database 1 and the placement `eu`, whose backup is `placements/eu/`. Since
 //! 0.5.0, it has a rule in Lua, a data directory has an audit trail, and `chain` has a backup with two increments.
 //! Since 0.6.0, the keyspace `shop` has declared forms, remnants and indexes. Since 0.7.0, `payments` has types.
+//! Since 0.8.0, `invoices` has guards and a history, and a data directory has an index cache of `readings`.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -15,6 +16,7 @@ mod certified_upgrade;
 mod databases_upgrade;
 mod documents;
 mod embedded;
+mod invitations;
 mod level_upgrade;
 mod messages;
 mod newest_messages;
@@ -190,6 +192,26 @@ fn a_backup_of_0_7_0_is_restored_into_sled() {
 #[test]
 fn a_backup_chain_of_0_7_0_is_restored_into_fjall_and_continued() {
     check_chain("0.7.0");
+}
+
+#[test]
+fn a_sled_data_directory_of_0_8_0_is_read() {
+    check_raft_log(check_data_directory("0.8.0", "sled"));
+}
+
+#[test]
+fn an_fjall_data_directory_of_0_8_0_is_read() {
+    check_raft_log(check_data_directory("0.8.0", "fjall"));
+}
+
+#[test]
+fn a_backup_of_0_8_0_is_restored_into_sled() {
+    check_backup("0.8.0", "sled");
+}
+
+#[test]
+fn a_backup_chain_of_0_8_0_is_restored_into_fjall_and_continued() {
+    check_chain("0.8.0");
 }
 
 fn check_chain(version: &str) {

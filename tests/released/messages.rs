@@ -123,6 +123,17 @@ fn messages_of_0_7_0_keep_their_bytes_and_their_meaning() {
     check_client_messages("0.7.0", 5);
 }
 
+#[test]
+fn messages_of_0_8_0_keep_their_bytes_and_their_meaning() {
+    check_peer_messages("0.8.0", PeerVersion::V8);
+    check_client_messages("0.8.0", 6);
+    for (name, bytes) in samples("0.8.0", "system_record") {
+        let record = SystemRecord::decode(&bytes).expect(&name);
+        assert!(has_variant(&name, &record), "{name}: {record:?}");
+        assert_eq!(record.encode(), bytes, "{name}");
+    }
+}
+
 fn check_peer_messages(version: &str, protocol: PeerVersion) {
     for (name, bytes) in samples(version, "peer_message") {
         let message = PeerMessage::decode(&bytes).expect(&name);

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { after, before, describe, it } from 'node:test';
 import { deserialize } from 'node:v8';
-import { openDB } from 'idb';
+import { deleteDB, openDB } from 'idb';
 import { connect } from 'polyarch';
 import { openStore } from 'polyarch/offline';
 import { Cluster, DEADLINE_MS, eventually, run } from './cluster.js';
@@ -28,7 +28,7 @@ it('the package has every public name of the released clients', async () => {
     }
 });
 
-for (const release of ['0.6.0', '0.7.0']) {
+for (const release of ['0.6.0', '0.7.0', '0.8.0']) {
     it(`the document and the views that ${release} stored are restored`, async () => {
         const stored = storedBy(release);
         const shop = disconnected().documents('shop');
@@ -39,17 +39,24 @@ for (const release of ['0.6.0', '0.7.0']) {
         if (!stored.top) return;
         const top = await first(shop.live({ prefix: 'device/', sort: '-stock', limit: 2, stored: stored.top }));
         assert.deepEqual([...top.keys()], ['device/unanswered', 'device/pending']);
+        if (!stored.invoice) return;
+        assert.equal(disconnected().documents('invoices').restore(stored.invoice).value.total, 90);
     });
 }
 
-describe('with the data directory of 0.7.0', { timeout: 3 * DEADLINE_MS }, () => {
+for (const release of ['0.7.0', '0.8.0']) {
+    describe(`with the data directory of ${release}`, { timeout: 3 * DEADLINE_MS }, () => useDataOf(release));
+}
+
+function useDataOf(release) {
+    const hasBatches = release !== '0.7.0';
     const cluster = new Cluster([1]);
     let db;
     before(async () => {
         await cluster.start();
         await cluster.kill(0, 'SIGTERM');
         const data = `${cluster.directory}/data/node-1`;
-        await run('tar', ['-xzf', `${FIXTURES}/0.7.0/sled.tar.gz`, '-C', `${cluster.directory}/data`]);
+        await run('tar', ['-xzf', `${FIXTURES}/${release}/sled.tar.gz`, '-C', `${cluster.directory}/data`]);
         rmSync(data, { recursive: true });
         renameSync(`${cluster.directory}/data/data`, data);
         await cluster.serve(1);
@@ -59,7 +66,7 @@ describe('with the data directory of 0.7.0', { timeout: 3 * DEADLINE_MS }, () =>
 
     it('a stored form that is submitted twice counts once', async () => {
         const shop = db.documents('shop');
-        const submit = () => shop.save(shop.restore(storedBy('0.7.0').document));
+        const submit = () => shop.save(shop.restore(storedBy(release).document));
         await submit();
         await submit();
         assert.equal((await shop.get('tea')).value.stock, 9);
@@ -71,14 +78,15 @@ describe('with the data directory of 0.7.0', { timeout: 3 * DEADLINE_MS }, () =>
         context.after(() => store.close());
         const stocks = () => store.documents('shop', { prefix: 'device/' }).snapshot().map(({ value }) => value.stock);
         await eventually(stocks, [14, 1, 12, 13]);
-        assert.equal(store.status.pending, 4);
+        assert.equal(store.status.pending, hasBatches ? 6 : 4);
         await store.close();
 
         const shop = db.documents('shop');
         await shop.add('device/pending', 'stock', 100);
         store = await openStore(db, { user: 'ada' });
         const held = (await store.flushed()).map(({ key, path, before, reason }) => [key, path, before, reason]);
-        assert.deepEqual(held, [['device/held', '/name', 'Pump', 'rejected']]);
+        assert.deepEqual(held[0], ['device/held', '/name', 'Pump', 'rejected']);
+        assert.equal(held.length, hasBatches ? 3 : 1);
         const uploaded = {
             created: { name: 'Pump', stock: 14 },
             deleted: undefined,
@@ -87,8 +95,21 @@ describe('with the data directory of 0.7.0', { timeout: 3 * DEADLINE_MS }, () =>
         };
         for (const key in uploaded) assert.deepEqual((await shop.get(`device/${key}`)).value, uploaded[key]);
         await eventually(stocks, [14, 1, 112, 13]);
+        if (hasBatches) await checkBatches(cluster, store, db.documents('invoices'));
     });
-});
+}
+
+/** The pending batch is uploaded, and the batch that a guard has rejected can be retried as a whole. */
+async function checkBatches(cluster, store, invoices) {
+    assert.deepEqual((await invoices.get('device/open')).value, { stage: 'open', total: 90, reminders: 1 });
+    assert.deepEqual((await invoices.get('device/fee')).value, { total: 5 });
+    const [, paid, sent] = await store.held();
+    assert.deepEqual([paid.guard, paid.guarded.path, sent.batch], ['paid-is-final', '/total', paid.batch]);
+    await cluster.cli('user', 'grant', 'ada', '--group', 'managers');
+    await paid.retry();
+    assert.equal((await store.flushed()).length, 1);
+    for (const { key } of [paid, sent]) assert.equal((await invoices.get(key)).value.total, 80);
+}
 
 async function first(views) {
     for await (const view of views) return view;
@@ -102,5 +123,6 @@ async function createDatabase({ name, version, stores }) {
             values.forEach((value, at) => store.put(value, options.keyPath ? undefined : keys[at]));
         }
     };
+    await deleteDB(name);
     (await openDB(name, version, { upgrade })).close();
 }
