@@ -25,6 +25,7 @@ mod openapi;
 mod placements_upgrade;
 mod redis_cli;
 mod redis_upgrade;
+mod sites;
 mod upgrade;
 
 use std::ffi::OsString;
