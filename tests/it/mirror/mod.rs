@@ -5,5 +5,6 @@ mod faults;
 mod large;
 mod logins;
 mod postgres;
+mod released;
 mod tables;
 mod testbed;

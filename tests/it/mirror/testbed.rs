@@ -24,9 +24,14 @@ impl Testbed {
     /// The nodes may hold these placements. The root has the keyspace `orders`.
     pub(super) fn start(permitted: &[&str]) -> Self {
         let cluster = Cluster::start_holding(permitted, "");
+        cluster.at(1, "keyspace create orders --kind doc").ok();
+        Self::of(cluster)
+    }
+
+    /// Adds an empty database to a cluster.
+    pub(super) fn of(cluster: Cluster) -> Self {
         let directory = cluster.directory().to_str().unwrap();
         cluster.polyarch(["certs", "gateway", "--host", "127.0.0.1", "--overwrite", "--dir", directory]).ok();
-        cluster.at(1, "keyspace create orders --kind doc").ok();
         Self { postgres: Postgres::start(cluster.directory()), cluster }
     }
 
