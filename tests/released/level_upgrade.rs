@@ -209,11 +209,28 @@ fn declared_forms_merge_alike_during_an_upgrade_from_0_6_0() {
     if older.is_before((0, 7)) {
         return;
     }
+    if !older.is_before((0, 8)) {
+        use_guard_and_history(&cluster);
+    }
     // A cluster of 0.7.0 has types without `upgrade finish`, and a node can return to that release.
     cluster.at(1, "keyspace type d /name=text --write-concern all").ok();
     restart_holding(&mut cluster, 1, &older.path);
     for server_id in [1, 2] {
         assert_eq!(cluster.at(server_id, "find d /name=TEA --keys-only").ok().text(), "k\n");
+    }
+}
+
+/// A cluster of 0.8.0 has both without `upgrade finish`. Each node applies the settings and reads the entries of the other.
+fn use_guard_and_history(cluster: &Cluster) {
+    let schema = "[keyspaces.g]\nkind = 'doc'\nhistory.into = 'h'\nguards.final.when = ['/stage=paid']";
+    cluster.at_with_input(1, "schema apply -", schema.as_bytes()).ok();
+    for server_id in [1, 2] {
+        cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+        cluster.at(server_id, &format!(r#"put g k {{"stage":"paid","site":{server_id}}} --write-concern all"#)).ok();
+    }
+    for server_id in [1, 2] {
+        cluster.at(server_id, "guard try g k --as jwt:ada --delete").exits(1).says("guard `final`");
+        assert_eq!(cluster.at(server_id, "history g k --json").ok().json_lines().len(), 2);
     }
 }
 
