@@ -87,7 +87,7 @@ impl CausalContext {
     /// # Errors
     /// When it is nested more deeply than a document may be.
     pub fn with_document(mut self, shown: &serde_json::Value) -> Result<Self, DocumentError> {
-        let leaves = document::leaves(shown)?.into_iter();
+        let leaves = document::stored_leaves(shown)?.into_iter();
         self.shown = leaves.map(|(path, value)| (path, shown_hash(&document::text(value)))).collect();
         Ok(self)
     }

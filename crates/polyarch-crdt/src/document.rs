@@ -57,8 +57,11 @@ use crate::{CausalContext, Dot, Field, FieldPath, Record, Sibling, seeded_bug};
 
 /// The greatest nesting depth of a document, which is the JSON parser's limit.
 pub const DOCUMENT_DEPTH_MAX: usize = 127;
-/// Longest path of a field.
+/// Longest path of a field that a write can store, in its escaped form.
 pub const FIELD_BYTES_MAX: usize = 4 << 10;
+/// Longest path of a field that a node reads. Releases up to 0.8.0 measured a name before escaping it, so they can have
+/// stored paths of twice the limit. Such a field can be read, kept and removed, but gets no new value.
+pub const STORED_FIELD_BYTES_MAX: usize = 4 * FIELD_BYTES_MAX;
 /// The stored form of an empty object, which is what remains of an object after the removal of its last member.
 pub const EMPTY_OBJECT: &[u8] = b"{}";
 /// The size limit of all field paths together, because each field is sent with its full path.
@@ -83,7 +86,10 @@ pub enum DocumentError {
         depth: usize,
     },
     /// The path of a member is too long.
-    #[error("a field path is {len} bytes, the limit is {FIELD_BYTES_MAX}; use shorter names")]
+    #[error(
+        "a field path is {len} bytes, the limit is {FIELD_BYTES_MAX}; use shorter names. Each `/` or `~` in a name \
+         counts as two bytes"
+    )]
     PathTooLong {
         /// Its length.
         len: usize,
@@ -228,11 +234,20 @@ pub struct FieldWrite {
 /// # Errors
 /// If the document exceeds a limit.
 pub fn leaves(document: &Value) -> Result<BTreeMap<FieldPath, &Value>, DocumentError> {
-    leaves_below("", document)
+    leaves_below("", document, FIELD_BYTES_MAX)
+}
+
+/// The leaves of a document that contains stored values, which can have [longer paths](STORED_FIELD_BYTES_MAX).
+pub(crate) fn stored_leaves(document: &Value) -> Result<BTreeMap<FieldPath, &Value>, DocumentError> {
+    leaves_below("", document, STORED_FIELD_BYTES_MAX)
 }
 
 /// The leaves of a value at a path. A value that exceeds a limit is rejected before the result is built.
-fn leaves_below<'a>(path: &str, document: &'a Value) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
+fn leaves_below<'a>(
+    path: &str,
+    document: &'a Value,
+    path_bytes_max: usize,
+) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
     let mut leaves = BTreeMap::new();
     let mut bytes = 0;
     let mut open = vec![(path.to_owned(), document)];
@@ -246,15 +261,15 @@ fn leaves_below<'a>(path: &str, document: &'a Value) -> Result<BTreeMap<FieldPat
             leaves.insert(FieldPath::from(&*path), value);
         }
         for (name, member) in members {
-            let len = path.len() + 1 + name.len();
-            bytes += len;
-            if len > FIELD_BYTES_MAX {
-                return Err(DocumentError::PathTooLong { len });
+            let below = member_path(&path, name);
+            bytes += below.len();
+            if below.len() > path_bytes_max {
+                return Err(DocumentError::PathTooLong { len: below.len() });
             }
             if bytes > PATHS_BYTES_MAX {
                 return Err(DocumentError::TooManyFields);
             }
-            open.push((member_path(&path, name), member));
+            open.push((below, member));
         }
     }
     Ok(leaves)
@@ -290,9 +305,7 @@ fn checked_with(
     edits: &[FieldEdit],
     check_path: impl Fn(&FieldPath) -> Result<(), DocumentError>,
 ) -> Result<Vec<FieldEdit>, DocumentError> {
-    if let Some(len) = edits.iter().map(|edit| edit.path.as_str().len()).find(|len| *len > FIELD_BYTES_MAX) {
-        return Err(DocumentError::PathTooLong { len });
-    }
+    check_lengths(edits)?;
     let puts: BTreeSet<&str> = edits.iter().filter(|edit| edit.put.is_some()).map(|edit| edit.path.as_str()).collect();
     let mut checked = Vec::with_capacity(edits.len());
     for FieldEdit { path, put } in edits {
@@ -311,22 +324,34 @@ fn checked_with(
             checked.push(FieldEdit { path: path.clone(), put: None });
         }
         if let Some(value) = &value {
-            let leaves = leaves_below(path.as_str(), value)?.into_iter();
+            let leaves = leaves_below(path.as_str(), value, FIELD_BYTES_MAX)?.into_iter();
             checked.extend(leaves.map(|(path, leaf)| FieldEdit { path, put: Some(text(leaf)) }));
         }
     }
     Ok(checked)
 }
 
+fn check_lengths(edits: &[FieldEdit]) -> Result<(), DocumentError> {
+    for FieldEdit { path, put } in edits {
+        let len = path.as_str().len();
+        let max = if put.is_some() { FIELD_BYTES_MAX } else { STORED_FIELD_BYTES_MAX };
+        if len > max {
+            return Err(DocumentError::PathTooLong { len });
+        }
+    }
+    Ok(())
+}
+
 /// The edits that turn one document into another. They cover only the leaves that differ.
 ///
 /// # Errors
-/// [`DocumentError::TooDeep`].
+/// If the result exceeds a limit.
 pub fn difference(before: &Value, after: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
-    let (before, after) = (leaves(before)?, leaves(after)?);
+    let before = stored_leaves(before)?;
+    let after = stored_leaves(after)?;
     let changed = after.iter().filter(|(path, value)| before.get(*path) != Some(value));
     let puts = changed.map(|(path, value)| FieldEdit { path: path.clone(), put: Some(text(value)) }).collect();
-    Ok(with_removals(puts, before.into_keys(), &after))
+    with_removals(puts, before.into_keys(), &after)
 }
 
 /// Adds the removal of each field that is not kept, unless a field above it is written. If an object replaces a leaf,
@@ -335,12 +360,13 @@ fn with_removals<V>(
     mut puts: Vec<FieldEdit>,
     fields: impl Iterator<Item = FieldPath>,
     kept: &BTreeMap<FieldPath, V>,
-) -> Vec<FieldEdit> {
+) -> Result<Vec<FieldEdit>, DocumentError> {
+    check_lengths(&puts)?;
     let written: BTreeSet<FieldPath> = puts.iter().map(|edit| edit.path.clone()).collect();
     let gone = fields.filter(|path| !kept.contains_key(path) && !path.ancestors().any(|above| written.contains(above)));
     let removed: BTreeSet<FieldPath> = gone.map(|path| outermost_gone(path, kept)).collect();
     puts.extend(removed.into_iter().map(|path| FieldEdit { path, put: None }));
-    puts
+    Ok(puts)
 }
 
 /// The outermost member that disappears with a field. Removing that member also removes its hidden shapes.
@@ -356,9 +382,9 @@ fn outermost_gone<V>(path: FieldPath, kept: &BTreeMap<FieldPath, V>) -> FieldPat
 /// The edits that replace all values of a record with a document. A leaf whose only sibling is equal is not rewritten.
 ///
 /// # Errors
-/// [`DocumentError::TooDeep`].
+/// If the result exceeds a limit.
 pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
-    let leaves = leaves(document)?;
+    let leaves = stored_leaves(document)?;
     let is_held = |path: &FieldPath, text: &Bytes| match record.siblings(path) {
         [only] => only.value == *text || normalized(value_of(only)) == *leaves[path],
         _ => false,
@@ -369,26 +395,26 @@ pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit
     let changed = texts.filter(|(path, text)| !is_held(path, text) || is_below_another(path));
     let puts = changed.map(|(path, text)| FieldEdit { path: path.clone(), put: Some(text) }).collect();
     let live = record.fields().iter().filter(|field| !field.siblings().is_empty()).map(|field| field.path().clone());
-    Ok(with_removals(puts, live, &leaves))
+    with_removals(puts, live, &leaves)
 }
 
 /// The edits that turn the document which a writer read into this one. They cover only the writer's changes.
 ///
 /// # Errors
-/// [`DocumentError::TooDeep`].
+/// If the result exceeds a limit.
 pub fn replacing_shown(context: &CausalContext, document: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
-    let leaves = leaves(document)?;
+    let leaves = stored_leaves(document)?;
     let changed = leaves.iter().filter(|(path, value)| !context.has_shown(path, value));
     let puts = changed.map(|(path, value)| FieldEdit { path: path.clone(), put: Some(text(value)) }).collect();
     // A field that another shape hid from the writer does not count as removed.
-    Ok(with_removals(puts, context.shown_fields().cloned(), &leaves))
+    with_removals(puts, context.shown_fields().cloned(), &leaves)
 }
 
 /// The edits that apply a merge patch to a record (RFC 7396). `null` removes a field, objects are patched member by
 /// member, and any other value replaces all existing values.
 ///
 /// # Errors
-/// [`DocumentError::TooDeep`].
+/// If the result exceeds a limit.
 pub fn patching(record: &Record, patch: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
     let before = show(record, |_, siblings| latest(siblings)).map_or(Value::Null, |shown| shown.value);
     patch_edits(&before, patch)

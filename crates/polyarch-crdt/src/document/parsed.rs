@@ -8,7 +8,7 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use serde_json::{Map, Value};
 
 use super::flatten::flatten;
-use super::{DocumentError, FIELD_BYTES_MAX, FieldWrite, duplicate_name, leaves, read, text};
+use super::{DocumentError, FieldWrite, duplicate_name, leaves, read, text};
 use crate::duplicates::has_reserved_name;
 use crate::number;
 
@@ -74,8 +74,6 @@ impl ParsedWrite {
         if self.leaves.is_none() {
             let write = |(path, value)| FieldWrite { path, supersedes: Vec::new(), put: Some(text(value)) };
             self.leaves = leaves(self.value()).ok().map(|leaves| leaves.into_iter().map(write).collect());
-            // Escapes make a path longer than its names.
-            self.leaves.take_if(|leaves| leaves.iter().any(|leaf| leaf.path.as_str().len() > FIELD_BYTES_MAX));
         }
         self
     }
