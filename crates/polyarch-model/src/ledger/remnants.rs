@@ -17,9 +17,17 @@ use crate::model::write_set::{Change, Effect};
 const PREFIX: char = '!';
 
 /// The marker of a document's remnant. If the remnant's path leaves no room for the prefix, it marks the parent.
-pub fn marker(key: &RecordKey, remnant: &FieldPath) -> Change {
+fn marker(key: &RecordKey, remnant: &FieldPath) -> Change {
     let field = marker_fields(remnant).find(|field| field.as_str().len() <= wire::FIELD_BYTES_MAX).unwrap_or_default();
     Change { keyspace: key.keyspace(), key: key.key_bytes(), field, supersedes: Vec::new(), effect: Effect::Delete }
+}
+
+/// The markers of several remnants of a document. Long paths can share one.
+pub fn markers(key: &RecordKey, remnants: &BTreeSet<FieldPath>) -> Vec<Change> {
+    let mut markers: Vec<Change> = remnants.iter().map(|remnant| marker(key, remnant)).collect();
+    markers.sort_by(|one, next| one.field.cmp(&next.field));
+    markers.dedup();
+    markers
 }
 
 /// What a write set marks in addition to a path, if the values there are a shape instead of a remnant.

@@ -94,9 +94,8 @@ impl<S: Storage> Editor<'_, S> {
         changes.retain(|change| change.effect.value().is_some() || !change.supersedes.is_empty());
         if documents.values().any(|remnants| !remnants.is_empty()) {
             for (key, paths) in &documents {
-                changes.extend(paths.iter().map(|path| remnants::marker(key, path)));
+                changes.extend(remnants::markers(key, paths));
             }
-            changes.dedup();
             check_wire_count(&changes)?;
             self.view.check_length(&changes)?;
         }
