@@ -22,6 +22,7 @@ use super::{Now, Replica, Requester};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::level::Feature;
+use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
@@ -325,6 +326,10 @@ impl<S: Storage> Replica<S> {
                 && part.is_some_and(Part::is_content)
             {
                 self.check_redis_put(key, value)?;
+            }
+            // A request that sets a key with a lifetime and deletes it again leaves only its deadline.
+            if write.put.is_some() && key.len() > wire::KEY_BYTES_MAX {
+                names::check(&self.config.limits, key)?;
             }
             changes.push(Change::of_field(keyspace, key.clone(), write));
         }
