@@ -1,8 +1,11 @@
 //! The steps that the replica takes for the [`Sweeper`]: scans, barriers and write sets of deletes.
 
+use std::collections::BTreeSet;
+
 use polyarch_crdt::seeded_bug;
 
 use super::{Next, Page, Range, Sweeper, WAIT_MS_MAX};
+use crate::api::Refusal;
 use crate::background_scan::Found;
 use crate::model::write_set::{Change, WriteSet};
 use crate::replica::coordination::Coordination;
@@ -103,7 +106,8 @@ impl<S: Storage> Replica<S> {
             let Ok(floor) = self.receipts().floor_change(newest_ms) else { return false };
             changes.extend(floor);
         }
-        let companions: Vec<_> = keys.iter().filter_map(saved_reads::companion).collect();
+        // Two nodes can have saved the same read.
+        let companions: BTreeSet<_> = keys.iter().filter_map(saved_reads::companion).collect();
         for key in companions.iter().chain(keys) {
             let Ok(record) = self.storage.record(key) else { continue };
             let key_bytes = key.key_bytes();
@@ -122,9 +126,10 @@ impl<S: Storage> Replica<S> {
         changes.is_empty() || self.write_deletes(changes, now)
     }
 
+    /// Returns false if a repetition can succeed. Repeating malformed deletes would keep the sweeper from all other garbage.
     fn write_deletes(&mut self, changes: Vec<Change>, now: Now) -> bool {
-        let dot = self.write_changes(now, |_, _| changes).ok().and_then(|written| written.dot);
-        self.coordination.sweep.note_write(dot, now);
-        dot.is_some()
+        let result = self.write_changes(now, |_, _| changes);
+        self.coordination.sweep.note_write(result.as_ref().ok().and_then(|written| written.dot), now);
+        matches!(result, Ok(_) | Err(Refusal::Malformed(_)))
     }
 }
