@@ -1,12 +1,14 @@
 //! Write sets, the unit of logging and replication, and their encoding.
 
 pub(crate) mod by_record;
+mod rules;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, append_encoded};
+use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, append_encoded};
 use serde::{Deserialize, Serialize};
 
+pub use self::rules::{check_new_changes, has_duplicate_field};
 use crate::codec;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -33,7 +35,7 @@ pub struct WriteSet {
     pub hlc: Hlc,
     /// The write sets that must be applied first.
     pub dependencies: Dependencies,
-    /// Each change has a different `(keyspace, key, field)`.
+    /// Each change has a different `(keyspace, key, field)`, except that releases up to 0.8.0 could repeat a delete.
     #[serde(deserialize_with = "codec::many_changes")]
     pub changes: Vec<Change>,
 }
@@ -206,61 +208,6 @@ impl WriteSet {
         let (stamp, _) = postcard::take_from_bytes(body(bytes)?).map_err(|_| WriteSetError::Malformed("no dot"))?;
         Ok(stamp)
     }
-
-    #[doc(hidden)]
-    pub fn check(&self) -> Result<(), WriteSetError> {
-        let malformed = |what| Err(WriteSetError::Malformed(what));
-        if self.dot.seq == 0 || self.dot.origin == Origin::RESERVED {
-            return malformed("a dot's sequence number must be at least 1, and its origin must not be reserved");
-        }
-        if matches!(self.dependencies, Dependencies::Changed(_)) == (self.dot.seq == 1) {
-            return malformed("the first write set of an epoch, and no other, must carry the complete applied-set");
-        }
-        if self.dependencies.applied().seq(self.dot.origin) != 0 {
-            return malformed("it lists its own origin as a dependency");
-        }
-        if self.changes.is_empty() || self.changes.len() > wire::LARGE_CHANGES_MAX {
-            return malformed("it must have 1 to 2,097,152 changes");
-        }
-        if self
-            .changes
-            .iter()
-            .any(|c| c.key.len() > wire::KEY_BYTES_MAX || c.field.as_str().len() > wire::FIELD_BYTES_MAX)
-        {
-            return malformed("a key or field path is too long");
-        }
-        if self.changes.iter().any(|c| c.keyspace.is_of_the_ledger()) {
-            return malformed("it changes the conflict ledger, which is local to each node");
-        }
-        if self.changes.iter().any(|c| c.supersedes.contains(&self.dot)) {
-            return malformed("a change supersedes its own write set");
-        }
-        match has_duplicate_field(&self.changes) {
-            true => malformed("two changes of one field"),
-            false => Ok(()),
-        }
-    }
-}
-
-/// Whether two changes are of the same field.
-pub fn has_duplicate_field(changes: &[Change]) -> bool {
-    if changes.len() < 2 {
-        return false;
-    }
-    // The changes of a document are adjacent and in order, so only their keys need sorting.
-    let mut records = Vec::new();
-    let mut has_sorted_fields = true;
-    for run in changes.chunk_by(Change::shares_record) {
-        has_sorted_fields &= run.is_sorted_by(|one, next| one.field < next.field);
-        records.push((run[0].keyspace, &run[0].key));
-    }
-    records.sort_unstable();
-    if has_sorted_fields && records.is_sorted_by(|one, next| one < next) {
-        return false;
-    }
-    let mut places: Vec<_> = changes.iter().map(|change| (change.keyspace, &change.key, &change.field)).collect();
-    places.sort_unstable();
-    places.windows(2).any(|pair| pair[0] == pair[1])
 }
 
 fn body(bytes: &[u8]) -> Result<&[u8], WriteSetError> {

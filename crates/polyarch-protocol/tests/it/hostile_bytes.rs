@@ -1,6 +1,7 @@
 //! Untrusted input: any bytes are decoded or rejected, and a replica survives them.
 
 use bytes::Bytes;
+use polyarch_crdt::document::STORED_FIELD_BYTES_MAX;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Origin};
 use polyarch_protocol::catalog::{self, MemberChange, MemberStatus, SystemRecord};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Supersede};
@@ -120,7 +121,7 @@ fn a_write_set_that_breaks_a_rule_of_the_format_is_rejected() {
         }),
         ("no changes", |w| w.changes.clear()),
         ("a key too long", |w| w.changes[0].key = vec![0; wire::KEY_BYTES_MAX + 1].into()),
-        ("a field too long", |w| w.changes[0].field = "f".repeat(wire::FIELD_BYTES_MAX + 1).as_str().into()),
+        ("a field too long", |w| w.changes[0].field = "f".repeat(STORED_FIELD_BYTES_MAX + 1).as_str().into()),
         ("it supersedes itself", |w| w.changes[0].supersedes.push(w.dot)),
         ("one field twice", |w| w.changes.push(w.changes[0].clone())),
     ];
