@@ -22,6 +22,7 @@ mod epoch;
 #[cfg(test)]
 mod fixture;
 mod ids;
+pub(super) mod readable;
 pub(super) mod receipts;
 pub(super) mod saved_reads;
 pub(super) mod sizes;

@@ -7,6 +7,7 @@ use super::catalog::{self, CatalogEditor, Decision};
 use super::edits::Editor;
 use super::epoch::Sequencer;
 use super::ids::{IdIssuer, Issue, Mark};
+use super::readable;
 use super::receipts::Receipts;
 use super::staged::Staged;
 use super::view::WriteView;
@@ -231,8 +232,13 @@ impl<S: Storage> Replica<S> {
         let hlc = self.writes.next_timestamp(now);
         let write_set =
             WriteSet { dot, hlc, dependencies: self.sequencer().dependencies(dot), changes: changes(dot, hlc) };
-        debug_assert_eq!(write_set.check(), Ok(()), "every node must be able to read a local write set");
-        let bytes = write_set.encode_at(self.catalog.schema().level());
+        let bytes = match readable::encode(&write_set, self.catalog.schema().level()) {
+            Ok(bytes) => bytes,
+            Err(refusal) => {
+                self.writes.epochs.restore_dependencies(write_set.dependencies);
+                return Err(refusal);
+            }
+        };
         let mut result = self.commit(&write_set, &bytes, now);
         // A delete can be the first write to find the disk full: after a restart, or if another placement has filled it.
         if let Err(StorageError::Full(reason)) = &result

@@ -14,6 +14,7 @@ use crate::model::write_set::Change;
 use crate::replica::coordination::certification::databases::draft::{Draft, Part};
 use crate::replica::coordination::certification::databases::receipts::Receipt;
 use crate::replica::redis::{Decision, Effects, Watches};
+use crate::replica::write::readable;
 use crate::replica::write::receipts::key_ms;
 use crate::replica::{Now, Replica, StreamId};
 use crate::storage::Storage;
@@ -211,6 +212,8 @@ impl<S: Storage> Replica<S> {
             abort_watches(watches, &modified);
             return Ok(Some(outcome(request.replies(values, unwritten()))));
         }
+        // The other requests in the draft must not fail with this one.
+        readable::check_changes(&changes)?;
         let hlc = match &run.draft {
             Some(draft) => draft.hlc,
             None => self.writes.next_timestamp(now),

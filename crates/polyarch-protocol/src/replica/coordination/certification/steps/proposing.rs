@@ -10,7 +10,6 @@ use crate::api::{Refusal, Written};
 use crate::cluster::catalog::SystemRecord;
 use crate::cluster::certification::{CERTIFIED_SERVER_ID, leader_key};
 use crate::cluster::level::Feature;
-use crate::limits::wire;
 use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::replica::coordination::certification::leader::Leadership;
 use crate::replica::coordination::certification::pending::{Pending, Wait};
@@ -18,11 +17,9 @@ use crate::replica::coordination::certification::proposals::changed_records;
 use crate::replica::coordination::routing::Queued;
 use crate::replica::write::catalog::system_change;
 use crate::replica::write::edits::Writer;
+use crate::replica::write::readable;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
-
-/// A Raft log record of release 0.4 holds the write set and a header.
-const WRITE_SET_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - (1 << 10);
 
 impl<S: Storage> Replica<S> {
     /// Proposes the leader's record if the catalog has another one.
@@ -161,13 +158,7 @@ impl<S: Storage> Replica<S> {
             }
         };
         let write_set = WriteSet { dot, hlc, dependencies, changes: changes(dot, hlc) };
-        debug_assert_eq!(write_set.check(), Ok(()));
-        let bytes = write_set.encode_at(self.catalog.schema().level());
-        let may_be_large = self.catalog.schema().supports(Feature::LargeTransactions);
-        let max = if may_be_large { wire::LARGE_WRITE_SET_BYTES_MAX } else { WRITE_SET_BYTES_MAX };
-        if bytes.len() > max {
-            return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: max as u64 });
-        }
+        let bytes = readable::encode(&write_set, self.catalog.schema().level())?;
         self.check_space_to_propose(&write_set, WriteSet::applied_bytes(&bytes))?;
         let changed = changed_records(&write_set, |key| self.staged().record(key))?;
         if let Some(leadership) = &mut self.coordination.certifier.leadership {
@@ -176,7 +167,8 @@ impl<S: Storage> Replica<S> {
             leadership.databases.watches.note_changes(&write_set.changes, &self.catalog);
         }
         self.refresh_indexes(&write_set.changes);
-        self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes, may_split: may_be_large });
+        let may_split = self.catalog.schema().supports(Feature::LargeTransactions);
+        self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes, may_split });
         Ok(Written { dot: Some(dot), hlc: Some(hlc), token: Default::default() })
     }
 
