@@ -5,9 +5,6 @@ use polyarch_model::{
     ChainHeads, LogPosition, RecordKey, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, WriteSet,
 };
 
-/// The size limit of all pieces of one record, which a merge holds in memory together.
-const RECORD_BYTES_MAX: usize = 1 << 30;
-
 /// Why a part is out of sequence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -27,8 +24,8 @@ pub enum SequenceError {
     /// A split record is not continued.
     #[error("the continuation of record {0:?} is missing")]
     CutShort(RecordKey),
-    /// A record exceeds the size limit.
-    #[error("the record {0:?} is longer than {RECORD_BYTES_MAX} bytes")]
+    /// No longer returned: concurrent writes can grow a record to any size, and its donor has held it in memory.
+    #[error("the record {0:?} is too long")]
     RecordTooLong(RecordKey),
     /// Records follow the log.
     #[error("records after the log")]
@@ -56,8 +53,8 @@ pub(crate) struct Sequence {
     phase: Phase,
     /// The last key whose record is complete.
     last_key: Option<RecordKey>,
-    /// The record that continues in the next part, and its bytes so far.
-    cut: Option<(RecordKey, usize)>,
+    /// The record that continues in the next part.
+    cut: Option<RecordKey>,
     /// The number of records in client keyspaces, excluding system records and the ledger.
     records: u64,
     write_sets: u64,
@@ -156,36 +153,28 @@ impl Sequence {
 
     fn check_not_cut(&self) -> Result<(), SequenceError> {
         match &self.cut {
-            Some((key, _)) => Err(SequenceError::CutShort(key.clone())),
+            Some(key) => Err(SequenceError::CutShort(key.clone())),
             None => Ok(()),
         }
     }
 
     fn take_records(&mut self, records: &[SnapshotRecord], cut: bool) -> Result<(), SequenceError> {
         let first = records.first().map(|first| &first.key);
-        if let Some((open, _)) = &self.cut
+        if let Some(open) = &self.cut
             && first != Some(open)
         {
             return Err(SequenceError::CutShort(open.clone()));
         }
-        for SnapshotRecord { key, record } in records {
-            let bytes = record.encoded_bytes();
-            match &mut self.cut {
-                Some((open, so_far)) if open == key => {
-                    *so_far = so_far.saturating_add(bytes);
-                    if *so_far > RECORD_BYTES_MAX {
-                        return Err(SequenceError::RecordTooLong(key.clone()));
-                    }
-                }
-                open => {
-                    let before = open.as_ref().map(|(open, _)| open).or(self.last_key.as_ref());
-                    if before.is_some_and(|before| key <= before) {
-                        return Err(SequenceError::KeyOrder(key.clone()));
-                    }
-                    self.close();
-                    self.cut = Some((key.clone(), bytes));
-                }
+        for SnapshotRecord { key, .. } in records {
+            if self.cut.as_ref() == Some(key) {
+                continue;
             }
+            let before = self.cut.as_ref().or(self.last_key.as_ref());
+            if before.is_some_and(|before| key <= before) {
+                return Err(SequenceError::KeyOrder(key.clone()));
+            }
+            self.close();
+            self.cut = Some(key.clone());
         }
         if !cut {
             self.close();
@@ -195,7 +184,7 @@ impl Sequence {
 
     /// Marks the current record as complete.
     fn close(&mut self) {
-        if let Some((key, _)) = self.cut.take() {
+        if let Some(key) = self.cut.take() {
             self.records += u64::from(key.keyspace().is_of_clients());
             self.last_key = Some(key);
         }
