@@ -3,7 +3,7 @@
 use polyarch_client::{PauseCause, PausedView};
 
 /// The hint for a value that is too long.
-pub(crate) const VALUE_LIMIT: &str = "`value_bytes_max` under [limits] in the node's configuration limits a value: 1 MiB by default, less than 16 MiB at most";
+pub(crate) const VALUE_LIMIT: &str = "`value_bytes_max` under [limits] in the node's configuration limits a value: 1 MiB by default, less than 8 MiB at most";
 
 /// The section of the manual that describes an alarm.
 pub(crate) fn section(name: &str) -> String {
