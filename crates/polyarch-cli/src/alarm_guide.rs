@@ -114,6 +114,17 @@ pub const GUIDES: &[AlarmGuide] = &[
         notes: "This is a one-time event. Keys that only the returned transactions wrote change without a conflict.",
     },
     AlarmGuide {
+        name: "certified-stalled",
+        meaning: "The voters have a leader, but certified work has waited on this node for 10 seconds without any \
+            progress. The alarm's text names the step that it waits for.",
+        risk: "Nothing that is committed. Certified requests fail or time out, and a write that timed out can still \
+            take effect. Other keyspaces continue.",
+        action: "Run `polyarch alarms` and `polyarch certify status`, and fix any other alarm of a voter first. If the \
+            node cannot read a write set, upgrade the node. Otherwise restart the leader, so that another voter takes \
+            over.",
+        notes: "",
+    },
+    AlarmGuide {
         name: "clock-ahead",
         meaning: "The node's clock is more than an hour ahead of the clocks of a majority of the members. The \
             node uses their time for timestamps and deadlines, and rejects certified writes.",

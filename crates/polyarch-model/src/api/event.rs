@@ -617,6 +617,11 @@ pub enum Event {
     },
     /// Alarm: the node has recently rejected a JWT that names the configured issuer, because it has no key with its id.
     JwtKeyUnknown,
+    /// Alarm: the voters have a leader, but certified data has made no progress on this node for some time.
+    CertifiedStalled {
+        /// What the node waits for.
+        reason: String,
+    },
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -733,6 +738,7 @@ impl Event {
             Self::VotersDiverged { .. } => "voters-diverged",
             Self::VoterFailed { .. } => "voter-failed",
             Self::CertifiedBranch { .. } => "certified-branch",
+            Self::CertifiedStalled { .. } => "certified-stalled",
         }
     }
 

@@ -45,6 +45,11 @@ impl fmt::Display for Event {
                 voters.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
             ),
             Self::VoterFailed { reason } => write!(f, "this node does not vote: {reason}"),
+            Self::CertifiedStalled { reason } => write!(
+                f,
+                "certified data has made no progress for 10 s, because {reason}. Certified requests can fail; see \
+                 `polyarch alarms --explain certified-stalled`"
+            ),
             Self::CertifiedBranch { dot } => write!(
                 f,
                 "certified write set {dot} is concurrent with other certified write sets, because the voters lost \

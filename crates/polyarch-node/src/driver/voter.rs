@@ -152,7 +152,7 @@ impl Host for NodeHost {
 
     fn send(&self, group: Dot, message: FromVoter) {
         if let FromVoter::PartCommitted { continues } = message {
-            return self.stalls.note_transfer(continues);
+            self.stalls.note_transfer(continues);
         }
         if let FromVoter::Send { to, bytes, is_ordered } = &message
             && self.router.send_for_voter(group, *to, bytes.clone(), *is_ordered)

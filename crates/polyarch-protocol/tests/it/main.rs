@@ -48,6 +48,7 @@ mod sessions;
 mod slow_links;
 mod snapshot_source;
 mod snapshots;
+mod stalled_voters;
 mod stored_rules;
 mod topology;
 mod twins;

@@ -49,6 +49,8 @@ pub(crate) struct Node {
     pub(crate) syncs: bool,
     /// Whether background scans of its records succeed.
     pub(crate) scans: bool,
+    /// Whether its voter ignores all messages.
+    pub(crate) has_mute_voter: bool,
     /// The keyspace of each background scan.
     pub(crate) scanned: Vec<KeyspaceId>,
     pub(crate) feeds: BTreeMap<LinkId, Feed>,
@@ -95,6 +97,7 @@ impl Node {
             heartbeats: Vec::new(),
             last_heartbeats: BTreeMap::new(),
             posted: 0,
+            has_mute_voter: false,
             voter: Default::default(),
             boots: 1,
             requests: 0,
@@ -158,6 +161,7 @@ impl Node {
                     let keys = self.scans.then(|| self.keys_of(wanted));
                     self.handle(Input::BucketsScanned(keys));
                 }
+                Output::Voter(_) if self.has_mute_voter => {}
                 Output::Voter(message) => {
                     for (group, response) in self.voter.respond(self.config.server_id, message) {
                         self.handle(Input::Voter(group, response));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::progress::Progress;
 use super::{Certification, Certifier};
 use crate::api::Refusal;
 use crate::api::voter::{Group, Quorum, VoterHealth, VoterRole, VoterStatus};
@@ -21,6 +22,7 @@ impl Certifier {
             self.status = VoterStatus::default();
             self.voter_health = VoterHealth::default();
             self.voters = VoterSet::default();
+            self.progress = Progress::default();
         }
         self.group = Some(group.clone());
         true

@@ -10,6 +10,7 @@ mod databases;
 mod group;
 mod leader;
 mod pending;
+mod progress;
 mod proposals;
 mod route;
 mod status;
@@ -28,6 +29,7 @@ use databases::clock::GroupClock;
 pub(in crate::replica) use databases::receipts::recorded_key_events;
 use leader::Leadership;
 use pending::{Pending, Wait};
+use progress::Progress;
 pub(in crate::replica) use proposals::Proposals;
 use status::Health;
 use steps::Start;
@@ -50,6 +52,7 @@ pub(super) struct Certifier {
     pending: Vec<Pending>,
     start: Option<Start>,
     health: Health,
+    progress: Progress,
     /// The number of received write sets when this was last advanced. `None` if it is to be advanced again.
     checked_at: Option<u64>,
 }

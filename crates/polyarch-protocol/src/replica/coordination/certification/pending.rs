@@ -57,6 +57,7 @@ impl Certifier {
             return;
         };
         leadership.is_confirming = false;
+        self.progress.note_confirmation();
         for pending in &mut self.pending {
             if let Wait::Confirmation { head, leadership, is_requested: true } = pending.wait
                 && leadership == confirmed

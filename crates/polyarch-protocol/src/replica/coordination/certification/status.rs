@@ -86,7 +86,8 @@ impl Certifier {
         let is_leaderless = health.leaderless_since_ms.is_some_and(|since_ms| now.mono_ms >= since_ms + ALARM_AFTER_MS);
         let own = match &status.failure {
             Some(reason) => Some(Event::VoterFailed { reason: reason.clone() }),
-            None => is_leaderless.then(|| Event::NoQuorum { awaited: status.awaited.clone() }),
+            None if is_leaderless => Some(Event::NoQuorum { awaited: status.awaited.clone() }),
+            None => self.progress.alarm(),
         };
         let lagging = status.lags.iter().filter(|lag| lag.lag_ms >= ALARM_AFTER_MS);
         let mut alarms: Vec<_> = lagging.map(|lag| Event::VoterLagging { server_id: lag.server_id }).collect();

@@ -20,6 +20,7 @@ use crate::api::commit::Commit;
 use crate::api::forward::Work;
 use crate::api::voter::{CertificationView, FromVoter, Quorum, ToVoter};
 use crate::cluster::catalog::Catalog;
+use crate::cluster::certification::CERTIFIED_SERVER_ID;
 use crate::model::write_set::WriteSet;
 use crate::replica::coordination::routing::{Queued, Route};
 use crate::replica::{Now, Output, Replica};
@@ -192,7 +193,7 @@ impl<S: Storage> Replica<S> {
                 let (id, body) = CallBody::of_voter(group, bytes, is_ordered);
                 return self.call_member(to, id, body, false);
             }
-            FromVoter::PartCommitted { .. } => return,
+            FromVoter::PartCommitted { .. } => return certifier.progress.note_part_committed(),
             FromVoter::Health(health) => return certifier.voter_health = health,
             FromVoter::Status(status) => return certifier.status = status,
             FromVoter::Committed(mut write_sets) => {
@@ -200,6 +201,7 @@ impl<S: Storage> Replica<S> {
                 write_sets.retain(|bytes| WriteSet::peek_dot(bytes).is_ok_and(|dot| !applied.includes(dot)));
                 self.ticks.note_activity();
                 self.apply_if_due(&write_sets, now);
+                self.coordination.certifier.progress.note_committed(&write_sets, self.frontier.heads.applied());
             }
             FromVoter::Voters(voters) => certifier.voters = voters,
             FromVoter::Leading { leadership, term, last } => {
@@ -246,6 +248,9 @@ impl<S: Storage> Replica<S> {
             self.wake_certifier();
         }
         let has_leader = self.certification().has_leader();
+        if has_leader {
+            self.measure_progress(now);
+        }
         let status = self.certification().voter_status();
         // The other alarms would be consequences, with remedies that do not help.
         let new_alarms = match self.certification().divergence_alarm() {
@@ -255,5 +260,14 @@ impl<S: Storage> Replica<S> {
         for alarm in new_alarms {
             self.event(alarm);
         }
+    }
+
+    fn measure_progress(&mut self, now: Now) {
+        let step = self.certification().awaited_step(self.admission().can_certify());
+        let origin = self.frontier.newest_epoch(CERTIFIED_SERVER_ID);
+        let head = origin.map(|origin| Dot::new(origin, self.frontier.heads.applied().seq(origin)));
+        let progress = &mut self.coordination.certifier.progress;
+        progress.note_head(head);
+        progress.wait_for(step, now);
     }
 }
