@@ -34,6 +34,7 @@ mod http;
 mod import;
 mod jwt;
 mod kinds;
+mod limits;
 mod lua_rules;
 mod mirror;
 mod ownership;
