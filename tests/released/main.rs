@@ -13,6 +13,7 @@
 mod support;
 
 mod certified_upgrade;
+mod damaged_upgrade;
 mod databases_upgrade;
 mod documents;
 mod embedded;
