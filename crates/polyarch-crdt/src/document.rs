@@ -263,9 +263,7 @@ fn leaves_below<'a>(
         for (name, member) in members {
             let below = member_path(&path, name);
             bytes += below.len();
-            if below.len() > path_bytes_max {
-                return Err(DocumentError::PathTooLong { len: below.len() });
-            }
+            check_length(&below, path_bytes_max)?;
             if bytes > PATHS_BYTES_MAX {
                 return Err(DocumentError::TooManyFields);
             }
@@ -333,13 +331,13 @@ fn checked_with(
 
 fn check_lengths(edits: &[FieldEdit]) -> Result<(), DocumentError> {
     for FieldEdit { path, put } in edits {
-        let len = path.as_str().len();
-        let max = if put.is_some() { FIELD_BYTES_MAX } else { STORED_FIELD_BYTES_MAX };
-        if len > max {
-            return Err(DocumentError::PathTooLong { len });
-        }
+        check_length(path.as_str(), if put.is_some() { FIELD_BYTES_MAX } else { STORED_FIELD_BYTES_MAX })?;
     }
     Ok(())
+}
+
+fn check_length(path: &str, bytes_max: usize) -> Result<(), DocumentError> {
+    if path.len() > bytes_max { Err(DocumentError::PathTooLong { len: path.len() }) } else { Ok(()) }
 }
 
 /// The edits that turn one document into another. They cover only the leaves that differ.
@@ -425,11 +423,12 @@ fn patch_edits(before: &Value, patch: &Value) -> Result<Vec<FieldEdit>, Document
     let changed: BTreeSet<FieldPath> = edits.iter().map(|edit| edit.path.clone()).collect();
     // An equal value is written too. It resolves the field's conflict, and a merge rule sees it in a later one.
     let sets_a_value = |value: &Value| !value.is_null() && *value != Value::Object(Map::new());
-    for (path, value) in leaves(patch)? {
+    for (path, value) in stored_leaves(patch)? {
         if sets_a_value(value) && !changed.contains(&path) && !seeded_bug("patch-skips-equal") {
             edits.push(FieldEdit { path, put: Some(text(value)) });
         }
     }
+    check_lengths(&edits)?;
     Ok(edits)
 }
 

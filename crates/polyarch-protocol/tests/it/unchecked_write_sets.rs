@@ -2,9 +2,9 @@
 
 use polyarch_crdt::document::member_path;
 use polyarch_crdt::{Dot, Origin};
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::Commit;
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::{Change, Effect, WriteSet};
 use serde_json::json;
@@ -41,8 +41,13 @@ fn having(changes: &[(&str, Effect)]) -> Node {
     node
 }
 
-fn with_long_field() -> Node {
-    having(&[(&member_path("", &long_name()), Effect::Put("1".into())), ("/b", Effect::Put("2".into()))])
+/// One node without declarations, and one with them.
+fn with_long_field() -> [Node; 2] {
+    let path = member_path("", &long_name());
+    let fields = [(&*path, Effect::Put("1".into())), ("/b", Effect::Put("2".into()))];
+    let mut declared = having(&fields);
+    declared.command(Command::Require { keyspace: "d".into(), members: vec!["/b".into()] }).unwrap();
+    [having(&fields), declared]
 }
 
 #[test]
@@ -53,24 +58,29 @@ fn a_repeated_delete_is_applied() {
 
 #[test]
 fn a_long_field_is_kept_by_edits_of_others_but_gets_no_new_value() {
-    let mut node = with_long_field();
-    node.commit(patch(&json!({"b": 3}))).unwrap();
-    node.commit(with_ttl(put(&json!({long_name(): 1, "b": 4})), KEY, Some(60_000))).unwrap();
-    assert!(matches!(node.commit(put(&json!({long_name(): 2}))), Err(Refusal::Document(_))));
-    assert_eq!(read(&mut node).0, json!({long_name(): 1, "b": 4}));
+    for mut node in with_long_field() {
+        node.commit(patch(&json!({"b": 3}))).unwrap();
+        node.commit(with_ttl(put(&json!({long_name(): 1, "b": 4})), KEY, Some(60_000))).unwrap();
+        for commit in [put(&json!({long_name(): 2, "b": 4})), patch(&json!({long_name(): 1}))] {
+            assert!(matches!(node.commit(commit), Err(Refusal::Document(_))));
+        }
+        assert_eq!(read(&mut node).0, json!({long_name(): 1, "b": 4}));
+    }
 }
 
 #[test]
 fn a_long_field_can_be_removed() {
-    let removals: [(Commit, _); 3] = [
+    let removals = [
         (put(&json!({"b": 2})), json!({"b": 2})),
+        (patch(&json!({long_name(): null})), json!({"b": 2})),
         (set_field(&member_path("", &long_name()), None), json!({"b": 2})),
         (commit_of(KEY, Action::Delete), json!(null)),
     ];
     for (removal, rest) in removals {
-        let mut node = with_long_field();
-        node.commit(removal).unwrap();
-        node.crash();
-        assert_eq!(read(&mut node).0, rest);
+        for mut node in with_long_field() {
+            node.commit(removal.clone()).unwrap();
+            node.crash();
+            assert_eq!(read(&mut node).0, rest);
+        }
     }
 }

@@ -7,7 +7,9 @@ use serde_json::Value;
 
 use super::{Assumed, Edits, WritingNode};
 use crate::document::pointer::{is_within, member_path};
-use crate::document::{ArrayForm, DocumentError, FIELD_BYTES_MAX, PATHS_BYTES_MAX, text, value_of};
+use crate::document::{
+    ArrayForm, DocumentError, FIELD_BYTES_MAX, PATHS_BYTES_MAX, STORED_FIELD_BYTES_MAX, check_length, text, value_of,
+};
 use crate::position::{self, End};
 use crate::{CausalContext, FieldPath, Record, seeded_bug};
 
@@ -34,14 +36,18 @@ impl Comparison<'_> {
     pub(super) fn change(&mut self, path: &str, new: &Value) -> Result<(), DocumentError> {
         let is_whole = || self.read.is_whole(path) || self.is_declared_whole(path);
         let Some(members) = new.as_object().filter(|members| !members.is_empty() && !is_whole()) else {
-            return if self.differs(path, new) { self.store(path, new) } else { Ok(()) };
+            if !self.differs(path, new) {
+                return Ok(());
+            }
+            check_length(path, FIELD_BYTES_MAX)?;
+            return self.store(path, new);
         };
         let mut removed = self.read.members(path);
         if self.read.shows_leaf(path) && !self.read.has_shown(&path.into(), &Value::Object(Default::default())) {
             removed = BTreeSet::from([path]);
         }
         for (name, member) in members {
-            let path = self.checked(member_path(path, name))?;
+            let path = self.counted(member_path(path, name), STORED_FIELD_BYTES_MAX)?;
             removed.remove(&*path);
             self.change(&path, member)?;
         }
@@ -92,10 +98,12 @@ impl Comparison<'_> {
     }
 
     fn checked(&mut self, path: String) -> Result<String, DocumentError> {
+        self.counted(path, FIELD_BYTES_MAX)
+    }
+
+    fn counted(&mut self, path: String, bytes_max: usize) -> Result<String, DocumentError> {
         self.bytes += path.len();
-        if path.len() > FIELD_BYTES_MAX {
-            return Err(DocumentError::PathTooLong { len: path.len() });
-        }
+        check_length(&path, bytes_max)?;
         if self.bytes > PATHS_BYTES_MAX { Err(DocumentError::TooManyFields) } else { Ok(path) }
     }
 
