@@ -190,3 +190,27 @@ impl Sequence {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record};
+    use polyarch_model::{ClusterId, KeyspaceId};
+
+    use super::*;
+
+    #[test]
+    fn a_record_can_have_the_longest_values_of_a_hundred_concurrent_writers() {
+        let begin = SnapshotBegin { id: SnapshotId(1), cluster_id: ClusterId(2), donor: 3, start: Default::default() };
+        let mut sequence = Sequence::new(begin);
+        let key = RecordKey::new(KeyspaceId::IDS, b"k");
+        let value = Bytes::from(vec![0; 16 << 20]);
+        for server_id in 1..=100 {
+            let dot = Dot::new(Origin::new(server_id, 1), 1);
+            let record = Record::of_values(dot, Hlc::default(), [(&FieldPath::opaque(), &value)].into_iter());
+            let records = vec![SnapshotRecord { key: key.clone(), record }];
+            sequence = sequence.followed_by(&SnapshotPart::Records { records, cut: server_id < 100 }).unwrap();
+        }
+        assert_eq!(sequence.last_key(), Some(&key));
+    }
+}
