@@ -77,7 +77,7 @@ fn a_follower_reports_a_leader_that_commits_nothing() {
     report(&mut node, VoterRole::Follower, 1);
     node.run_ms(20_000);
     report(&mut node, VoterRole::Follower, 2);
-    assert_stalls(&mut node, "the leader of term 2 has committed no write set");
+    assert_stalls(&mut node, "no write set of the leader of term 2");
 }
 
 #[test]

@@ -21,9 +21,9 @@ const INTERVAL_MS_MAX: u64 = 1_000;
 pub(super) enum Step {
     /// This node has not applied a committed write set.
     Apply(Unapplied),
-    /// This leader rejects writes, and no other voter has taken over.
+    /// This leader accepts no requests, and no other voter has taken over.
     Handover,
-    /// The leader of this term has committed no write set.
+    /// This node has applied no write set of the leader of this term.
     FirstCommit { term: u64 },
     /// A proposal of this leader is not committed.
     Commit,
@@ -95,11 +95,16 @@ impl Progress {
             self.waiting = Some(Waiting { step, waited_ms: 0 });
             return;
         };
-        // The step of an alarm stays, so that one alarm is logged.
-        if waiting.waited_ms < ALARM_AFTER_MS {
+        // An alarm is logged again only if it can name a write set, and not for each of a series of leaders.
+        if waiting.waited_ms < ALARM_AFTER_MS || matches!(step, Step::Apply(_)) {
             waiting.step = step;
-            waiting.waited_ms += elapsed_ms;
         }
+        waiting.waited_ms += elapsed_ms;
+    }
+
+    /// Ends the wait, because another alarm explains it.
+    pub(super) fn end_wait(&mut self) {
+        self.waiting = None;
     }
 
     pub(super) fn alarm(&self) -> Option<Event> {
@@ -121,8 +126,8 @@ impl Step {
             Self::Apply(Unapplied { dot, error: None }) => {
                 format!("this node has not applied the committed write set {dot}")
             }
-            Self::Handover => "this node leads but rejects writes, and no other voter has taken over".to_owned(),
-            Self::FirstCommit { term } => format!("the leader of term {term} has committed no write set"),
+            Self::Handover => "this node leads but accepts no requests, and no voter has taken over".to_owned(),
+            Self::FirstCommit { term } => format!("this node has applied no write set of the leader of term {term}"),
             Self::Commit => "the voters have not committed this leader's write sets".to_owned(),
             Self::Confirmation => "no majority of the voters has confirmed this leader for a read".to_owned(),
         }
@@ -146,6 +151,8 @@ impl Certification<'_> {
             Some(Step::Handover)
         } else if !self.is_recorded_leader() {
             Some(first_commit)
+        } else if !self.is_voter(self.server_id) {
+            Some(Step::Handover)
         } else if leadership.head.is_some_and(|head| !self.applied.includes(head)) {
             Some(Step::Commit)
         } else {

@@ -86,12 +86,15 @@ impl Certifier {
         let is_leaderless = health.leaderless_since_ms.is_some_and(|since_ms| now.mono_ms >= since_ms + ALARM_AFTER_MS);
         let own = match &status.failure {
             Some(reason) => Some(Event::VoterFailed { reason: reason.clone() }),
-            None if is_leaderless => Some(Event::NoQuorum { awaited: status.awaited.clone() }),
-            None => self.progress.alarm(),
+            None => is_leaderless.then(|| Event::NoQuorum { awaited: status.awaited.clone() }),
         };
+        if own.is_some() {
+            self.progress.end_wait();
+        }
         let lagging = status.lags.iter().filter(|lag| lag.lag_ms >= ALARM_AFTER_MS);
         let mut alarms: Vec<_> = lagging.map(|lag| Event::VoterLagging { server_id: lag.server_id }).collect();
         alarms.extend(own);
+        alarms.extend(self.progress.alarm());
         alarms.extend(self.voter_health.slow_sync_ms.map(|sync_ms| Event::VoterDiskSlow { sync_ms }));
         alarms.extend(self.voter_health.restore_witness.map(|witness| Event::VoterRestored { witness }));
         self.replace_alarms(alarms)

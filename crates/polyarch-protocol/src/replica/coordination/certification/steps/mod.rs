@@ -248,7 +248,8 @@ impl<S: Storage> Replica<S> {
             self.wake_certifier();
         }
         let has_leader = self.certification().has_leader();
-        if has_leader {
+        // A snapshot is applied only at its end, and has its own alarm if it fails.
+        if has_leader && self.fetches_snapshot_from().is_none() {
             self.measure_progress(now);
         }
         let status = self.certification().voter_status();
