@@ -120,8 +120,8 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing that is committed. Certified requests fail or time out, and a write that timed out can still \
             take effect. Other keyspaces continue.",
         action: "Run `polyarch alarms` and `polyarch certify status`, and fix any other alarm of a voter first. If the \
-            node cannot read a write set, upgrade the node. Otherwise restart the leader, so that another voter takes \
-            over.",
+            node cannot read a write set, upgrade the node. If the node is behind, let it catch up. If the leader has \
+            this alarm, restart it, so that another voter takes over.",
         notes: "",
     },
     AlarmGuide {
@@ -679,5 +679,13 @@ pub const GUIDES: &[AlarmGuide] = &[
             with the voters from the alarm's text. Then check the data as for `certified-branch`.",
         notes: "A restart does not end this alarm. See [After an unnoticed \
             restore](../operations/voters.md#after-an-unnoticed-restore).",
+    },
+    AlarmGuide {
+        name: "write-malformed",
+        meaning: "The node has made a write set that other nodes could not read, and has discarded it. This is a bug in \
+            Polyarch.",
+        risk: "Nothing that was acknowledged. A client's write was rejected, or garbage stays on disk.",
+        action: "Report the alarm's text, with the rejected request if there was one.",
+        notes: "This is a one-time event.",
     },
 ];

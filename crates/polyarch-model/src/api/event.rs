@@ -622,6 +622,11 @@ pub enum Event {
         /// What the node waits for.
         reason: String,
     },
+    /// Alarm: this node has made a write set that other nodes could not read, and has discarded it.
+    WriteMalformed {
+        /// The error.
+        reason: String,
+    },
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -739,6 +744,7 @@ impl Event {
             Self::VoterFailed { .. } => "voter-failed",
             Self::CertifiedBranch { .. } => "certified-branch",
             Self::CertifiedStalled { .. } => "certified-stalled",
+            Self::WriteMalformed { .. } => "write-malformed",
         }
     }
 

@@ -50,6 +50,7 @@ impl fmt::Display for Event {
                 "certified data has made no progress for 10 s, because {reason}. Certified requests can fail; see \
                  `polyarch alarms --explain certified-stalled`"
             ),
+            Self::WriteMalformed { reason } => write!(f, "{reason}. This is a bug in Polyarch; please report it"),
             Self::CertifiedBranch { dot } => write!(
                 f,
                 "certified write set {dot} is concurrent with other certified write sets, because the voters lost \

@@ -34,7 +34,7 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// The number of recent events that are searched for a repeat.
 const REPEATS_AMONG: usize = 32;
 /// One-time alarms. They leave no state that shows whether an operator has dealt with them.
-const ONE_TIME_ALARMS: [&str; 12] = [
+const ONE_TIME_ALARMS: [&str; 13] = [
     "backup-gap",
     "refused",
     "epoch-closed",
@@ -47,6 +47,7 @@ const ONE_TIME_ALARMS: [&str; 12] = [
     "certified-branch",
     "redis-limit",
     "slow-script",
+    "write-malformed",
 ];
 /// How long a one-time alarm is listed among the alarms.
 const ONE_TIME_LISTED_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -290,6 +291,7 @@ mod tests {
             Event::CertifiedBranch { dot: Dot::new(origin, 1) },
             Event::RedisLimit { limit: "value", keyspace: text(), key: text(), reason: text() },
             Event::SlowScript { server_id: 1, script: text(), user: text() },
+            Event::WriteMalformed { reason: text() },
         ];
         assert_eq!(moments.each_ref().map(Event::name), ONE_TIME_ALARMS);
         moments.iter().for_each(|event| event_log.log(event));

@@ -54,7 +54,7 @@ impl WriteSet {
     }
 }
 
-/// Checks the rules of a writer, which include those of the readers of every release.
+/// Checks the rules of a writer. They are those of the readers up to 0.8.0, except that a long value can be deleted.
 #[doc(hidden)]
 pub fn check_new_changes(changes: &[Change]) -> Result<(), WriteSetError> {
     if !changes.iter().all(has_writable_lengths) {

@@ -1,5 +1,6 @@
 //! The steps that the replica takes for the handlers of the write path: write sets, proposals, responses and events.
 
+use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, Hlc, SessionToken};
 
 use super::admission::{Admission, Standing};
@@ -232,7 +233,7 @@ impl<S: Storage> Replica<S> {
         let hlc = self.writes.next_timestamp(now);
         let write_set =
             WriteSet { dot, hlc, dependencies: self.sequencer().dependencies(dot), changes: changes(dot, hlc) };
-        let bytes = match readable::encode(&write_set, self.catalog.schema().level()) {
+        let bytes = match self.encode_own(&write_set) {
             Ok(bytes) => bytes,
             Err(refusal) => {
                 self.writes.epochs.restore_dependencies(write_set.dependencies);
@@ -266,6 +267,17 @@ impl<S: Storage> Replica<S> {
             }
         }
         Ok(Written { dot: Some(dot), hlc: Some(hlc), token: SessionToken::bytes_of_write(dot).into() })
+    }
+
+    /// The bytes of a write set that this node has made. Earlier checks should leave none malformed, and the node's own
+    /// writes have no client that would learn of it, so that is an alarm.
+    pub(in crate::replica) fn encode_own(&mut self, write_set: &WriteSet) -> Result<Bytes, Refusal> {
+        let result = readable::encode(write_set, self.catalog.schema().level());
+        if let Err(Refusal::Malformed(reason)) = &result {
+            debug_assert!(false, "tests and simulations must notice this: {reason}");
+            self.event(Event::WriteMalformed { reason: reason.clone() });
+        }
+        result
     }
 
     /// The GTID of this process's next write set.

@@ -117,19 +117,28 @@ impl<S: Storage> Replica<S> {
                 changes.push(change);
                 if bytes >= bytes_max {
                     bytes = 0;
-                    if !self.write_deletes(std::mem::take(&mut changes), now) {
-                        return false;
+                    if let Err(refusal) = self.write_deletes(std::mem::take(&mut changes), now) {
+                        return ends_page(&refusal);
                     }
                 }
             }
         }
-        changes.is_empty() || self.write_deletes(changes, now)
+        if !changes.is_empty()
+            && let Err(refusal) = self.write_deletes(changes, now)
+        {
+            return ends_page(&refusal);
+        }
+        true
     }
 
-    /// Returns false if a repetition can succeed. Repeating malformed deletes would keep the sweeper from all other garbage.
-    fn write_deletes(&mut self, changes: Vec<Change>, now: Now) -> bool {
+    fn write_deletes(&mut self, changes: Vec<Change>, now: Now) -> Result<(), Refusal> {
         let result = self.write_changes(now, |_, _| changes);
         self.coordination.sweep.note_write(result.as_ref().ok().and_then(|written| written.dot), now);
-        matches!(result, Ok(_) | Err(Refusal::Malformed(_)))
+        result.map(drop)
     }
+}
+
+/// Repeating a page with malformed deletes would keep the sweeper from all other garbage.
+fn ends_page(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Malformed(_))
 }

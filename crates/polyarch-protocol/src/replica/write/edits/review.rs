@@ -127,8 +127,8 @@ fn resolved_records(keyspace: KeyspaceId, key: &[u8], changes: &[Change]) -> BTr
     fields.map(Change::record_key).chain([RecordKey::new(keyspace, &Place::head(key))]).collect()
 }
 
-/// A review record has a longer key than the client's, and adds one or two changes. A write set beyond the limits of
-/// the format would permanently stop this node's log, and the feed of its origin on all other nodes.
+/// A review record has a longer key than the client's, and adds one or two changes. The error names the limit of the
+/// format that they exceed.
 fn check_readable(changes: &[Change]) -> Result<(), Refusal> {
     let key = changes.iter().map(|change| change.key.len()).max().unwrap_or(0);
     if key > wire::KEY_BYTES_MAX {

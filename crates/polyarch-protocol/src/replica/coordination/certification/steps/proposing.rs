@@ -17,7 +17,6 @@ use crate::replica::coordination::certification::proposals::changed_records;
 use crate::replica::coordination::routing::Queued;
 use crate::replica::write::catalog::system_change;
 use crate::replica::write::edits::Writer;
-use crate::replica::write::readable;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
@@ -158,7 +157,7 @@ impl<S: Storage> Replica<S> {
             }
         };
         let write_set = WriteSet { dot, hlc, dependencies, changes: changes(dot, hlc) };
-        let bytes = readable::encode(&write_set, self.catalog.schema().level())?;
+        let bytes = self.encode_own(&write_set)?;
         self.check_space_to_propose(&write_set, WriteSet::applied_bytes(&bytes))?;
         let changed = changed_records(&write_set, |key| self.staged().record(key))?;
         if let Some(leadership) = &mut self.coordination.certifier.leadership {
