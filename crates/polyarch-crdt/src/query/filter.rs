@@ -16,7 +16,8 @@ use crate::document::{Declarations, printable};
 pub enum QueryError {
     /// The text is not a path.
     #[error(
-        "`{}` is not a path; expected a JSON Pointer such as `/customer`, `/address/city` or `/items/*/price`",
+        "`{}` is not a path; expected a JSON Pointer such as `/customer`, `/address/city` or `/items/*/price`, \
+         with at most 4,096 bytes and 127 levels",
         printable(.0)
     )]
     Path(String),
