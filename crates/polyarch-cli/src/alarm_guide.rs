@@ -115,13 +115,13 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "certified-stalled",
-        meaning: "The voters have a leader, but certified work has waited on this node for 10 seconds without any \
-            progress. The alarm's text names the step that it waits for.",
+        meaning: "The voters have a leader, but for 10 seconds certified work on this node has made no progress, or \
+            all certified requests have failed. The alarm's text names the cause.",
         risk: "Nothing that is committed. Certified requests fail or time out, and a write that timed out can still \
             take effect. Other keyspaces continue.",
         action: "Run `polyarch alarms` and `polyarch certify status`, and fix any other alarm of a voter first. If the \
-            node cannot read a write set, upgrade the node. If the node is behind, let it catch up. If the leader has \
-            this alarm, restart it, so that another voter takes over.",
+            node cannot read a write set, upgrade the node. If the node is behind, let it catch up. Otherwise restart \
+            the leader, so that another voter takes over.",
         notes: "",
     },
     AlarmGuide {

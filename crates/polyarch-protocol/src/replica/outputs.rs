@@ -67,6 +67,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn answer(&mut self, to: impl Into<Requester>, result: Result<Response, Refusal>) {
+        self.note_response(&result);
         let tag = match to.into() {
             Requester::Client(tag) => tag,
             Requester::Member { group, index } => return self.collect_result(group, index, result),
@@ -80,9 +81,16 @@ impl<S: Storage> Replica<S> {
 
     /// Responds once everything that is staged is durable, in both durability modes.
     pub(super) fn answer_when_durable(&mut self, to: impl Into<Requester>, result: Result<Response, Refusal>) {
+        self.note_response(&result);
         match to.into() {
             Requester::Member { group, index } => self.collect_result(group, index, result),
             Requester::Client(tag) => self.output_when_durable(Output::Answer(tag, result)),
+        }
+    }
+
+    fn note_response(&mut self, result: &Result<Response, Refusal>) {
+        if let Err(refusal) = result {
+            self.coordination.certified_failures().note_refusal(refusal);
         }
     }
 

@@ -81,6 +81,19 @@ fn a_follower_reports_a_leader_that_commits_nothing() {
 }
 
 #[test]
+fn requests_that_keep_failing_are_an_alarm_although_no_step_waits() {
+    let mut node = voter();
+    receive(&mut node, FromVoter::Deposed);
+    report(&mut node, VoterRole::Follower, 1);
+    for _ in 0..5 {
+        assert_eq!(node.alarms(), [""; 0]);
+        node.ask_commit(put_of("c/k", "w"));
+        node.run_ms(3_000);
+    }
+    assert_eq!(node.alarms(), ["certified-stalled"]);
+}
+
+#[test]
 fn a_leader_reports_a_voter_that_does_not_respond() {
     let mut node = voter();
     node.has_mute_voter = true;

@@ -79,6 +79,10 @@ impl Coordination {
         self.certifier.proposals()
     }
 
+    pub(super) fn certified_failures(&mut self) -> &mut certification::Failures {
+        &mut self.certifier.failures
+    }
+
     /// The watches of keys in certified databases, if this node leads.
     pub(super) fn leader_watches(&mut self) -> Option<&mut Watches> {
         self.certifier.databases_mut().map(|databases| &mut databases.watches)

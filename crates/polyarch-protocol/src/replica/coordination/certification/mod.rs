@@ -7,6 +7,7 @@
 //! other certified write sets and on the record that started its group.
 
 mod databases;
+mod failures;
 mod group;
 mod leader;
 mod pending;
@@ -27,6 +28,7 @@ use crate::replica::peers::Peers;
 use databases::Databases;
 use databases::clock::GroupClock;
 pub(in crate::replica) use databases::receipts::recorded_key_events;
+pub(in crate::replica) use failures::Failures;
 use leader::Leadership;
 use pending::{Pending, Wait};
 use progress::Progress;
@@ -53,6 +55,7 @@ pub(super) struct Certifier {
     start: Option<Start>,
     health: Health,
     progress: Progress,
+    pub(super) failures: Failures,
     /// The number of received write sets when this was last advanced. `None` if it is to be advanced again.
     checked_at: Option<u64>,
 }

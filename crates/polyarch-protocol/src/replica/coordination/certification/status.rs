@@ -88,13 +88,14 @@ impl Certifier {
             Some(reason) => Some(Event::VoterFailed { reason: reason.clone() }),
             None => is_leaderless.then(|| Event::NoQuorum { awaited: status.awaited.clone() }),
         };
+        self.failures.tick(has_leader, now);
         if own.is_some() {
             self.progress.end_wait();
         }
         let lagging = status.lags.iter().filter(|lag| lag.lag_ms >= ALARM_AFTER_MS);
         let mut alarms: Vec<_> = lagging.map(|lag| Event::VoterLagging { server_id: lag.server_id }).collect();
         alarms.extend(own);
-        alarms.extend(self.progress.alarm());
+        alarms.extend(self.progress.alarm().or_else(|| self.failures.alarm()));
         alarms.extend(self.voter_health.slow_sync_ms.map(|sync_ms| Event::VoterDiskSlow { sync_ms }));
         alarms.extend(self.voter_health.restore_witness.map(|witness| Event::VoterRestored { witness }));
         self.replace_alarms(alarms)

@@ -37,6 +37,7 @@ impl<S: Storage> Replica<S> {
         queued: &Queued,
         result: Result<Written, Refusal>,
     ) {
+        self.coordination.certified_failures().note_decision(&result);
         let (tag, deadline_ms, mut seen) = (queued.tag, queued.deadline_ms, self.session_of(&queued.submission));
         let Ok(mut written) = result else { return self.answer(tag, result.map(Response::Written)) };
         seen.join(&SessionToken::from_bytes(&written.token).unwrap_or_default().seen);
@@ -88,6 +89,7 @@ impl<S: Storage> Replica<S> {
             (Outcome::Overdue, Wait::Voters(_)) => Err(Refusal::VoterChange("it did not finish in time".to_owned())),
             (Outcome::Overdue, _) => Err(self.no_quorum()),
         };
+        self.coordination.certified_failures().note_decision(&result);
         let counters = &mut self.coordination.counters;
         counters.certified_commits += u64::from(result.is_ok() && matches!(wait, Wait::Commit { .. }));
         counters.certified_aborts += u64::from(matches!(result, Err(Refusal::Changed { .. })));

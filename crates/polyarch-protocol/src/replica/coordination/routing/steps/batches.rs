@@ -160,7 +160,10 @@ impl<S: Storage> Replica<S> {
         let session_of = |queued: &Queued| session_of(&queued.submission, applied);
         match stream.batch.as_mut().map(|batch| batch.arrive(results, session_of, now)) {
             Some(Arrival::Answered(responses)) => {
-                responses.into_iter().for_each(|(tag, result)| self.answer(tag, result));
+                for (tag, result) in responses {
+                    self.coordination.certified_failures().note_decision(&result);
+                    self.answer(tag, result);
+                }
                 if let Some(finished) = stream.batch.take_if(|batch| batch.is_empty()) {
                     self.coordination.routing.batches.close(&finished);
                 }
