@@ -1,11 +1,13 @@
 //! Features for simulations and tests never reach the shipped binary.
 
+use std::collections::BTreeSet;
+
 use crate::tree::{Manifest, cargo, output, strings};
 use crate::{assert_clean, assert_objects};
 
-/// Features that make a build unfit for use: seeded bugs, the simulated disk, and the root package's feature that
-/// enables seeded bugs to show that the power-cut test detects them.
-const NEVER_SHIPPED: &[&str] = &["seeded-bugs", "simulated-disk", "power-cut"];
+/// Features that make a build unfit for use: seeded bugs, the simulated disk, and the root package's features that
+/// enable seeded bugs to show that tests detect them.
+const NEVER_SHIPPED: &[&str] = &["seeded-bugs", "simulated-disk", "all-tests", "power-cut"];
 /// The crates that may enable those features. No shipped crate may depend on one of them.
 const NOT_SHIPPED: &[&str] = &["polyarch-sim", "polyarch-fuzz", "polyarch-rogue"];
 
@@ -69,6 +71,20 @@ fn the_resolved_binary_has_no_simulation_feature() {
         output(cargo("tree").args(["-p", "polyarch", "-e", "normal,build", "--prefix", "none", "-f", "{p}|{f}"]));
     assert!(resolved.contains("polyarch-store"), "the store is missing from what was resolved:\n{resolved}");
     assert_clean(&check_resolved(&resolved));
+}
+
+/// A crate with other features is compiled again, and so is every crate that depends on it.
+#[test]
+fn the_first_tier_of_tests_reuses_the_build_of_cargo_dev() {
+    let resolved = |options: &[&str]| {
+        let tree = output(cargo("tree").args(["--prefix", "none", "-f", "{p}|{f}"]).args(options));
+        tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect::<BTreeSet<_>>()
+    };
+    let of_dev = resolved(&["-p", "polyarch", "--features", "shared-build", "-e", "normal,build"]);
+    let of_tests = resolved(&["-e", "normal,build,dev"]);
+    let rebuilt = of_dev.difference(&of_tests).filter(|line| !line.starts_with("polyarch v"));
+    let violation = |line| format!("`cargo test` has other features than {line}; add them to `shared-build`");
+    assert_clean(&rebuilt.map(violation).collect::<Vec<_>>());
 }
 
 #[test]
