@@ -12,6 +12,7 @@ current=
 started=0
 may_mount=true
 background=
+selected_parts=()
 
 # step NAME COMMAND...: runs a command under a heading and records its duration.
 step() {
@@ -27,6 +28,15 @@ end_step() {
     rows+=("| $current | $((SECONDS - started)) |")
     printf -- '--- %s: %d s\n' "$current" "$((SECONDS - started))"
     current=
+}
+
+# is_selected PART...: whether `selected_parts` has any of them.
+is_selected() {
+    local part
+    for part in "$@"; do
+        if [[ " ${selected_parts[*]} " == *" $part "* ]]; then return; fi
+    done
+    return 1
 }
 
 # print_summary STATUS
@@ -112,12 +122,16 @@ run_ignored() {
     cargo_test --tests -- --ignored --exact "${names[@]}"
 }
 
-# The ignored tests whose reason names .ci/run. The upgrades are rolling restarts here, because building a release
-# takes minutes.
+# run_with_programs TESTS: the upgrades are rolling restarts here, because building a release takes minutes.
+run_with_programs() {
+    POLYARCH_OLD_BINARY=$(built polyarch) run_ignored "$1"
+}
+
+# The ignored tests whose reason names .ci/run.
 tests_with_programs() {
     local tests
     tests=$(ignored_tests | grep -F .ci/run)
-    POLYARCH_OLD_BINARY=$(built polyarch) run_ignored "$tests"
+    run_with_programs "$tests"
 }
 
 # built NAME: the path of a binary that `cargo test-all` has built.
