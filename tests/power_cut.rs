@@ -1,7 +1,7 @@
 //! Power cuts under load. Needs root, loop devices and e2fsprogs:
 //!
 //! ```sh
-//! cargo test --features power-cut --test power_cut -- --nocapture --test-threads 1
+//! cargo test-optimized --features power-cut --test power_cut -- --nocapture --test-threads 1
 //! ```
 //!
 //! Each node's data is on its own ext4 image. A cut is `FS_IOC_SHUTDOWN` without a flush of the journal, which discards

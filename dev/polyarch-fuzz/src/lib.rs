@@ -3,7 +3,7 @@
 //! A [`Target`] is a function of bytes that panics on a defect: a parser panics, a decoded value does not survive
 //! re-encoding, or a node violates an invariant. Each runs under bounds on memory and time ([`bounds`]).
 //!
-//! The same functions run in two ways. `cargo test -p polyarch-fuzz` replays the selected inputs in `corpus/` and those
+//! The same functions run in two ways. `cargo test-all` replays the selected inputs in `corpus/` and those
 //! derived from the golden fixtures ([`seeds`]). `cargo run -p polyarch-fuzz -- run` rebuilds this crate with
 //! instrumentation, and lets libFuzzer search for new inputs.
 
