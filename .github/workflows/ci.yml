@@ -36,7 +36,7 @@ jobs:
           persist-credentials: false
       - run: .ci/prepare-runner
       - run: cargo test --locked --no-fail-fast
-      - run: cargo test-optimized --locked --no-fail-fast --workspace --exclude polyarch --exclude polyarch-sim --exclude polyarch-fuzz
+      - run: cargo test-optimized --locked --no-fail-fast --workspace --exclude polyarch --exclude polyarch-cli --exclude polyarch-sim --exclude polyarch-fuzz
       - run: cargo test-all --locked --test released
 
   macos-arm64:
@@ -49,5 +49,5 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       # The default limit of open files is 256.
       - run: ulimit -n 10240 && cargo test --locked --no-fail-fast
-      - run: ulimit -n 10240 && cargo test-optimized --locked --no-fail-fast --workspace --exclude polyarch --exclude polyarch-sim --exclude polyarch-fuzz
+      - run: ulimit -n 10240 && cargo test-optimized --locked --no-fail-fast --workspace --exclude polyarch --exclude polyarch-cli --exclude polyarch-sim --exclude polyarch-fuzz
       - run: ulimit -n 10240 && cargo test-all --locked --test released
