@@ -65,6 +65,7 @@ trap clean_up EXIT
 
 # start_background COMMAND...: runs a command at idle priority. It gets the CPU time that the waiting tests leave.
 start_background() {
+    mkdir -p "$target"
     background_log=$target/$(basename "$0")-background.log
     # In a process group of its own, so that a failure of another step ends all of it.
     set -m
