@@ -1,5 +1,5 @@
-//! Sets `cfg(unoptimized)`. The compiler has no condition for the optimization level, and `debug_assertions` is also off
-//! in `cargo dev`.
+//! Sets `cfg(unoptimized)`. The compiler has no condition for the optimization level, and `debug_assertions` does not
+//! follow it.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
