@@ -185,6 +185,7 @@ impl Node {
                     self.feeds.remove(&link);
                     self.closed.push((link, reason));
                 }
+                Output::Event(event @ Event::WriteMalformed { .. }) => panic!("{event}"),
                 Output::Event(event) => self.events.push(event),
             }
         }

@@ -12,7 +12,7 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use super::clients::KEYSPACE;
 use super::cluster::{Cluster, server_id};
-use crate::invariants::{Checked, Violation, converges, gtid_never_two_payloads, require};
+use crate::invariants::{Checked, Violation, converges, gtid_never_two_payloads, no_alarm_without_cause, require};
 use crate::run::NO_PANIC;
 
 /// `adya` finds no anomaly in the history.
@@ -62,6 +62,8 @@ pub(super) fn no_task_panicked() -> Checked {
 }
 
 pub(super) fn event_is_harmless(server_id: u32, event: &Event) -> Checked {
+    let is_malformed = matches!(event, Event::WriteMalformed { .. });
+    require(no_alarm_without_cause::NAME, !is_malformed, || format!("node {server_id}: {event}"))?;
     let is_branch = matches!(event, Event::CertifiedBranch { .. } | Event::VotersDiverged { .. });
     require(COMMITS_FORM_ONE_SEQUENCE, !is_branch, || format!("node {server_id}: {event}"))
 }

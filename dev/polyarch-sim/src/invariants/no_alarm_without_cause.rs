@@ -36,6 +36,7 @@ pub fn check(server_id: u32, event: &Event, causes: &Causes<impl Fn(Dot) -> bool
         Event::Fork { .. }
         | Event::Poisoned { .. }
         | Event::Unreadable { .. }
+        | Event::WriteMalformed { .. }
         | Event::DigestMismatch { .. }
         | Event::BucketsDiffer { .. }
         | Event::KeysDiffer { .. }

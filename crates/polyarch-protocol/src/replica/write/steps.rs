@@ -274,7 +274,6 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn encode_own(&mut self, write_set: &WriteSet) -> Result<Bytes, Refusal> {
         let result = readable::encode(write_set, self.catalog.schema().level());
         if let Err(Refusal::Malformed(reason)) = &result {
-            debug_assert!(false, "tests and simulations must notice this: {reason}");
             self.event(Event::WriteMalformed { reason: reason.clone() });
         }
         result
