@@ -8,6 +8,8 @@ use crate::replica::Now;
 
 /// How long requests may fail without a success before that is an alarm.
 const ALARM_AFTER_MS: u64 = 10_000;
+/// Fewer failures can be unrelated, such as those of two elections.
+const FAILURES_MIN: u32 = 3;
 /// A series ends if no request has failed for this long, because the clients may have left.
 const GAP_MS_MAX: u64 = 60_000;
 
@@ -23,6 +25,8 @@ pub(in crate::replica) struct Failures {
 struct Series {
     first_ms: u64,
     last_ms: u64,
+    /// The ticks before which a request failed.
+    failures: u32,
 }
 
 impl Failures {
@@ -38,17 +42,19 @@ impl Failures {
         }
     }
 
-    /// A missing leader has its own alarm.
-    pub(super) fn tick(&mut self, has_leader: bool, now: Now) {
-        self.series.take_if(|series| !has_leader || now.mono_ms > series.last_ms + GAP_MS_MAX);
-        if std::mem::take(&mut self.has_failed) && has_leader {
-            let first_ms = self.series.map_or(now.mono_ms, |series| series.first_ms);
-            self.series = Some(Series { first_ms, last_ms: now.mono_ms });
+    /// `is_explained`: whether failures are to be expected, as without a leader.
+    pub(super) fn tick(&mut self, is_explained: bool, now: Now) {
+        self.series.take_if(|series| is_explained || now.mono_ms > series.last_ms + GAP_MS_MAX);
+        if std::mem::take(&mut self.has_failed) && !is_explained {
+            let series = self.series.get_or_insert(Series { first_ms: now.mono_ms, last_ms: 0, failures: 0 });
+            series.last_ms = now.mono_ms;
+            series.failures = series.failures.saturating_add(1);
         }
     }
 
     pub(super) fn alarm(&self) -> Option<Event> {
-        self.series.filter(|series| series.last_ms >= series.first_ms + ALARM_AFTER_MS)?;
+        self.series
+            .filter(|series| series.failures >= FAILURES_MIN && series.last_ms >= series.first_ms + ALARM_AFTER_MS)?;
         Some(Event::CertifiedStalled { reason: "the leader has decided none of this node's requests".to_owned() })
     }
 }
@@ -65,7 +71,7 @@ mod tests {
     /// Returns whether a failure at this time raises the alarm.
     fn fail(failures: &mut Failures, ms: u64) -> bool {
         failures.note_refusal(&Refusal::Undecided);
-        failures.tick(true, at(ms));
+        failures.tick(false, at(ms));
         failures.alarm().is_some()
     }
 
@@ -74,8 +80,9 @@ mod tests {
         let mut failures = Failures::default();
         assert!(!fail(&mut failures, 0));
         failures.note_refusal(&Refusal::KeyEmpty);
-        failures.tick(true, at(20_000));
+        failures.tick(false, at(20_000));
         assert_eq!(failures.alarm(), None);
+        assert!(!fail(&mut failures, 20_500));
         assert!(fail(&mut failures, 21_000));
         failures.note_decision::<()>(&Err(Refusal::LeaderChanged));
         assert!(failures.alarm().is_some());
@@ -87,8 +94,10 @@ mod tests {
     fn a_series_ends_without_a_leader_or_without_clients() {
         let mut failures = Failures::default();
         fail(&mut failures, 0);
-        failures.tick(false, at(5_000));
+        failures.tick(true, at(5_000));
         assert!(!fail(&mut failures, 11_000));
+        assert!(!fail(&mut failures, 12_000));
+        assert!(!fail(&mut failures, 13_000));
         assert!(fail(&mut failures, 21_000));
         assert!(!fail(&mut failures, 82_000));
     }

@@ -88,7 +88,6 @@ impl Certifier {
             Some(reason) => Some(Event::VoterFailed { reason: reason.clone() }),
             None => is_leaderless.then(|| Event::NoQuorum { awaited: status.awaited.clone() }),
         };
-        self.failures.tick(has_leader, now);
         if own.is_some() {
             self.progress.end_wait();
         }

@@ -249,9 +249,11 @@ impl<S: Storage> Replica<S> {
         }
         let has_leader = self.certification().has_leader();
         // A snapshot is applied only at its end, and has its own alarm if it fails.
-        if has_leader && self.fetches_snapshot_from().is_none() {
+        let expects_progress = has_leader && self.fetches_snapshot_from().is_none();
+        if expects_progress {
             self.measure_progress(now);
         }
+        self.coordination.certifier.failures.tick(!expects_progress, now);
         let status = self.certification().voter_status();
         // The other alarms would be consequences, with remedies that do not help.
         let new_alarms = match self.certification().divergence_alarm() {
