@@ -74,6 +74,14 @@ export class Cluster {
         this.#processes.get(id).kill(signal);
     }
 
+    /** The threads of a process run until one of them has received the signal, so this waits for all. */
+    async pause(id) {
+        this.signal(id, 'SIGSTOP');
+        const pid = String(this.#processes.get(id).pid);
+        const states = async () => (await run('ps', ['-L', '-o', 'state=', '-p', pid])).stdout;
+        await eventually(async () => /^(T\n)+$/.test(await states()), true);
+    }
+
     isRunning(id) {
         return isRunning(this.#processes.get(id));
     }

@@ -115,7 +115,7 @@ class Run {
 
     pause({ node }) {
         this.#paused.add(node);
-        this.#cluster.signal(node, 'SIGSTOP');
+        return this.#cluster.pause(node);
     }
 
     resume({ node }) {

@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import json
+import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -161,7 +162,10 @@ class Run:
         self.cluster.start(node)
 
     def pause(self, node):
-        self.cluster.processes[node].send_signal(signal.SIGSTOP)
+        process = self.cluster.processes[node]
+        process.send_signal(signal.SIGSTOP)
+        # The threads of a process run until one of them has received the signal.
+        os.waitpid(process.pid, os.WUNTRACED)
 
     def resume(self, node):
         self.cluster.processes[node].send_signal(signal.SIGCONT)

@@ -24,7 +24,7 @@ fn a_paused_voter_delays_only_write_concern_all_and_its_lag_is_a_metric_and_an_a
     let leader = cluster.wait_for_voters(&VOTERS);
     let [paused, follower] = other_voters(leader);
     let running = [leader, follower];
-    cluster.node(paused).signal("STOP");
+    cluster.node(paused).pause();
     for (count, id) in running.into_iter().cycle().take(10).enumerate() {
         cluster.commit(id, "a", &count.to_string());
         assert_eq!(cluster.read(id, "a"), count.to_string());

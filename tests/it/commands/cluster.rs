@@ -71,7 +71,7 @@ fn all_members_are_queried_and_a_silent_one_is_named() {
     a_node_that_is_behind_a_session_suggests_the_timeout(&cluster);
 
     // A stopped process keeps its port open and sends nothing.
-    cluster.node(3).signal("STOP");
+    cluster.node(3).pause();
     let expected = format!("the 2 members that responded have converged; NO RESPONSE from member 3 ({third})");
     assert_eq!(last_line(cluster.polyarch(["status", "--all", "--timeout", "2s"]).ok().text()), expected);
     let lines = cluster.polyarch(["status", "--all", "--json", "--timeout", "2s"]).ok().json_lines();

@@ -237,12 +237,12 @@ impl Conversion {
             return Self::run_until_copy(cluster, follower, database);
         }
         let first = if step == Step::Reach { NON_VOTER } else { other };
-        cluster.node(first).signal("STOP");
+        cluster.node(first).pause();
         let conversion = Self::start(cluster, follower, database);
         conversion.wait_for_member(first);
         if step == Step::Barrier {
             // It has responded once, and is asked again after the reservation.
-            cluster.node(NON_VOTER).signal("STOP");
+            cluster.node(NON_VOTER).pause();
             cluster.node(first).signal("CONT");
             conversion.wait_for_member(NON_VOTER);
         }
