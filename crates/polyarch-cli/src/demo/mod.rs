@@ -11,6 +11,7 @@ use crate::local_cluster::LocalCluster;
 use crate::local_cluster::process::Lifetime;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{self, Output};
+use crate::waiting::wait_until;
 
 /// The media types of the npm package mime-db; see the folder for version and licence.
 const MIME_DB: &str = include_str!("mime-db/db.json");
@@ -118,6 +119,7 @@ impl<'a> Stage<'a> {
                 node.pid().unwrap_or_default()
             ))?;
         }
+        self.wait_for_members().await?;
         self.at(1).create_keyspace("types", KeyspaceKind::Mv).await?;
         self.at(1).create_keyspace("settings", KeyspaceKind::Lww).await?;
         self.equal().await?;
@@ -249,6 +251,16 @@ kill {pids} && sleep 1 && rm -r {directory}"
 
     async fn json_type(&self, server_id: u32) -> Result<Record, Failure> {
         read(self.at(server_id), JSON).await
+    }
+
+    /// A node accepts writes before it has recorded its membership, but only the link to a member can be cut.
+    async fn wait_for_members(&self) -> Result<(), Failure> {
+        for client in &self.at {
+            if !wait_until(EQUAL_WITHIN, async || Ok(client.status().await?.status.is_some())).await? {
+                return Err(Failure::unreachable(format_args!("the nodes did not join within {EQUAL_WITHIN:?}")));
+            }
+        }
+        Ok(())
     }
 
     async fn equal(&self) -> Result<Vec<StatusView>, Failure> {
