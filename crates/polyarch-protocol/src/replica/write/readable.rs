@@ -42,7 +42,8 @@ pub(in crate::replica) fn encode(write_set: &WriteSet, level: Level) -> Result<B
 pub(in crate::replica) fn check_changes(changes: &[Change]) -> Result<(), Refusal> {
     check_new_changes(changes).map_err(rejection)?;
     let system = changes.iter().filter(|change| change.keyspace == KeyspaceId::SYSTEM);
-    for record in system.filter_map(|change| change.effect.value()) {
+    // The block of a login is a key with an empty value.
+    for record in system.filter_map(|change| change.effect.value()).filter(|value| !value.is_empty()) {
         SystemRecord::decode(record).map_err(|_| rejection("a system record exceeds a limit of its format"))?;
     }
     Ok(())
@@ -96,7 +97,8 @@ mod tests {
     #[test]
     fn a_write_set_at_the_limits_is_read_back() {
         let removal = Change { supersedes: vec![dot(1)], ..change(1, 8_191, Effect::Delete) };
-        let changes = vec![removal, change(65_536, 4_096, put(1))];
+        let block = Change { keyspace: KeyspaceId::SYSTEM, ..change(1, 0, put(0)) };
+        let changes = vec![removal, block, change(65_536, 4_096, put(1))];
         let bytes = encoded(changes.clone(), Level::NEWEST).unwrap();
         assert_eq!(WriteSet::decode(&bytes).unwrap().changes, changes);
     }
