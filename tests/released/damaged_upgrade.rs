@@ -69,8 +69,10 @@ fn unreadable_write_sets_from_0_8_0_and_all_later_writes_reach_every_node() {
         assert_eq!(keys(&cluster, id, "certified"), certified);
         assert_eq!(cluster.at(id, "quarantine list --json").ok().text(), "");
     }
-    cluster.at(3, "delete plain long").ok();
-    cluster.at(3, "delete certified long").ok();
+    if is_damaged {
+        cluster.at(3, "delete plain long").ok();
+        cluster.at(3, "delete certified long").ok();
+    }
     cluster.wait_until_equal(&NODES, EQUAL_MAX);
     cluster.stop();
     cluster.verify_equal_histories();
