@@ -51,6 +51,7 @@ need_crate() {
     if command -v micromamba > /dev/null; then
         need_conda "$1" "$1=$2"
     elif ! command -v "$1" > /dev/null; then
+        echo "Compiling $1, which takes a few minutes once." >&2
         cargo install --quiet --debug --locked --root "$target/tools" --version "$2" "$1"
         export PATH=$PATH:$target/tools/bin
     fi

@@ -62,6 +62,9 @@ clean_up() {
     print_summary "$status"
 }
 trap clean_up EXIT
+# Otherwise the summary would have the status of the last finished command.
+trap "exit 130" INT
+trap "exit 143" TERM
 
 # start_background COMMAND...: runs a command at idle priority. It gets the CPU time that the waiting tests leave.
 start_background() {
