@@ -65,7 +65,7 @@ fn placements_work_during_an_upgrade_from_0_4_0_and_follow_the_level_of_the_root
     cluster.at(1, "upgrade finish").ok();
     cluster.at(1, "upgrade finish --placement eu").ok();
     for placement in ["eu", "us"] {
-        let is_raised = |id: &u32| format_of(&cluster, placement, *id) == 7;
+        let is_raised = |id: &u32| format_of(&cluster, placement, *id) == 8;
         eventually("the level of the placement", EQUAL_MAX, || [1, 2].iter().all(is_raised).then_some(()));
         assert_eq!(cluster.wait_until_equal_in(placement, &[1, 2])[0]["upgrade_finished"], true);
     }
@@ -96,7 +96,7 @@ fn clients_and_nodes_of_both_releases_work_during_an_upgrade_from_0_5_0() {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     cluster.node(2).stop();
     cluster.node(2).set_binary(&older);
-    assert!(!cluster.node(2).try_serve(), "0.5.0 must not open a data directory of format 7");
+    assert!(!cluster.node(2).try_serve(), "0.5.0 must not open a data directory of format 8");
 }
 
 #[test]

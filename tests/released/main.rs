@@ -100,7 +100,7 @@ fn the_features_of_0_3_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_gated_features(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (7, 7));
+    assert_eq!(formats(&mut cluster, "after"), (8, 8));
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn the_features_of_0_4_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_4_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (7, 7));
+    assert_eq!(formats(&mut cluster, "after"), (8, 8));
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn the_features_of_0_5_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_5_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (7, 7));
+    assert_eq!(formats(&mut cluster, "after"), (8, 8));
 }
 
 fn use_features_of_0_5_0(cluster: &Cluster, name: &str) {

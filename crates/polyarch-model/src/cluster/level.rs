@@ -25,8 +25,10 @@ impl Level {
     pub const V7: Self = Self(7);
     /// Every member runs 0.8 or later.
     pub const V8: Self = Self(8);
+    /// Every member runs 0.9 or later.
+    pub const V9: Self = Self(9);
     /// The level that `polyarch upgrade finish` sets.
-    pub const NEWEST: Self = Self::V8;
+    pub const NEWEST: Self = Self::V9;
 
     /// The level with this number in the system record `Level`.
     pub const fn from_number(number: u32) -> Self {
@@ -48,7 +50,8 @@ impl Level {
             5 => 4,
             6 => 5,
             7 => 6,
-            8.. => 7,
+            8 => 7,
+            9.. => 8,
         }
     }
 }

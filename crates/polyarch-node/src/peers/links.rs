@@ -433,6 +433,7 @@ mod tests {
         assert_eq!(
             versions,
             [
+                PeerVersion::V9,
                 PeerVersion::V8,
                 PeerVersion::V7,
                 PeerVersion::V6,

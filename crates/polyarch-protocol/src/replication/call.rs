@@ -148,6 +148,7 @@ impl Call {
     /// The first peer protocol that has the call.
     pub(crate) fn since(&self) -> PeerVersion {
         match self.body {
+            CallBody::Reach { report: Report::NodeOfLevel9, .. } => PeerVersion::V9,
             CallBody::Reach { report: Report::NodeOfLevel8, .. } | CallBody::Inquiry(..) | CallBody::Inquired(..) => {
                 PeerVersion::V8
             }
@@ -243,4 +244,6 @@ pub enum Report {
     NodeOfLevel7,
     /// The same for peer protocol 8 and release 0.8.
     NodeOfLevel8,
+    /// The same for peer protocol 9 and release 0.9.
+    NodeOfLevel9,
 }

@@ -22,7 +22,7 @@ use crate::replication::call::Call;
 use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
 /// The protocol version of a link: the newest that both ends support, negotiated when it connects (ALPN
-/// `polyarch-peer/1` to `polyarch-peer/8`).
+/// `polyarch-peer/1` to `polyarch-peer/9`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
     /// The protocol of 0.1.0. Its messages are frozen, and any other message closes such a link.
@@ -41,11 +41,13 @@ pub enum PeerVersion {
     V7,
     /// Version 7, and the barrier of level 8.
     V8,
+    /// Version 8, and the barrier of level 9.
+    V9,
 }
 
 impl PeerVersion {
     /// The newest.
-    pub const NEWEST: Self = Self::V8;
+    pub const NEWEST: Self = Self::V9;
 
     /// The version with this number in the ALPN; `None` for an unknown number.
     pub fn of(number: u8) -> Option<Self> {
@@ -58,6 +60,7 @@ impl PeerVersion {
             6 => Some(Self::V6),
             7 => Some(Self::V7),
             8 => Some(Self::V8),
+            9 => Some(Self::V9),
             _ => None,
         }
     }

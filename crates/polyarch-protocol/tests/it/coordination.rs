@@ -248,6 +248,7 @@ fn an_older_member_prevents_the_upgrade_and_gets_no_link_after_it() {
         PeerVersion::V5,
         PeerVersion::V6,
         PeerVersion::V7,
+        PeerVersion::V8,
     ]
     .into_iter()
     .for_each(check_older_member);

@@ -281,6 +281,7 @@ fn only_links_of_its_level_carry_the_barrier_of_an_upgrade() {
         ("50010f0102030405000005", PeerVersion::V6),
         ("50010f0102030405000006", PeerVersion::V7),
         ("50010f0102030405000007", PeerVersion::V8),
+        ("50010f0102030405000008", PeerVersion::V9),
     ] {
         let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
         assert_eq!(call.since(), version);

@@ -95,6 +95,7 @@ fn call() -> BoxedStrategy<PeerMessage> {
         Just(Report::NodeOfLevel6),
         Just(Report::NodeOfLevel7),
         Just(Report::NodeOfLevel8),
+        Just(Report::NodeOfLevel9),
         keyspace().prop_map(Report::Keyspace)
     ];
     let reach = (0..5_u32, 0..5_u32, any::<(u128, u64)>(), 0..3_u16, applied(), report);

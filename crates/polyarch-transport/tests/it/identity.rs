@@ -191,7 +191,7 @@ async fn a_service_of_another_version_is_rejected_by_both_sides() {
     assert!(
         refused
             .to_string()
-            .ends_with("does not support polyarch-peer/8 or polyarch-peer/7 or polyarch-peer/6 or polyarch-peer/5 or polyarch-peer/4 or polyarch-peer/3 or polyarch-peer/2 or polyarch-peer/1"),
+            .ends_with("does not support polyarch-peer/9 or polyarch-peer/8 or polyarch-peer/7 or polyarch-peer/6 or polyarch-peer/5 or polyarch-peer/4 or polyarch-peer/3 or polyarch-peer/2 or polyarch-peer/1"),
         "{refused}"
     );
 }
@@ -200,7 +200,7 @@ async fn a_service_of_another_version_is_rejected_by_both_sides() {
 async fn the_newest_version_that_both_sides_support_is_negotiated() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
-    for (alpn, newest) in [(Alpn::Peer, 8), (Alpn::Client, 6)] {
+    for (alpn, newest) in [(Alpn::Peer, 9), (Alpn::Client, 7)] {
         let (dialled, accepted) = pair(&one, &two, alpn).await;
         assert_eq!((dialled.version(), accepted.version()), (newest, newest));
         assert_eq!(alpn.versions().next(), Some(newest));

@@ -20,10 +20,10 @@ pub fn check(server_id: u32, version: PeerVersion, frame: &[u8]) -> Checked {
     let is_known = match version {
         PeerVersion::V1 => matches!(frame, [b'P', 1, 0..VARIANTS_V1, ..]),
         PeerVersion::V2 => matches!(frame, [b'P', 1, 0..VARIANTS_V2, ..] | [b'R' | b'N', 1, ..]),
-        PeerVersion::V3 | PeerVersion::V4 | PeerVersion::V5 | PeerVersion::V6 | PeerVersion::V7 => {
+        PeerVersion::V3 | PeerVersion::V4 | PeerVersion::V5 | PeerVersion::V6 | PeerVersion::V7 | PeerVersion::V8 => {
             !PeerMessage::decode(frame).is_ok_and(|message| message.since() > version)
         }
-        PeerVersion::V8 => true,
+        PeerVersion::V9 => true,
     };
     match is_known {
         true => Ok(()),

@@ -19,6 +19,7 @@ impl KnownErrors {
     const OF_0_5: Self = Self::OF_0_4;
     const OF_0_6: Self = Self(93);
     const OF_0_7: Self = Self(94);
+    const OF_0_8: Self = Self(98);
     const ALL: Self = Self(u32::MAX);
 
     /// What every client of a connection knows. Releases 0.3 and 0.4 share protocol 2, but only 0.4 has placements.
@@ -30,7 +31,8 @@ impl KnownErrors {
             3 => Self::OF_0_5,
             4 => Self::OF_0_6,
             5 => Self::OF_0_7,
-            6.. => Self::ALL,
+            6 => Self::OF_0_8,
+            7.. => Self::ALL,
         }
     }
 

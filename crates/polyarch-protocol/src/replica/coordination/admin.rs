@@ -35,7 +35,7 @@ impl<S: Storage> Replica<S> {
         match command {
             Command::FinishUpgrade if self.catalog.schema().is_upgrade_finished() => Ok(Some(self.nothing_written())),
             Command::FinishUpgrade => {
-                waits(self.start_client_barrier(Purpose::FinishUpgrade(tag), Report::NodeOfLevel8, deadline_ms, now))
+                waits(self.start_client_barrier(Purpose::FinishUpgrade(tag), Report::NodeOfLevel9, deadline_ms, now))
             }
             Command::Confirm { without } => waits(self.confirm(tag, &without, deadline_ms, now)),
             Command::SetVoters { voters, is_new_group } => {

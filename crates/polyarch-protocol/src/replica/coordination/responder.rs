@@ -94,7 +94,8 @@ impl<S: Storage> Replica<S> {
                 | Report::NodeOfLevel5
                 | Report::NodeOfLevel6
                 | Report::NodeOfLevel7
-                | Report::NodeOfLevel8 => {
+                | Report::NodeOfLevel8
+                | Report::NodeOfLevel9 => {
                     self.report(caller, None, self.frontier.digest.total(), now);
                 }
                 Report::Keyspace(keyspace) => self.scan_for(caller, keyspace),

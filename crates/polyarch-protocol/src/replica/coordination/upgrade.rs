@@ -74,7 +74,8 @@ fn oldest_version(level: Level) -> PeerVersion {
         5 => PeerVersion::V5,
         6 => PeerVersion::V6,
         7 => PeerVersion::V7,
-        8.. => PeerVersion::V8,
+        8 => PeerVersion::V8,
+        9.. => PeerVersion::V9,
     }
 }
 
@@ -86,6 +87,7 @@ fn oldest_release(level: Level) -> &'static str {
         5 => "0.5",
         6 => "0.6",
         7 => "0.7",
-        8.. => "0.8",
+        8 => "0.8",
+        9.. => "0.9",
     }
 }
