@@ -1,5 +1,6 @@
-//! Nodes that cannot answer truthfully: new, drained and removed ones, at every gateway and probe.
+//! Nodes that cannot answer truthfully: new, restarted, drained and removed ones, at every gateway and probe.
 
 mod joining;
 pub(crate) mod probes;
 mod removed;
+mod restarts;

@@ -7,6 +7,7 @@
 //! peer or a client.
 
 mod background_scans;
+mod catch_up;
 pub(crate) mod chain_hash;
 mod checkpoints;
 mod committer;
@@ -54,6 +55,7 @@ use crate::config::settings::NodeSettings;
 use crate::lifecycle::availability_files::AvailabilityFiles;
 use crate::view::availability::Availability;
 use background_scans::BackgroundScans;
+use catch_up::CatchUp;
 use chain_hash::chain_hash;
 use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
@@ -109,6 +111,7 @@ pub(crate) struct Driver {
     voter: Voter,
     key_events: KeyEvents,
     availability_files: AvailabilityFiles,
+    catch_up: CatchUp,
 }
 
 /// The results of earlier repairs, and the handle that requests the next repair.
@@ -166,6 +169,7 @@ impl Driver {
             background_scans: BackgroundScans::default(),
             prefetch: Prefetch::default(),
             availability_files,
+            catch_up: CatchUp::default(),
         }
     }
 
@@ -407,6 +411,7 @@ impl Driver {
         self.committer.update_markers();
         self.committer.publish_time();
         self.publish_availability();
+        self.publish_catch_up();
         self.perform();
         self.voter.publish(&self.committer);
         self.snapshots.advance(&mut self.committer, self.checkpoints.is_running());
@@ -425,6 +430,16 @@ impl Driver {
             view.waiters.wake_all();
             view.index_backlog.changed.notify_one();
         }
+    }
+
+    /// Call it after the records are published, so that a ready node shows what it has received.
+    fn publish_catch_up(&mut self) {
+        if self.catch_up.is_over() {
+            return;
+        }
+        let Committer { replica, view, started, .. } = &self.committer;
+        self.catch_up.update(started.elapsed(), replica.is_missing_a_member(), || replica.is_behind_a_member());
+        view.has_caught_up.store(self.catch_up.is_over(), Ordering::Release);
     }
 
     fn perform(&mut self) {

@@ -146,6 +146,11 @@ impl Collector {
         self.service.view.is_voter_ready.load(Ordering::Relaxed)
     }
 
+    /// Not cached either.
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.service.view.has_caught_up.load(Ordering::Acquire)
+    }
+
     fn measure(&self, answers: &Answers, text: &mut Exposition) {
         let measured = Measured {
             cluster: &self.cluster,

@@ -182,6 +182,10 @@ async fn answer(page: Result<Page, StatusCode>, monitor: Option<&Monitor>) -> Re
             let reason = "this voter has not caught up since its start; see `polyarch certify status`\n";
             response(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
         }
+        (Page::Readiness, None) if !monitor.root.has_caught_up() => {
+            let reason = "this node has just started, and is waiting for the writes of the other members\n";
+            response(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+        }
         (Page::Readiness, None) if let Some(reason) = monitor.unready_part() => {
             response(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n"))
         }

@@ -63,6 +63,8 @@ pub(crate) struct View {
     pub(crate) index_backlog: IndexBacklog,
     pub(crate) stalls: Arc<Stalls>,
     pub(crate) rejections: Rejections,
+    /// Whether the node has received the writes that it missed before its start, or has stopped waiting for them.
+    pub(crate) has_caught_up: AtomicBool,
     /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
     pub(crate) is_voter_ready: AtomicBool,
     /// See [`Replica::has_failed`](polyarch_protocol::Replica::has_failed).
@@ -116,6 +118,7 @@ impl View {
             index_backlog: IndexBacklog::default(),
             stalls: Arc::new(Stalls::new()),
             rejections: Rejections::default(),
+            has_caught_up: AtomicBool::new(false),
             is_voter_ready: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
             has_quorum: AtomicBool::new(false),

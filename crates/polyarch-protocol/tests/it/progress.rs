@@ -218,3 +218,24 @@ fn invalid_progress_closes_the_link_and_is_ignored() {
         assert_eq!(applied_of(node, 3), None);
     }
 }
+
+#[test]
+fn a_restarted_member_knows_whether_it_has_caught_up() {
+    let mut cluster = Cluster::upgraded(3);
+    let state = |cluster: &Cluster| {
+        let replica = &cluster.nodes[2].replica;
+        (replica.is_missing_a_member(), replica.is_behind_a_member())
+    };
+    cluster.crash(2);
+    cluster.nodes[0].put("k", "missed").expect("it is writable");
+    cluster.settle();
+    assert_eq!(state(&cluster), (true, false));
+    cluster.nodes[2].syncs = false;
+    cluster.link(1, 2);
+    assert_eq!(state(&cluster), (true, true), "readers see only what is synced");
+    cluster.nodes[2].syncs = true;
+    cluster.settle();
+    assert_eq!(state(&cluster), (true, false), "a mesh needs a link to each member");
+    cluster.link(0, 2);
+    assert_eq!(state(&cluster), (false, false));
+}

@@ -17,6 +17,7 @@ use crate::view::availability::Availability;
 /// Why a node's copy of a placement cannot stand in for the other copies.
 enum Shortfall {
     Loading,
+    CatchingUp,
     VoterBehind,
     Indexing,
     Closed(String),
@@ -36,8 +37,13 @@ impl Registry {
         }
         let was_complete = self.was_complete.load(Ordering::Relaxed);
         let describe = |(placement, shortfall): (PlacementName, Shortfall)| match shortfall {
-            Shortfall::Loading | Shortfall::VoterBehind | Shortfall::Indexing if was_complete => None,
+            Shortfall::Loading | Shortfall::CatchingUp | Shortfall::VoterBehind | Shortfall::Indexing
+                if was_complete =>
+            {
+                None
+            }
             Shortfall::Loading => Some(format!("this node is loading placement `{placement}` from its other holders")),
+            Shortfall::CatchingUp => Some(format!("placement `{placement}` is waiting for its other holders' writes")),
             Shortfall::VoterBehind => Some(format!("the voter of placement `{placement}` has not caught up")),
             Shortfall::Indexing => Some(format!("this node is building the indexes of placement `{placement}`")),
             Shortfall::Closed(reason) => Some(format!("placement `{placement}` is closed: {reason}")),
@@ -53,7 +59,7 @@ impl Registry {
         self.shortfalls().into_iter().find_map(|(placement, shortfall)| match shortfall {
             Shortfall::Loading => Some(Refusal::NotJoined),
             Shortfall::Closed(_) => Some(Refusal::PlacementClosed(placement.to_string())),
-            Shortfall::VoterBehind | Shortfall::Indexing | Shortfall::StorageFailed => None,
+            Shortfall::CatchingUp | Shortfall::VoterBehind | Shortfall::Indexing | Shortfall::StorageFailed => None,
         })
     }
 
@@ -95,6 +101,9 @@ impl Registry {
                     let service = scope.service.upgrade()?;
                     if service.view.has_failed.load(Ordering::Relaxed) {
                         return is_needed.then_some(Shortfall::StorageFailed);
+                    }
+                    if !service.view.has_caught_up.load(Ordering::Acquire) {
+                        return Some(Shortfall::CatchingUp);
                     }
                     if service.unready_index().is_some() {
                         return Some(Shortfall::Indexing);

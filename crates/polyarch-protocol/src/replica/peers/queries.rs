@@ -46,6 +46,29 @@ impl<'a> Queries<'a> {
         is_alone || reported.peek().is_some() && reported.all(|heartbeat| self.staged.includes_all(&heartbeat.applied))
     }
 
+    /// See [`Replica::is_missing_a_member`](crate::Replica::is_missing_a_member).
+    pub(super) fn is_missing_a_member(&self) -> bool {
+        let running = self.catalog.members().filter(|member| !member.status.has_left());
+        let mut others = running.map(|member| member.server_id).filter(|id| *id != self.server_id);
+        others.any(|id| !self.state.is_linked(id) && (self.state.dial.contains(&id) || !self.is_reachable(id)))
+    }
+
+    /// See [`Replica::is_behind_a_member`](crate::Replica::is_behind_a_member).
+    pub(super) fn is_behind_a_member(&self) -> bool {
+        let has = |theirs: &AppliedSet| self.durable.includes_all(theirs);
+        if self.state.established().any(|(_, session)| !session.first_applied.as_ref().is_some_and(has)) {
+            return true;
+        }
+        // The members in between may be catching up too.
+        let members = self.catalog.members().map(|member| member.server_id);
+        let mut distant = members.filter(|id| self.is_reachable(*id) && !self.state.is_linked(*id));
+        distant.any(|id| self.applied_of(id).is_some_and(|theirs| !has(&theirs)))
+    }
+
+    fn is_reachable(&self, server_id: u32) -> bool {
+        self.state.distances.hops(self.server_id, server_id).is_some()
+    }
+
     /// See [`Replica::wants_seeds`](crate::Replica::wants_seeds).
     pub(super) fn wants_seeds(&self) -> bool {
         let me = self.server_id;

@@ -542,6 +542,17 @@ impl<S: Storage> Replica<S> {
         self.peer_queries().has_all_that_is_known()
     }
 
+    /// Whether a member that should be running is unreachable, or a planned link to such a member is not up.
+    pub fn is_missing_a_member(&self) -> bool {
+        self.peer_queries().is_missing_a_member()
+    }
+
+    /// Whether this node may be missing write sets that a member had when its link came up, or that a reachable member
+    /// without a link has reported.
+    pub fn is_behind_a_member(&self) -> bool {
+        self.peer_queries().is_behind_a_member()
+    }
+
     /// Makes the replica reject writes until it has caught up with a member that has the cluster's data. The caller must
     /// repeat this after each restart until [`Replica::is_loading`] is false.
     pub fn begin_loading(&mut self) {
