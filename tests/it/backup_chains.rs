@@ -1,6 +1,7 @@
 //! Incremental backups of a cluster with placements, and the export of an earlier state.
 
 use std::fs;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
@@ -20,6 +21,49 @@ fn run(cluster: &Cluster, line: &str, input: &[u8]) -> Finished {
 fn await_listing(cluster: &Cluster, placement: &str) {
     let has_node_1 = |listed: &serde_json::Value| listed["holders"][0]["server_id"] == 1;
     eventually("the placement's advertisement", EQUAL_MAX, || cluster.listed(placement, 2).filter(has_node_1));
+}
+
+/// A value of `--until` that is after all earlier writes and before all later ones.
+fn stop_point() -> String {
+    let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let point = Duration::from_secs(now().as_secs() + 1);
+    eventually("the next second", EQUAL_MAX, || (now() > point + Duration::from_millis(1)).then_some(()));
+    format!("@{}", point.as_secs())
+}
+
+fn keys(exported: &Finished) -> String {
+    exported.json_lines().iter().map(|line| line["key"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn an_export_has_the_keys_that_were_alive_at_its_stop_point() {
+    let cluster = Cluster::start_with(1, &open_gateway());
+    let kinds = ["lww", "mv", "doc"];
+    for kind in kinds {
+        cluster.at(1, &format!("keyspace create {kind} --kind {kind}")).ok();
+    }
+    run(&cluster, "backup monday", b"").ok();
+    for kind in kinds {
+        cluster.at(1, &format!("put {kind} gone {{}} --ttl 1ms")).ok();
+        cluster.at(1, &format!("put {kind} alive {{}} --ttl 8s")).ok();
+    }
+    let mut redis = cluster.redis(1);
+    redis.expect("SET gone v PX 1; HSET alive f v; EXPIRE alive 8", "OK; 1; 1");
+    let deadline_ms: u64 = redis.run("PEXPIRETIME alive").parse().unwrap();
+    let until = stop_point();
+    let later = cluster.at(1, "put lww later v --ttl 1ms --json").ok().json();
+    eventually("the deadline", EQUAL_MAX, || (redis.run("EXISTS alive") == "0").then_some(()));
+    run(&cluster, "backup tuesday --since monday", b"").ok();
+
+    let export = |keyspace: &str, stop: &str| {
+        run(&cluster, &format!("export {keyspace} --from-backup monday --from-backup tuesday{stop}"), b"").ok()
+    };
+    for keyspace in kinds.into_iter().chain(["redis-0"]) {
+        assert_eq!(keys(&export(keyspace, &format!(" --until {until}"))), "alive");
+        assert_eq!(keys(&export(keyspace, &format!(" --before {}", later["gtid"].as_str().unwrap()))), "alive");
+        assert_eq!(keys(&export(keyspace, "")), "");
+    }
+    assert_eq!(export("redis-0", &format!(" --until {until}")).json()["deadline_ms"], deadline_ms);
 }
 
 #[test]

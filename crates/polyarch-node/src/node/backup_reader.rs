@@ -139,7 +139,7 @@ impl NodeBuilder {
 
 impl BackupReader {
     /// Passes each record of a keyspace to `visit`, in key order. As in a scan, each element of a set is a record,
-    /// and values that have expired by this machine's clock are omitted.
+    /// and expired values are omitted. Expiry is judged at the chain's stop point, or else by this machine's clock.
     ///
     /// # Errors
     /// [`BackupReadError::UnknownKeyspace`], [`BackupReadError::Redis`], [`BackupReadError::State`], and the first
@@ -173,7 +173,7 @@ impl BackupReader {
     /// Not generic, so that the store is not compiled again in the caller's crate.
     fn scan_while(&self, keyspace: &str, visit: &mut Visitor<'_>) -> Result<(), BackupReadError> {
         let renderer = self.renderer(keyspace)?;
-        let now_ms = now_ms();
+        let now_ms = self.time_ms();
         for entry in self.store.reader().iter(ScanRange::prefix(renderer.keyspace, b""), PAGE) {
             let (key, record) = entry.map_err(BackupReadError::State)?;
             let (key, view) = rendered(&renderer, &key, &record.visible(now_ms), &record.expiry_dots());
@@ -196,7 +196,7 @@ impl BackupReader {
         if required.is_empty() {
             return Ok(0);
         }
-        let now_ms = now_ms();
+        let now_ms = self.time_ms();
         let mut count = 0;
         for entry in self.store.reader().iter(ScanRange::prefix(keyspace, b""), PAGE) {
             let (_, record) = entry.map_err(BackupReadError::State)?;
@@ -210,14 +210,14 @@ impl BackupReader {
         self.catalog.keyspace(keyspace).is_some_and(|(id, _)| id.is_redis())
     }
 
-    /// Runs Redis commands on a keyspace of kind `redis`, at this machine's time. Their writes are discarded.
+    /// Runs Redis commands on a keyspace of kind `redis`, at the time of a [scan](Self::scan). Their writes are discarded.
     ///
     /// # Errors
     /// [`BackupReadError::UnknownKeyspace`] if there is no such keyspace of that kind, and [`BackupReadError::State`].
     pub fn redis_call(&self, keyspace: &str, commands: Vec<Invocation>) -> Result<Vec<Value>, BackupReadError> {
         let found = self.catalog.keyspace(keyspace).filter(|(id, _)| id.is_redis());
         let (keyspace, _) = found.ok_or_else(|| self.unknown_keyspace(keyspace))?;
-        let mut transaction = Transaction::read_only(now_ms());
+        let mut transaction = Transaction::read_only(self.time_ms());
         let source = || StoredRecords { store: &self.store, keyspace };
         commands.into_iter().map(|mut command| Ok(transaction.run(source(), &mut command)?)).collect()
     }
@@ -259,6 +259,11 @@ impl BackupReader {
             }
         })?;
         Ok(())
+    }
+
+    /// The time at which expiry is judged. A stop point in the future stands for the end of the chain.
+    fn time_ms(&self) -> u64 {
+        now_ms().min(self.chain.stop_ms().unwrap_or(u64::MAX))
     }
 
     fn unknown_keyspace(&self, name: &str) -> BackupReadError {

@@ -36,6 +36,7 @@ pub struct BackupChain {
     heads: ChainHeads,
     /// The write sets before the stop point.
     kept: AppliedSet,
+    stop_ms: Option<u64>,
 }
 
 /// Where a recovery stops. It also omits every write set that depends on an omitted one.
@@ -203,7 +204,7 @@ impl BackupChain {
             return Err(ChainError::NoFull(full.name));
         }
         let heads = full.survey.end.clone();
-        Ok(Self { full, increments: Vec::new(), kept: heads.applied().clone(), heads })
+        Ok(Self { full, increments: Vec::new(), kept: heads.applied().clone(), heads, stop_ms: None })
     }
 
     /// Appends an increment, and removes any stop point. The increment may overlap the chain.
@@ -240,6 +241,7 @@ impl BackupChain {
             return Err(ChainError::Fork { backup: link.name, dot });
         }
         self.kept = heads.applied().clone();
+        self.stop_ms = None;
         self.heads = heads;
         self.increments.push(link);
         Ok(())
@@ -268,6 +270,11 @@ impl BackupChain {
     /// The write sets before the stop point, or all of them.
     pub fn kept(&self) -> &AppliedSet {
         &self.kept
+    }
+
+    /// The time of the stop point in Unix milliseconds, if there is one. For named write sets, it is their earliest timestamp.
+    pub fn stop_ms(&self) -> Option<u64> {
+        self.stop_ms
     }
 
     /// The number of write sets after the stop point.
@@ -310,6 +317,7 @@ impl BackupChain {
             }
         })?;
         self.kept = kept;
+        self.stop_ms = until.map(Hlc::millis);
         Ok(first_omitted)
     }
 

@@ -63,7 +63,8 @@ An export from a node may or may not include concurrent writes. For a consistent
 --from-backup, which unpacks the backup into $TMPDIR and does not change it. --placement selects a placement in it.
 
 --until and --before stop within the backup's increments. No write is kept without the writes that it depends on, and \
-no batch or transaction is split. With --set-aside, an import of the export brings back nothing that the increments \
+no batch or transaction is split. The export has the values that had not expired at that point, with their deadlines. \
+With --set-aside, an import of the export brings back nothing that the increments \
 show was written and deleted again after that point. It also has the writes that were concurrent with a truncation.
 
 Examples:
