@@ -621,7 +621,8 @@ pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "unconfirmed",
         meaning: "Since it started or became the owner of a range, the node has not received a response from enough \
-            members, so it may be missing writes. A conditional write, a retry or a request for sequence ids was rejected.",
+            members, so it may be missing writes. A conditional write, a Redis write whose reply depends on stored data, \
+            a retry or a request for sequence ids was rejected.",
         risk: "Nothing. Plain reads and writes continue.",
         action: "Start or reconnect the named members, or remove those that are gone for good. If those members have \
             no writes that this node needs, run `polyarch confirm --without ID --node ADDRESS`.",

@@ -93,6 +93,17 @@ impl Invocation {
         self.has(Flag::Write)
     }
 
+    /// Whether no stored data can change the reply, not even to an error. Such commands are listed, so that a new one
+    /// counts as dependent on data.
+    #[doc(hidden)]
+    pub fn has_constant_reply(&self) -> bool {
+        match self.spec.name {
+            "set" => !self.has(Flag::Conditional) && !self.has(Flag::ReturnsOne),
+            "setex" | "psetex" | "mset" | "flushdb" => true,
+            _ => self.has(Flag::Publishes),
+        }
+    }
+
     /// Whether the command deletes all keys of its database.
     pub fn is_flush(&self) -> bool {
         self.spec.keys == KeySpec::Database && self.writes()

@@ -108,6 +108,27 @@ fn a_token_carries_a_session_to_another_node() {
 }
 
 #[test]
+fn a_restored_owner_issues_no_number_twice() {
+    let mut cluster = cluster(3);
+    cluster.redis(1).expect("SET invoice 10", "OK");
+    cluster.at(1, "keyspace pin redis-0 1").ok();
+    let image = cluster.node(1).stop_and_take_image();
+    cluster.node(1).serve();
+    cluster.redis(1).expect("INCRBY invoice 90; WAIT 2 0", "100; 2");
+    cluster.stop();
+    cluster.node(1).restore_image(&image);
+    cluster.node(1).serve();
+    let mut owner = cluster.redis(1);
+    owner.rejects("INCR invoice", "not confirmed");
+    owner.expect("SET plain v; GET plain; SELECT 1; INCR unowned; SELECT 0", "OK; v; OK; 1; OK");
+    for server_id in [2, 3] {
+        cluster.node(server_id).serve();
+    }
+    let reply = eventually("the confirmation", WITHIN, || owner.run("INCR invoice").parse::<u64>().ok());
+    assert_eq!(reply, 101);
+}
+
+#[test]
 fn set_nx_in_a_pinned_database_is_a_cluster_wide_lock() {
     let cluster = cluster(3);
     let mut sites = [1, 2, 3].map(|id| cluster.redis(id));

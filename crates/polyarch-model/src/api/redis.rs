@@ -332,6 +332,12 @@ impl Commands {
         self.has(Flag::Conditional)
     }
 
+    /// Whether stored data can change the reply of any command.
+    #[doc(hidden)]
+    pub fn replies_depend_on_data(&self) -> bool {
+        self.invocations.iter().any(|(_, invocation)| !invocation.has_constant_reply())
+    }
+
     /// Whether the request starts, extends, checks or ends a watch.
     pub fn uses_watch(&self) -> bool {
         match self.mode {

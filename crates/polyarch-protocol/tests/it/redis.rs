@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, Written};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
-use polyarch_protocol::{Input, Level, Work, admin};
+use polyarch_protocol::{Durability, Input, Level, Work, admin};
 use polyarch_redis::Reply::{Done, Integer};
 use polyarch_redis::{
     Command, ExpireIf, Expiry, HASH, Invocation, KeyFilter, Operation, Part, Reply, SET, SetOperator, Value,
@@ -221,6 +221,74 @@ fn forwarded_commands_get_their_own_replies() {
 fn argument_lists(mode: Mode, lines: &[&'static str]) -> Commands {
     let invocation = |line: &&'static str| Invocation::new(line.split(' ')).expect("the table has the command");
     Commands::of(mode, lines.iter().map(|line| (DatabaseId::default(), invocation(line))).collect())
+}
+
+/// Three members. Server 2 owns database 0, and is confirmed.
+fn with_owner() -> Cluster {
+    let mut cluster = Cluster::upgraded(3);
+    cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");
+    cluster.command(0, pin("redis-0", 2)).expect("it is a member");
+    cluster.command(1, admin::Command::Confirm { without: Vec::new() }).expect("all members are reachable");
+    cluster
+}
+
+fn values_at(cluster: &mut Cluster, at: usize, commands: Commands) -> Result<Vec<Value>, Refusal> {
+    let request = cluster.nodes[at].submit(Work::Commands(commands).into());
+    // Longer than the default timeout.
+    cluster.run_ms(6_000);
+    result(&mut cluster.nodes[at], request).map(|replies| replies.values)
+}
+
+fn in_database_1(line: &'static str) -> Commands {
+    let database = DatabaseId::all().nth(1).expect("there are several");
+    Commands::of(Mode::Single, vec![(database, Invocation::new(line.split(' ')).expect("the table has the command"))])
+}
+
+#[test]
+fn an_unconfirmed_owner_runs_only_writes_with_constant_replies() {
+    let mut cluster = with_owner();
+    let (storage, frontier) = cluster.nodes[1].replica.storage().crash();
+    let single = |line| argument_lists(Mode::Single, &[line]);
+    assert_eq!(values_at(&mut cluster, 1, single("INCRBY n 100")), Ok(vec![Value::Integer(100)]));
+    cluster.heal();
+    cluster.isolate(&[2]);
+    cluster.crash(1);
+    cluster.nodes[1].reopen(storage, frontier);
+    cluster.live_ms(3_000);
+    for at in [1, 0] {
+        let dependent =
+            ["INCR n", "HINCRBY h f 1", "APPEND s x", "SADD t m", "DEL n", "GETSET n 1", "SET n 1 GET", "HMSET h f 1"];
+        let transaction = argument_lists(Mode::Transaction, &["GET n", "SET s 1"]);
+        for commands in dependent.map(single).into_iter().chain([transaction]) {
+            let result = values_at(&mut cluster, at, commands.clone());
+            assert!(matches!(result, Err(Refusal::Unconfirmed { server_id: 2, .. })), "{commands:?}: {result:?}");
+        }
+        for line in ["SET s 1", "SET s get EX 100", "SETEX s 100 1", "MSET s 1 u 2"] {
+            assert_eq!(values_at(&mut cluster, at, single(line)), Ok(vec![Value::OK]), "{line}");
+        }
+    }
+    assert_eq!(values_at(&mut cluster, 1, single("GET u")), Ok(vec![Value::bulk("2")]));
+    assert_eq!(values_at(&mut cluster, 1, in_database_1("INCR n")), Ok(vec![Value::Integer(1)]));
+    cluster.heal();
+    assert_eq!(values_at(&mut cluster, 1, single("INCR n")), Ok(vec![Value::Integer(101)]));
+}
+
+#[test]
+fn an_owner_syncs_before_a_reply_that_depends_on_data() {
+    let mut cluster = with_owner();
+    cluster.nodes[1].config.durability = Durability::Interval;
+    cluster.crash(1);
+    cluster.heal();
+    cluster.command(1, admin::Command::Confirm { without: Vec::new() }).expect("all members are reachable");
+    let owner = &mut cluster.nodes[1];
+    owner.syncs = false;
+    let single = |line| argument_lists(Mode::Single, &[line]);
+    let requests = [single("SET n 1"), in_database_1("INCR n"), single("INCR n")];
+    let requests = requests.map(|commands| owner.submit(Work::Commands(commands).into()));
+    owner.perform();
+    assert_eq!(requests.map(|request| owner.answers.contains_key(&request)), [true, true, false]);
+    owner.sync();
+    assert!(owner.answer(requests[2]).is_some());
 }
 
 #[test]

@@ -12,8 +12,9 @@ use crate::terminal::{Output, note};
 /// Confirm that a restarted node has every write that the other members have
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A process may have started on an old disk image, so it asks the other members before its first conditional write as an \
-owner, sequence id or retried write, and before it votes. After a restart it needs a majority. It needs every member after \
+A process may have started on an old disk image, so it asks the other members before its first sequence id or retried \
+write, and before it votes. An owner also does so before conditional writes, and before Redis writes whose reply depends \
+on stored data. After a restart it needs a majority. It needs every member after \
 a restore, when it becomes the owner of a range, and with restart_check = \"all-members\". Plain reads and writes never \
 wait for that. This command runs the check now. It needs --node, and covers the node's root and placements.
 

@@ -24,6 +24,7 @@ use crate::api::{Refusal, Response, Written};
 use crate::cluster::level::Feature;
 use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
+use crate::model::range::Owner;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
 pub(super) use certified::{Decision, Effects};
@@ -116,12 +117,25 @@ impl<S: Storage> Replica<S> {
             self.watches.remove(tag.connection.into());
         }
         // An owner's decision must not be undone by a power failure.
-        if self.catalog.has_ranges() && (request.mode == Mode::Watched || request.is_conditional()) {
+        if self.catalog.has_ranges() && self.is_owners_decision(request) {
             self.answer_when_durable(tag, result.map(Response::Replies));
         } else {
             self.answer(tag, result.map(Response::Replies));
         }
         true
+    }
+
+    /// Whether clients can rely on the replies because this node is an owner. Scripts and watches can concern keys that
+    /// the request does not name.
+    fn is_owners_decision(&self, request: &Commands) -> bool {
+        if request.mode == Mode::Watched || request.is_conditional() {
+            return true;
+        }
+        let owns = |(database, key): (DatabaseId, &Bytes)| {
+            let ownership = database.resolve(&self.catalog).ok().flatten().and_then(|id| self.catalog.ownership(id));
+            ownership.is_some_and(|ownership| ownership.owner(key) == Owner::Server(self.config.server_id))
+        };
+        request.writes() && request.replies_depend_on_data() && request.keys().any(owns)
     }
 
     /// Calls `use_watches` with the watches of this node's connections, which see no change meanwhile.

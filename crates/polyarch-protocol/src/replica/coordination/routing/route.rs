@@ -145,8 +145,11 @@ impl Router<'_> {
         if request.typed().is_none() && owners.servers.keys().any(|owner| *owner != own) {
             check_feature(self.catalog, Feature::RedisInvocations)?;
         }
-        let is_conditional = !owners.servers.is_empty() && (request.uses_watch() || request.is_conditional());
-        Ok(Needs { owners, only_owner: is_conditional, confirmation: is_conditional, idempotency: None })
+        let is_owned = !owners.servers.is_empty();
+        let only_owner = is_owned && (request.uses_watch() || request.is_conditional());
+        // An owner on an old disk image would repeat replies, such as the numbers of `INCR`.
+        let confirmation = only_owner || (is_owned && request.replies_depend_on_data());
+        Ok(Needs { owners, only_owner, confirmation, idempotency: None })
     }
 
     fn owners_of<'a>(&self, keys: impl IntoIterator<Item = (&'a str, &'a Bytes)>) -> Result<Owners, Refusal> {
