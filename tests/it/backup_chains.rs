@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
+use crate::support::placements::contains;
 use crate::support::redis::open_gateway;
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually, finish};
 
@@ -64,6 +65,99 @@ fn an_export_has_the_keys_that_were_alive_at_its_stop_point() {
         assert_eq!(keys(&export(keyspace, "")), "");
     }
     assert_eq!(export("redis-0", &format!(" --until {until}")).json()["deadline_ms"], deadline_ms);
+}
+
+/// Node 2 alone holds the placement `eu`, which has the key `old` in the backup `monday`.
+fn with_backup_of_a_placement() -> Cluster {
+    let cluster = Cluster::start_holding(&["us", "eu"], "[placement_storage]\nlog_hours_max = 1\n");
+    cluster.create_placement("eu", &[2]);
+    eventually("the placement's advertisement", EQUAL_MAX, || cluster.listed("eu", 1));
+    cluster.at(2, "put k old v --placement eu").ok();
+    run(&cluster, "backup monday", b"").ok();
+    cluster
+}
+
+#[test]
+fn a_placement_that_missed_increments_is_restored_to_a_time_in_that_gap() {
+    let mut cluster = with_backup_of_a_placement();
+    cluster.at(2, "put k gap v --placement eu").ok();
+    let until = stop_point();
+    cluster.at(2, "put k late v --placement eu").ok();
+    cluster.node(2).stop();
+    // The position passes through a directory, an archive and a position file.
+    run(&cluster, "backup tuesday --since monday", b"").exits(6).says("placements: eu");
+    let archive = run(&cluster, "backup - --since tuesday --except-placement eu", b"").ok().stdout;
+    fs::write(cluster.directory().join("wednesday"), archive).unwrap();
+    run(&cluster, "backup thursday --since wednesday --except-placement eu --write-position position", b"").ok();
+    cluster.node(2).serve();
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    cluster.wait_until_equal_in("eu", &[2]);
+    run(&cluster, "backup friday --since position", b"").ok();
+
+    cluster.stop();
+    fs::remove_dir_all(cluster.node(2).data_dir()).unwrap();
+    let chain = "monday tuesday wednesday thursday friday";
+    run(&cluster, &format!("verify {chain}"), b"").ok();
+    run(&cluster, &format!("restore {chain} --config node-2.toml --until {until}"), b"").ok();
+    cluster.node(2).serve();
+    cluster.wait_until_equal_in("eu", &[2]);
+    assert_eq!(keys(&cluster.at(2, "export k --placement eu").ok()), "gap old");
+}
+
+#[test]
+fn an_omitted_placement_is_backed_up_in_full_if_its_log_is_too_short() {
+    let mut cluster = with_backup_of_a_placement();
+    cluster.at(2, "put k gap a-value-of-the-gap --placement eu").ok();
+    run(&cluster, "backup tuesday --since monday --except-placement eu", b"").ok();
+    cluster.node(2).stop();
+    cluster.node(2).serve();
+    let log = cluster.directory_of("eu", 2).join("log");
+    eventually("the log to be removed", EQUAL_MAX, || {
+        let segments = fs::read_dir(&log).unwrap().map(|segment| segment.unwrap().path());
+        for segment in segments.filter_map(|path| fs::File::options().write(true).open(path).ok()) {
+            segment.set_modified(SystemTime::now() - Duration::from_secs(2 * 3_600)).unwrap();
+        }
+        (!contains(&log, "a-value-of-the-gap")).then_some(())
+    });
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    run(&cluster, "backup failed --since monday", b"").exits(6).says("no node can continue");
+    run(&cluster, "backup wednesday --since tuesday", b"").ok().says("taking a full backup of placement `eu`");
+    let export = "export k --placement eu --from-backup monday --from-backup tuesday --from-backup wednesday";
+    assert_eq!(keys(&run(&cluster, export, b"").ok()), "gap old");
+}
+
+#[test]
+fn a_placement_that_the_last_backup_omits_is_named_as_outdated() {
+    let mut cluster = with_backup_of_a_placement();
+    let until = stop_point();
+    cluster.at(2, "put k new v --placement eu").ok();
+    run(&cluster, "backup tuesday --since monday", b"").ok();
+    run(&cluster, "backup wednesday --since tuesday --except-placement eu", b"").ok();
+    let export = "export k --placement eu --from-backup monday --from-backup tuesday --from-backup wednesday";
+    assert_eq!(keys(&run(&cluster, export, b"").exits(6).says("`eu` is outdated")), "new old");
+    run(&cluster, &format!("{export} --allow-partial"), b"").ok().says("`eu` is outdated");
+    assert_eq!(keys(&run(&cluster, &format!("{export} --until {until}"), b"").ok()), "old");
+
+    cluster.stop();
+    fs::remove_dir_all(cluster.directory_of("eu", 2)).unwrap();
+    let restore = "restore monday tuesday wednesday --placement eu --config node-2.toml";
+    run(&cluster, restore, b"").exits(6).says("`eu` is outdated");
+}
+
+#[test]
+fn a_later_full_backup_of_a_placement_does_not_hide_its_earlier_chain() {
+    let cluster = with_backup_of_a_placement();
+    let until = stop_point();
+    cluster.at(2, "put k new v --placement eu").ok();
+    run(&cluster, "backup tuesday --since monday", b"").ok();
+    stop_point();
+    let after_tuesday = stop_point();
+    cluster.at(2, "put k late v --placement eu").ok();
+    run(&cluster, "backup full --placement eu", b"").ok();
+    let export = "export k --placement eu --from-backup monday --from-backup tuesday --from-backup full";
+    assert_eq!(keys(&run(&cluster, export, b"").ok()), "late new old");
+    assert_eq!(keys(&run(&cluster, &format!("{export} --until {until}"), b"").ok()), "old");
+    run(&cluster, &format!("{export} --until {after_tuesday}"), b"").exits(3).says("before the end of the full backup");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use polyarch_store::files::Directory;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
-use super::backup::set::{BackupSet, LIST, PLACEMENTS};
+use super::backup::set::{BackupSet, LIST, LIST_BYTES_MAX, PLACEMENTS, PlacementList};
 use crate::failure::Failure;
 use crate::signals::StopSignals;
 use crate::terminal::{PathOrStdio, read_bounded};
@@ -131,6 +131,21 @@ pub(super) fn manifests(mut file: &File) -> io::Result<Vec<(BackupManifest, u64)
     }
     let with_end = |(placement, manifest)| Some((manifest, *ends.get(&placement)?));
     Ok(manifests.into_iter().filter_map(with_end).collect())
+}
+
+/// The last list of placements in a file of archives.
+pub(super) fn placement_list(mut file: &File) -> io::Result<Option<PlacementList>> {
+    file.rewind()?;
+    let mut archive = tar::Archive::new(file);
+    archive.set_ignore_zeros(true);
+    let mut list = None;
+    for entry in archive.entries_with_seek()? {
+        let entry = entry?;
+        if place_of(&entry.path()?) == Some((None, LIST)) {
+            list = Some(PlacementList::parse(&read_bounded(entry, LIST_BYTES_MAX)?.unwrap_or_default())?);
+        }
+    }
+    Ok(list)
 }
 
 /// The next block of an archive, which is shorter at the end of the input.

@@ -48,7 +48,8 @@ node, if that node is a minute behind, or if more than half of the members are u
 members cause only a note. --node backs up one node as it is.
 
 With --since, the backup is an increment: it has only the write sets that the earlier backup is missing. Any member \
-whose log reaches back far enough can send it. A placement that the earlier backup omits is backed up in full.
+whose log reaches back far enough can send it. A placement that the earlier backup omits continues from its last \
+backup in the chain. It is backed up in full if there is none, or if no log reaches back to it.
 
 The command creates the directory, and writes manifest.toml when the backup is complete. Run the same command again \
 to resume an interrupted backup. It starts over if it is an increment, the node has restarted, or more than 10 \
@@ -166,8 +167,7 @@ impl Run<'_> {
     /// Returns the placements that failed.
     async fn back_up(&self) -> Result<Vec<PlacementName>, Failure> {
         let (_, status) = transfer::responding(self.connection).await?;
-        let since = self.since_for(&status);
-        if let Some(earlier) = self.options.since.as_ref().filter(|_| since.is_none()) {
+        if let Some(earlier) = self.options.since.as_ref().filter(|_| self.since_for(&status).is_none()) {
             return Err(Failure::usage(format_args!(
                 "{} is no complete backup of this cluster or placement",
                 earlier.display()
@@ -177,7 +177,7 @@ impl Run<'_> {
         let list = self.list(&status).await?;
         let top = self.open_top()?;
         self.is_opened.set(true);
-        let failed = self.back_up_parts(top, since, list).await.map_err(|failure| self.not_complete(failure))?;
+        let failed = self.back_up_parts(top, &status, list).await.map_err(|failure| self.not_complete(failure))?;
         if self.options.is_to_stdout() {
             self.write_archive().await.map_err(|failure| self.not_complete(failure))?;
         }
@@ -239,45 +239,57 @@ impl Run<'_> {
     async fn back_up_parts(
         &self,
         top: BackupDirectory,
-        since: Option<&ChainHeads>,
+        status: &StatusView,
         list: Option<PlacementList>,
     ) -> Result<Vec<PlacementName>, Failure> {
         let mut failed = Vec::new();
-        if let Some(list) = list {
+        if let Some(mut list) = list {
             list.write(self.directory)?;
+            let mut covered = vec![status.cluster_id.clone()];
             for name in list.placements.iter().filter_map(|name| name.parse::<PlacementName>().ok()) {
-                if let Err(failure) = self.back_up_placement(&name).await {
-                    self.progress.suspend(|| failure.after(format_args!("placement `{name}`")).report());
-                    self.discard_incomplete(&name);
-                    failed.push(name);
+                match self.back_up_placement(&name).await {
+                    Ok(cluster_id) => covered.push(cluster_id),
+                    Err(failure) => {
+                        self.progress.suspend(|| failure.after(format_args!("placement `{name}`")).report());
+                        self.discard_incomplete(&name);
+                        failed.push(name);
+                    }
                 }
             }
+            if let Some(since) = &self.since {
+                list.omitted = since.omitted_by(&covered);
+                list.write(self.directory)?;
+            }
         }
-        self.add_gaps("", transfer::back_up(self.connection, top, since, &self.progress).await?);
+        let since = self.since_for(status);
+        self.add_gaps("", transfer::back_up(self.connection, top, since, false, &self.progress).await?);
         Ok(failed)
     }
 
-    async fn back_up_placement(&self, name: &PlacementName) -> Result<(), Failure> {
+    /// Returns the placement's id.
+    async fn back_up_placement(&self, name: &PlacementName) -> Result<String, Failure> {
         let connection = self.connection.in_placement(Some(name));
         let (_, status) = transfer::responding(&connection).await?;
         let since = self.since_for(&status);
+        let may_be_full = self.since.as_ref().is_none_or(|position| position.omits(&status.cluster_id));
         let parent = self.directory.join(PLACEMENTS);
         Directory::open(&parent).map_err(|error| Failure::file(&parent, &error))?;
         let path = parent.join(name.as_str());
         if let Ok(Some(manifest)) = BackupManifest::read(&path)
             && manifest.cluster_id == status.cluster_id
-            && manifest.incremental.then_some(manifest.began_with) == since.map(gtids)
+            && (if manifest.incremental { Some(manifest.began_with) == since.map(gtids) } else { may_be_full })
         {
             let message = format!("kept the backup of placement `{name}` that was completed at {}", manifest.time);
             self.progress.suspend(|| note(&message));
-            return Ok(());
+            return Ok(status.cluster_id);
         }
-        let gaps = transfer::back_up(&connection, BackupDirectory::open(&path)?, since, &self.progress).await?;
+        let directory = BackupDirectory::open(&path)?;
+        let gaps = transfer::back_up(&connection, directory, since, may_be_full, &self.progress).await?;
         if !gaps.failures.is_empty() {
             self.with_gaps.borrow_mut().push(path);
         }
         self.add_gaps(&format!("in placement `{name}`, "), gaps);
-        Ok(())
+        Ok(status.cluster_id)
     }
 
     fn add_gaps(&self, place: &str, found: Gaps) {

@@ -209,38 +209,32 @@ impl Selection {
     }
 
     fn plan(&self, sets: &[BackupSet]) -> Result<Plan, Failure> {
-        let top = chains::verified(&chains::selected(sets, self.only.as_ref())?).map_err(RestoreError::from)?;
+        let mut top = chains::verified(&chains::selected(sets, self.only.as_ref())?).map_err(RestoreError::from)?;
         let last = sets.last().expect("each argument has a backup").clone();
-        let mut plan = Plan { top, placements: Vec::new(), left_out: BTreeMap::new(), last };
-        if self.only.is_none() {
-            let names: BTreeSet<&PlacementName> = sets.iter().flat_map(|set| set.placements.keys()).collect();
-            for name in names {
-                self.plan_placement(sets, name, &mut plan)?;
+        let mut placements = Vec::new();
+        let mut left_out = BTreeMap::new();
+        let names: BTreeSet<&PlacementName> = sets.iter().flat_map(|set| set.placements.keys()).collect();
+        for name in names.into_iter().filter(|_| self.only.is_none()) {
+            if self.is_excepted(name) {
+                note(&format!("left out placement `{name}` as requested"));
+            } else if last.shows_deletion(name) && !self.stop.is_given() {
+                note(&format!("left out placement `{name}`, which was deleted before the last backup"));
+            } else if !self.credentials.permits(name) {
+                left_out.insert(name.clone(), "is not restored, because the node's certificate does not permit it");
+            } else {
+                let chains = chains::verified(&chains::parts_of(sets, Some(name))).map_err(RestoreError::from)?;
+                placements.push((name, chains));
             }
         }
-        let placements = plan.placements.iter_mut().map(|(_, chain)| chain);
-        self.stop.apply([&mut plan.top].into_iter().chain(placements).collect())?;
-        Ok(plan)
-    }
-
-    fn plan_placement(&self, sets: &[BackupSet], name: &PlacementName, plan: &mut Plan) -> Result<(), Failure> {
-        let is_in_last = plan.last.placements.contains_key(name);
-        let is_deleted =
-            !is_in_last && plan.last.list.as_ref().is_some_and(|list| list.all().all(|listed| listed != *name));
-        if self.is_excepted(name) {
-            note(&format!("left out placement `{name}` as requested"));
-        } else if is_deleted && !self.stop.is_given() {
-            note(&format!("left out placement `{name}`, which was deleted before the last backup"));
-        } else if !self.credentials.permits(name) {
-            plan.left_out.insert(name.clone(), "is not restored, because the node's certificate does not permit it");
-        } else {
-            let chain = chains::verified(&chains::parts_of(sets, Some(name))).map_err(RestoreError::from)?;
-            plan.placements.push((name.clone(), chain));
-            if !is_in_last && !is_deleted {
-                plan.left_out.insert(name.clone(), "is outdated, because the last backup omits it");
+        self.stop.apply([&mut top].into_iter().chain(placements.iter_mut().map(|(_, chains)| chains)).collect())?;
+        let only = self.only.iter().map(|name| (name, &top));
+        for (name, chains) in placements.iter().map(|(name, chains)| (*name, chains)).chain(only) {
+            if chains::is_outdated(sets, name) && !chains.reaches_stop() {
+                left_out.insert(name.clone(), chains::OUTDATED);
             }
         }
-        Ok(())
+        let placements = placements.into_iter().map(|(name, chains)| (name.clone(), chains.chosen)).collect();
+        Ok(Plan { top: top.chosen, placements, left_out, last })
     }
 
     fn space_warning(&self, plan: &Plan) -> Option<String> {

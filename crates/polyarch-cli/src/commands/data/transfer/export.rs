@@ -92,7 +92,7 @@ pub(crate) struct Export {
     /// Name the keys with a value that was written and deleted after --before, and export them to this file instead
     #[arg(long, value_name = "FILE", requires = "before")]
     set_aside: Option<PathBuf>,
-    /// Accept an --until after the end of the backups
+    /// Accept an --until after the end of the backups, and a placement that the last backup omits
     #[arg(long, requires = "from_backup")]
     allow_partial: bool,
     #[command(flatten)]
@@ -281,11 +281,18 @@ fn from_backup(
         let wanted = placement.clone();
         let select = move |sets: &[BackupSet]| -> Result<_, Failure> {
             let parts = chains::selected(sets, placement.as_ref())?;
-            let mut chain = chains::verified(&parts).map_err(BackupReadError::from)?;
-            point.apply(vec![&mut chain])?;
-            Ok(chain)
+            let mut chains = chains::verified(&parts).map_err(BackupReadError::from)?;
+            point.apply(vec![&mut chains])?;
+            let placement = placement.filter(|_| !chains.reaches_stop());
+            if let Some(name) = &placement
+                && sets.last().is_some_and(|last| last.shows_deletion(name))
+            {
+                note(&format!("placement `{name}` was deleted before the last backup"));
+            }
+            Ok((chains.chosen, placement.filter(|name| chains::is_outdated(sets, name))))
         };
-        let (_unpacked, chain) = archive::open(backups, move |name| Some(name) == wanted.as_ref(), select).await?;
+        let (_unpacked, (chain, outdated)) =
+            archive::open(backups, move |name| Some(name) == wanted.as_ref(), select).await?;
         let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
         let (scratch, is_stopped) = (private_directory()?, Arc::new(AtomicBool::new(false)));
         let (directory, stop) = (scratch.path().to_owned(), Arc::clone(&is_stopped));
@@ -295,7 +302,8 @@ fn from_backup(
             let reader = node.read_backup_chain(chain, &directory, &mut |_| proceeds())?;
             let check_running = || if proceeds() { Ok(()) } else { Err(stopped(StopSignal::Interrupt)) };
             export_backup(&reader, &keyspace, &mut exporter, check_running)?;
-            exporter.finish()
+            exporter.finish()?;
+            outdated.map_or(Ok(()), |name| report_outdated(&name, allow_partial))
         });
         let signal = tokio::select! {
             ended = &mut working => {
@@ -312,6 +320,15 @@ fn from_backup(
     // The thread may still be blocked in a write.
     runtime.shutdown_background();
     ended
+}
+
+fn report_outdated(placement: &PlacementName, is_accepted: bool) -> Result<(), Failure> {
+    let problem = format!("placement `{placement}` {}", chains::OUTDATED);
+    if is_accepted {
+        note(&problem);
+        return Ok(());
+    }
+    Err(Failure::incomplete(problem).hint("the export has the data of its last backup; --allow-partial accepts that"))
 }
 
 /// The extension of an output file, if it suggests another format than plain JSON Lines.

@@ -12,6 +12,9 @@ use crate::failure::Failure;
 use crate::terminal::{counted, moment, note};
 use crate::times::parse_stop_time;
 
+/// The words after the name of a placement that [`is_outdated`].
+pub(crate) const OUTDATED: &str = "is outdated, because the last backup omits it";
+
 /// The point at which a recovery stops.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StopArguments {
@@ -30,19 +33,54 @@ pub(crate) struct StopArguments {
     pub(crate) allows_partial: bool,
 }
 
+/// The backups of the root or of one placement. If no log could continue the chain of a placement, the increment has a full
+/// backup of it, which begins another chain.
+pub(crate) struct Chains {
+    /// The last chain, or the one that has the stop point.
+    pub(crate) chosen: BackupChain,
+    /// Oldest first.
+    earlier: Vec<BackupChain>,
+}
+
+impl Chains {
+    /// Whether a stop point is set, and the backups do not end before it.
+    pub(crate) fn reaches_stop(&self) -> bool {
+        reaches_stop(&self.chosen)
+    }
+
+    /// Stops the last chain that has the stop point. Returns the time of the first omitted write set.
+    fn stop_at(&mut self, point: &StopPoint) -> Result<Option<u64>, ChainError> {
+        let stopped = stop_chain(&mut self.chosen, point);
+        if !matches!(stopped, Err(ChainError::StopInFull { .. })) {
+            return stopped;
+        }
+        while let Some(mut chain) = self.earlier.pop() {
+            match stop_chain(&mut chain, point) {
+                Err(ChainError::StopInFull { .. }) => {}
+                Ok(_) if !reaches_stop(&chain) => break,
+                result => {
+                    self.chosen = chain;
+                    return result;
+                }
+            }
+        }
+        stopped
+    }
+}
+
 impl StopArguments {
     pub(crate) fn is_given(&self) -> bool {
         self.until.is_some() || !self.before.is_empty()
     }
 
     /// Stops the chains. No causal order spans two of them, so those without any of the GTIDs stop at its time.
-    pub(crate) fn apply(&self, chains: Vec<&mut BackupChain>) -> Result<(), Failure> {
-        let holds = |chain: &BackupChain, dot: Dot| chain.heads().applied().includes(dot);
+    pub(crate) fn apply(&self, chains: Vec<&mut Chains>) -> Result<(), Failure> {
+        let holds = |chain: &Chains, dot: Dot| chain.chosen.heads().applied().includes(dot);
         if let Some(dot) = self.before.iter().find(|dot| !chains.iter().any(|chain| holds(chain, **dot))) {
             return Err(Failure::usage(format_args!("the backups do not contain {dot}"))
                 .hint("check the GTID and its placement, or take an increment with `polyarch backup --since`"));
         }
-        let end_ms = chains.iter().filter_map(|chain| completed_ms(chain.links().last()?)).max();
+        let end_ms = chains.iter().filter_map(|chain| completed_ms(chain.chosen.links().last()?)).max();
         let dots = self.before.clone();
         let point = if self.undoes { StopPoint::Undo(dots) } else { StopPoint::Before(dots) };
         let mut until = self.until;
@@ -61,9 +99,6 @@ impl StopArguments {
         }
         let mut omits = false;
         for chain in others {
-            if let Some(unix_ms) = completed_ms(chain.full()) {
-                chain.set_full_time(unix_ms);
-            }
             omits |= stop(chain, &StopPoint::Until(until))?.is_some();
         }
         if ends.is_some_and(|end_ms| end_ms < until) && !omits && !self.allows_partial {
@@ -96,26 +131,44 @@ pub(crate) fn selected<'a>(sets: &'a [BackupSet], placement: Option<&PlacementNa
     Ok(parts)
 }
 
+/// Whether the last backup omits a placement that the cluster still had.
+pub(crate) fn is_outdated(sets: &[BackupSet], name: &PlacementName) -> bool {
+    sets.last()
+        .is_some_and(|last| is_root(&last.top) && !last.placements.contains_key(name) && !last.shows_deletion(name))
+}
+
 /// Verifies the backups of the root or of one placement, of which there must be at least one.
-pub(crate) fn verified(parts: &[&Part]) -> Result<BackupChain, ChainError> {
+pub(crate) fn verified(parts: &[&Part]) -> Result<Chains, ChainError> {
     let links: Result<Vec<_>, _> = parts.iter().map(|part| BackupLink::verify(&part.directory, &part.name)).collect();
     linked(links?)
 }
 
-/// The chain of at least one backup. An increment has a full backup of each placement that the earlier backup omits, so
-/// the chain of a placement can begin again.
-pub(crate) fn linked(links: Vec<BackupLink>) -> Result<BackupChain, ChainError> {
+/// The chains of at least one backup.
+pub(crate) fn linked(links: Vec<BackupLink>) -> Result<Chains, ChainError> {
+    let mut earlier = Vec::new();
     let mut links = links.into_iter();
     let mut chain = BackupChain::new(links.next().expect("the caller passes a backup"))?;
     for link in links {
         let is_same = link.manifest().cluster_id == chain.full().manifest().cluster_id;
         if is_same && chain.cluster_id().is_of_placement() && !link.manifest().incremental {
-            chain = BackupChain::new(link)?;
+            earlier.push(std::mem::replace(&mut chain, BackupChain::new(link)?));
         } else {
             chain.push(link)?;
         }
     }
-    Ok(chain)
+    Ok(Chains { chosen: chain, earlier })
+}
+
+fn stop_chain(chain: &mut BackupChain, point: &StopPoint) -> Result<Option<u64>, ChainError> {
+    if let Some(unix_ms) = completed_ms(chain.full()) {
+        chain.set_full_time(unix_ms);
+    }
+    Ok(chain.stop_at(point)?.map(|hlc| hlc.millis()))
+}
+
+fn reaches_stop(chain: &BackupChain) -> bool {
+    let end_ms = chain.links().last().and_then(completed_ms);
+    chain.omitted() > 0 || chain.stop_ms().zip(end_ms).is_some_and(|(stop_ms, end_ms)| stop_ms <= end_ms)
 }
 
 /// The latest time at which a backup can have been completed, in Unix milliseconds.
@@ -126,8 +179,9 @@ fn completed_ms(link: &BackupLink) -> Option<u64> {
 }
 
 /// Returns the time of the first omitted write set.
-fn stop(chain: &mut BackupChain, point: &StopPoint) -> Result<Option<u64>, Failure> {
-    let first_ms = chain.stop_at(point)?.map(|hlc| hlc.millis());
+fn stop(chains: &mut Chains, point: &StopPoint) -> Result<Option<u64>, Failure> {
+    let first_ms = chains.stop_at(point)?;
+    let chain = &chains.chosen;
     let name = chain.full().name().display();
     note(&match first_ms {
         Some(unix_ms) => {

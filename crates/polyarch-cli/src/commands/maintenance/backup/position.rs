@@ -12,7 +12,7 @@ use polyarch_store::BackupManifest;
 use polyarch_store::files::{Directory, Files};
 use serde::{Deserialize, Serialize};
 
-use super::set::BackupSet;
+use super::set::{BackupSet, LIST, PlacementList};
 use crate::commands::maintenance::archive;
 use crate::failure::Failure;
 use crate::terminal::read_bounded;
@@ -22,7 +22,11 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// The chain heads at the end of a backup, by the id of the root and of each placement.
 #[derive(Debug, Default)]
-pub(super) struct Position(BTreeMap<String, ChainHeads>);
+pub(super) struct Position {
+    heads: BTreeMap<String, ChainHeads>,
+    /// Those of earlier backups, for the placements that this backup omits.
+    omitted: BTreeMap<String, ChainHeads>,
+}
 
 /// The file of `--write-position`.
 #[derive(Serialize, Deserialize)]
@@ -30,6 +34,8 @@ struct PositionFile {
     format: u32,
     /// The last part of each backup, in Base64.
     heads: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    omitted: BTreeMap<String, String>,
 }
 
 impl Position {
@@ -50,17 +56,27 @@ impl Position {
         for part in [&set.top].into_iter().chain(set.placements.values()) {
             position.add_directory(&part.directory).map_err(|error| Failure::file(&part.name, &error))?;
         }
+        position.add_omitted(set.list.as_ref()).map_err(|error| Failure::file(&set.top.name.join(LIST), &error))?;
         Ok(position)
     }
 
     pub(super) fn heads(&self, cluster_id: &str) -> Option<&ChainHeads> {
-        self.0.get(cluster_id)
+        self.heads.get(cluster_id).or_else(|| self.omitted.get(cluster_id))
+    }
+
+    /// Whether the backup has no part with this id, so that any heads are those of an earlier backup.
+    pub(super) fn omits(&self, cluster_id: &str) -> bool {
+        !self.heads.contains_key(cluster_id)
+    }
+
+    /// The heads that an increment with these parts passes on to the next one.
+    pub(super) fn omitted_by(&self, cluster_ids: &[String]) -> BTreeMap<String, String> {
+        encode(self.omitted.iter().chain(&self.heads).filter(|(cluster_id, _)| !cluster_ids.contains(cluster_id)))
     }
 
     /// Replaces a regular file atomically, and writes to anything else directly.
     pub(super) fn write(self, path: &Path) -> io::Result<()> {
-        let encode = |(cluster_id, heads)| (cluster_id, BASE64.encode(SnapshotPart::End(heads).encode()));
-        let file = PositionFile { format: FORMAT, heads: self.0.into_iter().map(encode).collect() };
+        let file = PositionFile { format: FORMAT, heads: encode(&self.heads), omitted: encode(&self.omitted) };
         let text = toml::to_string(&file).map_err(io::Error::other)?;
         let is_special = path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file());
         match path.file_name().and_then(|name| name.to_str()).filter(|_| !is_special) {
@@ -77,7 +93,14 @@ impl Position {
         let manifest = manifest.ok_or_else(|| io::Error::other("it is not a complete backup"))?;
         let file = File::open(directory.join(archive::SNAPSHOT))?;
         let heads = manifest.read_heads(&file, file.metadata()?.len())?;
-        self.0.insert(manifest.cluster_id, heads);
+        self.heads.insert(manifest.cluster_id, heads);
+        Ok(())
+    }
+
+    fn add_omitted(&mut self, list: Option<&PlacementList>) -> io::Result<()> {
+        if let Some(list) = list {
+            self.omitted = decode(&list.omitted).ok_or_else(|| io::Error::other("it has an invalid position"))?;
+        }
         Ok(())
     }
 
@@ -88,8 +111,9 @@ impl Position {
             let mut position = Self::default();
             for (manifest, end) in archive::manifests(&file)? {
                 let heads = manifest.read_heads(&file, end)?;
-                position.0.insert(manifest.cluster_id, heads);
+                position.heads.insert(manifest.cluster_id, heads);
             }
+            position.add_omitted(archive::placement_list(&file)?.as_ref())?;
             return Ok(position);
         }
         let bytes = read_bounded(start.as_slice().chain(file), FILE_BYTES_MAX)?;
@@ -101,11 +125,20 @@ impl Position {
         if file.format != FORMAT {
             return None;
         }
-        let mut position = Self::default();
-        for (cluster_id, part) in file.heads {
-            let SnapshotPart::End(heads) = SnapshotPart::decode(&BASE64.decode(part).ok()?).ok()? else { return None };
-            position.0.insert(cluster_id, heads);
-        }
-        Some(position)
+        Some(Self { heads: decode(&file.heads)?, omitted: decode(&file.omitted)? })
     }
+}
+
+fn encode<'a>(all: impl IntoIterator<Item = (&'a String, &'a ChainHeads)>) -> BTreeMap<String, String> {
+    let text = |heads: &ChainHeads| BASE64.encode(SnapshotPart::End(heads.clone()).encode());
+    all.into_iter().map(|(cluster_id, heads)| (cluster_id.clone(), text(heads))).collect()
+}
+
+fn decode(texts: &BTreeMap<String, String>) -> Option<BTreeMap<String, ChainHeads>> {
+    let mut all = BTreeMap::new();
+    for (cluster_id, text) in texts {
+        let SnapshotPart::End(heads) = SnapshotPart::decode(&BASE64.decode(text).ok()?).ok()? else { return None };
+        all.insert(cluster_id.clone(), heads);
+    }
+    Some(all)
 }

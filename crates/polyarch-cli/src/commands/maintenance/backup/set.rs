@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `.`, or `root` with `--all-placements` | the backup of the root, or of the one placement that was selected |
 //! | `placements/NAME` | the backup of a placement |
-//! | `placements.toml` | the placements that the cluster had; releases before 0.5 did not write it |
+//! | `placements.toml` | the placements that the cluster had, and the positions of omitted ones; releases before 0.5 did not write it |
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,7 +21,7 @@ use crate::failure::Failure;
 pub(crate) const ROOT: &str = "root";
 pub(crate) const PLACEMENTS: &str = "placements";
 pub(crate) const LIST: &str = "placements.toml";
-const LIST_BYTES_MAX: usize = 1 << 20;
+pub(crate) const LIST_BYTES_MAX: usize = 1 << 20;
 
 /// The backups in one directory or archive. None of them is verified.
 #[derive(Debug, Clone)]
@@ -47,6 +47,9 @@ pub(crate) struct PlacementList {
     pub(crate) placements: Vec<String>,
     /// The placements that `--except-placement` left out.
     pub(crate) excepted: Vec<String>,
+    /// Where earlier backups of the chain left the placements that this one omits, as in a position file.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) omitted: BTreeMap<String, String>,
 }
 
 impl BackupSet {
@@ -81,6 +84,12 @@ impl BackupSet {
         listed.filter(|name: &PlacementName| !self.placements.contains_key(name))
     }
 
+    /// Whether the cluster no longer had the placement.
+    pub(crate) fn shows_deletion(&self, placement: &PlacementName) -> bool {
+        let is_unlisted = |list: &PlacementList| list.all().all(|listed| listed != *placement);
+        !self.placements.contains_key(placement) && self.list.as_ref().is_some_and(is_unlisted)
+    }
+
     /// Whether this is the root's part of a larger directory, which also has a backup of the placement.
     pub(crate) fn has_beside(&self, placement: &PlacementName) -> bool {
         let is_root_alone = self.list.is_none() && self.placements.is_empty();
@@ -92,6 +101,10 @@ impl BackupSet {
 impl PlacementList {
     pub(crate) fn write(&self, directory: &Path) -> Result<(), Failure> {
         let text = toml::to_string(self).map_err(io::Error::other);
+        // A reader would reject the backup. Without the positions, the next increment is only larger.
+        if text.as_ref().is_ok_and(|text| text.len() > LIST_BYTES_MAX) && !self.omitted.is_empty() {
+            return Self { omitted: BTreeMap::new(), ..self.clone() }.write(directory);
+        }
         let written = text.and_then(|text| Directory::existing(directory)?.write_atomically(LIST, text.as_bytes()));
         written.map_err(|error| Failure::file(&directory.join(LIST), &error))
     }
@@ -106,8 +119,11 @@ impl PlacementList {
             return Ok(None);
         }
         let bytes = Directory::existing(directory)?.read_small(LIST, LIST_BYTES_MAX)?.unwrap_or_default();
-        let parsed = toml::from_str(&String::from_utf8_lossy(&bytes));
-        parsed.map_err(|_| io::Error::other("it is not a list of placements")).map(Some)
+        Self::parse(&bytes).map(Some)
+    }
+
+    pub(crate) fn parse(bytes: &[u8]) -> io::Result<Self> {
+        toml::from_str(&String::from_utf8_lossy(bytes)).map_err(|_| io::Error::other("it is not a list of placements"))
     }
 }
 

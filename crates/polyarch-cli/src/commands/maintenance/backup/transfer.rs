@@ -15,6 +15,7 @@ use tokio::task::{JoinError, spawn_blocking};
 use super::donors::{Donors, Gaps};
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::terminal::note;
 
 /// The number of received frames that can wait for the disk.
 const FRAMES_AHEAD: usize = 8;
@@ -29,17 +30,19 @@ struct Transfer<'a> {
     progress: &'a ProgressBar,
 }
 
-/// Takes an increment that continues from `since`, or else a full backup.
+/// Takes an increment that continues from `since`, or else a full backup. `may_be_full`: whether a full backup replaces an
+/// increment that no node can send.
 pub(super) async fn back_up(
     connection: &Connection,
     directory: BackupDirectory,
     since: Option<&ChainHeads>,
+    may_be_full: bool,
     progress: &ProgressBar,
 ) -> Result<Gaps, Failure> {
     let donors = Donors::find(connection).await?;
     let transfer = Transfer { connection, donors, directory: Arc::new(directory), progress };
     let status = match since {
-        Some(since) => transfer.fetch_increment(since).await?,
+        Some(since) => transfer.fetch_increment(since, may_be_full).await?,
         None => transfer.fetch_full().await?,
     };
     let directory = Arc::into_inner(transfer.directory).expect("the writing thread has ended");
@@ -87,7 +90,7 @@ impl Transfer<'_> {
     }
 
     /// Tries one member after another, because their logs reach back differently far. It always starts over.
-    async fn fetch_increment(&self, since: &ChainHeads) -> Result<StatusView, Failure> {
+    async fn fetch_increment(&self, since: &ChainHeads, may_be_full: bool) -> Result<StatusView, Failure> {
         let client = &self.connection.client;
         let mut reasons = Vec::new();
         for (node, status) in &self.donors.nodes {
@@ -101,7 +104,13 @@ impl Transfer<'_> {
                 Some(error) => return Err(error.into()),
             }
         }
-        Err(Failure::refused(format_args!("no node can continue the earlier backup: {}", reasons.join("; "))).hint(
+        let problem = format!("no node can continue the earlier backup: {}", reasons.join("; "));
+        if may_be_full {
+            let place = client.placement_name().map(|name| format!(" of placement `{name}`")).unwrap_or_default();
+            self.progress.suspend(|| note(&format!("taking a full backup{place}, because {problem}")));
+            return self.fetch_full().await;
+        }
+        Err(Failure::refused(problem).hint(
             "take a full backup without --since, and continue from that. If the logs were too short, take increments \
              more often or raise `log_hours_min` and `log_mib_max`",
         ))

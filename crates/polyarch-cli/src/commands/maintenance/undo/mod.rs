@@ -178,7 +178,7 @@ impl Undo {
         let wanted = placement.clone();
         let verify = move |sets: &[BackupSet]| {
             let parts = chains::selected(sets, placement.as_ref())?;
-            Ok(Some(chains::verified(&parts).map_err(BackupReadError::from)?))
+            Ok(Some(chains::verified(&parts).map_err(BackupReadError::from)?.chosen))
         };
         archive::open(self.from_backup.clone(), move |name| Some(name) == wanted.as_ref(), verify).await
     }
