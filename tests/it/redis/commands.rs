@@ -196,3 +196,13 @@ async fn a_client_sends_argument_lists_and_continues_a_scan() {
     scan.set_position("a".into());
     assert_eq!(call(vec![scan]).await, [Value::Page { items: vec!["b".into()], next: None }]);
 }
+
+#[test]
+fn fields_and_members_come_in_byte_order() {
+    let cluster = cluster(1);
+    let mut redis = cluster.redis(1);
+    redis.expect("HSET h b 1 a 2 B 3; SADD s 9 10 -1; SADD t 2 10 9", "3; 3; 3");
+    redis.expect("HGETALL h; HKEYS h; HVALS h; HSCAN h 0", "[B 3 a 2 b 1]; [B a b]; [3 2 1]; [0 [B 3 a 2 b 1]]");
+    redis.expect("SMEMBERS s; SSCAN s 0", "[-1 10 9]; [0 [-1 10 9]]");
+    redis.expect("SUNION t s; SINTER t s; SDIFF s absent", "[-1 10 2 9]; [10 9]; [-1 10 9]");
+}
