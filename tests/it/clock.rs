@@ -108,3 +108,32 @@ fn with_a_clock_at_the_last_of(nodes: u32) -> (Cluster, Clock) {
     cluster.wait_until_linked(NOTICED_WITHIN);
     (cluster, clock)
 }
+
+#[test]
+#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
+fn a_history_has_the_order_and_the_authors_of_writes_whose_clock_was_behind() {
+    let (mut cluster, clock) = with_a_clock_at_the_last_of(2);
+    cluster.at(1, "keyspace create orders --kind doc").ok();
+    cluster.at(1, "keyspace history orders --into entries").ok();
+    cluster.node(2).stop();
+    clock.set_ahead(AHEAD_S);
+    cluster.node(1).stop();
+    cluster.node(2).serve();
+    let write = |cluster: &Cluster, server_id, line: &str| cluster.at(server_id, line).ok().json()["gtid"].clone();
+    let mut gtids = vec![write(&cluster, 2, r#"put orders 1 {"n":0} --json"#)];
+    cluster.node(1).serve();
+    cluster.wait_until_equal(&[1, 2], NOTICED_WITHIN);
+    cluster.node(2).stop();
+    for n in 1..=3 {
+        gtids.insert(0, write(&cluster, 1, &format!(r#"patch orders 1 {{"n":{n}}} --json"#)));
+        // A restart moves the entries to the state store.
+        if n == 2 {
+            cluster.node(1).stop();
+            cluster.node(1).serve();
+        }
+    }
+    let listed = cluster.at(1, "history orders 1 --json").ok().json_lines();
+    assert_eq!(Vec::from_iter(listed.iter().map(|entry| entry["gtid"].clone())), gtids);
+    let explained = cluster.at(1, "explain orders 1").ok().text();
+    assert!(explained.contains("admin on server 1"), "{explained}");
+}

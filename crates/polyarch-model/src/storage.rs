@@ -176,6 +176,16 @@ pub trait Storage: Records {
         Ok(ScanPage::of(records.map(|(key, record)| (key, Arc::new(record))), budget))
     }
 
+    /// The greatest staged key that has a prefix and is less than `before`. Its record may have been deleted. The default
+    /// reads the whole prefix.
+    ///
+    /// # Errors
+    /// If the keys cannot be read.
+    fn last_key(&mut self, prefix: &[u8], before: &RecordKey) -> Result<Option<RecordKey>, StorageError> {
+        let records = self.records(before.keyspace(), prefix, usize::MAX)?;
+        Ok(records.into_iter().map(|(key, _)| key).rfind(|key| key < before))
+    }
+
     /// Passes the known bases after recovery. The storage may then express the chain heads that it keeps in memory
     /// relative to them, to save memory. The default does nothing, which suits a storage that keeps few heads.
     fn share_bases(&mut self, bases: &Bases) {

@@ -534,6 +534,10 @@ impl<F: Files, S: StateStore> Storage for Store<F, S> {
         self.staged_records.page(&ScanRange::prefix_after(keyspace, prefix, after), budget).map_err(storage_error)
     }
 
+    fn last_key(&mut self, prefix: &[u8], before: &RecordKey) -> Result<Option<RecordKey>, StorageError> {
+        self.staged_records.last_key(&ScanRange::prefix(before.keyspace(), prefix), before).map_err(storage_error)
+    }
+
     fn records(
         &mut self,
         keyspace: KeyspaceId,

@@ -104,10 +104,15 @@ export class Authors {
         if (!controls.history || !hlc) return undefined;
         const id = JSON.stringify([place.keyspace, bytesOf(place), gtid]);
         if (!this.#names.has(id)) {
-            const time = new Date(parseInt(hlc, 10)).toISOString();
-            const options = { limit: SCAN_ENTRIES_MAX, time, signal: this.#signal };
-            const { items } = await readEntries(controls.history.into, place, options);
-            this.#names.set(id, items.find(({ entry }) => entry.gtid === gtid)?.entry.by);
+            const { into } = controls.history;
+            /** @type {(time: string) => Promise<string | undefined>} */
+            const search = async (time) => {
+                const options = { limit: SCAN_ENTRIES_MAX, time, signal: this.#signal };
+                const { items } = await readEntries(into, place, options);
+                return items.find(({ entry }) => entry.gtid === gtid)?.entry.by;
+            };
+            // If the clock of the writer was behind, the key of the entry has a later time.
+            this.#names.set(id, await search(new Date(parseInt(hlc, 10)).toISOString()) ?? await search(''));
         }
         return this.#names.get(id);
     }

@@ -68,9 +68,12 @@ impl EntryKind {
 
 impl HistoryEntry {
     /// The most bytes that the key of an entry adds to that of its document.
-    pub const SUFFIX_BYTES_MAX: usize = 72;
+    pub const SUFFIX_BYTES_MAX: usize = 80;
 
     /// The key of a write's entry. The counter of the timestamp orders the writes of one millisecond.
+    ///
+    /// If the writer had an entry of the document with a later key, as with a clock that is behind, the new entry has a
+    /// key after that one instead. Both kinds of key end with `-GTID`.
     pub fn key_of(document: &[u8], gtid: Dot, hlc: Hlc) -> Bytes {
         Self::key_of_texts(document, &Self::time_of(hlc.millis()), hlc.counter(), &gtid.to_string())
     }
@@ -79,6 +82,19 @@ impl HistoryEntry {
     #[doc(hidden)]
     pub fn key_of_texts(document: &[u8], time: &str, counter: u16, gtid: &str) -> Bytes {
         [document, b"@", time.as_bytes(), format!("-{counter:04x}-").as_bytes(), gtid.as_bytes()].concat().into()
+    }
+
+    /// A key directly after that of an entry: `KEY@TIME-COUNTER~NUMBER-GTID`, with that entry's time and counter. It stays
+    /// before every later timestamp. `None` if `earlier` is not the key of an entry.
+    #[doc(hidden)]
+    pub fn key_after(earlier: &[u8], gtid: &str) -> Option<Bytes> {
+        let timestamp_end = Self::document_of(earlier)?.len() + "@1970-01-01T00:00:00.000Z-0000".len();
+        let (start, rest) = earlier.split_at_checked(timestamp_end)?;
+        let number = match rest.strip_prefix(b"~") {
+            Some(rest) => u32::from_str_radix(str::from_utf8(rest.get(..8)?).ok()?, 16).ok()?,
+            None => 0,
+        };
+        Some([start, format!("~{:08x}-{gtid}", number.saturating_add(1)).as_bytes()].concat().into())
     }
 
     /// The key of the document, given that of an entry.

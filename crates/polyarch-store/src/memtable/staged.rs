@@ -10,7 +10,7 @@ use polyarch_crdt::Record;
 use polyarch_model::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageError, open_entry, open_key};
 
 use crate::memtable::hashing::BuildKeyHasher;
-use crate::memtable::published::Published;
+use crate::memtable::published::{Published, StateReader};
 use crate::memtable::table::Table;
 use crate::memtable::{Changed, Entry, newest_first};
 use crate::state::{ScanBudget, ScanPage, ScanRange, StateError, StateStore, paged, record_footprint};
@@ -194,6 +194,18 @@ impl<S: StateStore> StagedRecords<S> {
         let staged = range.of(order).map(|key| (key.clone(), Arc::clone(&self.records[key].record)));
         let page = ScanPage::of(newest_first(staged, published).filter(|(_, record)| !record.is_empty()), budget);
         failed.map_or(Ok(page), Err)
+    }
+
+    /// The last key of a prefix that is less than `before`. Its record may be empty.
+    pub(crate) fn last_key(&mut self, range: &ScanRange, before: &RecordKey) -> Result<Option<RecordKey>, StateError> {
+        let mut published = match &self.adopted {
+            Some(state) => state.last_keys(range, Some(before), 1)?,
+            None => StateReader::new(Arc::clone(&self.published)).last_keys(range, Some(before), 1)?,
+        };
+        let staged = self.records.iter().filter(|(_, held)| held.is_staged);
+        let order = self.order.get_or_insert_with(|| staged.map(|(key, _)| key.clone()).collect());
+        let staged = order.range::<RecordKey, _>(..before).next_back().filter(|key| range.reaches(key.as_bytes()));
+        Ok(staged.cloned().max(published.pop()))
     }
 
     /// Does the part of a publication that readers need not wait for.

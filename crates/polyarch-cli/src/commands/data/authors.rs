@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_client::{Client, Dot, Error, HistoryEntry, Hlc, Refusal};
+use polyarch_client::{Client, Dot, Error, HistoryEntry, Hlc, Record, Refusal};
 
 use super::declarations::if_available;
 use crate::terminal::printable_line;
+
+/// The most entries that are searched for one whose key does not have its timestamp.
+const SEARCHED_ENTRIES_MAX: usize = 1_000;
 
 /// The authors of those writes whose entries the client can read.
 #[derive(Default)]
@@ -34,7 +37,7 @@ impl Authors {
     ) -> Result<(), Error> {
         let Some(history) = client.controls(keyspace).await?.history else { return Ok(()) };
         for (dot, hlc) in writes {
-            let record = client.get(&history.into, HistoryEntry::key_of(key, dot, hlc)).await?;
+            let record = find_entry(client, &history.into, key, dot, hlc).await?;
             let entry =
                 record.and_then(|record| serde_json::from_slice::<HistoryEntry>(record.single_value().ok()?).ok());
             self.0.extend(entry.map(|entry| (dot, entry.by)));
@@ -52,4 +55,22 @@ impl Authors {
     pub(crate) fn by_gtid(&self) -> BTreeMap<String, String> {
         self.0.iter().map(|(dot, login)| (dot.to_string(), login.clone())).collect()
     }
+}
+
+/// If the clock of the writer was behind, the entry has a later key than its timestamp gives.
+async fn find_entry(client: &Client, history: &str, key: &[u8], dot: Dot, hlc: Hlc) -> Result<Option<Record>, Error> {
+    let usual = HistoryEntry::key_of(key, dot, hlc);
+    if let Some(record) = client.get(history, &usual).await? {
+        return Ok(Some(record));
+    }
+    let prefix = [key, b"@"].concat();
+    let ending = format!("-{dot}");
+    let mut scan = client.scan(history, &prefix).reverse();
+    for _ in 0..SEARCHED_ENTRIES_MAX {
+        let Some((found, record)) = scan.next().await?.filter(|(found, _)| *found > usual) else { break };
+        if found.ends_with(ending.as_bytes()) && HistoryEntry::document_of(&found) == Some(key) {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
 }

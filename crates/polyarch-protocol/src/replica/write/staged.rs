@@ -55,6 +55,13 @@ impl<S: Storage> Staged<'_, S> {
         self.storage.records(keyspace, prefix, limit).map_err(unreadable)
     }
 
+    /// As [`Storage::last_key`], with proposals.
+    pub(super) fn last_key(&mut self, prefix: &[u8], before: &RecordKey) -> Result<Option<RecordKey>, Refusal> {
+        let proposed = self.proposals.into_iter().flat_map(|all| all.records(before.keyspace(), prefix, None));
+        let proposed = proposed.map(|(key, _)| key).filter(|key| *key < before).max().cloned();
+        Ok(proposed.max(self.storage.last_key(prefix, before).map_err(unreadable)?))
+    }
+
     /// The greatest number among a record's siblings, or 0, and the siblings' dots.
     pub(super) fn high_water_mark(&mut self, key: &RecordKey) -> Result<(u64, Vec<Dot>), Refusal> {
         let record = self.stored(key)?;

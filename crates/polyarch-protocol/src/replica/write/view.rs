@@ -1,6 +1,6 @@
 //! What every handler of the write path reads, and the checks that need nothing else.
 
-use polyarch_crdt::{AppliedSet, CausalContext, Dot, Origin, Record, SealedContext, SessionToken, seeded_bug};
+use polyarch_crdt::{AppliedSet, CausalContext, Dot, Hlc, Origin, Record, SealedContext, SessionToken, seeded_bug};
 
 use super::WritePath;
 use crate::api::{Refusal, Written};
@@ -25,6 +25,8 @@ pub(in crate::replica) struct WriteView<'a> {
     pub(super) config: &'a ReplicaConfig,
     pub(super) catalog: &'a Catalog,
     pub(super) applied: &'a AppliedSet,
+    /// The greatest timestamp that was ever applied, also if this node's timestamps have not followed it.
+    pub(super) applied_hlc: Hlc,
     pub(super) redis_limits: &'a RequestLimits,
 }
 
@@ -37,7 +39,7 @@ impl<'a> WriteView<'a> {
         frontier: &'a Frontier,
         redis_limits: &'a RequestLimits,
     ) -> Self {
-        Self { state, config, catalog, applied: frontier.heads.applied(), redis_limits }
+        Self { state, config, catalog, applied: frontier.heads.applied(), applied_hlc: frontier.hlc, redis_limits }
     }
 
     pub(super) fn check_feature(&self, feature: Feature) -> Result<(), Refusal> {

@@ -1,12 +1,13 @@
 //! The contents and the protection of entries.
 
+use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::ReserveUse;
 use polyarch_protocol::commit::Idempotency;
 use polyarch_protocol::controls::HistoryEntry;
 use serde_json::json;
 
 use super::*;
-use crate::support::with_ttl;
+use crate::support::{Cluster, with_ttl};
 
 #[test]
 fn an_entry_has_the_changed_paths_with_their_values() {
@@ -104,4 +105,53 @@ fn an_entry_that_is_too_large_keeps_its_small_changes() {
     let changes = entry["changes"].as_array().unwrap();
     assert_eq!(changes.last(), Some(&json!({"path": "/total", "new": 9})));
     assert!(entry["omitted"] == 401 - changes.len() && entry.to_string().len() < 1 << 20);
+}
+
+#[test]
+fn a_key_after_an_entry_is_before_the_next_timestamp() {
+    let last = Dot::new(Origin::new(u32::MAX, u32::MAX), u64::MAX);
+    let key = |counter| HistoryEntry::key_of(b"a@b", last, Hlc::new(1_000, counter));
+    let mut earlier = key(0);
+    for seq in 1..=20 {
+        let next = HistoryEntry::key_after(&earlier, &format!("1-00000007:{seq}")).unwrap();
+        assert!(earlier < next && next < key(1));
+        earlier = next;
+    }
+    assert_eq!(earlier, "a@b@1970-01-01T00:00:01.000Z-0000~00000014-1-00000007:20");
+    let longest = HistoryEntry::key_after(&earlier, &last.to_string()).unwrap();
+    assert_eq!(longest.len(), "a@b".len() + HistoryEntry::SUFFIX_BYTES_MAX);
+    assert_eq!(HistoryEntry::key_after(b"a@b", "1-00000007:1"), None);
+}
+
+#[test]
+fn an_entry_follows_those_that_its_writer_has_whatever_the_clocks() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let mut cluster = Cluster::upgraded(2);
+    create(&mut cluster.nodes[0], "");
+    cluster.command(0, history("h", None)).unwrap();
+    cluster.isolate(&[0]);
+    cluster.nodes[0].now.wall_ms += YEAR_MS;
+    cluster.crash(0);
+    let mut expected = Vec::new();
+    let mut run = |cluster: &mut Cluster, at: usize, commit: Commit| {
+        expected.push(json!(write(&mut cluster.nodes[at], "ada", commit).unwrap().dot.unwrap().to_string()));
+    };
+    run(&mut cluster, 0, put(r#"{"n":0}"#));
+    for other in ["d/k@9", "d/k@example.com"] {
+        write(&mut cluster.nodes[0], "ada", commit_of(other, Action::Put("{}".into()))).unwrap();
+    }
+    for at in [1, 0, 1] {
+        cluster.heal();
+        // The document keeps no value with the later timestamp, and the GTIDs get another digit.
+        for n in 0..6 {
+            run(&mut cluster, at, delete());
+            run(&mut cluster, at, put(&json!({"n": n}).to_string()));
+        }
+    }
+    cluster.heal();
+    for node in &mut cluster.nodes {
+        let listed: Vec<Value> = entries(node).into_iter().filter(|entry| entry["key"] == "k").collect();
+        assert_eq!(Vec::from_iter(listed.iter().map(|entry| entry["gtid"].clone())), expected);
+        assert!(listed[1]["time"].as_str() < listed[0]["time"].as_str(), "an entry keeps the time of its writer");
+    }
 }

@@ -36,7 +36,7 @@ impl<S: Storage> Editor<'_, S> {
             if controls.history_of.is_some() {
                 self.check_entry_write(&changes, login, kind)?;
             } else if let Some(entry) = self.examine(&changes, controls, login, kind)? {
-                entries.push(key, entry, controls, self.view)?;
+                entries.push(key, entry, controls, self.view, &mut self.staged)?;
             }
         }
         Ok(entries)

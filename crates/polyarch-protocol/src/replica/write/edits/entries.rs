@@ -1,4 +1,7 @@
 //! The entries that a write set adds to history keyspaces. Each is stored whole, as one field.
+//!
+//! An entry's key sorts after all entries of its document that the writer has. Timestamps ensure that only while clocks
+//! agree, so a node that has applied a later timestamp than its own looks up the document's last entry.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +14,12 @@ use crate::api::controls::{EntryKind, HistoryEntry};
 use crate::cluster::catalog::{StoredControls, SystemRecord};
 use crate::cluster::schema::expiring_key;
 use crate::limits::wire;
-use crate::model::keyspace::KeyspaceId;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
 use crate::replica::write::catalog::system_change;
+use crate::replica::write::staged::Staged;
 use crate::replica::write::view::WriteView;
+use crate::storage::Storage;
 
 /// It keeps an entry within the size of a value, so that an undo or an import can write it.
 const CHANGES_BYTES_MAX: usize = 768 << 10;
@@ -22,6 +27,8 @@ const CHANGES_BYTES_MAX: usize = 768 << 10;
 const OVERHEAD_BYTES: usize = 384;
 /// The same for the record that makes the sweeper scan a keyspace.
 const MARKER_BYTES: usize = 128;
+/// The search for the last entry of `KEY` passes over at most this many documents with keys such as `KEY@7`.
+const OTHER_DOCUMENTS_MAX: usize = 256;
 
 /// Entries that wait for the GTID and the timestamp of their write set.
 #[derive(Default)]
@@ -37,6 +44,8 @@ struct Pending {
     document: Bytes,
     entry: HistoryEntry,
     keep_ms: Option<u64>,
+    /// The document's last entry, if the timestamp of the write may be before it.
+    last: Option<RecordKey>,
 }
 
 impl Entries {
@@ -46,6 +55,7 @@ impl Entries {
         mut entry: HistoryEntry,
         controls: &StoredControls,
         view: WriteView<'_>,
+        staged: &mut Staged<'_, impl Storage>,
     ) -> Result<(), Refusal> {
         let keyspace = controls.entries.expect("only a keyspace with a history has entries");
         let max = wire::KEY_BYTES_MAX - HistoryEntry::SUFFIX_BYTES_MAX;
@@ -67,7 +77,9 @@ impl Entries {
             len = json(&entry).len();
         }
         self.bytes += OVERHEAD_BYTES + 2 * document.len() + len;
-        self.pending.push(Pending { keyspace, document: document.clone(), entry, keep_ms });
+        let is_behind = view.state.next_timestamp_min() <= view.applied_hlc;
+        let last = if is_behind { last_entry(staged, keyspace, document)? } else { None };
+        self.pending.push(Pending { keyspace, document: document.clone(), entry, keep_ms, last });
         check_bytes(self.bytes)
     }
 
@@ -93,10 +105,12 @@ impl Entries {
                 changes.push(marker);
             }
         }
-        for Pending { keyspace, document, mut entry, keep_ms } in self.pending {
+        for Pending { keyspace, document, mut entry, keep_ms, last } in self.pending {
             entry.gtid = dot.to_string();
             entry.time = HistoryEntry::time_of(hlc.millis());
             let key = HistoryEntry::key_of_texts(&document, &entry.time, hlc.counter(), &entry.gtid);
+            let later = last.filter(|last| last.key() >= &key[..]);
+            let key = later.and_then(|later| HistoryEntry::key_after(later.key(), &entry.gtid)).unwrap_or(key);
             let put = |field: &str, value| Change {
                 keyspace,
                 key: key.clone(),
@@ -112,6 +126,24 @@ impl Entries {
         }
         changes.extend(receipts);
     }
+}
+
+fn last_entry(
+    staged: &mut Staged<'_, impl Storage>,
+    keyspace: KeyspaceId,
+    document: &[u8],
+) -> Result<Option<RecordKey>, Refusal> {
+    let prefix = [document, b"@"].concat();
+    // A time begins with a digit, and `:` follows the digits.
+    let mut before = RecordKey::new(keyspace, &[document, b"@:"].concat());
+    for _ in 0..=OTHER_DOCUMENTS_MAX {
+        let Some(last) = staged.last_key(&prefix, &before)? else { break };
+        match HistoryEntry::document_of(last.key()) {
+            Some(other) if other != document => before = RecordKey::new(keyspace, &[other, b"@"].concat()),
+            _ => return Ok(Some(last)),
+        }
+    }
+    Ok(None)
 }
 
 /// Large changes must not displace the small one that their author wants to hide.
