@@ -210,7 +210,7 @@ impl<S: Storage> Replica<S> {
             Purpose::Redefine(tag) => self.continue_redefinition(tag, missing, now),
             Purpose::Convert(database) => self.continue_conversion(database, missing, now),
             Purpose::Confirmation => self.confirm_process(now),
-            Purpose::Sweep => self.sweep_after_barrier(&reports, missing.is_empty()),
+            Purpose::Sweep => self.sweep_after_barrier(&reports, &missing, now),
         }
     }
 

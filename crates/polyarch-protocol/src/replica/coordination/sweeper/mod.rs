@@ -4,13 +4,13 @@
 //! sweepers at once are harmless. The member that publishes bases sweeps. Scans run in the background and only propose
 //! keys: the deletes are computed from the staged records.
 //!
-//! Before it deletes expired values the sweeper runs a barrier, and uses the earliest clock among the members. If a member
-//! does not respond, it may still be extending deadlines, so values stay for a grace period after their deadline. If no
-//! other member responds, nothing confirms this node's clock, so that period must first pass on its monotonic clock.
+//! Before it deletes expired values the sweeper runs a barrier, and uses the earliest clock among the members. A member that
+//! does not respond may still be extending deadlines, so it holds the sweep back for a [grace period](absences).
 //!
 //! [`Sweep`] is the state. A [`Sweeper`] borrows it with what it reads of the replica, and returns the next step. Only
 //! [`steps`] has the whole replica, and carries that step out.
 
+mod absences;
 mod age;
 mod forecasts;
 mod pace;
@@ -36,6 +36,7 @@ use crate::replica::peers::Peers;
 use crate::replica::write::receipts::{RECEIPT_MS, receipt_ms};
 use crate::replica::{CoordinationConfig, Now};
 use crate::replication::call::MemberReport;
+use absences::Absences;
 use age::Ages;
 use forecasts::Forecasts;
 use pace::Pace;
@@ -70,8 +71,7 @@ pub(in crate::replica) struct Sweep {
     reached: AppliedSet,
     /// When it started, by the wall clock.
     barrier_started_ms: u64,
-    /// The first and the last tick of the current time without a link, by the monotonic clock.
-    unlinked_ms: Option<(u64, u64)>,
+    absences: Absences,
     job: Option<Job>,
     pace: Pace,
     /// The last write set of deletes, and until when the next step waits for linked members to apply it.
@@ -196,6 +196,7 @@ impl Sweep {
             self.pace = Pace::default();
         } else {
             self.pass.clear();
+            self.absences.restart();
         }
     }
 
@@ -258,11 +259,6 @@ impl Sweeper<'_> {
         self.state.dirty.extend(&late);
         let unreported = late.into_iter().filter(|keyspace| self.state.reported.insert(*keyspace));
         unreported.map(|id| Event::LateWrite { keyspace: self.catalog.name_of(id), dot: write_set.dot }).collect()
-    }
-
-    fn note_links(&mut self, now: Now) {
-        let since_ms = self.state.unlinked_ms.map_or(now.mono_ms, |(since_ms, _)| since_ms);
-        self.state.unlinked_ms = self.peers.established().next().is_none().then_some((since_ms, now.mono_ms));
     }
 
     /// Begins a pass over the keyspaces that may have garbage and the receipts, if the last one has ended long enough ago.
@@ -401,26 +397,23 @@ impl Sweeper<'_> {
         None
     }
 
-    /// Takes the result of the barrier. `is_complete`: whether every member has responded.
-    fn take_reports(&mut self, reports: &[MemberReport], is_complete: bool) {
+    /// Takes the result of the barrier, to which the `missing` members have not responded.
+    fn take_reports(&mut self, reports: &[MemberReport], missing: &[u32], now: Now) {
+        let is_complete = missing.is_empty();
         let clock_ms = if seeded_bug("sweep-by-own-clock") {
             self.wall_ms
         } else {
             reports.iter().map(|report| report.clock_ms).min().unwrap_or(0)
         };
-        let is_safe = is_complete || seeded_bug("sweep-without-grace");
-        let grace_ms = if is_safe { 0 } else { self.config.expiry_grace_ms };
+        let grace_ms = if seeded_bug("sweep-without-grace") { 0 } else { self.config.expiry_grace_ms };
         let duration_ms = self.wall_ms.saturating_sub(self.state.barrier_started_ms);
         // Another barrier would wait for the missing member again.
         let until_ms =
             if is_complete { self.wall_ms + HORIZON_MS + HORIZON_PER_BARRIER_MS * duration_ms } else { u64::MAX };
-        let alone_ms = self.state.unlinked_ms.map_or(0, |(since_ms, last_ms)| last_ms - since_ms);
-        let is_trusted = reports.len() > 1 || alone_ms >= grace_ms;
-        let mut expired_by_ms = if is_trusted { clock_ms.saturating_sub(grace_ms) } else { 0 };
-        // A member with a suspect clock will extend its deadlines, however long ago they seem to have passed.
+        let mut expired_by_ms = self.state.absences.note_barrier(reports, missing, clock_ms, grace_ms, now);
+        // Such a member will extend its deadlines, however long ago they seem to have passed.
         for (server_id, suspect) in &self.catalog.clocks().suspect {
-            let is_awaited = self.catalog.member(*server_id).is_some_and(|member| !member.status.has_left());
-            if is_awaited && !reports.iter().any(|report| report.server_id == *server_id) {
+            if self.catalog.member(*server_id).is_some_and(|member| !member.status.has_left()) {
                 expired_by_ms = expired_by_ms.min(suspect.clock_ms);
             }
         }

@@ -45,7 +45,6 @@ impl<S: Storage> Replica<S> {
     /// Takes the next step, which is one page of records unless the sweeper is behind.
     pub(in crate::replica::coordination) fn tick_sweeper(&mut self, now: Now) {
         self.coordination.sweep.ages.advance(self.frontier.heads.applied(), now);
-        self.sweeper().note_links(now);
         self.sweeper().begin_pass_if_due(now);
         if self.coordination.sweep.has_job_to_start() {
             let is_caretaker = self.is_caretaker();
@@ -75,13 +74,13 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// `is_complete`: whether every member has responded.
     pub(in crate::replica::coordination) fn sweep_after_barrier(
         &mut self,
         reports: &[MemberReport],
-        is_complete: bool,
+        missing: &[u32],
+        now: Now,
     ) {
-        self.sweeper().take_reports(reports, is_complete);
+        self.sweeper().take_reports(reports, missing, now);
     }
 
     /// Deletes the garbage of a page. Returns false if the node could not write, or has more to delete.

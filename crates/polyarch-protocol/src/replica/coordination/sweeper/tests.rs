@@ -1,3 +1,4 @@
+use super::absences::Absences;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Hlc};
 
@@ -69,8 +70,9 @@ impl Node {
     fn pass_barrier(&mut self, keys: &[RecordKey], clocks_ms: &[u64], is_complete: bool) {
         assert!(matches!(self.sweeper().take_page(Some(Found::Keys(keys.to_vec(), None))), Next::Barrier));
         assert_eq!(self.tick(0), None);
+        let missing: &[u32] = if is_complete { &[] } else { &[3] };
         let report = |clock_ms| MemberReport::new(2, AppliedSet::new(), 0, false, clock_ms);
-        self.sweeper().take_reports(&clocks_ms.iter().copied().map(report).collect::<Vec<_>>(), is_complete);
+        self.sweeper().take_reports(&clocks_ms.iter().copied().map(report).collect::<Vec<_>>(), missing, at(0));
     }
 }
 
@@ -115,27 +117,33 @@ fn an_unswept_page_is_scanned_again_and_an_unreadable_one_in_the_next_pass() {
 }
 
 #[test]
-fn values_expire_by_the_earliest_clock_and_get_a_grace_period_if_a_member_is_missing() {
-    for is_complete in [true, false] {
+fn values_expire_by_the_earliest_clock_unless_a_member_has_never_responded() {
+    for (is_complete, expired_by_ms) in [(true, WALL_MS - 7), (false, 0)] {
         let mut node = Node::new(expiring("cache"));
         assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(WALL_MS));
         node.pass_barrier(&[key("cache")], &[WALL_MS, WALL_MS - 7], is_complete);
-        let grace_ms = if is_complete { 0 } else { node.fixture.config.coordination.expiry_grace_ms };
-        assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(WALL_MS - 7 - grace_ms));
+        assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(expired_by_ms));
     }
 }
 
 #[test]
-fn a_clock_that_no_member_confirms_expires_nothing_until_the_grace_period_has_really_passed() {
-    for is_long_alone in [false, true] {
-        let mut node = Node::new(expiring("cache"));
-        let grace_ms = node.fixture.config.coordination.expiry_grace_ms;
-        node.sweeper().note_links(at(0));
-        node.sweeper().note_links(at(grace_ms - u64::from(!is_long_alone)));
-        node.tick(0).unwrap();
-        node.pass_barrier(&[key("cache")], &[WALL_MS], false);
-        assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(if is_long_alone { WALL_MS - grace_ms } else { 0 }));
-    }
+fn the_grace_period_counts_from_the_absence_of_each_member() {
+    let mut absences = Absences::default();
+    let mut expired_by_ms = |missing: u32, clock_ms, mono_ms| {
+        let reports = [MemberReport::new(5 - missing, AppliedSet::new(), 0, false, clock_ms)];
+        absences.note_barrier(&reports, &[missing], clock_ms, 100, at(mono_ms))
+    };
+    assert_eq!([0, 99, 100].map(|mono_ms| expired_by_ms(2, 1_000 + mono_ms, mono_ms)), [0, 0, 1_000]);
+    assert_eq!(expired_by_ms(3, 1_150, 150), 1_050, "members that are absent in turn do not stop the sweep");
+    assert_eq!(expired_by_ms(3, 9_000, 151), 1_100, "a step of the clocks does not shorten the period");
+}
+
+#[test]
+fn an_absence_ends_when_another_member_sweeps() {
+    let mut node = Node::new(expiring("cache"));
+    node.sweeper().state.absences.note_barrier(&[], &[2], 1_000, 100, at(0));
+    node.sweeper().state.start_job(false);
+    assert_eq!(node.sweeper().state.absences.note_barrier(&[], &[2], 9_000, 100, at(500)), 0);
 }
 
 #[test]
