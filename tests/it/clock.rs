@@ -19,22 +19,25 @@ const SKEWED_S: i64 = 300;
 
 #[test]
 #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-fn a_linked_node_whose_clock_jumps_writes_with_the_time_of_the_others() {
+fn a_linked_node_whose_clock_jumps_keeps_the_keys_and_falls_back_to_the_time_of_the_others() {
     let (mut cluster, clock) = with_a_clock_at_the_last_of(3);
-    cluster.at(3, "keyspace create k --kind lww").ok();
-    cluster.at(3, "put k session open --ttl 1h").ok();
-    for (seconds, alarm) in [(AHEAD_S, "clock-ahead"), (-1_800, "clock-behind")] {
-        clock.set_ahead(seconds);
-        eventually(alarm, NOTICED_WITHIN, || cluster.has_alarm(3, alarm).then_some(()));
-        eventually("the session", NOTICED_WITHIN, || (cluster.at(3, "get k session").code == Some(0)).then_some(()));
-        cluster.at(3, &format!("put k {alarm} sold --ttl 10m")).ok();
-        eventually("the lifetime at node 1", NOTICED_WITHIN, || {
-            let read = Some(cluster.at(1, &format!("ttl k {alarm} --json"))).filter(|read| read.code == Some(0))?;
-            (500_000..610_000).contains(&read.json()["ttl_ms"].as_u64()?).then_some(())
-        });
-        clock.set_ahead(0);
-        eventually("the alarm to end", NOTICED_WITHIN, || (!cluster.has_alarm(3, alarm)).then_some(()));
-    }
+    cluster.at(3, "keyspace create k --kind doc").ok();
+    cluster.at(3, r#"put k cart {"tea":1} --ttl 1h"#).ok();
+    clock.set_ahead(AHEAD_S);
+    eventually("the alarm", NOTICED_WITHIN, || cluster.has_alarm(3, "clock-ahead").then_some(()));
+    cluster.at(3, "get k cart").exits(1);
+    cluster.at(3, r#"patch k cart {"milk":1}"#).ok();
+    clock.set_ahead(-1_800);
+    eventually("the time of the others", NOTICED_WITHIN, || {
+        (cluster.at(3, r#"put k order {"tea":1} --ttl 10m"#).code == Some(0)).then_some(())
+    });
+    assert!(cluster.has_alarm(3, "clock-behind"));
+    cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
+    let ttl_ms = cluster.at(1, "ttl k order --json").ok().json()["ttl_ms"].as_u64().unwrap();
+    assert!((500_000..610_000).contains(&ttl_ms), "{ttl_ms}");
+    assert_eq!(cluster.at(1, "get k cart").ok().json(), serde_json::json!({"milk": 1, "tea": 1}));
+    clock.set_ahead(0);
+    eventually("the alarm to end", NOTICED_WITHIN, || (!cluster.has_alarm(3, "clock-behind")).then_some(()));
     cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
     cluster.stop();
     cluster.verify_equal_histories();
@@ -85,7 +88,7 @@ async fn doctor_names_the_clock_that_lets_one_side_win() {
     clock.set_ahead(SKEWED_S);
     eventually("node 1 to notice the clock", NOTICED_WITHIN, || {
         let alarms = cluster.polyarch(["events", "--alarms", "--node", &cluster.address(1)]).ok().text();
-        alarms.contains("the clock of member 2 is off by ").then_some(())
+        alarms.contains("the clocks of this node and member 2 differ").then_some(())
     });
     cluster.cut(1, 2);
     for key in (0..20).map(|number| number.to_string()) {

@@ -126,33 +126,26 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "clock-ahead",
-        meaning: "The node's clock is more than an hour ahead of the clocks of a majority of the members. The \
-            node uses their time for timestamps and deadlines, and rejects certified writes.",
-        risk: "If the node restarts while it is cut off, it uses its own clock again.",
-        action: "Correct the node's clock and check its time synchronization.",
-        notes: "Only direct peers are compared, so a cluster of two, a ring of more than three and a spoke of a \
-            star report `clock-offset` instead.",
+        meaning: "The node's clock has jumped, and is now more than an hour ahead of a majority of the members.",
+        risk: "As with `clock-offset`. The node also rejects certified writes.",
+        action: "Correct the node's clock. If the jump was a correction, correct the others.",
+        notes: "Only direct peers count towards the majority.",
     },
     AlarmGuide {
         name: "clock-behind",
-        meaning: "The node's clock is more than 5 s behind its own last write. With a link, the node uses \
-            another member's time. Otherwise it extends its new deadlines when the clock is set forward.",
-        risk: "Until the node has the time, older keys do not expire there, and its writes lose against \
-            concurrent ones. No node deletes expired keys meanwhile.",
+        meaning: "The node's clock is more than 5 s behind its own last write.",
+        risk: "Without a link, the node rejects lifetimes. No node deletes expired keys meanwhile.",
         action: "Set the node's clock, and check its battery. If the clock is correct, it was ahead earlier: \
             follow `polyarch alarms --explain own-stamps-ahead`.",
         notes: "See [A site's bad day](../operations/bad-days.md#a-clock-is-behind).",
     },
     AlarmGuide {
         name: "clock-offset",
-        meaning: "The clocks of this node and another member differ by more than 500 ms, after allowing for network \
-            delay.",
-        risk: "Nodes disagree about when keys expire. A write at the node with the wrong clock can remove a key early. \
-            Of two concurrent writes to an lww key, the one from the faster clock wins.",
-        action: "Check the time synchronization on both machines. If several nodes report the same member, that \
-            member's clock is wrong.",
-        notes: "`polyarch status` shows each offset. The faster clock also wins in documents and cluster settings. See \
-            [what a wrong clock does to deadlines](../data/expiry.md#clocks).",
+        meaning: "The clocks of this node and another member differ by more than 500 ms. Either can be the wrong one.",
+        risk: "Deadlines are off by that much. Of two concurrent writes to an lww key, a field or a setting, the one \
+            from the faster clock wins.",
+        action: "Compare both machines with a trusted clock. `polyarch status` shows each offset.",
+        notes: "",
     },
     AlarmGuide {
         name: "conflict-rate",
@@ -553,8 +546,7 @@ pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "stamp-ahead",
         meaning: "A write has a timestamp that is more than an hour ahead of this node's clock.",
-        risk: "If the write found its key expired by that clock, it replaced the old contents. It did not advance any \
-            other clock.",
+        risk: "As with `clock-offset`.",
         action: "Compare the clocks of this node and of the writer with a trusted clock, and correct the wrong one. The \
             writer's server id begins the GTID; 0 stands for the leader of the voters.",
         notes: "",

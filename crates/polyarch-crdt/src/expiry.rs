@@ -6,13 +6,15 @@
 //! [lifetime](crate::lifetime) extends. The renewal of a value also extends that of a put which replaced it concurrently.
 //!
 //! Reads hide expired values ([`Record::visible`]), and an ordinary delete removes them later ([`garbage`]). Until then
-//! they stay in the record, so no clock affects the digest.
+//! they stay in the record, so no clock affects the digest. A write [can leave them](complete_keeping) too, because a
+//! renewal may still arrive.
 //!
 //! The total of a [sum](crate::document::sums) carries its earlier changes, so it cannot expire by its dot. An expiry lists
 //! the totals that it has seen instead, and when it has passed, those entries act as marks. Marks never expire.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,8 +22,8 @@ use serde::{Deserialize, Serialize};
 use crate::decimal::Decimal;
 use crate::document::sums::{self, Mark, Total};
 use crate::document::{FieldWrite, elements};
-use crate::lifetime::{History, Lifetime};
-use crate::{Dot, Field, FieldPath, Origin, Record, Sibling, append_encoded, seeded_bug, totals};
+use crate::lifetime::{History, Lifetime, dropped_lifetimes};
+use crate::{Dot, Field, FieldPath, Hlc, Origin, Record, Sibling, append_encoded, seeded_bug, totals};
 
 /// The field that holds a record's expiries.
 pub const FIELD: &str = "expires";
@@ -67,7 +69,8 @@ struct Details {
     is_rewrite: bool,
 }
 
-/// A total that an expiry has seen. These follow the [`Details`] if there are any.
+/// A total that an expiry has seen. These follow the [`Details`] if there are any, or if the dots of
+/// [`Stored::ended`] follow them.
 #[derive(Debug, Serialize, Deserialize)]
 struct ListedTotal {
     number: String,
@@ -116,9 +119,13 @@ impl Record {
         field(self).is_some()
     }
 
-    /// The write sets of the record's expiries.
+    /// The write sets of the record's expiries, except those of a lifetime that had ended when the key was written again.
     pub fn expiry_dots(&self) -> Vec<Dot> {
-        field(self).into_iter().flat_map(Field::siblings).map(|sibling| sibling.dot).collect()
+        let has_ended = |one: Stored| {
+            values(self).any(|(_, value)| value.hlc.millis() >= one.expiry.deadline_ms && !one.covers(value.dot))
+        };
+        let expiries = field(self).into_iter().flat_map(Field::siblings);
+        expiries.filter(|sibling| !Stored::read(sibling).is_some_and(has_ended)).map(|sibling| sibling.dot).collect()
     }
 
     /// The record as clients see it at `now_ms`: without expired values, and without the expiries.
@@ -173,9 +180,9 @@ pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
     }
     let deadlines = Deadlines::of(record);
     let mut writes = Writes::default();
-    writes.supersede_expired(record, &deadlines, now_ms);
-    let survivors = writes.survivors(record);
-    let removed = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false);
+    writes.supersede_expired(record, &deadlines, &(0..=now_ms));
+    let survivors = writes.survivors(&deadlines, now_ms);
+    let removed = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false, &BTreeSet::new());
     writes.store_marks(record, &deadlines, &removed, now_ms);
     writes.into_vec()
 }
@@ -190,6 +197,29 @@ pub fn complete(
     update: Update,
     format: Format,
 ) -> Vec<FieldWrite> {
+    complete_with(record, now_ms, writes, update, format, None)
+}
+
+/// Like [`complete`], but leaves the expired values of the [lifetimes that are kept](dropped_lifetimes). If a renewal arrives,
+/// they return as if they were concurrent with this write. `origin` is that of the write.
+pub fn complete_keeping(
+    record: &Record,
+    now_ms: u64,
+    writes: Vec<FieldWrite>,
+    update: Update,
+    origin: Origin,
+) -> Vec<FieldWrite> {
+    complete_with(record, now_ms, writes, update, Format::WithHistory, Some(origin))
+}
+
+fn complete_with(
+    record: &Record,
+    now_ms: u64,
+    writes: Vec<FieldWrite>,
+    update: Update,
+    format: Format,
+    keeping_origin: Option<Origin>,
+) -> Vec<FieldWrite> {
     let deadlines = Deadlines::of(record);
     let puts = writes.iter().any(|write| write.put.is_some() && sums::number_of_marks(&write.path).is_none());
     let is_edited = puts || writes.iter().any(|write| !write.supersedes.is_empty());
@@ -197,13 +227,18 @@ pub fn complete(
     if update == Update::Renew && !record.has_expiry() {
         return if is_edited { writes.into_vec() } else { Vec::new() };
     }
-    writes.supersede_expired(record, &deadlines, now_ms);
-    let survivors = writes.survivors(record);
+    let survivors = writes.survivors(&deadlines, now_ms);
+    let kept = match keeping_origin {
+        Some(origin) => writes.keep_expired(&deadlines, &survivors, now_ms, origin),
+        None => {
+            writes.supersede_expired(record, &deadlines, &(0..=now_ms));
+            BTreeSet::new()
+        }
+    };
     let mut finite = survivors.clone();
     finite.dots.retain(|dot| deadlines.get(*dot) != NEVER);
-    finite
-        .totals
-        .retain(|(number, total)| deadlines.continued(number, total).any(|(.., deadline_ms)| deadline_ms != NEVER));
+    let is_pending = |deadline_ms: u64| deadline_ms > now_ms && deadline_ms != NEVER;
+    finite.totals.retain(|(number, total)| deadlines.continued(number, total).any(|(.., at_ms)| is_pending(at_ms)));
 
     let is_rewrite = matches!(update, Update::Rewritten(_));
     let update = if let Update::Rewritten(deadline_ms) = update { Update::All(deadline_ms) } else { update };
@@ -228,7 +263,7 @@ pub fn complete(
     if !is_edited && (update == Update::Renew || (!survivors.has_content && matches!(update, Update::All(_)))) {
         return Vec::new();
     }
-    let replaced = writes.remove_expiries(&deadlines, &survivors, now_ms, is_replaced);
+    let replaced = writes.remove_expiries(&deadlines, &survivors, now_ms, is_replaced, &kept);
     writes.store_marks(record, &deadlines, &replaced, now_ms);
     if let Some((deadline_ms, covered)) = expiry {
         let mut bytes = Expiry { deadline_ms, dots: covered.dots.into_iter().collect() }.encode().to_vec();
@@ -238,18 +273,53 @@ pub fn complete(
             let details = Details {
                 at_ms,
                 earlier: deadlines.history(&replaced, now_ms).until(at_ms.unwrap_or(NEVER)),
-                is_sole: replaced.len() == deadlines.stored.len(),
+                is_sole: replaced.len() + kept.len() == deadlines.stored.len(),
                 is_rewrite,
             };
             append_encoded(&details, &mut bytes);
             let listed = writes.listed_totals(&covered.totals);
-            if !listed.is_empty() {
+            if !listed.is_empty() || !kept.is_empty() {
                 append_encoded(&listed, &mut bytes);
+            }
+            if !kept.is_empty() {
+                append_encoded(&kept, &mut bytes);
             }
         }
         writes.at(&FIELD.into()).put = Some(bytes.into());
     }
     writes.into_vec()
+}
+
+/// The [markers](crate::outlived) for these writes. A value is outlived if its field, or another shape of that, has been
+/// written since its deadline.
+pub fn outlived(record: &Record, now_ms: u64, writes: &[FieldWrite]) -> Vec<FieldWrite> {
+    if !record.has_expiry() || next_deadline(record, 0) > now_ms {
+        return Vec::new();
+    }
+    let deadlines = Deadlines::of(record);
+    let writes: BTreeMap<&FieldPath, &FieldWrite> = writes.iter().map(|write| (&write.path, write)).collect();
+    let mut shapes = record.clone();
+    let mut record_ms = values(record).map(|(_, one)| one.hlc.millis()).max().unwrap_or(0);
+    for write in writes.values().filter(|write| write.put.is_some() && write.path.is_of_the_application()) {
+        let put = Sibling { dot: Dot::new(Origin::RESERVED, 1), hlc: Hlc::default(), value: Bytes::new() };
+        shapes.add_siblings(&write.path, [put]);
+        record_ms = now_ms;
+    }
+    let marker = |field: &Field| {
+        let siblings = field.siblings();
+        let written_ms = if shapes.has_another_shape(field.path()) {
+            record_ms
+        } else {
+            let write = writes.get(field.path())?;
+            if siblings.len() == 1 && (write.put.is_none() || !write.supersedes.is_empty()) {
+                return None;
+            }
+            if write.put.is_some() { now_ms } else { siblings.iter().map(|one| one.hlc.millis()).max()? }
+        };
+        let expired = siblings.iter().filter(|one| deadlines.get(one.dot) <= written_ms.min(now_ms));
+        crate::outlived::marker(field.path().as_str(), expired.map(|one| one.dot).collect())
+    };
+    record.fields().iter().filter(|field| field.path().is_of_the_application()).filter_map(marker).collect()
 }
 
 fn field(record: &Record) -> Option<&Field> {
@@ -282,6 +352,8 @@ struct Stored {
     is_renewal: bool,
     /// The totals that it has seen, by the path of their number and their origin.
     listed: BTreeMap<String, BTreeMap<Origin, Mark>>,
+    /// The expiries that its writer found to have passed, and left in the record. It extends none of them.
+    ended: Vec<Dot>,
 }
 
 impl Stored {
@@ -289,7 +361,9 @@ impl Stored {
         let (mut expiry, rest) = postcard::take_from_bytes::<Expiry>(sibling.value.strip_prefix(&[VERSION])?).ok()?;
         expiry.dots.sort_unstable();
         let (details, rest) = postcard::take_from_bytes::<Details>(rest).ok().unzip();
-        let totals: Vec<ListedTotal> = rest.and_then(|rest| postcard::from_bytes(rest).ok()).unwrap_or_default();
+        let (totals, rest): (Vec<ListedTotal>, _) =
+            rest.and_then(|rest| postcard::take_from_bytes(rest).ok()).unwrap_or_default();
+        let ended = postcard::from_bytes(rest).unwrap_or_default();
         let is_renewal =
             details.is_some() && (!expiry.dots.is_empty() || totals.iter().any(|total| total.dot.is_some()));
         let mut listed: BTreeMap<String, BTreeMap<Origin, Mark>> = BTreeMap::new();
@@ -305,7 +379,7 @@ impl Stored {
             None => History::unknown(sibling),
         };
         let lifetime = Lifetime { deadline_ms: expiry.deadline_ms, history };
-        Some(Self { dot: sibling.dot, expiry, lifetime, is_sole, is_rewrite, is_renewal, listed })
+        Some(Self { dot: sibling.dot, expiry, lifetime, is_sole, is_rewrite, is_renewal, listed, ended })
     }
 
     fn mark(&self, number: &str, origin: Origin) -> Option<&Mark> {
@@ -315,7 +389,7 @@ impl Stored {
     /// Whether this expiry keeps a shorter one from passing, for a value that it `covers` or not.
     fn extends(&self, shorter: &Self, covers: bool) -> bool {
         let is_rewritten = self.is_rewrite && covers && self.expiry.deadline_ms > shorter.expiry.deadline_ms;
-        is_rewritten || self.lifetime.extends(&shorter.lifetime)
+        is_rewritten || (self.lifetime.extends(&shorter.lifetime) && !self.ended.contains(&shorter.dot))
     }
 
     fn covers(&self, dot: Dot) -> bool {
@@ -408,7 +482,7 @@ impl<'r> Deadlines<'r> {
     fn applying(&self, covers: impl Fn(&Stored) -> bool) -> Vec<&Stored> {
         let (mut applying, others): (Vec<_>, Vec<_>) = self.stored.iter().partition(|one| covers(one));
         let extends = |renewal: &&Stored| {
-            renewal.is_renewal && applying.iter().any(|one| one.is_sole && renewal.lifetime.extends(&one.lifetime))
+            renewal.is_renewal && applying.iter().any(|one| one.is_sole && renewal.extends(one, false))
         };
         let renewals: Vec<_> = others.into_iter().filter(extends).collect();
         applying.extend(renewals);
@@ -452,20 +526,91 @@ impl Writes {
         })
     }
 
-    fn supersede_expired(&mut self, record: &Record, deadlines: &Deadlines<'_>, now_ms: u64) {
-        for (path, sibling) in values(record).filter(|(path, sibling)| deadlines.of_value(path, sibling) <= now_ms) {
-            let supersedes = &mut self.at(path).supersedes;
-            if let Err(at) = supersedes.binary_search(&sibling.dot) {
-                supersedes.insert(at, sibling.dot);
-            }
+    fn supersede(&mut self, path: &FieldPath, dot: Dot) {
+        let supersedes = &mut self.at(path).supersedes;
+        if let Err(at) = supersedes.binary_search(&dot) {
+            supersedes.insert(at, dot);
         }
     }
 
-    fn survivors<'a>(&self, record: &'a Record) -> Survivors<'a> {
-        let is_superseded =
-            |path, dot| self.0.get::<FieldPath>(path).is_some_and(|write| write.supersedes.contains(dot));
+    fn supersedes(&self, path: &FieldPath, dot: Dot) -> bool {
+        self.0.get(path).is_some_and(|write| write.supersedes.contains(&dot))
+    }
+
+    /// Supersedes the values with these deadlines.
+    fn supersede_expired(&mut self, record: &Record, deadlines: &Deadlines<'_>, range_ms: &RangeInclusive<u64>) {
+        for (path, sibling) in values(record).filter(|(path, one)| range_ms.contains(&deadlines.of_value(path, one))) {
+            self.supersede(path, sibling.dot);
+        }
+    }
+
+    /// Supersedes the expired values that cannot be kept, and returns the expiries that must stay to hide the others.
+    fn keep_expired(
+        &mut self,
+        deadlines: &Deadlines<'_>,
+        survivors: &Survivors<'_>,
+        now_ms: u64,
+        origin: Origin,
+    ) -> BTreeSet<Dot> {
+        let record = deadlines.record;
+        let of_values = values(record).map(|(path, sibling)| deadlines.of_value(path, sibling));
+        let all = of_values.chain(deadlines.listed().map(|(.., deadline_ms)| deadline_ms));
+        let passed: Vec<u64> = all.filter(|at_ms| *at_ms <= now_ms).collect::<BTreeSet<_>>().into_iter().collect();
+        if passed.is_empty() {
+            return BTreeSet::new();
+        }
+        let dropped = &passed[dropped_lifetimes(passed.len())];
+        // The write may replace what extends an expiry for other values, so that expiry cannot stay.
+        let applying = survivors.dots.iter().flat_map(|dot| deadlines.applying(|one| one.covers(*dot)));
+        let shared: BTreeSet<Dot> = applying.map(|one| one.dot).collect();
+        let mut kept = BTreeSet::new();
+        let mut keep = |deadline_ms: u64, mut hiding: Vec<&Stored>| {
+            hiding.retain(|one| one.expiry.deadline_ms <= now_ms);
+            let can_stay = !dropped.contains(&deadline_ms) && !hiding.iter().any(|one| shared.contains(&one.dot));
+            kept.extend(hiding.iter().filter(|_| can_stay).map(|one| one.dot));
+            can_stay
+        };
+        for (path, sibling) in values(record) {
+            let deadline_ms = deadlines.of_value(path, sibling);
+            if self.supersedes(path, sibling.dot) && sums::number_of_totals(path).is_none() {
+                continue;
+            }
+            let mut stays = deadline_ms > now_ms;
+            if let Some(number) = sums::number_of_totals(path) {
+                for (.., entry_ms) in deadlines.continued(number, sibling).filter(|(.., at_ms)| *at_ms <= now_ms) {
+                    let is_kept =
+                        keep(entry_ms, deadlines.applying(|one| one.mark(number, sibling.dot.origin).is_some()));
+                    stays |= is_kept && entry_ms == deadline_ms;
+                }
+                if stays && deadline_ms <= now_ms && sibling.dot.origin == origin {
+                    self.continue_total(path, sibling);
+                }
+            } else if !stays {
+                stays = keep(deadline_ms, deadlines.applying(|one| one.covers(sibling.dot)));
+            }
+            if !stays {
+                self.supersede(path, sibling.dot);
+            }
+        }
+        kept
+    }
+
+    /// Makes a new total continue the expired one of its origin, because an origin has only one. The entries that hide the
+    /// old total then act as marks.
+    fn continue_total(&mut self, path: &FieldPath, expired: &Sibling) {
+        let Some(put) = self.0.get_mut(path).and_then(|write| write.put.as_mut()) else { return };
+        if let Some(continued) = sums::continuing(&expired.value, put) {
+            *put = continued;
+            self.supersede(path, expired.dot);
+        }
+    }
+
+    fn survivors<'a>(&self, deadlines: &Deadlines<'a>, now_ms: u64) -> Survivors<'a> {
+        let survives = |(path, sibling): &(&FieldPath, &Sibling)| {
+            !self.supersedes(path, sibling.dot) && deadlines.of_value(path, sibling) > now_ms
+        };
         let mut survivors = Survivors::default();
-        for (path, sibling) in values(record).filter(|(path, sibling)| !is_superseded(path, &sibling.dot)) {
+        for (path, sibling) in values(deadlines.record).filter(survives) {
             survivors.has_content |= elements::element_of_position(path).is_none();
             match sums::number_of_totals(path) {
                 Some(number) => survivors.totals.push((number, sibling)),
@@ -499,13 +644,15 @@ impl Writes {
         }
     }
 
-    /// Removes the expiries that apply to no survivor or for which `is_replaced` holds, and returns their dots.
+    /// Removes the expiries that apply to no survivor or for which `is_replaced` holds, unless they are `kept`. Returns
+    /// their dots.
     fn remove_expiries(
         &mut self,
         deadlines: &Deadlines<'_>,
         survivors: &Survivors<'_>,
         now_ms: u64,
         is_replaced: fn(&Expiry) -> bool,
+        kept: &BTreeSet<Dot>,
     ) -> Vec<Dot> {
         let applying = survivors.dots.iter().flat_map(|dot| deadlines.applying(|one| one.covers(*dot)));
         let mut needed: BTreeSet<Dot> = applying.map(|one| one.dot).collect();
@@ -516,7 +663,7 @@ impl Writes {
             }
         }
         let removed = deadlines.stored.iter().filter(|one| is_replaced(&one.expiry) || !needed.contains(&one.dot));
-        let removed: Vec<Dot> = removed.map(|one| one.dot).collect();
+        let removed: Vec<Dot> = removed.map(|one| one.dot).filter(|dot| !kept.contains(dot)).collect();
         self.at(&FIELD.into()).supersedes.clone_from(&removed);
         removed
     }

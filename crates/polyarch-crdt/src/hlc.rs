@@ -5,9 +5,12 @@ use serde::{Deserialize, Serialize};
 /// A hybrid logical clock (HLC) timestamp (Kulkarni et al. 2014): 48 bits of Unix milliseconds, then a 16-bit counter
 /// that carries into the milliseconds when it overflows.
 ///
-/// Timestamps order only concurrent writes. Causality never depends on them.
+/// Timestamps order only concurrent writes. Causality never depends on them. The counter's highest bit marks an
+/// [undated](Hlc::is_undated) timestamp.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Hlc(u64);
+
+const UNDATED: u64 = 1 << 15;
 
 impl Hlc {
     /// The timestamp with the low 48 bits of `millis`, and `counter`.
@@ -23,6 +26,11 @@ impl Hlc {
     /// The counter that distinguishes timestamps of the same millisecond.
     pub const fn counter(self) -> u16 {
         self.0 as u16
+    }
+
+    /// Whether its writer did not know the time. Any other timestamp is at least the time of its write.
+    pub const fn is_undated(self) -> bool {
+        self.0 & UNDATED != 0
     }
 }
 
@@ -72,6 +80,16 @@ impl HlcClock {
     /// A timestamp greater than every earlier one, and not before `now_ms` (Unix milliseconds).
     pub fn tick(&mut self, now_ms: u64) -> Hlc {
         self.last = Hlc((self.last.0.saturating_add(1)).max(Hlc::new(now_ms, 0).0));
+        if self.last.is_undated() {
+            self.last = self.last.max(Hlc::new(self.last.millis() + 1, 0));
+        }
+        self.last
+    }
+
+    /// An [undated](Hlc::is_undated) timestamp that is greater than every earlier one.
+    pub fn tick_undated(&mut self) -> Hlc {
+        let next = Hlc(self.last.0.saturating_add(1));
+        self.last = next.max(Hlc(Hlc::new(next.millis(), 0).0 | UNDATED));
         self.last
     }
 
@@ -106,6 +124,17 @@ mod tests {
             last = next;
         }
         assert!(last.millis() > 1_000, "the counter carries into the milliseconds");
+    }
+
+    #[test]
+    fn only_the_timestamps_of_an_unknown_time_are_undated() {
+        let mut clock = HlcClock::starting_after(Hlc::new(1_000, 0));
+        let mut last = clock.last();
+        for is_undated in [false, true, false].into_iter().flat_map(|kind| std::iter::repeat_n(kind, 40_000)) {
+            let next = if is_undated { clock.tick_undated() } else { clock.tick(0) };
+            assert!(next > last && next.is_undated() == is_undated, "{next} after {last}");
+            last = next;
+        }
     }
 
     #[test]

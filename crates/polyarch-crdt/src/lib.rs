@@ -31,6 +31,7 @@ mod hlc;
 pub mod lifetime;
 pub mod merge;
 mod number;
+pub mod outlived;
 pub mod position;
 pub mod query;
 mod record;

@@ -5,6 +5,8 @@
 //! and that was made before the shorter one's deadline. (Rejected: the latest deadline always wins. A renewal would then
 //! revive data that had expired long before.)
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Dot, Sibling};
@@ -14,6 +16,12 @@ use crate::{Dot, Sibling};
 pub const STATEMENTS_MAX: usize = 8;
 /// How far a time can be ahead of a node's wall clock without showing that a clock was wrong.
 pub const CLOCK_OFFSET_MS_MAX: u64 = 500;
+
+/// Which of a key's ended lifetimes lose their values when the key is written, given their number. The first two stay for a
+/// member that has been away since the last sweep, and the last two for one that has only just gone.
+pub fn dropped_lifetimes(count: usize) -> Range<usize> {
+    if count > 4 { 2..count - 2 } else { 0..0 }
+}
 
 /// A deadline with the statements that led to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use polyarch_redis as redis;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::ledger::{self, AppliedChange, can_differ, is_element};
+use crate::ledger::{self, AppliedChange, can_differ, is_element, outlived};
 use crate::limits::SIBLINGS_WARNING;
 use crate::model::chain::ChainHeads;
 use crate::model::digest::Digest;
@@ -128,6 +128,66 @@ impl Frontier {
         records: &mut impl Records,
         write_set: &WriteSet,
         bytes: &[u8],
+        keeps_lone_value: impl FnMut() -> bool,
+    ) -> Result<ApplySummary, StorageError> {
+        let summary = if outlived::has_markers(&write_set.changes) {
+            self.apply_beside_outlived(records, write_set, keeps_lone_value)?
+        } else {
+            self.apply_changes(records, write_set, keeps_lone_value)?
+        };
+        self.heads.extend(write_set.dot, bytes);
+        self.hlc = self.hlc.max(write_set.hlc);
+        let stamp = self.stamps.entry(write_set.dot.origin.server_id).or_default();
+        *stamp = if write_set.resets_timestamps() { write_set.hlc } else { write_set.hlc.max(*stamp) };
+        if let Dependencies::Whole { .. } = write_set.dependencies {
+            self.epochs.insert(write_set.dot.origin.server_id, write_set.dot.origin);
+        }
+        Ok(summary)
+    }
+
+    /// Takes the outlived values out of their records while the changes are applied, so that none meets them.
+    #[cold]
+    fn apply_beside_outlived(
+        &mut self,
+        records: &mut impl Records,
+        write_set: &WriteSet,
+        keeps_lone_value: impl FnMut() -> bool,
+    ) -> Result<ApplySummary, StorageError> {
+        let WriteSet { dot, hlc, .. } = *write_set;
+        let mut taken = Vec::new();
+        for marked in outlived::marked(&write_set.changes) {
+            let key = marked.marker.record_key();
+            let record = records.record_mut(&key)?;
+            // A dot that is not applied here has no value to take, and must not be absorbed.
+            let held = record.siblings(&marked.path).iter().map(|sibling| sibling.dot);
+            let dots: Vec<Dot> = held.filter(|dot| marked.marker.supersedes.contains(dot)).collect();
+            let change = FieldChange { path: &marked.path, supersedes: &dots, put: None };
+            let siblings = record.apply(dot, hlc, &change, self.heads.applied()).dropped;
+            taken.push((key, marked, siblings));
+        }
+        let changes = outlived::without_outlived(&write_set.changes).into_owned();
+        let rest = WriteSet { dot, hlc, dependencies: write_set.dependencies.clone(), changes };
+        let summary = self.apply_changes(records, &rest, keeps_lone_value)?;
+        for (key, marked, siblings) in &mut taken {
+            for sibling in siblings.iter().filter(|sibling| marked.superseded.contains(&sibling.dot)) {
+                self.digest.remove(key, &marked.path, sibling);
+            }
+            let staying = siblings.drain(..).filter(|sibling| !marked.superseded.contains(&sibling.dot));
+            records.record_mut(key)?.add_siblings(&marked.path, staying);
+        }
+        // A renewal can make these records conflicts, and changes none of their values.
+        taken.dedup_by(|one, next| one.0 == next.0);
+        if records.ledger().is_some() {
+            taken.iter().try_for_each(|(key, ..)| records.note_contested(key))?;
+        }
+        Ok(summary)
+    }
+
+    #[inline]
+    fn apply_changes(
+        &mut self,
+        records: &mut impl Records,
+        write_set: &WriteSet,
         mut keeps_lone_value: impl FnMut() -> bool,
     ) -> Result<ApplySummary, StorageError> {
         let (mut summary, mut in_conflict) = (ApplySummary::default(), SmallVec::<[RecordKey; 1]>::new());
@@ -202,13 +262,6 @@ impl Frontier {
         // Once per record, not per change: a write may change thousands of fields of one document.
         for key in &in_conflict {
             records.note_contested(key)?;
-        }
-        self.heads.extend(write_set.dot, bytes);
-        self.hlc = self.hlc.max(write_set.hlc);
-        let stamp = self.stamps.entry(write_set.dot.origin.server_id).or_default();
-        *stamp = if write_set.resets_timestamps() { write_set.hlc } else { write_set.hlc.max(*stamp) };
-        if let Dependencies::Whole { .. } = write_set.dependencies {
-            self.epochs.insert(write_set.dot.origin.server_id, write_set.dot.origin);
         }
         Ok(summary)
     }

@@ -15,6 +15,7 @@ use crate::api::Refusal;
 use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
 use crate::cluster::bases::BasedSet;
 use crate::cluster::catalog::{Catalog, KeyspaceKind};
+use crate::ledger::outlived::without_outlived;
 use crate::model::cluster_id::ClusterId;
 use crate::model::keyspace::{KeyspaceId, split_element};
 use crate::model::write_set::{Change, WriteSet};
@@ -256,6 +257,8 @@ impl Watcher {
     }
 
     fn changes(&self, changes: &[Change], kind: KeyspaceKind) -> Vec<KeyChange> {
+        // The sweep of a value that expired before its key was written again is no delete of the key.
+        let changes = if kind == KeyspaceKind::Mv { changes } else { &without_outlived(changes) };
         let watched = changes.iter().filter(|change| change.keyspace == self.keyspace).cloned();
         let mut changes: Vec<KeyChange> = watched.filter_map(|change| key_change(change, kind)).collect();
         changes.retain(|change| change.key.starts_with(&self.prefix));

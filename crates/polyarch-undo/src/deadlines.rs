@@ -25,6 +25,8 @@ pub(crate) struct DeadlineHistory {
     pub(crate) is_uncertain: bool,
     /// When the history first discarded expired values, and the writes of deadlines before it last did.
     discarded: Option<(u64, LatestWrites)>,
+    /// The writes that have left expired values in their key.
+    outliving_writes: LatestWrites,
     /// Whether a write that came later in the log may have renewed those values.
     pub(crate) has_late_renewal: bool,
 }
@@ -58,6 +60,14 @@ impl DeadlineHistory {
         self.discarded = Some((first_ms, self.deadline_writes.clone()));
     }
 
+    /// The same for the values that a write has found expired.
+    pub(crate) fn note_outlived(&mut self, stamp: Stamp<'_>, now_ms: u64) {
+        self.note_discard(now_ms);
+        if !self.outliving_writes.0.contains(&stamp.dot) {
+            self.outliving_writes.add(stamp);
+        }
+    }
+
     pub(crate) fn has_unseen_mistake(&self, stamp: Stamp<'_>) -> bool {
         self.reverted_writes.has_unseen(stamp)
     }
@@ -69,7 +79,7 @@ impl DeadlineHistory {
     /// Checks whether a write extends the life of discarded values.
     pub(crate) fn check_renewal(&mut self, stamp: Stamp<'_>, changes: &[Change]) {
         if let Some((discarded_ms, writes)) = &self.discarded
-            && writes.has_unseen(stamp)
+            && (writes.has_unseen(stamp) || self.outliving_writes.has_unseen(stamp))
         {
             self.has_late_renewal |=
                 changes.iter().any(|change| has_passed(stamp, change, *discarded_ms) == Some(false));

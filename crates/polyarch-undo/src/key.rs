@@ -16,6 +16,7 @@ use crate::conversions::is_within_any;
 use crate::deadlines::{DeadlineHistory, ends_lifetime, has_several_deadlines};
 use crate::declared::is_partly_expired;
 use crate::doubts::Doubts;
+use crate::outlived::{Outlived, has_begun_again};
 use crate::overwritten::Notes;
 use crate::selection::Selection;
 
@@ -59,6 +60,7 @@ pub struct KeyHistory {
     /// The deadline, if reverted writes have changed it. It can be [`NEVER`].
     pub(crate) wanted_deadline_ms: Option<u64>,
     pub(crate) deadlines: DeadlineHistory,
+    pub(crate) outlived: Outlived,
     /// The time of the first reverted write.
     pub(crate) mistake_ms: Option<u64>,
     /// The reverted writes that have seen no other.
@@ -116,6 +118,7 @@ impl KeyHistory {
             cells: BTreeMap::new(),
             wanted_deadline_ms: None,
             deadlines: DeadlineHistory::default(),
+            outlived: Outlived::default(),
             mistake_ms: None,
             first_mistakes: Vec::new(),
             later: Later::default(),
@@ -163,6 +166,12 @@ impl KeyHistory {
     pub(crate) fn wrong_deadline(&self) -> Option<u64> {
         let values = self.native_record().map(|record| self.deadlines.wrong_values(record)).unwrap_or_default();
         values.into_iter().map(|(_, deadline_ms)| deadline_ms).min()
+    }
+
+    /// The same among the deadlines that have not passed.
+    pub(crate) fn pending_wrong_deadline(&self, now_ms: u64) -> Option<u64> {
+        let values = self.native_record().map(|record| self.deadlines.wrong_values(record)).unwrap_or_default();
+        values.into_iter().map(|(_, deadline_ms)| deadline_ms).filter(|deadline_ms| *deadline_ms > now_ms).min()
     }
 
     /// The values that have expired at a deadline that a selected write has set.
@@ -240,7 +249,9 @@ impl KeyHistory {
         if self.mistake_ms.is_none() {
             // The write may also delete expired elements, which must not return.
             for (record_key, visible) in self.swept_elements(write.at_ms) {
-                self.cells.entry(record_key).or_default().live = visible.into();
+                let cell = self.cells.entry(record_key.clone()).or_default();
+                self.outlived.insert_removed(&record_key, &cell.live, &visible);
+                cell.live = visible.into();
                 self.deadlines.note_discard(write.at_ms);
             }
             self.mistake_ms = Some(write.at_ms);
@@ -262,13 +273,16 @@ impl KeyHistory {
     pub(crate) fn drop_expired_part(&mut self, now_ms: u64) {
         let Some(record) = self.native_record().filter(|record| is_partly_expired(record, now_ms)) else { return };
         let expired = self.deadlines.expired_on_time(record, now_ms);
-        self.later.has_partial_expiry |= self.form == Form::Doc;
+        let is_new_document = self.mistake_ms.is_none() && has_begun_again(record, now_ms);
+        self.later.has_partial_expiry |= self.form == Form::Doc && !is_new_document;
         if !expired.is_empty() {
             self.deadlines.note_discard(now_ms);
         }
         let stays = |path: &FieldPath, one: &Sibling| !(path.is_of_the_application() && expired.contains(&one.dot));
-        for cell in self.cells.values_mut() {
+        for (record_key, cell) in &mut self.cells {
+            let before = Record::clone(&cell.live);
             cell.live.retain_siblings(stays);
+            self.outlived.insert_removed(record_key, &before, &cell.live);
             if let Some(wanted) = &mut cell.wanted {
                 wanted.record.retain_siblings(stays);
             }

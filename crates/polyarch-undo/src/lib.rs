@@ -31,6 +31,7 @@ mod keyspaces;
 mod mark;
 mod old_values;
 mod outcomes;
+mod outlived;
 mod overwritten;
 mod packed;
 mod plan;

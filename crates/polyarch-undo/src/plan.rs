@@ -145,8 +145,12 @@ fn revert(key: &mut KeyHistory, keyspace: &SelectedKeyspace, now_ms: u64) -> Res
         return Ok(live_ms.map(|_| expired(key, deadlines)));
     }
     let mut differences = differences(key, live_ms.is_some(), &key.expired_early(now_ms));
-    if live_ms.is_some() {
+    if let Some(live_ms) = live_ms {
         hide_expired_elements(key, &mut differences, now_ms)?;
+        if differences.is_empty() {
+            // A new deadline does not reach the values that have expired.
+            deadlines.live_ms = key.pending_wrong_deadline(now_ms).unwrap_or(live_ms);
+        }
     }
     if key.cells.iter().any(|(record_key, cell)| cell.wants_unknown(key.form, record_key)) {
         return Err(Unsafe::Unknown);

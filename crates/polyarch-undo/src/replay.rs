@@ -309,7 +309,11 @@ impl Replay {
             // Timestamps stay ahead after a clock was, and must not make a key look expired.
             let at_ms = hlc.millis().min(now_ms);
             let declarations = &self.keyspaces[name.0].declarations;
-            let write = Write { stamp: Stamp { dot, hlc, seen }, writer, changes, at_ms, declarations };
+            let mut write = Write { stamp: Stamp { dot, hlc, seen }, writer, changes, at_ms, declarations };
+            history.remove_outlived(&mut write);
+            if write.changes.is_empty() {
+                continue;
+            }
             history.apply(&write, &self.selection);
             history.track_notes(&write, &self.selection, &self.notes);
             history.pack();

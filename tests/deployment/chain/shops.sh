@@ -29,7 +29,7 @@ sell() {
     local shop
     for shop in "$@"; do
         eventually till "$shop" "$shop.orders" orders/keys
-        till "$shop" "$shop.orders" "orders/keys/[$((sold + 1))-$((sold + sales))]?ttl=86400" --request PUT \
+        till "$shop" "$shop.orders" "orders/keys/[$((sold + 1))-$((sold + sales))]" --request PUT \
             --json "{\"total\": \"1.01\", \"note\": \"sold-in-$shop\"}" > "$work/till.log"
         sold=$((sold + sales))
     done

@@ -91,25 +91,43 @@ fn a_shop_restarts_with_an_expired_certificate_and_links_after_the_renewal() {
 
 #[test]
 #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-fn a_shop_sells_in_1970_and_headquarters_gets_every_sale_once() {
+fn a_shop_sells_in_1970_without_lifetimes_and_no_deadline_removes_its_sales() {
     let mut cluster = chain();
     let clock = Clock::of(&mut cluster, SHOP, &std::env::var("POLYARCH_FAKETIME").unwrap());
-    let mut ids = Vec::new();
-    for is_set_while_running in [true, false] {
+    let keys = 0..size("POLYARCH_SALES", 10);
+    for (day, is_set_while_running) in [true, false].into_iter().enumerate() {
+        cluster.node(1).serve();
+        cluster.node(SHOP).serve();
+        let expect_each = |cluster: &Cluster, server_id, commands: &str, replies| {
+            let mut redis = cluster.redis(server_id);
+            keys.clone().for_each(|key| redis.expect(&commands.replace('#', &format!("{day}:{key}")), replies));
+        };
+        expect_each(&cluster, 1, "HSET cart# old 1; PEXPIRE cart# 5000", "1; 1");
+        cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
+        cluster.node(SHOP).stop();
+        expect_each(&cluster, 1, "INCR n#; PEXPIRE n# 5000; RPUSH list# old; PEXPIRE list# 5000", "1; 1; 1; 1");
+        cluster.redis(1).expect("SET timer 1 PX 5000", "OK");
+        eventually("the deadlines", EQUAL_MAX, || (cluster.redis(1).run("EXISTS timer") == "0").then_some(()));
+        cluster.node(1).stop();
+
         clock.set_ahead(1 - UNIX_EPOCH.elapsed().unwrap().as_secs() as i64);
         cluster.node(SHOP).serve();
         await_log(&mut cluster, "not valid yet by its clock");
         await_log(&mut cluster, "behind its own last write");
-        ids.extend(sell(&cluster));
-        if is_set_while_running {
-            cluster.node(1).serve();
-            clock.set_ahead(0);
-        } else {
+        assert!(cluster.redis(SHOP).run("SET lock 1 EX 60").contains("behind its own last write"));
+        expect_each(&cluster, SHOP, "HSET cart# tea 1; INCRBY n# 5; RPUSH list# new", "1; 5; 1");
+        cluster.node(1).serve();
+        if !is_set_while_running {
             cluster.node(SHOP).kill();
-            clock.set_ahead(0);
-            ids.extend(sell_until_the_renewal(&mut cluster));
         }
-        assert_headquarters_has(&cluster, &ids);
+        clock.set_ahead(0);
+        if !is_set_while_running {
+            cluster.node(SHOP).serve();
+        }
+        cluster.wait_until_linked(EQUAL_MAX);
+        cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
+        expect_each(&cluster, 1, "HGETALL cart#; GET n#; LRANGE list# 0 -1; EXISTS lock", "[tea 1]; 5; [new]; 0");
+        cluster.redis(SHOP).expect("SET session 1 EX 60", "OK");
         cluster.stop();
     }
     cluster.verify_equal_histories();

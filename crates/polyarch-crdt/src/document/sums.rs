@@ -89,6 +89,13 @@ pub fn encode_total(start: u64, sum: Decimal, counts_strings: bool) -> Bytes {
     if counts_strings { encode(&(total, true)) } else { encode(&total) }
 }
 
+/// A stored total that began at 0, as the continuation of an earlier one.
+pub(crate) fn continuing(earlier: &[u8], total: &[u8]) -> Option<Bytes> {
+    let Total { start, sum } = decode(earlier)?;
+    let counts_strings = decode::<(Total, bool)>(total).is_some();
+    Some(encode_total(start, sum.plus(&decode::<Total>(total)?.sum), counts_strings))
+}
+
 /// Reads a stored total. Returns `None` for an unknown version.
 pub fn decode_total(stored: &[u8]) -> Option<totals::Total<Decimal>> {
     decode(stored)

@@ -48,8 +48,11 @@ impl Site {
             let edit = FieldEdit { path: path.into(), put: put.map(Into::into) };
             document::field_writes(vec![edit], CausalContext::of(&visible).fields())
         };
-        let complete = |writes, update| {
-            expiry::complete(&self.record, now_ms, writes, update, self.format.unwrap_or(Format::WithHistory))
+        let complete = |writes, update| match self.format {
+            None if !matches!(op, Op::Delete) => {
+                expiry::complete_keeping(&self.record, now_ms, writes, update, Origin::new(server_id, 1))
+            }
+            format => expiry::complete(&self.record, now_ms, writes, update, format.unwrap_or(Format::WithHistory)),
         };
         let fields = match op {
             Op::Put(value, NEVER) => complete(edit("", Some(value)), Update::None),

@@ -252,8 +252,8 @@ pub enum Event {
         /// Its clock minus this node's clock, in milliseconds.
         offset_ms: i64,
     },
-    /// Alarm: this node's wall clock is far ahead of the clocks of a majority of the members. The node uses their time,
-    /// and rejects certified writes.
+    /// Alarm: this node's wall clock has jumped far ahead of the clocks of a majority of the members. The node rejects
+    /// certified writes.
     ClockAhead {
         /// The minimum offset, in milliseconds.
         ahead_ms: u64,
@@ -292,7 +292,7 @@ pub enum Event {
         /// Whether another member has confirmed that, so that the node uses the member's time.
         is_certain: bool,
     },
-    /// A suspect clock was set forward, and so were the deadlines that it had set.
+    /// The deadlines that release 0.8 had set by a clock that was behind were extended.
     DeadlinesExtended {
         /// The number of keys.
         keys: u64,

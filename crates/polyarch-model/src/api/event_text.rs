@@ -327,13 +327,18 @@ impl fmt::Display for Event {
                 write!(f, "{dot} has timestamp {hlc}, {ahead_ms} ms ahead of this node's clock")
             }
             Self::ClockOffset { server_id, offset_ms } => {
-                write!(f, "the clock of member {server_id} is off by {offset_ms} ms")
+                let relation = if *offset_ms < 0 { "earlier" } else { "later" };
+                let difference_ms = offset_ms.unsigned_abs();
+                write!(
+                    f,
+                    "the clocks of this node and member {server_id} differ: its time is {difference_ms} ms {relation}"
+                )
             }
             Self::ClockAhead { ahead_ms, of } => {
                 write!(
                     f,
-                    "this node's clock is {} s ahead of a majority ({}); the node uses their time, and rejects \
-                     certified writes until its clock is corrected",
+                    "this node's clock has jumped, and is {} s ahead of a majority ({}); the node rejects certified \
+                     writes until the clocks agree",
                     ahead_ms / 1_000,
                     listed(of)
                 )
@@ -368,7 +373,7 @@ impl fmt::Display for Event {
             Self::ClockBehind { behind_ms, .. } => write!(
                 f,
                 "this node's clock is {} s behind its own last write, so it is wrong now or was wrong then; \
-                 check the clock",
+                 the node rejects lifetimes until the clock is set or a member supplies the time",
                 behind_ms / 1_000
             ),
             Self::DeadlinesExtended { keys, step_ms } => write!(

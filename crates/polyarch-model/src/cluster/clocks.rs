@@ -6,8 +6,8 @@ use bytes::Bytes;
 use polyarch_crdt::Hlc;
 use serde::{Deserialize, Serialize};
 
-/// A server's clock is far behind its own timestamps, so the deadlines that it sets may be too early. The server extends
-/// them when its clock is set forward, and then deletes this record.
+/// A server of release 0.8 has a clock that is far behind its own timestamps, so the deadlines that it sets may be too
+/// early. The server extends them when its clock is set forward or it is upgraded, and then deletes this record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SuspectClock {
     /// The server's last timestamp before such deadlines.

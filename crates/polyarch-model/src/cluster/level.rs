@@ -176,6 +176,10 @@ pub enum Feature {
     Controls,
     /// Write sets that name each record once, which an older member could not decode.
     ChangesByRecord,
+    /// The error of a node that has lost the time, which an older member could not decode.
+    ClockErrors,
+    /// Writes that leave expired values. An older member would list those as conflicts.
+    KeptExpired,
 }
 
 impl Feature {
@@ -241,6 +245,8 @@ impl Feature {
             Self::Controls => (Level::V8, "a history, a guard or a group"),
             Self::ChangesByRecord => (Level::V8, "layout 2 of write sets"),
             Self::RestoredValues => (Level::V8, "importing a value that does not fit its declaration"),
+            Self::ClockErrors => (Level::V9, "the error of a clock that is behind"),
+            Self::KeptExpired => (Level::V9, "keeping expired values for a renewal"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

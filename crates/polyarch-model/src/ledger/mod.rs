@@ -26,6 +26,7 @@
 //! among the recently overwritten values (`recent_values.rs`), and is otherwise recorded by its GTID only. A reader of
 //! the ledger then finds the value in another entry of the record, in the log, or on another member.
 
+pub mod outlived;
 pub(crate) mod pending;
 pub(crate) mod recent_values;
 pub mod remnants;
@@ -411,6 +412,7 @@ impl AppliedChange<'_> {
 
 /// Whether the ledger gets an entry for these changes of a write set.
 pub fn settles_conflicts(changes: &[Change]) -> bool {
+    let changes = &*outlived::without_outlived(changes);
     changes.iter().any(|change| change.supersedes.len() > 1 && can_differ(change))
         || !settled_shapes(changes).is_empty()
         || changes.iter().any(remnants::is_marker)

@@ -10,6 +10,7 @@ use crate::api::Refusal;
 use crate::api::history::{FoundWrite, LogQuery, WriteKind};
 use crate::cluster::catalog::{Catalog, KeyspaceKind};
 use crate::cluster::schema::dropped_keyspace;
+use crate::ledger::outlived::without_outlived;
 use crate::model::keyspace::{KeyspaceId, split_element};
 use crate::model::write_set::{Change, Effect, WriteSet};
 use crate::watch::client_key;
@@ -65,7 +66,7 @@ impl<'a> Summarizer<'a> {
             deletes: 0,
             first_key: None,
         };
-        let keyspaces = self.keys(&write_set.changes);
+        let keyspaces = self.keys(&without_outlived(&write_set.changes));
         let mut found = Vec::new();
         if keyspaces.values().map(count_deletes).sum::<u64>() >= self.query.deletes_min {
             found.extend(keyspaces.iter().map(|(keyspace, keys)| FoundWrite {

@@ -179,7 +179,7 @@ pub struct GossipConfig {
     /// on the time: see `docs/redis/certified.md#deadlines`. A timestamp that is more than twice as far ahead does not
     /// advance this node's timestamps. Default 500.
     pub clock_offset_max_ms: u64,
-    /// A write with an HLC timestamp further ahead is applied and raises `stamp-ahead`. A clock that is this far
+    /// A write with an HLC timestamp further ahead is applied and raises `stamp-ahead`. A clock that jumps this far
     /// ahead of a majority raises `clock-ahead`. Default 3,600,000.
     pub hlc_ahead_max_ms: u64,
     /// The initial backoff after a failed dial. It grows exponentially. Default 100.

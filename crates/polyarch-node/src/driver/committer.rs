@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use polyarch_protocol::{Durability, Input, LogPosition, Now, Replica, Storage};
 use polyarch_store::DiskStore;
-use polyarch_store::host::suspended_time;
 
 use crate::channels::ToDriverSender;
 use crate::lifecycle::markers::Markers;
@@ -37,8 +36,6 @@ pub(crate) struct Committer {
     pub(super) started: Instant,
     /// By how much stalls have postponed the replica's deadlines so far.
     postponed_ms: u64,
-    /// How long the machine has been suspended, as far as the replica knows.
-    suspended: Duration,
     published_end: LogPosition,
 }
 
@@ -66,7 +63,6 @@ impl Committer {
             failed: false,
             started,
             postponed_ms: 0,
-            suspended: suspended_time(),
         };
         committer.publish_time();
         committer
@@ -78,11 +74,6 @@ impl Committer {
 
     pub(super) fn handle_all(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let now = self.now();
-        let slept = suspended_time().saturating_sub(self.suspended);
-        if slept.as_secs() > 0 {
-            self.replica.note_sleep(slept.as_millis() as u64);
-            self.suspended += slept;
-        }
         let postponed_ms = self.view.stalls.note_step();
         if postponed_ms > self.postponed_ms {
             self.replica.postpone_deadlines(postponed_ms - self.postponed_ms);
@@ -92,7 +83,6 @@ impl Committer {
         self.failed |= self.replica.has_failed();
     }
 
-    /// Call it when readers see all writes, so that no key expires for them before the extension of its deadline.
     pub(super) fn publish_time(&self) {
         self.view.set_corrected_time(self.replica.corrected_time(self.now()));
     }

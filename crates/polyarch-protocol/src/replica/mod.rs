@@ -108,7 +108,7 @@ impl<S: Storage> Replica<S> {
             staged: VecDeque::new(),
         };
         let catalog = Arc::new(Catalog::load(&storage.keyspace_records(KeyspaceId::SYSTEM)?));
-        let writes = WritePath::new(&frontier, &catalog, &config, now);
+        let writes = WritePath::new(&frontier, &config, now);
         let peers = Peers::new(&config, &catalog.present(), &durable.applied);
         let mut replica = Self {
             coordination: Coordination::new(&config, &catalog),
@@ -155,7 +155,9 @@ impl<S: Storage> Replica<S> {
             self.ticks.note_activity();
         }
         let is_sync = matches!(input, Input::Durable(_));
-        let is_stop = matches!(input, Input::Stop);
+        if matches!(input, Input::Tick | Input::LinkUp { .. }) {
+            self.finish_correction(now);
+        }
         match input {
             Input::LinkUp { link, .. } if self.has_failed() => self.close_after_failure(link),
             Input::Found(key) => self.found(key, now),
@@ -263,9 +265,6 @@ impl<S: Storage> Replica<S> {
             self.advance_after_sync(now);
         } else {
             self.advance_coordination(now);
-        }
-        if !is_sync && !is_stop {
-            self.record_suspicion(now);
         }
         self.follow_catalog();
         self.advance_peers(now);

@@ -154,7 +154,7 @@ fn an_error_is_replaced_only_if_a_client_of_the_connection_may_not_know_it() {
             assert_eq!(received(node, &refusal) == refusal, decoder.accepts(&frame), "{refusal:?}");
         }
         let variant = postcard::to_allocvec(&refusal).unwrap()[0];
-        for (version, known) in [(4, 93), (5, 94), (6, u8::MAX)] {
+        for (version, known) in [(4, 93), (5, 94), (6, 98), (7, u8::MAX)] {
             assert_eq!(received(&node(version), &refusal) == refusal, variant < known, "{refusal:?}");
         }
     }

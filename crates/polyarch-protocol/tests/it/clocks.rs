@@ -95,8 +95,11 @@ fn a_probe_is_answered_with_its_number_and_the_wall_clock() {
 }
 
 #[test]
-fn a_node_whose_clock_is_far_ahead_of_a_majority_raises_an_alarm_until_it_is_corrected() {
+fn a_node_whose_clock_jumps_far_ahead_of_a_majority_raises_an_alarm_until_it_is_corrected() {
     let mut node = among(5);
+    receive_clock(&mut node, 2, 0);
+    node.advance(100);
+    node.now.wall_ms += 2 * HOUR_MS;
     for server_id in [2, 3] {
         receive_clock(&mut node, server_id, 2 * HOUR_MS);
     }

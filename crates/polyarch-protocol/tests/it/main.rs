@@ -41,6 +41,7 @@ mod receipts;
 mod redis;
 mod redis_indexes;
 mod redis_scripts;
+mod renewals;
 mod reviews;
 mod salvage;
 mod schema;

@@ -17,7 +17,7 @@ fn request(keyspace: &str, after: Option<&Cursor>) -> WatchRequest {
 }
 
 /// All changes of the keys that begin with `k`, to the end of the node's log.
-fn watch(node: &Node, keyspace: &str, after: Option<&Cursor>) -> Result<WatchPage, Refusal> {
+pub(crate) fn watch(node: &Node, keyspace: &str, after: Option<&Cursor>) -> Result<WatchPage, Refusal> {
     let (catalog, applied) = (node.replica.catalog(), node.replica.durable_applied());
     let (mut watcher, mut events) = (Watcher::new(&request(keyspace, after), CLUSTER, catalog, applied)?, Vec::new());
     for _ in 0..1_000 {
@@ -30,7 +30,7 @@ fn watch(node: &Node, keyspace: &str, after: Option<&Cursor>) -> Result<WatchPag
     panic!("the watcher does not reach the end of the log");
 }
 
-fn present(node: &Node, keyspace: &str) -> Cursor {
+pub(crate) fn present(node: &Node, keyspace: &str) -> Cursor {
     watch(node, keyspace, None).expect("the keyspace exists").cursor
 }
 

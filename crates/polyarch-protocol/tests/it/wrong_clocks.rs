@@ -1,11 +1,13 @@
 //! What a replica does about its own wrong clock: lifetimes, timestamps and their reset.
 
+use polyarch_crdt::Dot;
 use polyarch_crdt::expiry::{self, NEVER};
-use polyarch_protocol::Event;
+use polyarch_model::cluster::clocks::{SuspectClock, suspect_key};
 use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{MemberChange, MemberStatus};
+use polyarch_protocol::catalog::SystemRecord;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::commit::Idempotency;
+use polyarch_protocol::{Change, Dependencies, Effect, Event, Input, KeyspaceId, WriteSet};
 
 use crate::support::{Cluster, put_of, with_ttl};
 
@@ -42,128 +44,109 @@ fn minutes_left(cluster: &mut Cluster, key: &str) -> Option<u64> {
     Some((deadline_ms - now_ms).div_ceil(MINUTE_MS))
 }
 
+/// Restarts the shop in 1970, cut off, after ten hours.
+fn lose_time(cluster: &mut Cluster) {
+    cluster.isolate(&[SHOP]);
+    cluster.nodes.iter_mut().for_each(|node| node.now.wall_ms += 10 * HOUR_MS);
+    cluster.nodes[SHOP].now.wall_ms = 0;
+    cluster.crash(SHOP);
+}
+
 #[test]
-fn lifetimes_survive_a_night_without_power_and_any_correction() {
+fn a_node_that_has_lost_the_time_rejects_only_lifetimes_until_it_has_the_time() {
     for way in ["set", "restart", "link"] {
         let mut cluster = chain();
         sell(&mut cluster, "l/yesterday", 11 * HOUR_MS);
-        cluster.isolate(&[SHOP]);
-        cluster.nodes.iter_mut().for_each(|node| node.now.wall_ms += 10 * HOUR_MS);
-        cluster.nodes[SHOP].now.wall_ms = 0;
-        cluster.crash(SHOP);
+        lose_time(&mut cluster);
         assert!(cluster.nodes[SHOP].alarms().contains(&"clock-behind"));
-        sell(&mut cluster, "l/cart", HOUR_MS);
-        sell(&mut cluster, "l/lock", 5_000);
-        cluster.live_ms(90_000);
-        if way != "link" {
-            correct(&mut cluster);
+        let rejected = cluster.commit(SHOP, with_ttl(put_of("l/cart", "sold"), "l/cart", Some(HOUR_MS)));
+        assert!(matches!(rejected, Err(Refusal::ClockBehind { server_id: 3, .. })), "{rejected:?}");
+        assert_eq!(cluster.nodes[SHOP].shown("l/cart"), [""; 0]);
+        assert!(cluster.nodes[SHOP].put("l/order", "sold").unwrap().hlc.unwrap().is_undated());
+        match way {
+            "link" => cluster.heal(),
+            _ => correct(&mut cluster),
         }
         if way == "restart" {
             cluster.crash(SHOP);
         }
-        cluster.heal();
-        cluster.live_ms(12_000);
-        let left = ["l/cart", "l/lock", "l/yesterday"].map(|key| minutes_left(&mut cluster, key));
-        assert_eq!(left, [Some(59), None, Some(59)], "{way}");
-        assert_eq!(cluster.nodes[SHOP].count(|event| matches!(event, Event::DeadlinesExtended { keys: 1, .. })), 1);
-        assert_eq!(cluster.nodes[SHOP].alarms().contains(&"clock-behind"), way == "link");
-        assert!(cluster.nodes[0].replica.catalog().clocks().suspect.is_empty());
-    }
-}
-
-#[test]
-fn lifetimes_survive_a_clock_that_continued_from_its_shutdown_but_not_a_sleep() {
-    for way in ["set", "link first", "sleep"] {
-        let mut cluster = chain();
-        sell(&mut cluster, "l/yesterday", 11 * HOUR_MS);
-        cluster.isolate(&[SHOP]);
-        cluster.crash(SHOP);
-        for node in &mut cluster.nodes[..SHOP] {
-            node.now.wall_ms += 10 * HOUR_MS;
-            node.replica.note_sleep(10 * HOUR_MS);
-        }
         sell(&mut cluster, "l/cart", HOUR_MS);
-        if way == "link first" {
-            cluster.heal();
-        }
-        cluster.live_ms(70_000);
-        correct(&mut cluster);
-        if way == "sleep" {
-            cluster.nodes[SHOP].replica.note_sleep(10 * HOUR_MS);
-        }
         cluster.heal();
-        cluster.live_ms(12_000);
-        let left = ["l/cart", "l/yesterday"].map(|key| minutes_left(&mut cluster, key));
-        assert_eq!(left, [Some(59).filter(|_| way != "sleep"), Some(59)], "{way}");
+        assert_eq!(["l/cart", "l/yesterday"].map(|key| minutes_left(&mut cluster, key)), [Some(60); 2], "{way}");
+        assert_eq!(cluster.nodes[SHOP].alarms().contains(&"clock-behind"), way == "link");
     }
 }
 
 #[test]
-fn lifetimes_survive_a_clock_that_passes_the_last_write_and_is_set_in_two_steps() {
-    let mut cluster = chain();
-    cluster.isolate(&[SHOP]);
-    cluster.nodes[SHOP].now.wall_ms -= 3 * MINUTE_MS;
-    sell(&mut cluster, "l/cart", HOUR_MS);
-    cluster.live_ms(3 * MINUTE_MS + 10_000);
-    for _ in 0..2 {
-        cluster.nodes[SHOP].now.wall_ms += 90_000;
-        cluster.live_ms(1_000);
-    }
-    cluster.heal();
-    assert_eq!(minutes_left(&mut cluster, "l/cart"), Some(57));
-}
-
-#[test]
-fn lifetimes_survive_the_time_of_a_majority_that_was_behind() {
-    let mut cluster = chain();
-    cluster.live_ms(5_000);
-    cluster.nodes[SHOP].now.wall_ms += 48 * HOUR_MS;
-    cluster.live_ms(9_000);
-    sell(&mut cluster, "l/cart", HOUR_MS);
-    cluster.nodes[..SHOP].iter_mut().for_each(|node| node.now.wall_ms += 48 * HOUR_MS);
-    cluster.live_ms(30_000);
-    assert_eq!(minutes_left(&mut cluster, "l/cart"), Some(60));
-}
-
-#[test]
-fn a_member_extends_its_deadlines_before_its_drain_ends() {
-    let mut cluster = chain();
-    cluster.isolate(&[SHOP]);
-    cluster.nodes[SHOP].now.wall_ms -= YEAR_MS;
-    sell(&mut cluster, "l/cart", HOUR_MS);
-    cluster.nodes[0].change_member(3, MemberChange::Drain).unwrap();
-    cluster.heal();
-    cluster.live_ms(20_000);
-    assert_eq!((minutes_left(&mut cluster, "l/cart"), cluster.nodes[0].sees(3)), (Some(60), MemberStatus::Down));
-}
-
-#[test]
-fn no_sweeper_deletes_a_write_whose_extension_is_cut_off() {
-    let mut cluster = chain();
-    cluster.nodes[SHOP].now.wall_ms -= 26 * YEAR_MS;
-    cluster.nodes[SHOP].commit(with_ttl(put_of("l/order", "sold"), "l/order", Some(HOUR_MS))).unwrap();
-    cluster.settle();
-    cluster.isolate(&[SHOP]);
-    cluster.live_ms(90_000);
-    assert!(cluster.nodes[0].record("l/order").has_expiry());
-    assert_eq!(minutes_left(&mut cluster, "l/order"), None);
-    cluster.heal();
-    assert_eq!(minutes_left(&mut cluster, "l/order"), Some(59));
-}
-
-#[test]
-fn a_linked_node_writes_with_the_time_of_the_others() {
-    for is_ahead in [false, true] {
+fn two_clocks_that_continue_from_a_shutdown_neither_turn_back_the_third_nor_blame_it() {
+    for is_restarted in [false, true] {
         let mut cluster = chain();
-        let wall_ms = &mut cluster.nodes[SHOP].now.wall_ms;
-        *wall_ms = if is_ahead { *wall_ms + YEAR_MS } else { 0 };
-        cluster.live_ms(3_000);
-        sell(&mut cluster, "l/order", HOUR_MS);
-        cluster.live_ms(1_000);
-        assert_eq!(minutes_left(&mut cluster, "l/order"), Some(60));
-        correct(&mut cluster);
-        cluster.live_ms(3_000);
-        assert_eq!(cluster.nodes[SHOP].alarms(), [""; 0]);
+        cluster.isolate(&[SHOP]);
+        cluster.nodes[SHOP].now.wall_ms += 10 * HOUR_MS;
+        (0..2 + usize::from(is_restarted)).for_each(|at| cluster.crash(at));
+        cluster.heal();
+        cluster.live_ms(5_000);
+        let shop = &cluster.nodes[SHOP];
+        assert_eq!(shop.replica.corrected_time(shop.now), None);
+        assert_eq!(shop.alarms(), ["clock-offset"; 2]);
+    }
+}
+
+#[test]
+fn a_clock_that_jumps_away_from_a_majority_is_named() {
+    let mut cluster = chain();
+    cluster.nodes[SHOP].now.wall_ms += YEAR_MS;
+    cluster.live_ms(3_000);
+    assert!(cluster.nodes[SHOP].alarms().contains(&"clock-ahead"));
+    assert_eq!(cluster.nodes[0].replica.corrected_time(cluster.nodes[0].now), None);
+    correct(&mut cluster);
+    cluster.live_ms(3_000);
+    assert_eq!(cluster.nodes[SHOP].alarms(), [""; 0]);
+}
+
+/// Stores what release 0.8 has while it uses a clock in 1970: its record, and a lifetime of an hour by that clock.
+fn suspect_as_0_8(cluster: &mut Cluster) {
+    let shop = &mut cluster.nodes[SHOP];
+    shop.config.coordination.corrects_time = false;
+    shop.crash();
+    let since = shop.replica.frontier().greatest_stamp(3);
+    shop.commit(with_ttl(put_of("l/cart", "sold"), "l/cart", Some(HOUR_MS))).unwrap();
+    let last = shop.last_own();
+    let record = SystemRecord::SuspectClock(SuspectClock { since, clock_ms: 10 * MINUTE_MS }).encode();
+    let change = Change {
+        keyspace: KeyspaceId::SYSTEM,
+        key: suspect_key(3),
+        field: Default::default(),
+        supersedes: Vec::new(),
+        effect: Effect::Put(record),
+    };
+    let dot = Dot::new(last.dot.origin, last.dot.seq + 1);
+    let dependencies = Dependencies::Changed(Default::default());
+    shop.crash();
+    shop.handle(Input::Salvaged(vec![WriteSet { dot, dependencies, changes: vec![change], ..last }.encode()]));
+    shop.sync();
+    shop.config.coordination.corrects_time = true;
+}
+
+#[test]
+fn the_deadlines_that_0_8_has_left_uncorrected_are_extended_or_removed_before_the_first_link() {
+    for is_set in [true, false] {
+        let mut cluster = chain();
+        lose_time(&mut cluster);
+        suspect_as_0_8(&mut cluster);
+        if is_set {
+            correct(&mut cluster);
+        }
+        cluster.crash(SHOP);
+        cluster.end_partition();
+        cluster.link(SHOP, 0);
+        cluster.live_ms(12_000);
+        let now_ms = cluster.nodes[0].now.wall_ms;
+        let deadline_ms = expiry::deadline(&cluster.nodes[0].record("l/cart"), now_ms).unwrap();
+        assert_eq!(deadline_ms, if is_set { now_ms - 12_000 + 50 * MINUTE_MS } else { NEVER });
+        let extensions = cluster.nodes[SHOP].count(|event| matches!(event, Event::DeadlinesExtended { keys: 1, .. }));
+        assert_eq!(extensions, usize::from(is_set));
+        assert!(cluster.nodes[0].replica.catalog().clocks().suspect.is_empty());
     }
 }
 

@@ -29,7 +29,7 @@ fn increment(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
         head.keep_deadline();
         db.store_head(head);
     } else {
-        let deadline_ms = head.deadline_ms;
+        let deadline_ms = head.continued_deadline_ms();
         db.put_string(head, sum.clone(), deadline_ms)?;
     }
     Ok(Value::Bulk(sum))

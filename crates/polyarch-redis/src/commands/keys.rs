@@ -85,7 +85,7 @@ fn rename(db: &mut Database<'_>, args: Arguments<'_>, replaces: bool) -> Outcome
         return Ok(false);
     }
     copy_value(db, &source, target)?;
-    db.delete(source)?;
+    db.vacate(source)?;
     Ok(true)
 }
 
@@ -119,7 +119,7 @@ fn copy(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
 fn copy_value(db: &mut Database<'_>, source: &Head, target: Head) -> Outcome<()> {
     let string = db.reserved_option(source.string())?;
     let Some(KeyType::Collection(of)) = source.of else {
-        return Ok(db.put_string(target, string.unwrap_or_default(), source.deadline_ms)?);
+        return Ok(db.put_string(target, string.unwrap_or_default(), source.continued_deadline_ms())?);
     };
     let mut elements = Vec::new();
     db.visit_elements(source.elements(of), None, PAGE_RECORDS, |db, element, draft| {
@@ -128,7 +128,7 @@ fn copy_value(db: &mut Database<'_>, source: &Head, target: Head) -> Outcome<()>
         Ok(Continue(()))
     })?;
     let key = target.key();
-    db.delete(target)?;
+    db.vacate(target)?;
     let mut target = db.collection_to_extend(&key, of)?;
     for (element, part, value) in elements {
         db.put_part(&target, of, &element, part, value)?;
@@ -136,6 +136,6 @@ fn copy_value(db: &mut Database<'_>, source: &Head, target: Head) -> Outcome<()>
     target.mark_as(of);
     db.store_head(target);
     let target = db.collection(&key, of)?;
-    db.change_deadline(target, source.deadline_ms)?;
+    db.change_deadline(target, source.continued_deadline_ms())?;
     Ok(())
 }

@@ -126,8 +126,12 @@ fn set(db: &mut Database<'_>, args: Arguments<'_>, set: Set) -> Outcome<Value> {
     if if_exists.is_some_and(|exists| exists != head.of.is_some()) {
         return Ok(old.into());
     }
-    let deadline_ms = expiry.map_or(head.deadline_ms, |expiry| expiry.deadline_ms(db.now_ms()));
-    db.put_string(head, value, deadline_ms)?;
+    let deadline_ms = expiry.map_or(head.continued_deadline_ms(), |expiry| expiry.deadline_ms(db.now_ms()));
+    if if_exists == Some(false) {
+        db.put_string_if_absent(head, value, deadline_ms)?;
+    } else {
+        db.put_string(head, value, deadline_ms)?;
+    }
     Ok(if returns_old { old.into() } else { Value::OK })
 }
 
@@ -208,7 +212,7 @@ fn append(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
     let head = db.head_of(args.key(), KeyType::String)?;
     let value = db.reserved([head.string().unwrap_or_default(), args.at(2)].concat().into())?;
     let len = value.len();
-    let deadline_ms = head.deadline_ms;
+    let deadline_ms = head.continued_deadline_ms();
     db.put_string(head, value, deadline_ms)?;
     Ok(Value::count(len))
 }
@@ -231,7 +235,7 @@ fn set_range(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
     let mut value = old.to_vec();
     value.resize(len, 0);
     value[offset..end].copy_from_slice(patch);
-    let deadline_ms = head.deadline_ms;
+    let deadline_ms = head.continued_deadline_ms();
     db.put_string(head, value.into(), deadline_ms)?;
     Ok(Value::count(len))
 }

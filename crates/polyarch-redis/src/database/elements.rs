@@ -172,6 +172,7 @@ impl Database<'_> {
         let mut draft = self.element_draft(head, &record_key)?;
         let is_new = !draft.has_value();
         draft.reset();
+        draft.delete_hidden_increments();
         draft.put(part, value);
         self.store_element(head.elements(of), element, record_key, draft)?;
         Ok(is_new)
@@ -216,6 +217,7 @@ impl Database<'_> {
         }
         let value = draft.value().unwrap_or_default();
         draft.reset();
+        draft.delete_hidden(|_| true);
         // A count in a command can name any number of elements.
         self.reserve(CHANGE_BYTES + record_key.len())?;
         self.store(record_key, draft);

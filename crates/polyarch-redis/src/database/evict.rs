@@ -59,7 +59,7 @@ impl Database<'_> {
                 if !values(draft.record()).all(&is_old) {
                     return Ok(Continue(()));
                 }
-                draft.reset();
+                draft.purge(head.timeline.horizon());
                 Ok(this.store_separable(record_key, draft))
             })?;
         }

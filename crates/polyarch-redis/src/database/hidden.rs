@@ -34,11 +34,11 @@ impl Database<'_> {
     pub(super) fn delete_emptied(&mut self, mut head: Head) -> Result<(), Aborted> {
         let has_others = head.draft.collections().any(|of| head.of != Some(KeyType::Collection(of)));
         if !(has_others && self.transaction.is_level_5) {
-            return self.delete(head);
+            return self.vacate(head);
         }
         let hidden = self.stored_collections(&head)?;
         if hidden.is_empty() {
-            return self.delete(head);
+            return self.vacate(head);
         }
         for of in head.draft.collections().filter(|of| !hidden.contains(of)) {
             self.delete_elements_of(&head, of, 0)?;

@@ -10,9 +10,11 @@ use serde_json::json;
 use crate::database::elements::Elements;
 use crate::database::{Database, PAGE_RECORDS};
 use crate::records::draft::Draft;
+use crate::records::head::Head;
+use crate::records::horizon::hides;
 use crate::records::part::Part;
 use crate::types::as_text;
-use crate::{Aborted, CollectionType, KeyType, with_hidden_increments};
+use crate::{Aborted, COLLECTIONS, CollectionType, KeyType, with_hidden_increments};
 
 /// A view of a collection ends after this many elements or bytes.
 const ELEMENTS_MAX: usize = 1_000;
@@ -74,6 +76,15 @@ impl Database<'_> {
         Ok(head.of.map(|_| head.deadline_ms.min(partial_ms.unwrap_or(NEVER))))
     }
 
+    /// A stored record without its expired values. It is empty if the key is absent.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn unexpired(&mut self, key: &[u8], record: &Record) -> Result<Record, Aborted> {
+        let head = self.head(key)?;
+        Ok(if head.of.is_some() { unexpired(&head, record) } else { Record::default() })
+    }
+
     /// Reads a key of any type as one value.
     ///
     /// # Errors
@@ -88,7 +99,8 @@ impl Database<'_> {
             let writes = [of.part()].into_iter().chain(Part::INCREMENTS).flat_map(|part| head.draft.get(part));
             record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
         }
-        let is_conflicting = with_hidden_increments(head.draft.record()).contested().next().is_some();
+        let is_conflicting =
+            with_hidden_increments(&unexpired(&head, head.draft.record())).contested().next().is_some();
         let expiry_dots = head.deadlines().map(|(sibling, _)| sibling.dot).collect();
         Ok(Summary { of: head.of, record, is_conflicting, expiry_dots })
     }
@@ -101,7 +113,8 @@ impl Database<'_> {
         let head = self.head(key)?;
         let Some(of) = head.of else { return Ok(Vec::new()) };
         let mut components = cell(&FieldPath::opaque(), &head.draft, of == KeyType::String).to_vec();
-        let siblings = Part::markers().flat_map(|marker| head.draft.get(marker)).cloned().collect();
+        let siblings =
+            COLLECTIONS.into_iter().flat_map(|of| head.draft.markers(of, head.timeline.horizon())).cloned().collect();
         let result = (of != KeyType::String).then(|| of.name().into());
         components.push(Component { path: Component::TYPE_PATH.into(), rule: "lww", siblings, result });
         let time = |ms: u64| Bytes::from(if ms == NEVER { "never".to_owned() } else { ms.to_string() });
@@ -151,6 +164,14 @@ impl Database<'_> {
         })?;
         Ok((elements, is_truncated))
     }
+}
+
+fn unexpired(head: &Head, record: &Record) -> Record {
+    let is_written = |part: Part| part.is_content() || matches!(part, Part::Marker(_));
+    let mut record = record.clone();
+    record
+        .retain_siblings(|path, one| !(Part::of(path).is_some_and(is_written) && hides(head.timeline.horizon(), one)));
+    record
 }
 
 type Element = (Bytes, Draft);

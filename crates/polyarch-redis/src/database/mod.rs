@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Dot, Hlc, Origin, lww};
 
 use crate::commands::publish::{Audience, ChannelMessage};
@@ -29,7 +30,7 @@ use crate::notifications::Recorder;
 use crate::records::draft::Draft;
 use crate::records::head::{Clock, Head};
 use crate::records::part::Part;
-use crate::records::timeline::Timeline;
+use crate::records::timeline::{Timeline, Ttl};
 use crate::{CollectionType, CommandError, ErrorReply, Flag, Indexes, Invocation, KeyType, Place, Value, glob};
 
 /// The most records that are requested from a [`Source`] at a time.
@@ -49,6 +50,8 @@ pub struct Transaction {
     is_level_5: bool,
     /// See [`Transaction::after_reset`].
     is_after_reset: bool,
+    /// See [`Transaction::keeping_expired`].
+    keeps_expired: bool,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// The size of `drafts` and `modified`.
@@ -87,6 +90,7 @@ impl Transaction {
             timestamp: None,
             is_level_5: false,
             is_after_reset: false,
+            keeps_expired: false,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
             held_bytes: 0,
@@ -122,6 +126,18 @@ impl Transaction {
     #[must_use]
     pub fn after_reset(self) -> Self {
         Self { is_after_reset: true, ..self }
+    }
+
+    /// Makes writes leave the expired values that they find, for a renewal that may still arrive.
+    #[must_use]
+    pub fn keeping_expired(self) -> Self {
+        Self { keeps_expired: true, ..self }
+    }
+
+    /// Whether the commands have given a key a deadline, rather than removed one.
+    pub fn sets_deadline(&self) -> bool {
+        let mut stated = self.drafts.values().flat_map(|draft| draft.decoded::<Ttl>(Part::Ttl));
+        stated.any(|(stored, ttl)| stored.dot == self.dot && ttl.deadline_ms != NEVER)
     }
 
     fn clock(&self) -> Clock {
@@ -206,7 +222,10 @@ impl Transaction {
 
     /// The changes, each with its record key.
     pub fn writes(&self) -> impl Iterator<Item = (&Bytes, FieldWrite)> {
-        self.drafts.iter().flat_map(|(key, draft)| draft.writes().map(move |write| (key, write)))
+        self.drafts.iter().flat_map(|(key, draft)| {
+            let markers = if self.keeps_expired { draft.outlived() } else { Vec::new() };
+            draft.writes().chain(markers).map(move |write| (key, write))
+        })
     }
 }
 
@@ -298,6 +317,7 @@ impl Database<'_> {
         // A command that refills an expired collection must not undo the deletes of its batch, or it would never end.
         if !(*is_incomplete && drafts.get(&record_key).is_some_and(|held| held.is_separable)) {
             draft.is_separable = false;
+            draft.reveal();
             self.index_change(&record_key, &draft);
             self.transaction.hold(record_key, draft);
         }
@@ -313,6 +333,7 @@ impl Database<'_> {
         }
         transaction.delete_bytes = transaction.delete_bytes.saturating_sub(draft.write_bytes(&record_key));
         draft.is_separable = true;
+        draft.reveal();
         self.index_change(&record_key, &draft);
         self.transaction.hold(record_key, draft);
         ControlFlow::Continue(())

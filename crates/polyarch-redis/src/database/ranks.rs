@@ -95,7 +95,7 @@ impl Database<'_> {
                 rank += 1;
                 continue;
             }
-            draft.reset();
+            draft.purge(head.timeline.horizon());
             if self.store_separable(record_key, draft).is_break() {
                 break;
             }

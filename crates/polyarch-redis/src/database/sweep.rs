@@ -53,8 +53,9 @@ impl Database<'_> {
                 }
                 if is_marked {
                     draft.hide(horizon);
+                    draft.delete_hidden(|_| true);
                 } else {
-                    draft.reset();
+                    draft.purge(horizon);
                 }
                 Ok(this.store_separable(record_key, draft))
             })?;

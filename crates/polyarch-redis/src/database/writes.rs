@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use polyarch_crdt::Sibling;
 use polyarch_crdt::expiry::NEVER;
 
 use crate::database::{Database, Outcome, PAGE_RECORDS};
@@ -11,6 +12,19 @@ use crate::{Aborted, CollectionType, Part};
 
 impl Database<'_> {
     pub(crate) fn put_string(&mut self, mut head: Head, value: Bytes, deadline_ms: u64) -> Result<(), Aborted> {
+        if self.transaction.keeps_expired && deadline_ms > self.now_ms() && head.keep_expired() {
+            head.draft.delete_hidden_increments();
+        }
+        self.put_string_if_absent(head, value, deadline_ms)
+    }
+
+    /// For a command that would not have replaced an existing key. It leaves expired increments, as a counter's first value.
+    pub(crate) fn put_string_if_absent(
+        &mut self,
+        mut head: Head,
+        value: Bytes,
+        deadline_ms: u64,
+    ) -> Result<(), Aborted> {
         if deadline_ms <= self.now_ms() {
             return self.delete(head);
         }
@@ -38,7 +52,7 @@ impl Database<'_> {
         elements: Vec<(Bytes, Bytes)>,
     ) -> Outcome<i64> {
         let head = self.head(key)?;
-        self.delete(head)?;
+        self.vacate(head)?;
         if elements.is_empty() { Ok(0) } else { self.put_elements(key, of, elements) }
     }
 
@@ -73,10 +87,39 @@ impl Database<'_> {
         Ok(())
     }
 
-    /// Deletes all that is stored of a key, including expired and hidden values. The caller stores the head.
+    /// Like [`Database::delete`], for a command that only moves or replaces what it has found. Expired values stay.
+    pub(crate) fn vacate(&mut self, mut head: Head) -> Result<(), Aborted> {
+        if self.transaction.keeps_expired && head.keep_expired() && head.of.is_none() {
+            return Ok(());
+        }
+        self.delete(head)
+    }
+
+    /// Deletes the values of a key before it gets new ones, including those of other types. The caller stores the head.
     pub(crate) fn clear(&mut self, head: &mut Head) -> Result<(), Aborted> {
+        if self.transaction.keeps_expired && head.keep_expired() {
+            self.drop_lifetimes(head)?;
+        }
         self.delete_elements(head, 1)?;
         head.clear();
+        Ok(())
+    }
+
+    /// Deletes the values of the ended lifetimes that exceed the limit.
+    fn drop_lifetimes(&mut self, head: &mut Head) -> Result<(), Aborted> {
+        let Some((after, last)) = head.timeline.dropped() else { return Ok(()) };
+        let is_dropped = |one: &Sibling| last.covers(one) && !after.covers(one);
+        for of in head.draft.collections() {
+            self.scan(&head.elements(of).prefix(), None, PAGE_RECORDS, |this, record_key, mut draft| {
+                if !draft.written().any(is_dropped) {
+                    return Ok(ControlFlow::Continue(()));
+                }
+                draft.hide(head.timeline.horizon());
+                draft.delete_hidden(is_dropped);
+                Ok(this.store_separable(record_key, draft))
+            })?;
+        }
+        head.drop_between(&after, &last);
         Ok(())
     }
 
@@ -93,9 +136,15 @@ impl Database<'_> {
         inseparable: usize,
     ) -> Result<(), Aborted> {
         let elements = head.elements(of);
+        let keeps_expired = head.keeps_marker(of);
         let mut deleted = 0;
         self.visit_records(elements, None, PAGE_RECORDS, |this, record_key, mut draft| {
-            draft.reset();
+            if keeps_expired {
+                draft.hide(elements.horizon);
+                draft.reset();
+            } else {
+                draft.purge(elements.horizon);
+            }
             deleted += 1;
             if deleted > inseparable {
                 return Ok(this.store_separable(record_key, draft));
@@ -103,14 +152,14 @@ impl Database<'_> {
             this.store(record_key, draft);
             Ok(ControlFlow::Continue(()))
         })?;
-        if self.transaction.is_incomplete || !self.may_hide_elements(elements) {
+        if keeps_expired || self.transaction.is_incomplete || !self.may_hide_elements(elements) {
             return Ok(());
         }
         self.scan(&elements.prefix(), None, PAGE_RECORDS, |this, record_key, mut draft| {
             if !draft.has_value() {
                 return Ok(ControlFlow::Continue(()));
             }
-            draft.reset();
+            draft.purge(elements.horizon);
             Ok(this.store_separable(record_key, draft))
         })
     }

@@ -11,7 +11,6 @@ use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{Dot, Hlc, Sibling, lww};
 
 use crate::records::draft::Draft;
-use crate::records::horizon::Horizon;
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::part::{Part, Parts};
 use crate::{CommandError, hides_increments};
@@ -83,14 +82,7 @@ impl Draft {
         self.reset_if(|_| true);
     }
 
-    /// Removes the strings and increments that a key's horizon hides.
-    pub(crate) fn hide(&mut self, horizon: Option<&Horizon>) {
-        if let Some(horizon) = horizon {
-            self.reset_if(|one| horizon.covers(one));
-        }
-    }
-
-    fn reset_if(&mut self, is_reset: impl Fn(&Sibling) -> bool) {
+    pub(super) fn reset_if(&mut self, is_reset: impl Fn(&Sibling) -> bool) {
         self.remove_if(Part::Value, &is_reset);
         self.remove_if(Part::State, &is_reset);
         self.remove_if(Part::Registers, &is_reset);

@@ -10,11 +10,12 @@ use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
 use crate::CollectionType;
+use crate::records::expired::Expired;
 use crate::records::horizon::{Horizon, hides};
 use crate::records::part::{Part, Parts};
 
-/// The timestamp of values that are not committed yet. They are later than all others.
-const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
+/// The timestamp of values that are not committed yet. They are later than all others, and dated.
+const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX / 2);
 /// The first byte of totals, marks and deadlines.
 pub(super) const VERSION: u8 = 1;
 /// A buffer of this size holds most of them without growing.
@@ -42,12 +43,13 @@ struct Shared {
     record: Record,
     /// Each dot with its one part.
     superseded: SmallVec<[(Parts, Dot); 2]>,
+    expired: Expired,
 }
 
 impl Draft {
     pub(crate) fn new(record: Record, own: Dot) -> Self {
         let present = Parts::of_record(&record);
-        let shared = Arc::new(Shared { record, superseded: SmallVec::new() });
+        let shared = Arc::new(Shared { record, superseded: SmallVec::new(), expired: Expired::default() });
         Self { shared, own, present, is_separable: false }
     }
 
@@ -57,6 +59,19 @@ impl Draft {
 
     pub(crate) fn read_only(record: Record) -> Self {
         Self::new(record, Dot::new(Origin::RESERVED, 1))
+    }
+
+    pub(super) fn expired(&self) -> &Expired {
+        &self.shared.expired
+    }
+
+    pub(super) fn expired_mut(&mut self) -> &mut Expired {
+        &mut Arc::make_mut(&mut self.shared).expired
+    }
+
+    /// Those of some parts of which the record has values.
+    pub(super) fn parts_among(&self, parts: Parts) -> impl Iterator<Item = Part> + use<> {
+        self.present.intersection(parts).iter()
     }
 
     /// Whether the record had a part before the transaction.
@@ -142,19 +157,32 @@ impl Draft {
     }
 
     fn remove_present_if(&mut self, part: Part, is_removed: &dyn Fn(&Sibling) -> bool) {
-        let siblings = self.get(part);
-        let dots: SmallVec<[Dot; 2]> = siblings.iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
+        let dots: SmallVec<[Dot; 2]> = self.get(part).iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
+        self.take_out(part, &dots);
+        for dot in dots {
+            self.name_as_superseded(part, dot);
+        }
+    }
+
+    /// Removes values from the draft without superseding them.
+    pub(super) fn take_out(&mut self, part: Part, dots: &[Dot]) {
         if dots.is_empty() {
             return;
         }
-        if dots.len() == siblings.len() {
+        if dots.len() == self.get(part).len() {
             self.present = self.present.difference(Parts::of(part));
         }
         let record = &mut Arc::make_mut(&mut self.shared).record;
         record.retain_siblings(|path, one| !dots.contains(&one.dot) || path.as_str() != part.path());
-        for dot in dots {
-            self.name_as_superseded(part, dot);
-        }
+    }
+
+    pub(super) fn insert(&mut self, part: Part, sibling: Sibling) {
+        Arc::make_mut(&mut self.shared).record.add_siblings(&part.path().into(), [sibling]);
+        self.present = self.present.union(Parts::of(part));
+    }
+
+    pub(super) fn superseded(&self, part: Part) -> impl Iterator<Item = Dot> {
+        self.shared.superseded.iter().filter(move |(of, _)| of.contains(part)).map(|(_, dot)| *dot)
     }
 
     /// Lists a dot among those that the change of a part supersedes, though the part has no value with it.
@@ -178,9 +206,7 @@ impl Draft {
     pub(crate) fn put(&mut self, part: Part, value: Bytes) {
         let dot = self.own;
         self.remove_if(part, |one| one.dot == dot);
-        let record = &mut Arc::make_mut(&mut self.shared).record;
-        record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
-        self.present = self.present.union(Parts::of(part));
+        self.insert(part, Sibling { dot, hlc: UNCOMMITTED, value });
     }
 
     /// Replaces all values of a part. Repeating it changes nothing, and so copies nothing.
@@ -202,8 +228,7 @@ impl Draft {
     pub(crate) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
         self.present.union(self.superseded_parts()).iter().filter_map(|part| {
             let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
-            let mut supersedes: Vec<Dot> =
-                self.shared.superseded.iter().filter(|(of, _)| of.contains(part)).map(|(_, dot)| *dot).collect();
+            let mut supersedes: Vec<Dot> = self.superseded(part).collect();
             supersedes.sort_unstable();
             supersedes.dedup();
             (put.is_some() || !supersedes.is_empty()).then(|| FieldWrite { path: part.path().into(), supersedes, put })

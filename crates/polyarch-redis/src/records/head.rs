@@ -16,7 +16,7 @@ use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::lifetime::{CLOCK_OFFSET_MS_MAX, History};
 use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
-use crate::records::draft::Draft;
+use crate::records::draft::{DORMANT, Draft};
 use crate::records::horizon::{Horizon, hides};
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::kept::marks_reset;
@@ -42,9 +42,22 @@ impl Clock {
         Self { now_ms, timestamp: None, is_level_5: false, is_after_reset: false }
     }
 
+    /// Whether the node does not know the time, so that `now_ms` must not be recorded.
+    fn is_undated(self) -> bool {
+        self.timestamp.is_some_and(Hlc::is_undated)
+    }
+
     /// Whether the timestamp of the commit is unfit to stand for its time.
     fn is_timestamp_unfit(self) -> bool {
-        self.is_after_reset || self.is_timestamp_ahead()
+        !self.is_undated() && (self.is_after_reset || self.is_timestamp_ahead())
+    }
+
+    /// Whether a horizon would hide the values of the commit.
+    fn is_covered(self, server_id: u32, horizon: &Horizon) -> bool {
+        match self.timestamp {
+            Some(timestamp) if self.marks_reset() => timestamp.millis() < horizon.deadline_ms(),
+            timestamp => timestamp.is_some_and(|timestamp| horizon.covers_write(server_id, timestamp)),
+        }
     }
 
     /// Whether the commit's timestamp must not be compared with the server's greater ones.
@@ -71,6 +84,8 @@ pub(crate) struct Head {
     pub(crate) expired_at_ms: Option<u64>,
     pub(crate) timeline: Timeline,
     clock: Clock,
+    /// Whether clearing the key leaves what its horizon hides.
+    keeps_expired: bool,
     /// What a write takes over from the totals and markers that it may replace.
     inherited: Inherited,
 }
@@ -86,8 +101,17 @@ struct Inherited {
 impl Head {
     pub(crate) fn new(record_key: Bytes, draft: Draft, timeline: Timeline, of: Option<KeyType>, clock: Clock) -> Self {
         let inherited = Inherited::default();
-        let mut head =
-            Self { record_key, draft, of, deadline_ms: NEVER, expired_at_ms: None, timeline, clock, inherited };
+        let mut head = Self {
+            record_key,
+            draft,
+            of,
+            deadline_ms: NEVER,
+            expired_at_ms: None,
+            timeline,
+            clock,
+            keeps_expired: false,
+            inherited,
+        };
         if of.is_none() {
             return head;
         }
@@ -117,12 +141,65 @@ impl Head {
         if self.of == Some(KeyType::String) { self.draft.value() } else { None }
     }
 
+    /// The deadline that a value gets if it replaces the key's and continues its lifetime. A node that does not know the
+    /// time cannot tell whether that has ended.
+    pub(crate) fn continued_deadline_ms(&self) -> u64 {
+        if self.clock.is_undated() { NEVER } else { self.deadline_ms }
+    }
+
+    /// Hides all that has expired, and makes [`Head::clear`] and [`Head::delete`] leave it. Returns false if nothing has,
+    /// or if its deadline would also hide the next write.
+    pub(crate) fn keep_expired(&mut self) -> bool {
+        let horizon = self.timeline.horizon_after_write(self.clock.now_ms);
+        let server_id = self.draft.own.origin.server_id;
+        let Some(horizon) = horizon.filter(|horizon| !self.clock.is_covered(server_id, horizon)) else { return false };
+        self.draft.hide(Some(&horizon));
+        self.timeline.end_at(horizon);
+        self.keeps_expired = true;
+        true
+    }
+
+    /// Whether a type has a marker that stays with its expired elements.
+    pub(crate) fn keeps_marker(&self, of: CollectionType) -> bool {
+        let mut markers = self.draft.get(Part::Marker(of)).iter();
+        self.keeps_expired && markers.any(|marker| hides(self.timeline.horizon(), marker))
+    }
+
+    /// Removes the expired values and deadlines between two horizons. The caller has deleted such elements.
+    pub(crate) fn drop_between(&mut self, after: &Horizon, last: &Horizon) {
+        let is_dropped = |one: &Sibling| last.covers(one) && !after.covers(one);
+        self.draft.delete_hidden(is_dropped);
+        // Earlier elements need a marker too.
+        for part in Part::markers() {
+            if self.draft.get(part).iter().any(|marker| !is_dropped(marker) && hides(self.timeline.horizon(), marker)) {
+                self.draft.remove_if(part, is_dropped);
+            }
+        }
+        let markers: Vec<Dot> = self.draft.values(Parts::MARKERS).map(|marker| marker.dot).collect();
+        self.draft.remove_if(Part::Kept, |one| is_dropped(one) && !markers.contains(&one.dot));
+        self.timeline.remove_between(&mut self.draft, Some(after), Some(last));
+    }
+
     /// Removes the values and the lifetime. The caller has deleted the elements. Without a timestamp, no deadline stays.
     pub(crate) fn clear(&mut self) {
         self.clear_values();
         let Clock { now_ms, timestamp, is_level_5, .. } = self.clock;
-        self.timeline.end(&mut self.draft, now_ms, timestamp.unwrap_or_default(), is_level_5);
+        if self.keeps_expired {
+            self.timeline.replace(&mut self.draft);
+        } else {
+            self.timeline.end(&mut self.draft, now_ms, timestamp.unwrap_or_default(), is_level_5);
+        }
+        if seeded_bug("passed-deadline-copied") {
+            self.timeline.copy_passed(&mut self.draft, now_ms);
+        }
         self.timeline = Timeline::of(&self.draft, now_ms);
+        if self.keeps_expired {
+            // A string that no deadline names has an unlimited lifetime.
+            let unnamed = self.draft.hidden_strings().filter(|string| !self.timeline.names(string));
+            let unnamed: Vec<Dot> = unnamed.map(|string| string.dot).collect();
+            self.draft.delete_hidden(|one| unnamed.contains(&one.dot));
+            self.keep_expired();
+        }
     }
 
     /// As [`Head::clear`], but a counter or a collection leaves its deadline for the writes that are concurrent with the
@@ -140,7 +217,14 @@ impl Head {
 
     fn clear_values(&mut self) {
         self.draft.reset();
-        self.draft.remove_all(Parts::MARKERS.union(Parts::of(Part::Kept)));
+        if self.keeps_expired {
+            for part in Part::markers().chain([Part::Kept]) {
+                self.draft.remove_if(part, |one| !hides(self.timeline.horizon(), one));
+            }
+        } else {
+            self.draft.delete_hidden(|_| true);
+            self.draft.remove_all(Parts::MARKERS.union(Parts::of(Part::Kept)));
+        }
         self.of = None;
         self.deadline_ms = NEVER;
         self.inherited = Inherited::default();
@@ -176,21 +260,38 @@ impl Head {
             self.draft.put_encoded(Part::Ttl, &ttl);
             return;
         };
-        let strings = self.draft.get(Part::Value).iter().map(|string| string.dot);
+        let strings = self.draft.get(Part::Value).iter().chain(self.draft.hidden_strings()).map(|string| string.dot);
         let details = Details {
             at_ms: self.clock.now_ms,
             earlier,
             other_strings: strings.filter(|dot| Some(*dot) != shown).collect(),
             seen: self.draft.committed_writes().max().filter(|seen| *seen > timestamp),
         };
-        let writers = self.other_writers();
+        let writers = self.writers(timestamp);
         self.timeline.replace(&mut self.draft);
         self.draft.put_encoded(Part::Ttl, &(ttl, details, writers));
     }
 
     /// Records the write of an element.
     pub(crate) fn mark_as(&mut self, of: CollectionType) {
-        self.draft.replace(Part::Marker(of), Bytes::from_static(of.name().as_bytes()));
+        // A marker stands for the time of its elements, so one stays if the new marker cannot stand for that.
+        let own = self.draft.own;
+        let stays = |marker: &Sibling| {
+            let is_foreign = marker.dot.origin.server_id != own.origin.server_id;
+            let is_later = self.clock.timestamp.is_some_and(|timestamp| is_foreign && marker.hlc > timestamp);
+            let is_undated = marker.hlc.is_undated() && (is_foreign || !self.clock.is_undated());
+            let is_dormant = marker.value.starts_with(DORMANT);
+            let matters = is_later || (is_undated && self.clock.timestamp.is_some());
+            marker.dot != own && (hides(self.timeline.horizon(), marker) || (matters && !is_dormant))
+        };
+        let part = Part::Marker(of);
+        let name = Bytes::from_static(of.name().as_bytes());
+        if self.draft.get(part).iter().any(stays) {
+            self.draft.remove_if(part, |marker| !stays(marker));
+            self.draft.put(part, name);
+        } else {
+            self.draft.replace(part, name);
+        }
         self.of = Some(KeyType::Collection(of));
         self.keep_deadline();
     }
@@ -200,8 +301,9 @@ impl Head {
         let Clock { now_ms, timestamp, .. } = self.clock;
         let own = self.draft.own;
         // The write of a clock that is far behind must not fall under a deadline that its client was not shown.
-        let is_covered = |ended: &&Horizon| timestamp.is_some_and(|at| ended.covers_write(own.origin.server_id, at));
-        self.timeline.remove_within(&mut self.draft, self.timeline.ended().filter(is_covered));
+        let is_covered = |ended: &&Horizon| self.clock.is_covered(own.origin.server_id, ended);
+        let passed = self.timeline.horizon().filter(|horizon| !is_covered(horizon));
+        self.timeline.remove_between(&mut self.draft, passed, self.timeline.ended().filter(is_covered));
         let others: Vec<Dot> = self.draft.written().map(|one| one.dot).filter(|dot| *dot != own).collect();
         // The time of a replaced marker still matters to its server's elements if their timestamps are or were ahead.
         let is_needed = |one: &Sibling| {
@@ -210,7 +312,7 @@ impl Head {
             others.contains(&one.dot) || (is_foreign && is_unfit) || hides(self.timeline.horizon(), one)
         };
         self.draft.remove_if(Part::Kept, |one| !is_needed(one));
-        if (self.deadline_ms != NEVER || self.records_time()) && !seeded_bug("deadline-not-kept") {
+        if (self.continued_deadline_ms() != NEVER || self.records_time()) && !seeded_bug("deadline-not-kept") {
             // A marker stands for older elements too, so it is no earlier than they are, however slow this clock is.
             let at_ms = now_ms.max(self.inherited.written_ms).min(self.deadline_ms.saturating_sub(1));
             self.draft.put_kept(
@@ -221,14 +323,16 @@ impl Head {
         }
     }
 
-    /// Removes the horizon and the markers that it hides. The caller has deleted the hidden elements.
+    /// Removes the horizon and what it hides. The caller has deleted the hidden elements.
     pub(crate) fn remove_horizon(&mut self) {
+        self.draft.delete_hidden(|_| true);
         let horizon = self.timeline.horizon();
         for part in Part::markers().chain([Part::Kept]) {
             self.draft.remove_if(part, |one| hides(horizon, one));
         }
         if !self.timeline.is_inseparable() {
-            self.timeline.remove_within(&mut self.draft, horizon);
+            self.timeline.remove_between(&mut self.draft, None, horizon);
+            self.draft.note_swept_deadlines();
         }
     }
 
@@ -237,30 +341,35 @@ impl Head {
         let shown = self.shown_string();
         let is_live = |dot: &Dot| self.draft.get(Part::Value).iter().any(|string| string.dot == *dot);
         let applying = self.draft.decoded::<Ttl>(Part::Ttl).filter(move |(sibling, ttl)| {
-            !self.timeline.is_released_format() || ttl.string(sibling).filter(is_live) == shown
+            if self.timeline.is_released_format() {
+                return ttl.string(sibling).filter(is_live) == shown;
+            }
+            self.timeline.horizon().is_none_or(|horizon| horizon.deadline_ms() < ttl.deadline_ms)
         });
         applying.map(|(sibling, ttl)| (sibling, ttl.deadline_ms))
     }
 
     fn records_time(&self) -> bool {
-        self.clock.timestamp.is_some() && (self.deadline_ms != NEVER || self.clock.is_timestamp_unfit())
+        self.clock.timestamp.is_some() && (self.continued_deadline_ms() != NEVER || self.clock.is_timestamp_unfit())
     }
 
     fn inherit(&self) -> Inherited {
         let unstated = self.totals_and_markers().filter(|one| !self.timeline.is_stated(one));
         let deadline_ms = unstated.map(|one| self.draft.kept_deadline_ms(one)).max().unwrap_or(0);
-        let committed = self.draft.written().filter(|one| one.dot != self.draft.own);
+        let committed = self.draft.written().filter(|one| one.dot != self.draft.own && !one.hlc.is_undated());
         let written_ms = committed.map(|one| self.draft.written_ms(one)).max().unwrap_or(0);
         Inherited { deadline_ms, written_ms }
     }
 
-    fn other_writers(&self) -> Writers {
+    /// The statement's own `timestamp` bounds the values of this server, unless it has reset its timestamps.
+    fn writers(&self, timestamp: Hlc) -> Writers {
         let mut writers = BTreeMap::<u32, Hlc>::new();
-        for one in self.draft.written().chain(self.draft.get(Part::Kept)) {
+        let own = self.draft.own;
+        for one in self.draft.written().chain(self.draft.get(Part::Kept)).filter(|one| one.dot != own) {
             let last = writers.entry(one.dot.origin.server_id).or_default();
             *last = one.hlc.max(*last);
         }
-        writers.remove(&self.draft.own.origin.server_id);
+        writers.retain(|server_id, last| *server_id != own.origin.server_id || *last > timestamp);
         writers.into_iter().collect()
     }
 

@@ -2,8 +2,9 @@
 //!
 //! A deadline is a wall-clock time, but a value has only an HLC timestamp. That timestamp is never behind its writer's wall
 //! clock, so an earlier one proves that the value precedes the deadline. A later one proves nothing, because timestamps
-//! stay ahead after any member's clock was. The head therefore stores [`Bound`]s. A value without a proof is kept.
+//! stay ahead after any member's clock was. Neither does an undated one. The head therefore stores [`Bound`]s. A value without a proof is kept.
 
+use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Hlc, Sibling};
 
 /// The fact that some values precede a time.
@@ -35,8 +36,9 @@ impl Bound {
 
 impl Horizon {
     /// Keeps only the bounds that matter, because an index is built again when its horizon differs.
-    pub(crate) fn new(deadline_ms: u64, bounds: &[Bound]) -> Self {
-        let matters = |bound: &&Bound| bound.before_ms <= deadline_ms && bound.last.millis() >= deadline_ms;
+    pub(crate) fn new(deadline_ms: u64, bounds: &[Bound], has_undated: bool) -> Self {
+        let matters =
+            |bound: &&Bound| bound.before_ms <= deadline_ms && (has_undated || bound.last.millis() >= deadline_ms);
         let mut bounds: Vec<Bound> = bounds.iter().filter(matters).copied().collect();
         bounds.sort_unstable();
         Self { deadline_ms, bounds }
@@ -51,8 +53,13 @@ impl Horizon {
     }
 
     pub(crate) fn covers_write(&self, server_id: u32, timestamp: Hlc) -> bool {
-        timestamp.millis() < self.deadline_ms || self.bounds.iter().any(|bound| bound.includes(server_id, timestamp))
+        latest_ms(timestamp) < self.deadline_ms || self.bounds.iter().any(|bound| bound.includes(server_id, timestamp))
     }
+}
+
+/// The latest time at which a value with this timestamp can have been written.
+pub(crate) fn latest_ms(timestamp: Hlc) -> u64 {
+    if timestamp.is_undated() { NEVER - 1 } else { timestamp.millis() }
 }
 
 /// Whether a key's horizon, if it has one, covers a value.

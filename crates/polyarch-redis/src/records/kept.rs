@@ -4,7 +4,7 @@ use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Dot, Sibling};
 
 use crate::records::draft::{Draft, decode};
-use crate::records::horizon::Bound;
+use crate::records::horizon::{Bound, latest_ms};
 use crate::records::part::Part;
 
 /// A value of [`Part::Kept`]. It describes the string, total or marker with the same dot.
@@ -31,7 +31,7 @@ impl Draft {
 
     /// The time at which a value of the head was written, or a later one.
     pub(crate) fn written_ms(&self, value: &Sibling) -> u64 {
-        self.kept(value.dot).and_then(|kept| kept.at_ms).unwrap_or(value.hlc.millis())
+        self.kept(value.dot).and_then(|kept| kept.at_ms).unwrap_or(latest_ms(value.hlc))
     }
 
     /// What the writers of a head knew about the times of their own values.

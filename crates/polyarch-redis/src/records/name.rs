@@ -60,7 +60,7 @@ impl Draft {
     }
 
     pub(crate) fn remove_unused_name(&mut self) {
-        if self.has(Part::Name) && !self.has_value() {
+        if self.has(Part::Name) && !self.has_value() && !self.has_hidden() {
             self.remove(Part::Name);
         }
     }

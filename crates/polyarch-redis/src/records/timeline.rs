@@ -4,10 +4,11 @@
 //! extends it. It then hides the values that [precede](super::horizon) it, until the sweeper deletes them.
 //!
 //! A write replaces only deadlines that have not passed. The others stay as they are, because an older write can still
-//! arrive. (Rejected: a copy of such a deadline. A site that had replaced the original in time would not remove the copy.)
+//! arrive, and so can a renewal of the [values that they hide](super::expired). (Rejected: a copy of such a deadline. A site
+//! that had replaced the original in time would not remove the copy.)
 
 use polyarch_crdt::expiry::NEVER;
-use polyarch_crdt::lifetime::{History, Lifetime};
+use polyarch_crdt::lifetime::{History, Lifetime, dropped_lifetimes};
 use polyarch_crdt::{Dot, Hlc, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ use crate::records::draft::{Draft, decode};
 use crate::records::horizon::{Bound, Horizon};
 use crate::records::part::Part;
 
-/// The most passed deadlines that a write leaves. An older one matters only if all of these turn out to be extended.
+/// The most passed deadlines that a delete leaves. An older one matters only if all of these turn out to be extended.
 const PASSED_MAX: usize = 4;
 
 /// A value of [`Part::Ttl`], as 0.3 stores it.
@@ -46,7 +47,8 @@ pub(crate) struct Details {
     pub(crate) seen: Option<Hlc>,
 }
 
-/// What follows the [`Details`] since 0.5: for each other server, the latest timestamp that the writer's head had of it.
+/// What follows the [`Details`] since 0.5: the latest timestamp that the writer's head had of each other server, and of its
+/// own if that is later than the statement.
 pub(crate) type Writers = Vec<(u32, Hlc)>;
 
 /// An item of [`Part::Passed`], which only 0.4 writes.
@@ -82,6 +84,11 @@ pub(crate) struct Timeline {
     entries: Vec<Entry>,
     /// The values that the writers of the deadlines had.
     stated: Vec<Bound>,
+    /// All that is known of the times of the values.
+    bounds: Vec<Bound>,
+    has_undated: bool,
+    /// The strings that the deadlines name.
+    strings: Vec<Dot>,
     /// That of the latest deadline that has ended and passed.
     horizon: Option<Horizon>,
     /// That of the latest deadline that has ended. It differs only if a writer's clock is ahead of the reader's.
@@ -105,10 +112,9 @@ impl Timeline {
         if !(draft.has(Part::Ttl) || draft.has(Part::Passed)) || seeded_bug("deadline-not-kept") {
             return timeline;
         }
-        let mut stated_strings = Vec::new();
         for (stored, ttl) in draft.decoded::<Ttl>(Part::Ttl) {
-            stated_strings.extend(ttl.string(stored));
-            stated_strings.extend(timeline.add_statement(stored, ttl.deadline_ms));
+            let others = timeline.add_statement(stored, ttl.deadline_ms);
+            timeline.strings.extend(ttl.string(stored).into_iter().chain(others));
         }
         for (stored, all) in draft.decoded::<Vec<Passed>>(Part::Passed) {
             for Passed { lifetime, cutoff } in all {
@@ -124,8 +130,10 @@ impl Timeline {
         if timeline.entries.iter().all(|entry| entry.cutoff.is_none()) {
             return Self::default();
         }
-        for string in draft.get(Part::Value).iter().filter(|string| !stated_strings.contains(&string.dot)) {
-            timeline.add(Lifetime::new(NEVER, history_of_string(draft, string)), None, None);
+        for string in draft.get(Part::Value) {
+            if !timeline.names(string) {
+                timeline.add(Lifetime::new(NEVER, history_of_string(draft, string)), None, None);
+            }
         }
         timeline.classify(draft, now_ms);
         timeline
@@ -158,7 +166,8 @@ impl Timeline {
 
     fn classify(&mut self, draft: &Draft, now_ms: u64) {
         let bounds = draft.kept_bounds().chain(self.stated.iter().copied());
-        let bounds: Vec<Bound> = bounds.map(|bound| draft.without_resets(bound)).collect();
+        self.bounds = bounds.map(|bound| draft.without_resets(bound)).collect();
+        self.has_undated = draft.written().any(|value| value.hlc.is_undated());
         let is_empty = draft.written().next().is_none();
         let latest_ms = draft.committed_writes().filter(|_| seeded_bug("timestamp-passes-deadline")).map(Hlc::millis);
         let now_ms = latest_ms.fold(now_ms, u64::max);
@@ -166,7 +175,7 @@ impl Timeline {
         for at in 0..self.entries.len() {
             let lifetime = &self.entries[at].lifetime;
             let has_passed = lifetime.deadline_ms <= now_ms;
-            let horizon = Horizon::new(lifetime.deadline_ms, &bounds);
+            let horizon = self.horizon_at(lifetime.deadline_ms);
             if self.entries.iter().any(|other| other.lifetime.extends(lifetime)) {
                 self.entries[at].state = State::Extended;
             } else if (is_empty && has_passed) || !draft.written().all(|value| horizon.covers(value)) {
@@ -176,6 +185,58 @@ impl Timeline {
                 }
                 self.ended = Some(horizon);
             }
+        }
+    }
+
+    fn horizon_at(&self, deadline_ms: u64) -> Horizon {
+        Horizon::new(deadline_ms, &self.bounds, self.has_undated)
+    }
+
+    /// Whether a deadline was set for a string.
+    pub(crate) fn names(&self, string: &Sibling) -> bool {
+        self.strings.contains(&string.dot)
+    }
+
+    /// The horizon that the key has once it is written again: that of the last deadline that has passed. `None` if a
+    /// release before 0.5 has stored it.
+    pub(crate) fn horizon_after_write(&self, now_ms: u64) -> Option<Horizon> {
+        let last = self
+            .entries
+            .iter()
+            .rfind(|entry| entry.state != State::Extended && entry.lifetime.deadline_ms <= now_ms)?;
+        let is_current = |entry: &Entry| entry.cutoff.is_some() && matches!(entry.source, Some((Part::Ttl, _)));
+        let mut passed = self.entries.iter().filter(|entry| entry.lifetime.deadline_ms <= last.lifetime.deadline_ms);
+        passed.all(is_current).then(|| self.horizon_at(last.lifetime.deadline_ms))
+    }
+
+    /// Makes the deadlines up to a horizon hide their values, also if those are all that the key has.
+    pub(crate) fn end_at(&mut self, horizon: Horizon) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.state == State::Current) {
+            if entry.is_within(Some(&horizon)) {
+                entry.state = State::Ended;
+            }
+        }
+        if self.ended.as_ref().is_none_or(|ended| ended.deadline_ms() < horizon.deadline_ms()) {
+            self.ended = Some(horizon.clone());
+        }
+        self.horizon = Some(horizon);
+    }
+
+    /// The horizons before and at the end of the lifetimes whose values are not kept, if there are any.
+    pub(crate) fn dropped(&self) -> Option<(Horizon, Horizon)> {
+        let passed = self.entries.iter().filter(|entry| entry.is_within(self.horizon()));
+        let mut deadlines_ms: Vec<u64> = passed.map(|entry| entry.lifetime.deadline_ms).collect();
+        deadlines_ms.dedup();
+        let dropped = Some(dropped_lifetimes(deadlines_ms.len())).filter(|dropped| !dropped.is_empty())?;
+        Some((self.horizon_at(deadlines_ms[dropped.start - 1]), self.horizon_at(deadlines_ms[dropped.end - 1])))
+    }
+
+    /// Removes the deadlines after one horizon and up to another. The values that only they hide return, unless the caller
+    /// has deleted them.
+    pub(crate) fn remove_between(&self, draft: &mut Draft, after: Option<&Horizon>, last: Option<&Horizon>) {
+        let removed = self.entries.iter().filter(|entry| entry.is_within(last) && !entry.is_within(after));
+        for (part, dot) in removed.filter_map(|entry| entry.source) {
+            draft.remove_if(part, |stored| stored.dot == dot);
         }
     }
 
@@ -231,35 +292,31 @@ impl Timeline {
 
     /// Removes the deadlines that a new statement replaces: all but those that hide values.
     pub(crate) fn replace(&self, draft: &mut Draft) {
-        self.retain_last(draft, |entry| entry.is_within(self.horizon()));
+        self.retain_last(draft, usize::MAX, |entry| entry.is_within(self.horizon()));
     }
 
     /// Removes the deadlines of a key whose values are all deleted. Those that have passed stay, unless a member would
     /// apply them to a new value with this `timestamp`.
     pub(crate) fn end(&self, draft: &mut Draft, now_ms: u64, timestamp: Hlc, is_level_5: bool) {
         let server_id = draft.own.origin.server_id;
-        self.retain_last(draft, |entry| {
+        self.retain_last(draft, PASSED_MAX, |entry| {
             let deadline_ms = entry.lifetime.deadline_ms;
             entry.state != State::Extended
                 && deadline_ms <= now_ms
                 && entry.cutoff.is_some_and(|cutoff| is_level_5 || cutoff < timestamp)
-                && !Horizon::new(deadline_ms, &self.stated).covers_write(server_id, timestamp)
+                && !Horizon::new(deadline_ms, &self.stated, timestamp.is_undated()).covers_write(server_id, timestamp)
         });
-        if seeded_bug("passed-deadline-copied")
-            && let Some(entry) = self.entries.iter().rfind(|entry| entry.lifetime.deadline_ms <= now_ms)
-        {
+    }
+
+    /// What a write must not do, as a seeded bug.
+    pub(crate) fn copy_passed(&self, draft: &mut Draft, now_ms: u64) {
+        if let Some(entry) = self.entries.iter().rfind(|entry| entry.lifetime.deadline_ms <= now_ms) {
             draft.put_encoded(Part::Passed, &vec![(&entry.lifetime, Hlc::default())]);
         }
     }
 
-    /// Removes the deadlines up to a horizon. The values that they hide return, unless the caller has deleted them.
-    pub(crate) fn remove_within(&self, draft: &mut Draft, horizon: Option<&Horizon>) {
-        let sources = self.entries.iter().filter(|entry| entry.is_within(horizon)).filter_map(|entry| entry.source);
-        sources.for_each(|(part, dot)| draft.remove_if(part, |stored| stored.dot == dot));
-    }
-
-    fn retain_last(&self, draft: &mut Draft, is_retained: impl Fn(&Entry) -> bool) {
-        let retained = self.entries.iter().rev().filter(|entry| is_retained(entry)).take(PASSED_MAX);
+    fn retain_last(&self, draft: &mut Draft, count_max: usize, is_retained: impl Fn(&Entry) -> bool) {
+        let retained = self.entries.iter().rev().filter(|entry| is_retained(entry)).take(count_max);
         let retained: Vec<(Part, Dot)> = retained.filter_map(|entry| entry.source).collect();
         for part in [Part::Ttl, Part::Passed] {
             draft.remove_if(part, |stored| {

@@ -31,7 +31,8 @@ impl Draft {
         let marks = self.marks::<A>();
         self.decoded::<Total<A>>(A::TOTALS).map(move |(sibling, total)| {
             let origin = sibling.dot.origin;
-            (sibling, total.added(origin, marks.get(&origin)))
+            // An origin can also have expired totals, to which the mark of a later one does not apply.
+            (sibling, total.added(origin, marks.get(&origin).filter(|mark| mark.dot <= sibling.dot)))
         })
     }
 
@@ -42,9 +43,10 @@ impl Draft {
 
     pub(super) fn add_to_total<A: CellAmount>(&mut self, amount: &A) {
         let Dot { origin, seq } = self.own;
-        let own = self.decoded(A::TOTALS).find(|(one, _)| is_same_writer(one.dot.origin, origin));
+        let own = self.decoded(A::TOTALS).filter(|(one, _)| is_same_writer(one.dot.origin, origin)).last();
+        let replaced = own.as_ref().map(|(one, _)| one.dot);
         let Total { start, sum } = own.map_or(Total { start: seq, sum: A::default() }, |(_, total)| total);
-        self.remove_if(A::TOTALS, |one| is_same_writer(one.dot.origin, origin));
+        self.remove_if(A::TOTALS, |one| Some(one.dot) == replaced);
         self.put_encoded(A::TOTALS, &Total { start, sum: sum.plus(amount) });
     }
 
@@ -53,8 +55,7 @@ impl Draft {
         let of_others = totals.filter(|(one, _)| !is_same_writer(one.dot.origin, self.own.origin));
         let new: Vec<Mark<A>> = of_others.map(|(one, total)| Mark { dot: one.dot, sum: total.sum }).collect();
         if !new.is_empty() && !seeded_bug("reset-without-marks") {
-            let mut marks = self.marks();
-            marks.extend(new.into_iter().map(|mark| (mark.dot.origin, mark)));
+            let marks = totals::newest(self.marks().into_values().chain(new));
             self.remove(A::MARKS);
             self.put_encoded(A::MARKS, &marks.into_values().collect::<Vec<_>>());
         }

@@ -89,7 +89,7 @@ fn an_extension_in_time_counts_across_a_set_and_further_renewals() {
         check(&format!("{first}; A 1 SET two 30; B 2 PEXPIRE 900; B 40 PEXPIRE 900"), "=two until 940");
         check(&format!("{first}; B 1 PEXPIRE 900; A 2 SET two 30; B 40 PEXPIRE 900"), "=two until 940");
     }
-    check("A 0 HSET a 1 + PEXPIRE 10; B 0 pull; A 5 PEXPIRE 900; A 7 HSET b 1; B 20 HSET c 1", "b=1 c=1 until 905");
+    check("A 0 HSET a 1 + PEXPIRE 10; B 0 pull; A 5 PEXPIRE 900; A 7 HSET b 1; B 20 HSET c 1", "a=1 b=1 c=1 until 905");
 }
 
 #[test]
@@ -131,9 +131,10 @@ fn timestamps_that_are_ahead_make_no_deadline_pass() {
 #[test]
 fn a_write_with_a_fast_clock_makes_no_deadline_pass_at_other_sites() {
     check("A 0 HSET a 1 + PEXPIRE 500; B 600000 HSET b 1", "a=1 b=1");
-    for fast_ms in [600_000, DAY_MS] {
+    // A follows the nearer timestamp, so that its own write does not precede the deadline either.
+    for (fast_ms, expected) in [(600_000, "b=1 c=1"), (DAY_MS, "a=1 b=1 c=1")] {
         let script = format!("A 0 HSET a 1 + PEXPIRE 50; B 0 pull; B {fast_ms} HSET b 1; A 5 pull; A 6 HSET c 1");
-        check(&script, "b=1 c=1");
+        check(&script, expected);
     }
 }
 

@@ -70,7 +70,7 @@ impl Model<'_> {
             let Some(addition) = &write.adds else { continue };
             if !addition.is_in(content) {
                 let is_explained = self.is_replaced(write, addition)
-                    || self.was_found_missing(write, addition)
+                    || self.was_hidden(write, addition)
                     || self.may_have_expired(write)
                     || is_in_ledger(addition.name());
                 if !is_explained {
@@ -87,7 +87,7 @@ impl Model<'_> {
             let Some(addition) = write.adds.as_ref().filter(|addition| addition.is_in(content)) else { continue };
             // A member that was added several times is there if any addition stands.
             let mut alike = self.events.iter().filter(|other| other.adds == write.adds);
-            if alike.all(|one| self.is_replaced(one, addition) || self.has_expired(one, addition)) {
+            if alike.all(|one| self.is_removed(one, addition) || self.has_expired(one, addition)) {
                 return Err(format!("{addition:?} of {} has returned", write.dot));
             }
         }
@@ -107,9 +107,21 @@ impl Model<'_> {
         self.after(write).any(|later| later.replaces.is_some_and(|name| name.is_empty() || name == addition.name()))
     }
 
-    /// A command deletes what it finds expired or hidden. That finding was checked when the command ran.
-    fn was_found_missing(&self, write: &Event, addition: &Addition) -> bool {
-        self.after(write).any(|later| !addition.is_in(&later.found))
+    /// Like `is_replaced`, but an overwrite can leave what has expired at its site.
+    fn is_removed(&self, write: &Event, addition: &Addition) -> bool {
+        let may_have_left = |later: &Event| {
+            let has_passed = |(statement, at_ms): (&Event, u64)| {
+                later.saw.includes(statement.dot) && at_ms <= later.at_ms + self.skew_ms
+            };
+            later.adds.is_some() && !addition.is_in(&later.found) && self.deadlines().any(has_passed)
+        };
+        let mut later = self.after(write).filter(|later| !may_have_left(later));
+        later.any(|later| later.replaces.is_some_and(|name| name.is_empty() || name == addition.name()))
+    }
+
+    /// A command that empties a key also deletes the values that a conflict of types has hidden.
+    fn was_hidden(&self, write: &Event, addition: &Addition) -> bool {
+        self.after(write).any(|later| !later.found.is_empty() && !addition.is_in(&later.found) && later.adds.is_none())
     }
 
     fn deadlines(&self) -> impl Iterator<Item = (&Event, u64)> {

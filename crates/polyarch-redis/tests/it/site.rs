@@ -38,6 +38,8 @@ pub(crate) struct Site {
     pub(crate) reads: usize,
     /// Whether it writes the format of 0.3.
     pub(crate) is_released: bool,
+    /// Whether it is the only member, so that its writes delete the expired values that they find.
+    pub(crate) is_alone: bool,
 }
 
 impl Site {
@@ -89,12 +91,13 @@ impl Site {
             return transaction;
         }
         let transaction = if self.has_reset { transaction.after_reset() } else { transaction };
+        let transaction = if self.is_alone { transaction } else { transaction.keeping_expired() };
         transaction.with_histories(self.clock.clone().tick(now_ms)).at_level_5()
     }
 
     /// Sweeps all records. The site must have every write that any site has made.
     pub(crate) fn sweep(&mut self, now_ms: u64, earliest_clock_ms: u64) {
-        let mut transaction = Transaction::new(self.next_dot(), earliest_clock_ms, usize::MAX);
+        let mut transaction = Transaction::new(self.next_dot(), earliest_clock_ms, usize::MAX).keeping_expired();
         for (key, record) in &self.records {
             if Transaction::read_only(earliest_clock_ms)
                 .with(&*self, |database| database.has_garbage(key, record))

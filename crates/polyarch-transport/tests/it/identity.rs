@@ -184,9 +184,9 @@ async fn a_service_of_another_version_is_rejected_by_both_sides() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     let valid = cluster.forge_names(&[uri("polyarch://c/node/2")]);
-    let error = raw_connect_error(&server, Some(&valid), "polyarch-peer/9").await;
+    let error = raw_connect_error(&server, Some(&valid), "polyarch-peer/10").await;
     assert_eq!(alert(&error), 120, "{error}");
-    let refused = dial_raw_server(&server, &valid, "polyarch-peer/9").await;
+    let refused = dial_raw_server(&server, &valid, "polyarch-peer/10").await;
     assert!(matches!(&refused, ConnectError::Alpn { alpn: Alpn::Peer, .. }), "{refused}");
     assert!(
         refused

@@ -122,3 +122,12 @@ fn a_value_that_another_site_has_renewed_is_not_deleted_as_expired() {
         assert!(Case::new(data).run(&script).undo(2).contains(&format!(": {reverted}")), "{script}");
     }
 }
+
+#[test]
+fn a_renewal_that_returns_the_fields_of_a_restarted_document_is_not_reverted() {
+    let script = r#"put {"a":1} ttl 5000ms; sync; @2 ttl 5h; wait; bad patch {"b":2}; patch {"c":3}"#;
+    for site in [0, 2] {
+        let outcome = Case::new(Doc).run(script).undo(site);
+        assert!(outcome.contains(r#""a":1"#) && outcome.contains(r#""c":3"#), "at site {site}: {outcome}");
+    }
+}

@@ -199,7 +199,12 @@ impl Stored {
     /// The expiries of an existing key that were not written with one of its visible values, in order.
     pub fn renewals(&self, clock_ms: u64) -> Vec<Dot> {
         let visible = self.visible(clock_ms);
-        let mut dots: Vec<Dot> = self.expiries.iter().map(|expiry| expiry.dot).collect();
+        let mut record = Record::default();
+        record.add_siblings(&FIELD.into(), self.expiries.iter().cloned());
+        for Value { field, dot, hlc, bytes } in self.values.iter().cloned() {
+            record.add_siblings(&field, [Sibling { dot, hlc, value: bytes }]);
+        }
+        let mut dots = record.expiry_dots();
         dots.retain(|dot| !visible.is_empty() && visible.iter().all(|value| value.dot != *dot));
         dots.sort_unstable();
         dots

@@ -284,10 +284,16 @@ impl Write<'_> {
             };
             meaning.expiring = held.keys().filter(continued).chain(meaning.facts.keys()).cloned().collect();
         }
-        meaning.kills.extend(expired.into_keys());
+        if edit.is_none() {
+            meaning.kills.extend(expired.into_keys());
+        }
         self.describe_items(&mut meaning, intents, edit);
         let update = if is_present { Update::Renew } else { Update::None };
-        let writes = expiry::complete(&self.site.record, self.site.now_ms, writes, update, Format::WithHistory);
+        let Site { record, now_ms, origin, .. } = self.site;
+        let writes = match edit {
+            Some(_) => expiry::complete_keeping(record, *now_ms, writes, update, *origin),
+            None => expiry::complete(record, *now_ms, writes, update, Format::WithHistory),
+        };
         let event = new_event(self.site, writes, meaning);
         if let Some((_, after)) = edit {
             checks::write(self.site, self.source, &event, after)?;

@@ -167,6 +167,7 @@ impl Refusal {
             Self::DiskFull { .. } => class("disk-full", Kind::DiskFull).retry(Retry::AvoidingNode).of_node(),
             Self::NotPaused(_) => class("not-paused", Kind::Invalid),
             Self::ClockAhead { .. } => class("clock-ahead", Kind::ReadOnly).retry(Retry::Later).of_node(),
+            Self::ClockBehind { .. } => class("clock-behind", Kind::Unavailable).retry(Retry::Elsewhere),
             Self::WrongKind { .. } => class("wrong-kind", Kind::Invalid),
             Self::Document(_) => class("document", Kind::Invalid),
             Self::ElementTooLong { .. } => class("element-too-long", Kind::TooLarge),
@@ -256,7 +257,7 @@ mod tests {
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
         transaction-too-large delete-too-large watch script-stopped converting conversion-running
         conversion-cancelled certified-delete-too-large placement placement-not-permitted not-held placement-closed
-        changed documents-affected already-saved malformed forbidden forbidden malformed";
+        changed documents-affected already-saved malformed forbidden forbidden malformed clock-behind";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {

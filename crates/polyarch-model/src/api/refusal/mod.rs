@@ -192,8 +192,8 @@ pub enum Refusal {
     NotPaused(Origin),
     /// The node's wall clock is too far ahead to issue timestamps.
     #[error(
-        "this node's clock is {} s ahead of a majority ({}), so the node rejects certified writes. Correct its \
-         clock, or use another node",
+        "this node's clock is {} s ahead of a majority ({}), so the node rejects certified writes. Correct the \
+         clocks that are wrong, or use another node",
         ahead_ms / 1_000,
         listed(of)
     )]
@@ -634,6 +634,18 @@ pub enum Refusal {
         fault: QueryFault,
         /// The explanation.
         cause: String,
+    },
+    /// A node does not know the time, so it rejects lifetimes and other requests that depend on it. Retryable.
+    #[error(
+        "the clock of member {server_id} is {} s behind its own last write, so it cannot set a deadline; nothing was \
+         written. Set the clock. If it is correct, run `polyarch node reset-timestamps {server_id} --force`",
+        behind_ms / 1_000
+    )]
+    ClockBehind {
+        /// The node, or the owner of the keys.
+        server_id: u32,
+        /// How far, in milliseconds.
+        behind_ms: u64,
     },
 }
 

@@ -19,19 +19,22 @@ pub(crate) struct TokenClock {
     wall_ms: u64,
     /// The wall clock, or the time of other members.
     time_ms: u64,
-    /// While the clock is behind the node's last write: the least present time, if the clock is the wrong one.
+    /// A later time that may be the right one: that of the node's last write, or of another member.
     presumed_ms: Option<u64>,
+    /// Whether the node does not know the time, so that the token's issuer must.
+    is_lost: bool,
 }
 
 impl TokenClock {
     pub(crate) fn wall() -> Self {
         let wall_ms = now().wall_ms;
-        Self { wall_ms, time_ms: wall_ms, presumed_ms: None }
+        Self { wall_ms, time_ms: wall_ms, presumed_ms: None, is_lost: false }
     }
 
     pub(crate) fn of(view: &View) -> Self {
         let wall = Self::wall();
-        view.corrected_time().map_or(wall, |time| Self { time_ms: time.now_ms, presumed_ms: time.presumed_ms, ..wall })
+        let Some(time) = view.corrected_time() else { return wall };
+        Self { time_ms: time.now_ms, presumed_ms: time.presumed_ms, is_lost: time.is_lost, ..wall }
     }
 
     /// Checks `exp` and `nbf`, and returns the expiry by the wall clock. `iat` never rejects a token, because it only
@@ -56,12 +59,10 @@ impl TokenClock {
         Ok(self.wall_ms + (expires_ms - now_ms))
     }
 
-    /// A token from the future of a suspect clock proves that the clock is behind.
+    /// The latest of the times in dispute.
     fn time_for(self, issued_ms: u64) -> u64 {
-        match self.presumed_ms {
-            Some(presumed_ms) if issued_ms > self.time_ms + NOT_BEFORE_LEEWAY_MS => presumed_ms.max(issued_ms),
-            _ => self.time_ms,
-        }
+        let latest_ms = self.time_ms.max(self.presumed_ms.unwrap_or(0));
+        if self.is_lost { latest_ms.max(issued_ms) } else { latest_ms }
     }
 }
 
@@ -80,7 +81,12 @@ mod tests {
     }
 
     fn suspect(seconds: u64) -> TokenClock {
-        TokenClock { wall_ms: seconds * 1_000, time_ms: seconds * 1_000, presumed_ms: Some(LAST_WRITE * 1_000) }
+        TokenClock {
+            wall_ms: seconds * 1_000,
+            time_ms: seconds * 1_000,
+            presumed_ms: Some(LAST_WRITE * 1_000),
+            is_lost: true,
+        }
     }
 
     #[test]
@@ -92,10 +98,17 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_or_was_ahead_rejects_no_current_token() {
-        let today = LAST_WRITE - 30_000_000;
-        assert_eq!(remaining(suspect(today), today - 100), Some(500));
-        let borrowed = TokenClock { wall_ms: LAST_WRITE * 1_000, time_ms: today * 1_000, presumed_ms: None };
-        assert_eq!(remaining(borrowed, today - 100), Some(500));
+    fn a_token_that_has_expired_by_either_time_is_rejected() {
+        let earlier = LAST_WRITE - 36_000;
+        assert_eq!(remaining(suspect(earlier), earlier - 100), None);
+        let borrowed =
+            TokenClock { wall_ms: earlier * 1_000, time_ms: LAST_WRITE * 1_000, presumed_ms: None, is_lost: false };
+        assert_eq!([earlier, LAST_WRITE - 100].map(|issued| remaining(borrowed, issued)), [None, Some(500)]);
+    }
+
+    #[test]
+    fn a_dispute_makes_no_future_token_valid() {
+        let disputed = TokenClock { is_lost: false, ..suspect(LAST_WRITE - 6) };
+        assert!(disputed.check(&json!({"nbf": LAST_WRITE + 3_600, "exp": LAST_WRITE + 4_000})).is_err());
     }
 }

@@ -17,7 +17,6 @@ use polyarch_crdt::merge::Merged;
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Record, Sibling, document};
 use polyarch_protocol::catalog::{Catalog, KeyspaceDefinition, KeyspaceKind};
 use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictValueQuery, ConflictView,
     REMNANT_RULE, Settler,
@@ -156,16 +155,6 @@ impl Service {
 
     fn places(&self, keyspace: &str, key: &[u8], field: &FieldPath) -> Result<Vec<Place>, Refusal> {
         Ok(Place::all_of(self.resolve(keyspace)?.keyspace, key, field))
-    }
-
-    /// Whether a record belongs to a Redis key that has expired. The deadline of a hash field is in another record.
-    fn is_of_expired_redis_key(&self, key: &RecordKey) -> Result<bool, Refusal> {
-        let found = key.keyspace().is_redis().then(|| self.resolve(&key.keyspace().to_string()));
-        let Some(Ok(found)) = found else { return Ok(false) };
-        Ok(matches!(
-            self.redis_lifetime(&found, &key.logical_key())?,
-            Response::Lifetime { lifetime: Lifetime::Absent, .. }
-        ))
     }
 }
 
@@ -385,12 +374,16 @@ impl ConflictReader<'_> {
         let Some(key) = RecordKey::from_bytes(ledger_key.key()).filter(|key| scope.includes(key)) else {
             return Ok(false);
         };
-        if self.is_scanned(key.keyspace()) || self.is_too_old(entry) || self.service.is_of_expired_redis_key(&key)? {
+        if self.is_scanned(key.keyspace()) || self.is_too_old(entry) {
             return Ok(true);
         }
         let record = self.service.view.records.get(&key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
-        let record = self.service.view.visible(record);
         self.examined_bytes += record.encoded_bytes();
+        let record = if key.keyspace().is_redis() {
+            Arc::new(self.service.unexpired_redis_record(&key, &record)?)
+        } else {
+            self.service.view.visible(record)
+        };
         self.take_record(&key, &record)?;
         Ok(true)
     }

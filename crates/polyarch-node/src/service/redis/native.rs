@@ -95,10 +95,25 @@ impl Service {
             };
             (stats.keys, stats.expiring_keys) = (1, u64::from(deadline != NEVER));
         }
+        // Most records have one value and no conflict, and need no read of their head.
+        let is_contested =
+            |record: &Record| polyarch_redis::with_hidden_increments(record).contested().next().is_some();
+        let unexpired = is_contested(record).then(|| self.unexpired_redis_record(key, record)).transpose()?;
+        let record = unexpired.as_ref().unwrap_or(record);
         let values: usize = record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.value.len()).sum();
         stats.bytes = (place.element.map_or(place.key.len(), |(_, element)| element.len()) + values) as u64;
-        stats.conflicting_keys = u64::from(polyarch_redis::with_hidden_increments(record).contested().next().is_some());
+        stats.conflicting_keys = u64::from(is_contested(record));
         Ok(stats)
+    }
+
+    /// A stored record without its expired values. It is empty if its key is absent.
+    pub(in crate::service) fn unexpired_redis_record(
+        &self,
+        key: &RecordKey,
+        record: &Record,
+    ) -> Result<Record, Refusal> {
+        let Some(place) = Place::parse(key.key()) else { return Ok(Record::default()) };
+        self.with_database(key.keyspace(), |database| database.unexpired(&place.key, record))
     }
 
     fn with_database<T>(

@@ -27,7 +27,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn quiesce(&mut self, keyspace: Option<&str>, for_ms: u64, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Quiesce)?;
         self.admission().check_administrable()?;
-        self.writes.time().check_not_suspect("see `polyarch alarms --explain clock-behind`")?;
+        self.write_view().check_knows_time()?;
         let keyspace = keyspace.map(|name| self.write_view().keyspace_id(name)).transpose()?;
         let mut changes = self.quiesce_deletes(|_, _| false)?;
         if self.catalog.schema().quiesces().len() - changes.len() >= QUIESCES_MAX {

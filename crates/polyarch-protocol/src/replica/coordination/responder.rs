@@ -126,10 +126,7 @@ impl<S: Storage> Replica<S> {
         let server_id = self.config.server_id;
         let applied = self.frontier.heads.applied().beyond_base();
         let is_quiesced = self.catalog.schema().quiesced_until(keyspace, self.writes.quiesce_ms()).is_some();
-        // The sweeper must wait for the extension of a suspect clock's deadlines.
-        let time = self.writes.time();
-        let clock_ms = if time.is_suspect() { time.at(now) } else { now.wall_ms };
-        let report = MemberReport::new(server_id, applied, digest, is_quiesced, clock_ms);
+        let report = MemberReport::new(server_id, applied, digest, is_quiesced, now.wall_ms);
         if caller.server_id == server_id {
             self.coordination.barriers.take_report(server_id, caller.id, report, now);
         } else {

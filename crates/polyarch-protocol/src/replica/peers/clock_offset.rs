@@ -23,6 +23,8 @@ const AGING_MS: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(in crate::replica) struct ClockOffset {
     estimate: Option<Estimate>,
+    /// When the last estimate was made that was within the allowed offset.
+    agreed_ms: Option<u64>,
     probed_ms: Option<u64>,
     /// Whether the last probe has no reply yet. Further probes would only add to the load that delays it.
     awaits_reply: bool,
@@ -55,6 +57,11 @@ impl ClockOffset {
     /// The best estimate, for display.
     pub(in crate::replica) fn likely_ms(&self) -> Option<i64> {
         self.estimate.map(|estimate| estimate.likely_ms)
+    }
+
+    /// When the clocks were last seen to agree, in [`Now::mono_ms`].
+    pub(in crate::replica) fn agreed_ms(&self) -> Option<u64> {
+        self.agreed_ms
     }
 
     /// The possible offset that is closest to zero.
@@ -138,6 +145,9 @@ impl Gossiper<'_> {
         let Some(session) = self.state.sessions.get_mut(&link) else { return };
         let was_off = session.clock.beyond(max).is_some();
         update(&mut session.clock);
+        if session.clock.beyond(max).is_none() {
+            session.clock.agreed_ms = session.clock.estimate.map(|estimate| estimate.made_ms);
+        }
         let server_id = session.server_id;
         if let Some(offset_ms) = session.clock.beyond(max).filter(|_| !was_off) {
             self.outbox.event(Event::ClockOffset { server_id, offset_ms });

@@ -284,6 +284,9 @@ impl<S: Storage> Replica<S> {
         if self.catalog.schema().supports(Feature::HiddenCollections) {
             transaction = transaction.at_level_5();
         }
+        if self.write_view().keeps_expired() {
+            transaction = transaction.keeping_expired();
+        }
         if self.catalog.clocks().resets.get(&self.config.server_id) >= Some(&self.writes.next_timestamp_min()) {
             transaction = transaction.after_reset();
         }
@@ -326,6 +329,10 @@ impl<S: Storage> Replica<S> {
         transaction: &Transaction,
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
+        let is_undated = self.writes.time().is_lost() && !self.catalog.certification().certifies(keyspace);
+        if is_undated && transaction.sets_deadline() {
+            self.write_view().check_knows_time()?;
+        }
         let before = changes.len();
         for (key, write) in transaction.writes() {
             let part = Part::of(&write.path);

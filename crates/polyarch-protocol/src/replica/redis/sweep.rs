@@ -24,6 +24,9 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<(Written, bool), Refusal> {
         let mut transaction = Transaction::new(self.next_dot(), horizon_ms, self.batch_bytes());
+        if self.write_view().keeps_expired() {
+            transaction = transaction.keeping_expired();
+        }
         for key in keys {
             let mut usage = Usage::default();
             let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);

@@ -39,14 +39,14 @@ impl Admission<'_> {
         if writer == Writer::Leader {
             // The disk of the member that received the request decides whether it may add data.
             self.check_certified_change(true)
-        } else if edits.is_empty() && self.clock.time.is_suspect() {
+        } else if edits.is_empty() && self.catalog.clocks().suspect.contains_key(&self.standing.server_id) {
             self.check_extension()
         } else {
             self.check_change(expiries.is_empty() && edits.iter().all(Edit::only_deletes))
         }
     }
 
-    /// Whether this node may extend the deadlines of a suspect clock. A draining member must, before it goes down.
+    /// Whether this node may extend the deadlines that 0.8 has set by a wrong clock. A draining member must, before it goes down.
     pub(super) fn check_extension(&self) -> Result<(), Refusal> {
         if self.standing.status == Some(MemberStatus::Draining) {
             self.check_administrable()

@@ -12,7 +12,6 @@ use polyarch_crdt::{Hlc, HlcClock, Observed, Origin, expiry, seeded_bug};
 use super::time::Time;
 use crate::api::Refusal;
 use crate::api::event::Event;
-use crate::cluster::catalog::Catalog;
 use crate::frontier::Frontier;
 use crate::model::write_set::WriteSet;
 use crate::replica::{Now, ReplicaConfig};
@@ -23,7 +22,7 @@ pub(super) struct Clock {
     hlc: HlcClock,
     pub(super) time: Time,
     /// The time as [`expiry::clock`] follows it.
-    wall_ms: u64,
+    pub(super) wall_ms: u64,
     /// The time of the last input.
     exact_ms: u64,
     /// The monotonic clock of the last input.
@@ -42,14 +41,25 @@ struct ClockAhead {
     ahead_ms: u64,
     /// The members, in order.
     of: Vec<u32>,
+    /// Whether this clock has jumped away from theirs. Otherwise they may all be behind.
+    has_jumped: bool,
+}
+
+/// The clock of a linked server.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LinkedClock {
+    pub(super) server_id: u32,
+    /// The least that it is ahead of this node's clock, or if negative behind.
+    pub(super) offset_ms: i64,
+    /// When the two last agreed on this link, in [`Now::mono_ms`].
+    pub(super) agreed_ms: Option<u64>,
 }
 
 impl Clock {
-    pub(super) fn new(frontier: &Frontier, catalog: &Catalog, config: &ReplicaConfig, now: Now) -> Self {
-        let suspect = catalog.clocks().suspect.get(&config.server_id).copied();
+    pub(super) fn new(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Self {
         let mut clock = Self {
             hlc: recovered_clock(frontier, Hlc::default(), config, now.wall_ms),
-            time: Time::new(config.coordination.corrects_time, suspect, now),
+            time: Time::new(config.coordination.corrects_time, now),
             wall_ms: now.wall_ms,
             exact_ms: now.wall_ms,
             mono_ms: now.mono_ms,
@@ -71,11 +81,12 @@ impl Clock {
     }
 
     pub(super) fn next_timestamp(&mut self, now: Now) -> Hlc {
-        self.hlc.tick(self.time.at(now))
+        if self.time.is_lost() { self.hlc.tick_undated() } else { self.hlc.tick(self.time.at(now)) }
     }
 
     pub(super) fn next_timestamp_min(&self) -> Hlc {
-        self.hlc.clone().tick(self.exact_ms)
+        let mut hlc = self.hlc.clone();
+        if self.time.is_lost() { hlc.tick_undated() } else { hlc.tick(self.exact_ms) }
     }
 
     pub(super) fn note_time(&mut self, now: Now) {
@@ -121,12 +132,16 @@ impl Clock {
     }
 
     pub(super) fn alarms(&self, config: &ReplicaConfig, now: Now) -> Vec<Event> {
-        [self.alarm(), self.time.alarm(now), self.stamps_alarm(config, now)].into_iter().flatten().collect()
+        [self.alarm(), self.time.alarm(self.last(), now), self.stamps_alarm(config, now)]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// The alarms that have begun since the last call, except the one that [`Self::compare`] returns.
     pub(super) fn new_alarms(&mut self, config: &ReplicaConfig, now: Now) -> Vec<Event> {
-        let mut active: Vec<Event> = self.time.alarm(now).into_iter().chain(self.stamps_alarm(config, now)).collect();
+        let mut active: Vec<Event> =
+            self.time.alarm(self.last(), now).into_iter().chain(self.stamps_alarm(config, now)).collect();
         let logged = std::mem::replace(&mut self.logged, active.iter().map(Event::name).collect());
         active.retain(|alarm| !logged.contains(&alarm.name()));
         active
@@ -139,45 +154,42 @@ impl Clock {
         (ahead_ms > lead_ms_max(config)).then_some(Event::OwnStampsAhead { hlc, ahead_ms })
     }
 
-    /// The alarm for a clock that is far ahead.
+    /// The alarm for a clock that has jumped far ahead.
     fn alarm(&self) -> Option<Event> {
-        let ClockAhead { ahead_ms, of } = self.ahead.clone()?;
+        let ClockAhead { ahead_ms, of, .. } = self.ahead.clone().filter(|ahead| ahead.has_jumped)?;
         Some(Event::ClockAhead { ahead_ms, of })
     }
 
     /// The error for certified writes while this node's clock is far ahead.
     pub(super) fn refusal(&self) -> Option<Refusal> {
-        let ClockAhead { ahead_ms, of } = self.ahead.clone()?;
+        let ClockAhead { ahead_ms, of, .. } = self.ahead.clone()?;
         Some(Refusal::ClockAhead { ahead_ms, of })
     }
 
-    /// Compares this node's clock with those that linked members have reported. A member without a link counts as in
-    /// agreement. `offsets_ms`: how far the clock of each linked server is ahead of this one. Returns an event if the
-    /// clock becomes unfit, or fit again.
+    /// Compares this node's clock with those of the linked servers. A member without a link counts as in agreement.
+    /// Returns an event if the alarm begins or ends.
     pub(super) fn compare(
         &mut self,
         mut members: BTreeSet<u32>,
-        offsets_ms: impl Iterator<Item = (u32, i64)>,
+        linked: impl Iterator<Item = LinkedClock>,
         config: &ReplicaConfig,
     ) -> Option<Event> {
         members.insert(config.server_id);
-        let max = config.timings.hlc_ahead_max_ms;
-        let behind =
-            offsets_ms.filter(|(server_id, _)| members.contains(server_id)).filter_map(|(server_id, offset_ms)| {
-                let ahead_ms = offset_ms.checked_neg().map_or(u64::MAX, |ahead| u64::try_from(ahead).unwrap_or(0));
-                (ahead_ms > max).then_some((server_id, ahead_ms))
-            });
-        let mut behind: Vec<(u32, u64)> = behind.collect();
-        behind.sort_unstable();
-        let is_majority = 2 * behind.len() > members.len();
-        let ahead = is_majority.then(|| ClockAhead {
-            ahead_ms: behind.iter().map(|(_, ahead_ms)| *ahead_ms).min().unwrap_or(0),
-            of: behind.iter().map(|(server_id, _)| *server_id).collect(),
+        let offset_ms_min = -config.timings.hlc_ahead_max_ms.cast_signed();
+        let mut behind: Vec<LinkedClock> =
+            linked.filter(|clock| members.contains(&clock.server_id) && clock.offset_ms < offset_ms_min).collect();
+        behind.sort_unstable_by_key(|clock| clock.server_id);
+        let has_agreed = |clock: &LinkedClock| clock.agreed_ms.is_some_and(|at_ms| self.time.has_jumped_since(at_ms));
+        let ahead = (2 * behind.len() > members.len()).then(|| ClockAhead {
+            ahead_ms: behind.iter().map(|clock| clock.offset_ms.unsigned_abs()).min().unwrap_or(0),
+            of: behind.iter().map(|clock| clock.server_id).collect(),
+            has_jumped: behind.iter().any(has_agreed),
         });
-        let was_ahead = std::mem::replace(&mut self.ahead, ahead).is_some();
-        match (was_ahead, is_majority) {
-            (false, true) => self.alarm(),
-            (true, false) => Some(Event::ClockRight),
+        let had_alarm = self.alarm().is_some();
+        self.ahead = ahead;
+        match self.alarm() {
+            Some(alarm) if !had_alarm => Some(alarm),
+            None if had_alarm && self.ahead.is_none() => Some(Event::ClockRight),
             _ => None,
         }
     }
@@ -224,11 +236,16 @@ mod tests {
     #[test]
     fn certified_writes_are_rejected_while_a_majority_of_the_members_is_far_behind() {
         let node = Node::new(&[]);
-        let mut clock = Clock::new(&node.frontier, &node.catalog, &node.config, NOW);
+        let mut clock = Clock::new(&node.frontier, &node.config, NOW);
         let compare = |clock: &mut Clock, behind: &[u32]| {
-            let offsets_ms = behind.iter().map(|server_id| (*server_id, -i64::try_from(DAY_MS).unwrap()));
-            clock.compare(node.catalog.present(), offsets_ms, &node.config)
+            let offset_ms = -DAY_MS.cast_signed();
+            let linked =
+                behind.iter().map(|&server_id| LinkedClock { server_id, offset_ms, agreed_ms: Some(NOW.mono_ms) });
+            clock.compare(node.catalog.present(), linked, &node.config)
         };
+        assert_eq!(compare(&mut clock, &[3, 2]), None, "nothing shows which clocks are wrong");
+        assert!(clock.refusal().is_some());
+        clock.note_time(Now { wall_ms: NOW.wall_ms + DAY_MS, mono_ms: NOW.mono_ms + 1 });
         assert_eq!(compare(&mut clock, &[2, 9]), None, "server 9 is not a member");
         assert_eq!(compare(&mut clock, &[3, 2]), Some(Event::ClockAhead { ahead_ms: DAY_MS, of: vec![2, 3] }));
         assert_eq!(compare(&mut clock, &[3, 2]), None, "the event is logged once");
@@ -241,7 +258,7 @@ mod tests {
     #[test]
     fn a_timestamp_far_ahead_is_reported_once_and_not_followed() {
         let node = Node::new(&[]);
-        let mut clock = Clock::new(&node.frontier, &node.catalog, &node.config, NOW);
+        let mut clock = Clock::new(&node.frontier, &node.config, NOW);
         let hlc = Hlc::new(NOW.wall_ms + DAY_MS, 0);
         let dependencies = Dependencies::Changed(Default::default());
         let write_set = WriteSet { dot: dot(2), hlc, dependencies, changes: Vec::new() };
@@ -254,7 +271,7 @@ mod tests {
     fn a_restart_with_an_earlier_clock_continues_after_the_own_timestamps() {
         let node = Node::new(&[]);
         let earlier = Now { wall_ms: NOW.wall_ms - DAY_MS, mono_ms: 0 };
-        let mut clock = Clock::new(&node.frontier, &node.catalog, &node.config, earlier);
+        let mut clock = Clock::new(&node.frontier, &node.config, earlier);
         assert!(clock.next_timestamp(earlier) > node.frontier.greatest_stamp(1));
         assert!(clock.stamps_alarm(&node.config, earlier).is_some());
         assert_eq!(clock.stamps_alarm(&node.config, NOW), None);

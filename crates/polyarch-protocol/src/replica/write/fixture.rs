@@ -103,7 +103,7 @@ impl Node {
         let changes = records.map(|(key, record)| system_change(key, Vec::new(), &record)).collect();
         let frontier = Frontier::default();
         let mut node = Self {
-            state: WritePath::new(&frontier, &Catalog::default(), &config, NOW),
+            state: WritePath::new(&frontier, &config, NOW),
             standing: Standing {
                 server_id: config.server_id,
                 status: Some(MemberStatus::Active),

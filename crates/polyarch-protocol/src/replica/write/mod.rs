@@ -34,13 +34,15 @@ pub(super) mod view;
 use polyarch_crdt::{Dot, Hlc, Origin};
 
 use crate::api::event::Event;
-use crate::cluster::catalog::Catalog;
 use crate::frontier::Frontier;
 use crate::model::write_set::WriteSet;
 use crate::replica::{Now, ReplicaConfig};
 use clock::Clock;
 use epoch::Epochs;
 use ids::Blocks;
+
+/// A node whose clock is further behind its last write cannot tell whether a quiesce has ended.
+const QUIESCE_BEHIND_MS_MAX: u64 = 3_600_000;
 
 /// The state from which this node's write sets get their dots, HLC timestamps and dependencies.
 #[derive(Debug)]
@@ -51,12 +53,8 @@ pub(super) struct WritePath {
 }
 
 impl WritePath {
-    pub(super) fn new(frontier: &Frontier, catalog: &Catalog, config: &ReplicaConfig, now: Now) -> Self {
-        Self {
-            clock: Clock::new(frontier, catalog, config, now),
-            epochs: Epochs::default(),
-            id_blocks: Blocks::default(),
-        }
+    pub(super) fn new(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Self {
+        Self { clock: Clock::new(frontier, config, now), epochs: Epochs::default(), id_blocks: Blocks::default() }
     }
 
     /// Abandons the reserved ids of this process, which may have been issued before it was reverted.
@@ -84,10 +82,10 @@ impl WritePath {
     /// The time by which quiesces end. A clock that has lost its time must not revive an old one.
     pub(super) fn quiesce_ms(&self) -> u64 {
         let latest_ms = self.latest_ms();
-        if latest_ms - self.wall_ms() > time::LOST_MS_MIN { u64::MAX } else { latest_ms }
+        if latest_ms - self.wall_ms() > QUIESCE_BEHIND_MS_MAX { u64::MAX } else { latest_ms }
     }
 
-    /// The least present time, also if a suspect clock is behind.
+    /// The least present time, also if the node has lost the time.
     pub(super) fn latest_ms(&self) -> u64 {
         self.wall_ms().max(self.time().presumed_ms(self.mono_ms()).unwrap_or(0))
     }

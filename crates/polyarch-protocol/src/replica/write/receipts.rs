@@ -148,7 +148,7 @@ impl<S: Storage> Receipts<'_, S> {
         if time.distrusts_clock() && !is_retry && key_ms(key).abs_diff(now.wall_ms) <= RECEIPT_MS {
             return Ok(());
         }
-        let is_ahead = !time.is_suspect() && key_ms(key) > time.at(now).saturating_add(RECEIPT_MS);
+        let is_ahead = !time.is_lost() && key_ms(key) > time.at(now).saturating_add(RECEIPT_MS);
         let is_too_old = key_ms(key) <= floor_ms
             && (is_ahead || !self.is_valid_below_floor(key, floor_ms, now))
             && !seeded_bug("receipt-floor-ignored");

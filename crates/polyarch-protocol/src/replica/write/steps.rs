@@ -5,6 +5,7 @@ use polyarch_crdt::{AppliedSet, ClusterKey, Dot, Hlc, SessionToken};
 
 use super::admission::{Admission, Standing};
 use super::catalog::{self, CatalogEditor, Decision};
+use super::clock::LinkedClock;
 use super::edits::Editor;
 use super::epoch::Sequencer;
 use super::ids::{IdIssuer, Issue, Mark};
@@ -299,8 +300,11 @@ impl<S: Storage> Replica<S> {
     /// Compares this node's clock with those that linked members have reported.
     pub(in crate::replica) fn compare_clocks(&mut self) {
         let sessions = self.peers.established();
-        let offsets_ms = sessions.filter_map(|(_, session)| Some((session.server_id, session.clock.proven_ms()?)));
-        if let Some(event) = self.writes.clock.compare(self.catalog.present(), offsets_ms, &self.config) {
+        let linked = sessions.filter_map(|(_, session)| {
+            let offset_ms = session.clock.proven_ms()?;
+            Some(LinkedClock { server_id: session.server_id, offset_ms, agreed_ms: session.clock.agreed_ms() })
+        });
+        if let Some(event) = self.writes.clock.compare(self.catalog.present(), linked, &self.config) {
             self.event(event);
         }
     }

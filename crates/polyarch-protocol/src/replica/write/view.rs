@@ -46,6 +46,25 @@ impl<'a> WriteView<'a> {
         check_feature(self.catalog, feature)
     }
 
+    /// Rejects a request that needs the time, such as one with a lifetime, while the node has lost it.
+    pub(in crate::replica) fn check_knows_time(&self) -> Result<(), Refusal> {
+        if !self.state.time().is_lost() {
+            return Ok(());
+        }
+        let behind_ms = self.state.clock.last().millis().saturating_sub(self.state.wall_ms());
+        let refusal = Refusal::ClockBehind { server_id: self.config.server_id, behind_ms };
+        if self.catalog.schema().supports(Feature::ClockErrors) {
+            Err(refusal)
+        } else {
+            Err(Refusal::Malformed(refusal.to_string()))
+        }
+    }
+
+    /// Whether writes leave the expired values that they find, because another member may have renewed them.
+    pub(in crate::replica) fn keeps_expired(&self) -> bool {
+        self.catalog.schema().supports(Feature::KeptExpired) && self.catalog.members().nth(1).is_some()
+    }
+
     pub(in crate::replica) fn keyspace_id(&self, name: &str) -> Result<KeyspaceId, Refusal> {
         self.definition(name).map(|(id, _)| id)
     }

@@ -141,7 +141,7 @@ fn run(db: &mut Database<'_>, key: &[u8], operations: &[(Field, Action)]) -> Out
         && new != old
     {
         db.reserve_rewrite(&head, Part::Value, new.len())?;
-        let deadline_ms = head.deadline_ms;
+        let deadline_ms = head.continued_deadline_ms();
         db.put_string(head, new.into(), deadline_ms)?;
     }
     Ok(replies)

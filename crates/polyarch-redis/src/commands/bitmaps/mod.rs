@@ -76,7 +76,7 @@ fn combine(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
     let len = result.len();
     let target = db.head(&args.all[2])?;
     if len == 0 {
-        db.delete(target)?;
+        db.vacate(target)?;
     } else {
         db.reserve_rewrite(&target, Part::Value, len)?;
         db.put_string(target, result.into(), NEVER)?;

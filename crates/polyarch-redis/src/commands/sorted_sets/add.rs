@@ -83,6 +83,7 @@ pub(super) fn add(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> 
         let mut draft = db.element_draft(&head, &record_key)?;
         let old = draft.value().as_deref().map(score_of);
         if options.allows(old, new) {
+            draft.delete_hidden_increments();
             draft.set_value(score_text(new));
             db.store_element(head.elements(SORTED_SET), member, record_key, draft)?;
             is_written = true;

@@ -32,6 +32,7 @@ fn run_in_batches(site: &mut Site, now_ms: u64, line: &str) -> Value {
 #[test]
 fn a_command_has_the_same_reply_and_effect_in_batches() {
     let mut filled = backlog(30);
+    filled.is_alone = true;
     run(&mut filled, &format!("{READ_NEW}; XCLAIM k g other 0 7; PEXPIRE k 10"));
     for (later_ms, line) in [
         (0, "XTRIM k MAXLEN 2"),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::FIELD;
+use polyarch_crdt::outlived::marked_path;
 use polyarch_crdt::{Dot, SessionToken};
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::client::{Cursor, Operation, WriteEvent};
@@ -21,6 +22,8 @@ pub const NAME: &str = "watch_delivers_once";
 #[derive(Debug)]
 pub struct Received {
     keyspace: KeyspaceId,
+    /// Whether the keyspace has siblings at the watched node. Only then is the sweep of an outlived value an event.
+    pub has_siblings: bool,
     prefix: Bytes,
     /// The write sets that were applied when the watch began.
     start: Seen,
@@ -32,7 +35,7 @@ pub struct Received {
 impl Received {
     /// A watch that begins on a node that has applied `start`.
     pub fn new(keyspace: KeyspaceId, prefix: Bytes, start: Seen) -> Self {
-        Self { keyspace, prefix, passed: start.clone(), start, delivered: BTreeSet::new() }
+        Self { keyspace, has_siblings: false, prefix, passed: start.clone(), start, delivered: BTreeSet::new() }
     }
 
     /// Checks an event and its cursor.
@@ -41,9 +44,10 @@ impl Received {
         let written = history.written(dot).ok_or_else(|| Violation::new(NAME, format!("{dot} was never written")))?;
         require(NAME, !self.start.includes(dot) && self.delivered.insert(dot), || format!("{dot} is repeated"))?;
         let expected = self.matching(written).map(|Meant { place, names, put }| {
-            (place.key.key(), &place.field, names, put.clone().map_or(Operation::Delete, Operation::Put))
+            (place.key.key().to_vec(), place.field, names, put.map_or(Operation::Delete, Operation::Put))
         });
-        let changes = event.changes.iter().map(|c| (&*c.key, &c.field, &c.supersedes, c.operation.clone()));
+        let changes =
+            event.changes.iter().map(|c| (c.key.to_vec(), c.field.clone(), c.supersedes.clone(), c.operation.clone()));
         require(NAME, changes.eq(expected), || format!("{event:?} differs from {:?}", written.changes))?;
         self.check_cursor(history, &event.cursor)
     }
@@ -82,11 +86,22 @@ impl Received {
         node.order().iter().map(|written| written.dot).filter(|dot| !self.passed.includes(*dot))
     }
 
-    fn matching<'a>(&'a self, written: &'a Written) -> impl Iterator<Item = &'a Meant> {
-        written.changes.iter().filter(|Meant { place, .. }| {
+    fn matching<'a>(&'a self, written: &'a Written) -> impl Iterator<Item = Meant> + 'a {
+        let watched = written.changes.iter().filter(|Meant { place, .. }| {
             place.key.keyspace() == self.keyspace
                 && place.key.key().starts_with(&self.prefix)
                 && place.field.as_str() != FIELD
+                && marked_path(&place.field).is_none()
+        });
+        watched.filter_map(|Meant { place, names, put }| {
+            let is_marker = |other: &&Meant| {
+                other.place.key == place.key && marked_path(&other.place.field) == Some(place.field.as_str())
+            };
+            let marker = written.changes.iter().find(is_marker).filter(|_| !self.has_siblings);
+            let mut names = names.clone();
+            names.retain(|dot| marker.is_none_or(|marker| !marker.names.contains(dot)));
+            let is_sweep = marker.is_some() && names.is_empty() && put.is_none();
+            (!is_sweep).then(|| Meant { place: place.clone(), names, put: put.clone() })
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Watches, served from a node's log as the real node serves them.
 
 use bytes::Bytes;
+use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Cursor, Refusal, WatchRequest};
 use polyarch_protocol::{WatchStep, Watcher};
 
@@ -96,6 +97,7 @@ impl World {
             None => return Err(Violation::new(NAME, format!("a watch on node {} makes no progress", at + 1))),
         };
         let page = watcher.page(events);
+        watch.received.has_siblings = catalog.kind(page.cursor.keyspace()) == Some(KeyspaceKind::Mv);
         let last = (!page.events.is_empty() && self.rng.chance(200)).then(|| self.rng.index(page.events.len()));
         for event in &page.events[..last.map_or(page.events.len(), |last| last + 1)] {
             watch.received.check_event(&self.history, event)?;

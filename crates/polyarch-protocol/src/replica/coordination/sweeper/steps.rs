@@ -1,8 +1,9 @@
 //! The steps that the replica takes for the [`Sweeper`]: scans, barriers and write sets of deletes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_crdt::seeded_bug;
+use polyarch_crdt::outlived::marked_path;
+use polyarch_crdt::{expiry, seeded_bug};
 
 use super::{Next, Page, Range, Sweeper, WAIT_MS_MAX};
 use crate::api::Refusal;
@@ -110,10 +111,18 @@ impl<S: Storage> Replica<S> {
         for key in companions.iter().chain(keys) {
             let Ok(record) = self.storage.record(key) else { continue };
             let key_bytes = key.key_bytes();
-            for delete in self.sweeper().garbage(&record, job.range) {
-                let change = Change::of_field(key.keyspace(), key_bytes.clone(), delete);
-                bytes += change_bytes(&change);
-                changes.push(change);
+            let deletes = self.sweeper().garbage(&record, job.range);
+            let mut markers = BTreeMap::new();
+            if job.range == Range::Expiring && self.write_view().keeps_expired() {
+                let outlived = expiry::outlived(&record, self.writes.wall_ms(), &deletes).into_iter();
+                markers.extend(outlived.filter_map(|marker| Some((marked_path(&marker.path)?.to_owned(), marker))));
+            }
+            for delete in deletes {
+                for write in markers.remove(delete.path.as_str()).into_iter().chain([delete]) {
+                    let change = Change::of_field(key.keyspace(), key_bytes.clone(), write);
+                    bytes += change_bytes(&change);
+                    changes.push(change);
+                }
                 if bytes >= bytes_max {
                     bytes = 0;
                     if let Err(refusal) = self.write_deletes(std::mem::take(&mut changes), now) {

@@ -9,6 +9,7 @@ mod steps;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::outlived::marked_path;
 use polyarch_redis::{EventClass, EventFlags, EventKind, KeyChanges, KeyEvent, KeyState, Part, Place};
 
 use crate::model::keyspace::KeyspaceId;
@@ -86,6 +87,8 @@ impl Notifier {
             Some(deadlines) => deadlines.is_ahead(state.deadline_ms, key),
             None => state.deadline_ms > times.announced_ms,
         };
+        // A key that is emptied can still have the values of an earlier lifetime.
+        let after = after.filter(|state| changes.writes() || before == Some(*state) || is_ahead(state));
         let was_late = deadlines.as_ref().is_some_and(|deadlines| deadlines.is_late(key));
         let mut transition = Transition::default();
         let stored = before;
@@ -153,6 +156,10 @@ fn changed_keys(changes: &[Change]) -> ChangedKeys {
         let parts = record.iter().filter_map(|one| Some((Part::of(&one.field)?, one.effect.value().is_some())));
         let changed = keys.entry((record[0].keyspace, place.key.into_owned().into())).or_default();
         changed.changes.add_record(place.element.map(|(of, _)| of), parts);
+    }
+    // The sweep of a live key removes only what had expired.
+    for sweep in changes.iter().filter(|change| marked_path(&change.field) == Some(Part::Ttl.path())) {
+        keys.remove(&(sweep.keyspace, sweep.key.slice(1..)));
     }
     keys
 }

@@ -14,12 +14,21 @@ use crate::cluster::catalog::{KeyspaceKind, SystemRecord};
 use crate::cluster::level::Feature;
 use crate::cluster::schema::expiring_key;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::range::Owner;
 use crate::model::write_set::Change;
 use crate::replica::write::catalog::system_change;
 use crate::storage::Storage;
 
 /// The records of a write that may have or get a deadline.
-pub(super) type Updates = BTreeMap<RecordKey, Update>;
+pub(super) type Updates = BTreeMap<RecordKey, Planned>;
+
+/// What a write does to one record, apart from its edits.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Planned {
+    update: Update,
+    /// Whether the expired values stay, for a renewal that this node has not received.
+    keeps_expired: bool,
+}
 
 impl<S: Storage> Editor<'_, S> {
     /// What a write does to deadlines. Empty if none of its keyspaces has ever had one.
@@ -48,12 +57,16 @@ impl<S: Storage> Editor<'_, S> {
             }
             if self.view.catalog.schema().expiring().contains(&keyspace) {
                 let update = match (writer, &edit.action, definition.kind) {
-                    (Writer::Reviewer, ..) | (_, Action::Patch(_) | Action::SetFields(_), _) => Update::Renew,
+                    (Writer::Reviewer, ..) => Update::Renew,
+                    // The deadline that the patch would inherit may have passed.
+                    (_, Action::Patch(_) | Action::SetFields(_), _) if self.view.state.time().is_lost() => Update::None,
+                    (_, Action::Patch(_) | Action::SetFields(_), _) => Update::Renew,
                     // The put keeps the fields that it does not change, and they must not expire either.
                     (_, Action::Put(_), KeyspaceKind::Doc) => Update::Rewritten(NEVER),
                     _ => Update::None,
                 };
-                updates.insert(key(), update);
+                let keeps_expired = edit.action != Action::Delete && self.can_be_renewed(&key(), writer);
+                updates.insert(key(), Planned { update, keeps_expired });
             }
         }
         self.view.check_count(expiries.len())?;
@@ -69,6 +82,9 @@ impl<S: Storage> Editor<'_, S> {
                 return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action });
             }
             self.view.check_not_quiesced(keyspace)?;
+            if ttl_ms.is_some() {
+                self.view.check_knows_time()?;
+            }
             let key = RecordKey::new(keyspace, key);
             let is_put = put_keys.contains(&key);
             let update = match ttl_ms.map(|ttl_ms| self.view.state.wall_ms().saturating_add(ttl_ms)) {
@@ -78,18 +94,28 @@ impl<S: Storage> Editor<'_, S> {
                 }
                 deadline_ms => Update::All(deadline_ms.unwrap_or(NEVER)),
             };
-            updates.insert(key, update);
+            let keeps_expired = updates.get(&key).map_or(self.can_be_renewed(&key, writer), |edit| edit.keeps_expired);
+            updates.insert(key, Planned { update, keeps_expired });
         }
         Ok(updates)
     }
 
-    /// Adds the changes of expiries and expired values to the changes of a write.
+    /// Whether another member can write a key without this node's knowledge.
+    fn can_be_renewed(&self, key: &RecordKey, writer: Writer) -> bool {
+        let ownership = self.view.catalog.ownership(key.keyspace());
+        let is_shared = ownership.is_none_or(|ownership| ownership.owner(key.key()) == Owner::Anyone);
+        is_shared && writer != Writer::Leader && self.view.keeps_expired()
+    }
+
+    /// Adds the changes of expiries and expired values to the changes of a write. Also returns the markers of the values
+    /// that it outlives.
     pub(super) fn with_deadlines(
         &mut self,
         changes: Vec<Change>,
         updates: Updates,
         writer: Writer,
-    ) -> Result<Vec<Change>, Refusal> {
+    ) -> Result<(Vec<Change>, Vec<Change>), Refusal> {
+        let mut markers = Vec::new();
         let mut completed = Vec::with_capacity(changes.len() + updates.len());
         let mut writes: BTreeMap<RecordKey, Vec<FieldWrite>> = BTreeMap::new();
         for change in changes {
@@ -103,7 +129,7 @@ impl<S: Storage> Editor<'_, S> {
         let mut first_expiries: BTreeSet<KeyspaceId> = BTreeSet::new();
         let has_histories = self.view.catalog.schema().supports(Feature::DeadlineHistories);
         let format = if has_histories { Format::WithHistory } else { Format::DeadlineOnly };
-        for (key, update) in updates {
+        for (key, Planned { update, keeps_expired }) in updates {
             let record = self.staged.shared_stored(&key)?;
             let writes = writes.remove(&key).unwrap_or_default();
             // An absent document has no deadline to set or to inherit. Its remnant keeps its own.
@@ -112,9 +138,18 @@ impl<S: Storage> Editor<'_, S> {
                 Update::All(_) if writes.is_empty() && self.is_remnant(&key, &record) => continue,
                 update => update,
             };
-            let writes = expiry::complete(&record, self.view.state.wall_ms(), writes, update, format);
+            let now_ms = self.view.state.wall_ms();
+            let writes = if keeps_expired && self.has_room_for_expired(&key, &record, &writes) {
+                expiry::complete_keeping(&record, now_ms, writes, update, self.view.next_dot().origin)
+            } else {
+                expiry::complete(&record, now_ms, writes, update, format)
+            };
             let keyspace = key.keyspace();
             let key = key.key_bytes();
+            if self.view.keeps_expired() {
+                let outlived = expiry::outlived(&record, now_ms, &writes).into_iter();
+                markers.extend(outlived.map(|marker| Change::of_field(keyspace, key.clone(), marker)));
+            }
             let sets_deadline = writes.last().is_some_and(|write| write.path.as_str() == expiry::FIELD);
             if sets_deadline && !self.view.catalog.schema().expiring().contains(&keyspace) {
                 first_expiries.insert(keyspace);
@@ -123,7 +158,7 @@ impl<S: Storage> Editor<'_, S> {
         }
         let marker = |keyspace| system_change(expiring_key(keyspace), Vec::new(), &SystemRecord::Expiring);
         completed.extend(first_expiries.into_iter().map(marker));
-        Ok(completed)
+        Ok((completed, markers))
     }
 
     /// Makes the sweeper scan the keyspaces that get their first mark or position.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::document::{elements, sums};
+use polyarch_crdt::document::{FieldWrite, elements, sums};
 use polyarch_crdt::{Field, FieldPath, Record, Sibling};
 
 use super::Editor;
@@ -35,6 +35,19 @@ impl<S: Storage> Editor<'_, S> {
         Ok(())
     }
 
+    /// Whether one write could still delete a record that keeps its expired values and gets these writes.
+    pub(super) fn has_room_for_expired(&self, key: &RecordKey, record: &Record, writes: &[FieldWrite]) -> bool {
+        let held = record.fields().iter().map(|field| (field.path(), field.siblings().len()));
+        let added = writes.iter().filter(|write| record.siblings(&write.path).is_empty()).map(|write| (&write.path, 1));
+        let mut size = DocumentSize::default();
+        for (path, dots) in held.chain(added) {
+            size.fields += usize::from(path.is_of_the_application());
+            // A field can also need a marker.
+            size.write_bytes += 2 * (CHANGE_BYTES + dots * DOT_BYTES + key.key().len() + path.as_str().len());
+        }
+        self.exceeded_limit(&DocumentSize::default(), &size).is_none()
+    }
+
     fn check_bound<'c>(
         &mut self,
         key: &RecordKey,
@@ -46,7 +59,7 @@ impl<S: Storage> Editor<'_, S> {
         let put = changes.clone().filter_map(|change| Some((&change.field, change.effect.value()?)));
         // Most documents are far from every limit.
         if self.exceeded_limit(&DocumentSize::default(), &DocumentSize::at_most(key, held.chain(put))).is_some() {
-            self.check_document(key, &record, changes)?;
+            self.check_document(key, &record.visible(self.view.state.wall_ms()), changes)?;
         }
         Ok(())
     }

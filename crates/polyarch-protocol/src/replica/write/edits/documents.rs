@@ -103,7 +103,7 @@ impl<S: Storage> Editor<'_, S> {
         for FieldWrite { path, mut supersedes, put } in writes {
             // A sum has a total for each process, and internal fields have no conflicts.
             if path.is_of_the_application() {
-                supersedes = self.superseding(supersedes, draft.context(), target, &record, &path);
+                supersedes = self.superseding(supersedes, draft.context(), target, &stored, &path);
                 self.check_siblings(&dots(&record, &path), &supersedes, put.is_some())?;
             }
             if put.is_some() || !supersedes.is_empty() {

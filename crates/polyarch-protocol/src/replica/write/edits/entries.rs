@@ -119,8 +119,8 @@ impl Entries {
                 effect: Effect::Put(value),
             };
             changes.push(put("", json(&entry).into()));
-            // Unlike the clock, the timestamp never falls behind the node's data.
-            if let Some(deadline_ms) = keep_ms.map(|ms| hlc.millis().saturating_add(ms)) {
+            // A node that does not know the time sets no deadline.
+            if let Some(deadline_ms) = keep_ms.filter(|_| !hlc.is_undated()).map(|ms| hlc.millis().saturating_add(ms)) {
                 changes.push(put(expiry::FIELD, Expiry { deadline_ms, dots: Vec::new() }.encode()));
             }
         }

@@ -81,8 +81,9 @@ impl<S: Storage> Editor<'_, S> {
         if has_duplicate_field(&changes) {
             return Err(Refusal::DuplicateKey);
         }
+        let mut outlived = Vec::new();
         if !updates.is_empty() {
-            changes = self.with_deadlines(changes, updates, writer)?;
+            (changes, outlived) = self.with_deadlines(changes, updates, writer)?;
             check_wire_count(&changes)?;
         }
         if !documents.is_empty() {
@@ -98,6 +99,14 @@ impl<S: Storage> Editor<'_, S> {
             }
             check_wire_count(&changes)?;
             self.view.check_length(&changes)?;
+        }
+        if !outlived.is_empty() {
+            let unmarked = changes.len();
+            changes.append(&mut outlived);
+            // Without the markers, the ledger only lists more than it should.
+            if check_wire_count(&changes).is_err() || self.view.check_length(&changes).is_err() {
+                changes.truncate(unmarked);
+            }
         }
         Ok(changes)
     }

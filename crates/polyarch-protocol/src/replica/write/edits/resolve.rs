@@ -120,7 +120,9 @@ impl<S: Storage> Editor<'_, S> {
         put: Option<Bytes>,
         supersede: &Supersede,
     ) -> Result<Change, Refusal> {
-        let record = self.visible_record(&target)?;
+        // A context can name a value that has expired since its read.
+        let stored = self.staged.record(&target.record_key)?;
+        let record = stored.visible(self.view.state.wall_ms());
         let path = FieldPath::opaque();
         let held = dots(&record, &path);
         let supersedes = match (supersede, kind) {
@@ -130,8 +132,8 @@ impl<S: Storage> Editor<'_, S> {
                 let seen =
                     self.view.open_context(context, &target.record_key, self.view.config.limits.context_dots_max)?;
                 match kind {
-                    KeyspaceKind::Lww => self.still_superseding([seen.dots(&path), &held].concat(), &record, &path),
-                    _ => self.superseding(seen.dots(&path).to_vec(), &seen, &target, &record, &path),
+                    KeyspaceKind::Lww => self.still_superseding([seen.dots(&path), &held].concat(), &stored, &path),
+                    _ => self.superseding(seen.dots(&path).to_vec(), &seen, &target, &stored, &path),
                 }
             }
         };

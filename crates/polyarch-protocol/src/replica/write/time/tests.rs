@@ -9,51 +9,76 @@ fn off_by(days: i64) -> Now {
     Now { wall_ms: TRUE_MS.saturating_add_signed(days * DAY_MS), mono_ms: 0 }
 }
 
-/// The error in days of a node's time, given the errors of its clock and of its peers' clocks.
-fn error_among(own: i64, peers: &[i64], members: usize) -> i64 {
-    let now = off_by(own);
-    let mut time = Time::new(true, None, now);
-    time.follow(now, LAST);
+fn started(own: i64) -> Time {
+    let mut time = Time::new(true, off_by(own));
+    time.follow(off_by(own), LAST);
+    time
+}
+
+/// Compares the clocks, given their errors in days.
+fn meet(time: &mut Time, own: i64, peers: &[i64]) {
     let peers: Vec<_> = peers.iter().map(|days| PeerClock { offset_ms: (days - own) * DAY_MS, stamp: LAST }).collect();
-    time.compare(&peers, members, 3_600_000, now);
-    time.adopt(now, LAST);
-    (time.at(now).cast_signed() - TRUE_MS.cast_signed()) / DAY_MS
+    time.compare(&peers, off_by(own), LAST);
+    time.follow(off_by(own), LAST);
+    assert_eq!(time.validate(), Ok(()));
+}
+
+/// The errors in days of the time of deadlines and of that of logins.
+fn errors(time: &Time, own: i64) -> (i64, i64) {
+    let now = off_by(own);
+    let corrected =
+        time.corrected(now).unwrap_or(CorrectedTime { now_ms: now.wall_ms, presumed_ms: None, is_lost: false });
+    let days = |time_ms: u64| (time_ms.cast_signed() - TRUE_MS.cast_signed()) / DAY_MS;
+    (days(corrected.now_ms), days(corrected.presumed_ms.unwrap_or(corrected.now_ms)))
+}
+
+fn errors_among(own: i64, peers: &[i64]) -> (i64, i64) {
+    let mut time = started(own);
+    meet(&mut time, own, peers);
+    errors(&time, own)
 }
 
 #[test]
-fn one_member_corrects_a_suspect_clock_and_only_a_majority_a_fast_one() {
-    assert_eq!(error_among(-9, &[0], 7), 0);
-    assert_eq!(error_among(-9, &[365, -9, 0], 7), 0);
-    assert_eq!(error_among(-9, &[365], 2), -9);
-    assert_eq!(error_among(365, &[0, 0], 3), 0);
-    assert_eq!(error_among(365, &[0, 0], 4), 365);
+fn a_clock_behind_the_last_write_takes_the_time_of_members_that_are_not() {
+    assert_eq!(errors_among(-9, &[0]), (0, 0));
+    assert_eq!(errors_among(-9, &[-9, 0, 0]), (0, 0));
+    assert_eq!(errors_among(-9, &[-9, -9]), (-9, 0));
 }
 
 #[test]
-fn a_correct_clock_follows_no_wrong_majority() {
-    assert_eq!(error_among(0, &[-9, -9], 3), 0);
-    assert_eq!(error_among(0, &[365, 365], 3), 0);
+fn no_time_is_borrowed_that_is_in_dispute_or_before_the_last_write() {
+    assert_eq!(errors_among(-9, &[365, 0]), (-9, 365));
+    let mut time = started(-9);
+    time.compare(&[PeerClock { offset_ms: 8 * DAY_MS, stamp: Hlc::default() }], off_by(-9), LAST);
+    assert_eq!(errors(&time, -9), (-9, 0));
 }
 
 #[test]
-fn a_suspect_clock_is_set_forward_only_with_its_deadlines_also_in_the_next_process() {
-    let mut time = Time::new(true, None, off_by(0));
+fn no_other_clock_is_overruled_and_logins_use_the_later_time_until_a_member_agrees() {
+    assert_eq!(errors_among(365, &[0, 0]), (365, 365));
+    assert_eq!(errors_among(0, &[365, 365]), (0, 365));
+    assert_eq!(errors_among(0, &[365, 0]), (0, 0));
+}
+
+#[test]
+fn an_agreement_lasts_until_the_clock_is_set() {
+    let mut time = started(0);
+    meet(&mut time, 0, &[0]);
+    meet(&mut time, 0, &[365, 365]);
+    assert_eq!(errors(&time, 0), (0, 0));
     time.follow(off_by(-9), LAST);
-    let restarted = Time::new(true, time.record(off_by(-9)), off_by(1));
-    for mut time in [time, restarted] {
-        time.follow(off_by(1), LAST);
-        assert_eq!(time.at(off_by(1)), off_by(-9).wall_ms);
-        assert_eq!(time.pending_step_ms(off_by(1)), Some(10 * DAY_MS.unsigned_abs()));
-        time.adopt(off_by(1), LAST);
-        assert_eq!((time.at(off_by(1)), time.alarm(off_by(1))), (off_by(1).wall_ms, None));
-    }
+    assert!(time.is_lost());
 }
 
 #[test]
-fn a_correction_ends_when_the_clock_is_set() {
-    let mut time = Time::new(true, None, off_by(-9));
-    time.correction_ms = Some(9 * DAY_MS);
+fn borrowed_time_outlasts_the_link_but_neither_its_source_nor_a_step() {
+    let mut time = started(-9);
+    meet(&mut time, -9, &[0]);
+    meet(&mut time, -9, &[]);
+    assert_eq!(errors(&time, -9), (0, 0));
     assert_eq!(time.at(off_by(0)), TRUE_MS);
+    meet(&mut time, -9, &[-5]);
+    assert!(time.is_lost());
     time.follow(off_by(0), LAST);
-    assert_eq!((time.at(off_by(0)), time.distrusts_clock()), (TRUE_MS, false));
+    assert_eq!((time.corrected(off_by(0)), time.alarm(LAST, off_by(0))), (None, None));
 }
