@@ -13,6 +13,7 @@
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
 //! - [`fields`]: histories of one document with sums, sets, lists, whole objects and required fields
+//! - [`deadlines`]: histories of lifetimes and renewals under wrong clocks
 //! - [`rules`]: scenarios for merge rules in Lua
 //! - [`documents`]: scenarios for declared forms, shapes and resolutions
 //! - [`certified`]: scenarios for certified keyspaces and Redis databases, with their Raft voters
@@ -33,6 +34,7 @@ pub mod checkers;
 pub mod client_history;
 pub mod coordination;
 pub mod coverage;
+pub mod deadlines;
 pub mod disk;
 pub mod documents;
 pub mod evidence;

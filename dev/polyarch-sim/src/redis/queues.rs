@@ -45,7 +45,7 @@ pub(crate) fn commands(serial: u64, now_us: u64, rng: &mut Rng) -> Vec<Invocatio
     text.split("; ").map(invocation).collect()
 }
 
-pub(super) fn invocation(line: &str) -> Invocation {
+pub(crate) fn invocation(line: &str) -> Invocation {
     Invocation::new(line.split(' ').map(str::to_owned)).expect("the table has the command")
 }
 

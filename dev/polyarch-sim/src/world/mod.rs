@@ -68,6 +68,7 @@ use meter::Meter;
 use network::{Network, Parcel};
 use operators::Operators;
 use queue::Queue;
+pub(crate) use redis::Published;
 pub use repairs::Salvaging;
 pub use scripted::Replace;
 pub use snapshots::Snapshots;

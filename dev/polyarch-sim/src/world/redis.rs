@@ -165,7 +165,8 @@ impl World {
     }
 }
 
-struct Published<'a>(&'a SimStateReader, KeyspaceId);
+/// The published records of a Redis database.
+pub(crate) struct Published<'a>(pub(crate) &'a SimStateReader, pub(crate) KeyspaceId);
 
 impl Source for Published<'_> {
     type Error = StateError;

@@ -4,6 +4,7 @@ mod bad_days;
 mod certified;
 mod commands;
 mod coordination;
+mod deadlines;
 mod document_seeds;
 mod exhaustive;
 mod fields;

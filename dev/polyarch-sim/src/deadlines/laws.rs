@@ -1,0 +1,226 @@
+//! What clients may rely on, whatever the clocks show.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::{self, NEVER};
+use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_protocol::WriteSet;
+use polyarch_protocol::client::{Refusal, Response};
+use polyarch_redis::Part;
+
+use super::forms::{Contents, Form, Request};
+use super::site::Site;
+use super::sites::Sites;
+use crate::invariants::{Checked, Violation, require};
+
+/// Contents that were renewed in time survive a write at a node that did not know it, and a sweep.
+pub const RENEWED_CONTENTS_SURVIVE: &str = "renewed_contents_survive";
+/// A write stays until a deadline that follows it. That deadline is early by at most the error of a clock whose node could
+/// not tell that it was wrong. No clock therefore affects a key that never had a deadline.
+pub const NOTHING_VANISHES_EARLY: &str = "nothing_vanishes_early";
+/// A clock that was confirmed, and has run without a step since, is never overruled.
+pub const CONFIRMED_CLOCKS_STAND: &str = "confirmed_clocks_stand";
+/// A login is judged by the later of two disputed times.
+pub const LOGINS_USE_THE_LATER_TIME: &str = "logins_use_the_later_time";
+/// The correction of a clock changes no deadline.
+pub const ONLY_CLIENTS_SET_DEADLINES: &str = "only_clients_set_deadlines";
+/// A command that reports success has its effect.
+pub const COMMANDS_HAVE_THEIR_EFFECT: &str = "commands_have_their_effect";
+/// A site rejects nothing but a lifetime, and that only while its clock is behind its last write.
+pub const PLAIN_WRITES_ARE_ACCEPTED: &str = "plain_writes_are_accepted";
+
+/// An acknowledged request.
+#[derive(Debug, Clone)]
+pub(super) struct Operation {
+    request: Request,
+    form: Form,
+    dot: Option<Dot>,
+    saw: AppliedSet,
+    /// The earliest and the latest time that the request may be taken for.
+    early_ms: u64,
+    late_ms: u64,
+    was_behind: bool,
+    before: Contents,
+    after: Contents,
+}
+
+/// A key with the requests that have changed it.
+#[derive(Debug, Clone)]
+pub(super) struct Key {
+    pub(super) form: Form,
+    pub(super) name: String,
+    operations: Vec<Operation>,
+}
+
+impl Operation {
+    pub(super) fn begin(sites: &Sites, site: &Site, key: &Key, request: Request) -> Self {
+        // A node that distrusts its clock can use that of any other.
+        let was_behind = site.is_behind() || site.time_ms() != site.now().wall_ms;
+        let (least_ms, greatest_ms) =
+            if was_behind { sites.undetected_errors_ms } else { (site.error_ms, site.error_ms) };
+        Self {
+            request,
+            form: key.form,
+            dot: None,
+            saw: site.applied().clone(),
+            early_ms: site.true_ms.saturating_add_signed(least_ms.min(0)),
+            late_ms: site.true_ms.saturating_add_signed(greatest_ms.max(0)),
+            was_behind: site.is_behind(),
+            before: key.form.read(site, &key.name),
+            after: Contents::default(),
+        }
+    }
+
+    pub(super) fn finish(&mut self, dot: Dot, after: Contents) {
+        self.dot = Some(dot);
+        self.after = after;
+    }
+
+    pub(super) fn check_outcome(&self, result: &Result<Response, Refusal>, after: &Contents) -> Checked {
+        if let Err(refusal) = result {
+            let is_allowed = self.was_behind && self.ttl_ms().is_some_and(|ttl_ms| ttl_ms != NEVER);
+            return require(PLAIN_WRITES_ARE_ACCEPTED, is_allowed, || refusal.to_string());
+        }
+        let has_atoms = match self.request {
+            Request::Add { atom, .. } if self.form.overwrites() => after.atoms.contains(&atom),
+            Request::Add { atom, .. } => after.atoms == &self.before.atoms | &BTreeSet::from([atom]),
+            Request::Renew(_) => after.atoms == self.before.atoms,
+        };
+        let applies_to_all = !self.form.has_own_lifetimes() || matches!(self.request, Request::Renew(_));
+        let stated = self.ttl_ms().filter(|_| applies_to_all).zip(after.deadline_ms);
+        let has_deadline = stated.is_none_or(|(ttl_ms, deadline_ms)| {
+            self.was_behind
+                || (self.early_ms.saturating_add(ttl_ms)..=self.late_ms.saturating_add(ttl_ms)).contains(&deadline_ms)
+        });
+        require(COMMANDS_HAVE_THEIR_EFFECT, has_atoms && has_deadline, || format!("it had {}", self.before))
+    }
+
+    /// The lifetime that the request states, which may be [`NEVER`].
+    fn ttl_ms(&self) -> Option<u64> {
+        match self.request {
+            Request::Add { ttl_ms, .. } => ttl_ms,
+            Request::Renew(ttl_ms) => Some(ttl_ms.unwrap_or(NEVER)),
+        }
+    }
+
+    /// The earliest and the latest time at which that lifetime may end.
+    fn deadline_ms(&self) -> Option<(u64, u64)> {
+        self.ttl_ms().map(|ttl_ms| (self.early_ms.saturating_add(ttl_ms), self.late_ms.saturating_add(ttl_ms)))
+    }
+
+    /// Whether this is `other`, or was sent to a site that had it.
+    fn follows(&self, other: &Self) -> bool {
+        self.dot == other.dot || other.dot.is_some_and(|dot| self.saw.includes(dot))
+    }
+
+    /// Whether it states the lifetime of an atom.
+    fn renews(&self, atom: usize) -> bool {
+        let is_of_another = matches!(self.request, Request::Add { atom: own, .. } if own != atom);
+        self.after.atoms.contains(&atom) && !(is_of_another && self.form.has_own_lifetimes())
+    }
+}
+
+impl Key {
+    pub(super) fn new(form: Form, number: usize) -> Self {
+        Self { form, name: format!("key-{number}"), operations: Vec::new() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.operations.len()
+    }
+
+    pub(super) fn lifetimes(&self) -> usize {
+        self.operations.iter().filter(|operation| operation.ttl_ms().is_some()).count()
+    }
+
+    pub(super) fn push(&mut self, operation: Operation) {
+        self.operations.push(operation);
+    }
+
+    pub(super) fn is_complete_at(&self, site: &Site) -> bool {
+        self.known_at(site).len() == self.len()
+    }
+
+    fn known_at(&self, site: &Site) -> Vec<&Operation> {
+        let is_known = |operation: &&Operation| operation.dot.is_some_and(|dot| site.applied().includes(dot));
+        self.operations.iter().filter(is_known).collect()
+    }
+
+    /// Checks that a site has every atom that nothing can have removed.
+    pub(super) fn check_contents(&self, sites: &Sites, site: &Site) -> Checked {
+        let known = self.known_at(site);
+        let atoms = self.form.read(site, &self.name).atoms;
+        let now_ms = site.time_ms().max(sites.swept_ms);
+        for write in &known {
+            let Request::Add { atom, .. } = write.request else { continue };
+            let replaces = |other: &&Operation| {
+                self.form.overwrites()
+                    && matches!(other.request, Request::Add { .. })
+                    && other.before.atoms.contains(&atom)
+            };
+            if atoms.contains(&atom) || known.iter().any(replaces) {
+                continue;
+            }
+            let law = if now_ms < first_deadline_ms(write, &known) {
+                NOTHING_VANISHES_EARLY
+            } else if known.iter().any(|renewal| renewal.renews(atom) && now_ms < renewed_until_ms(renewal, &known)) {
+                RENEWED_CONTENTS_SURVIVE
+            } else {
+                continue;
+            };
+            let server_id = site.node.server_id;
+            return Err(Violation::new(
+                law,
+                format!("site {}: {} has {atoms:?}, not {atom}", server_id - 1, self.name),
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_swept(&self, site: &Site) -> Checked {
+        let left = site.records_named(self.form.keyspace(site), &self.name);
+        require(COMMANDS_HAVE_THEIR_EFFECT, left.is_empty(), || format!("{} leaves {left:?}", self.name))
+    }
+}
+
+/// The first deadline that can remove a write: one whose site had the write, or that is later than the write.
+fn first_deadline_ms(write: &Operation, known: &[&Operation]) -> u64 {
+    let written_ms = known.iter().filter(|other| other.follows(write)).map(|other| other.early_ms).min().unwrap_or(0);
+    let removing = known.iter().filter_map(|other| {
+        let (early_ms, late_ms) = other.deadline_ms()?;
+        (other.follows(write) || written_ms < late_ms).then_some(early_ms)
+    });
+    removing.min().unwrap_or(NEVER)
+}
+
+/// How long a renewal holds. Only a later statement can shorten it, or a concurrent deadline for which it came too late.
+fn renewed_until_ms(renewal: &Operation, known: &[&Operation]) -> u64 {
+    let Some((until_ms, _)) = renewal.deadline_ms() else { return 0 };
+    let shortening = known.iter().filter_map(|other| {
+        let (early_ms, _) = other.deadline_ms()?;
+        let is_too_late = !renewal.follows(other) && early_ms <= renewal.late_ms;
+        (other.follows(renewal) || is_too_late).then_some(early_ms)
+    });
+    shortening.fold(until_ms, u64::min)
+}
+
+/// Checks the times that a site uses.
+pub(super) fn check_clock(site: &Site) -> Checked {
+    let wall_ms = site.now().wall_ms;
+    let time = site.replica().corrected_time(site.now());
+    let describe = || format!("site {} has {time:?} at {wall_ms}", site.node.server_id - 1);
+    require(CONFIRMED_CLOCKS_STAND, !site.is_confirmed || time.is_none(), describe)?;
+    let login_ms = time.map_or(wall_ms, |time| time.now_ms.max(time.presumed_ms.unwrap_or(0)));
+    let disputed_ms = if site.is_behind() && site.is_alone() { site.last_write_ms() } else { 0 };
+    require(LOGINS_USE_THE_LATER_TIME, login_ms >= wall_ms.max(disputed_ms), describe)
+}
+
+/// Checks a write set that a site has written without a client's request.
+pub(super) fn check_unrequested(bytes: &Bytes) -> Checked {
+    let write_set = WriteSet::decode(bytes).expect("a node has encoded it");
+    let is_deadline = |path: &str| path == expiry::FIELD || path == Part::Ttl.path();
+    let sets_deadline =
+        write_set.changes.iter().any(|change| is_deadline(change.field.as_str()) && change.effect.value().is_some());
+    require(ONLY_CLIENTS_SET_DEADLINES, !sets_deadline, || format!("{write_set:?}"))
+}
