@@ -56,7 +56,7 @@ pub(super) struct Key {
 impl Operation {
     pub(super) fn begin(sites: &Sites, site: &Site, key: &Key, request: Request) -> Self {
         // A node that distrusts its clock can use that of any other.
-        let was_behind = site.is_behind() || site.time_ms() != site.now().wall_ms;
+        let was_behind = site.can_tell() || site.time_ms() != site.now().wall_ms;
         let (least_ms, greatest_ms) =
             if was_behind { sites.undetected_errors_ms } else { (site.error_ms, site.error_ms) };
         Self {
@@ -212,7 +212,7 @@ pub(super) fn check_clock(site: &Site) -> Checked {
     let describe = || format!("site {} has {time:?} at {wall_ms}", site.node.server_id - 1);
     require(CONFIRMED_CLOCKS_STAND, !site.is_confirmed || time.is_none(), describe)?;
     let login_ms = time.map_or(wall_ms, |time| time.now_ms.max(time.presumed_ms.unwrap_or(0)));
-    let disputed_ms = if site.is_behind() && site.is_alone() { site.last_write_ms() } else { 0 };
+    let disputed_ms = if site.can_tell() && site.is_alone() { site.last_write_ms() } else { 0 };
     require(LOGINS_USE_THE_LATER_TIME, login_ms >= wall_ms.max(disputed_ms), describe)
 }
 

@@ -28,6 +28,8 @@ pub(super) struct Site {
     pub(super) steady_since_ms: u64,
     /// Whether a member has agreed with the clock since then.
     pub(super) is_confirmed: bool,
+    /// The last write that a member's clock has shown to be ahead, in this process.
+    pub(super) refuted_ms: u64,
     /// The last monotonic time at which it had a link.
     pub(super) linked_ms: u64,
     /// What the process had applied when it stopped, and its wall clock.
@@ -45,6 +47,7 @@ impl Site {
             mono_ms: 10_000,
             steady_since_ms: 0,
             is_confirmed: false,
+            refuted_ms: 0,
             linked_ms: 0,
             stopped: (AppliedSet::new(), EPOCH_MS),
         }
@@ -69,6 +72,7 @@ impl Site {
         store.log.segment_bytes = 64 << 10;
         store.log.allocate_bytes = 4 << 10;
         self.note_step();
+        self.refuted_ms = 0;
         let started = self.node.start(config, &store, self.now());
         started.map(drop).map_err(|error| node_always_starts::violation(server_id, &error.to_string()))
     }
@@ -109,6 +113,11 @@ impl Site {
     /// Whether the clock is behind the node's last write.
     pub(super) fn is_behind(&self) -> bool {
         self.now().wall_ms + NOTICED_MS < self.last_write_ms()
+    }
+
+    /// Whether that shows a wrong clock.
+    pub(super) fn can_tell(&self) -> bool {
+        self.is_behind() && self.refuted_ms + NOTICED_MS < self.last_write_ms()
     }
 
     pub(super) fn last_write_ms(&self) -> u64 {

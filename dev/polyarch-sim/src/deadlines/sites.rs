@@ -154,7 +154,7 @@ impl Sites {
 
     fn observe_clocks(&mut self) {
         let (mut least_ms, mut greatest_ms) = self.undetected_errors_ms;
-        for site in self.running().filter(|site| !site.is_behind()) {
+        for site in self.running().filter(|site| !site.can_tell()) {
             least_ms = least_ms.min(site.error_ms);
             greatest_ms = greatest_ms.max(site.error_ms);
         }
@@ -166,10 +166,13 @@ impl Sites {
             let since_ms = end.since_ms.max(site.steady_since_ms).max(peer.steady_since_ms);
             // Links and clocks must be steady for a whole interval of probes if no heartbeat has shown the step.
             let wait_ms = if since_ms == end.since_ms { COMPARED_MS } else { 32_000 };
-            if site.mono_ms >= since_ms + wait_ms && site.error_ms == peer.error_ms && !peer.is_behind() {
-                self.sites[at].is_confirmed = true;
+            let agrees = site.error_ms == peer.error_ms && !peer.is_behind();
+            let site = &mut self.sites[at];
+            site.is_confirmed |= agrees && site.mono_ms >= since_ms + wait_ms;
+            if agrees && site.is_behind() {
+                site.refuted_ms = site.last_write_ms();
             }
-            self.sites[at].linked_ms = self.sites[at].mono_ms;
+            site.linked_ms = site.mono_ms;
         }
     }
 

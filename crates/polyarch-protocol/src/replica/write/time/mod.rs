@@ -1,7 +1,7 @@
 //! The time of deadlines, timestamps and logins.
 //!
 //! 1. A node uses its wall clock, unless that is behind the node's own last write.
-//! 2. Such a clock is wrong now, or was wrong then. If a linked member agrees with it, the node uses it after all.
+//! 2. Such a clock is wrong now, or was wrong then. If a linked member agrees with it, that write proves nothing any more.
 //! 3. If the linked members that are not behind that write agree with each other, the node uses their time.
 //! 4. Until either happens, the node has lost the time. It rejects lifetimes, and its writes are
 //!    [undated](polyarch_crdt::Hlc::is_undated), so that no deadline removes them unless its writer had them.
@@ -35,6 +35,8 @@ pub(in crate::replica) struct Time {
     wall_setting: i64,
     /// When the wall clock was last set or the process began, in [`Now::mono_ms`].
     stepped_ms: u64,
+    /// The last write and the wall clock at the last input at which a confirmed clock was behind that write.
+    refuted: Option<(Hlc, u64)>,
 }
 
 /// What a node knows of its wall clock.
@@ -85,7 +87,7 @@ impl CorrectedTime {
 impl Time {
     pub(super) fn new(is_correcting: bool, now: Now) -> Self {
         let trust = if is_correcting { Trust::Unconfirmed } else { Trust::Absolute };
-        Self { trust, dispute_ms: 0, wall_setting: setting(now.wall_ms, now), stepped_ms: now.mono_ms }
+        Self { trust, dispute_ms: 0, wall_setting: setting(now.wall_ms, now), stepped_ms: now.mono_ms, refuted: None }
     }
 
     /// The time, in Unix milliseconds.
@@ -130,6 +132,10 @@ impl Time {
             }
         }
         self.wall_setting = setting(now.wall_ms, now);
+        if self.trust == Trust::Confirmed && is_behind(now.wall_ms, last) {
+            self.refuted = Some((last, now.wall_ms));
+        }
+        let last = self.evidence(last);
         self.trust = match self.trust {
             Trust::Unconfirmed if is_behind(now.wall_ms, last) => {
                 Trust::Lost { presumed_setting: setting(last.millis(), now) }
@@ -151,6 +157,7 @@ impl Time {
             self.dispute_ms = 0;
             return;
         }
+        let last = self.evidence(last);
         let clocks_ms = clocks_ms.filter(|clock_ms| !is_behind(*clock_ms, last));
         let latest_ms = clocks_ms.clone().max().unwrap_or(0);
         self.dispute_ms = latest_ms.saturating_sub(now.wall_ms);
@@ -175,9 +182,10 @@ impl Time {
     pub(super) fn alarm(&self, last: Hlc, now: Now) -> Option<Event> {
         match self.trust {
             Trust::Borrowed { offset_ms } => Some(Event::ClockBehind { behind_ms: offset_ms, is_certain: true }),
-            Trust::Lost { .. } => {
-                Some(Event::ClockBehind { behind_ms: last.millis().checked_sub(now.wall_ms)?, is_certain: false })
-            }
+            Trust::Lost { .. } => Some(Event::ClockBehind {
+                behind_ms: self.evidence(last).millis().checked_sub(now.wall_ms)?,
+                is_certain: false,
+            }),
             Trust::Absolute | Trust::Unconfirmed | Trust::Confirmed => None,
         }
     }
@@ -187,6 +195,14 @@ impl Time {
         match self.trust {
             Trust::Borrowed { offset_ms: ..=TOLERANCE_MS } => Err("the time is borrowed from a clock that agrees"),
             _ => Ok(()),
+        }
+    }
+
+    /// A time that has passed: that of the last write, unless a confirmed clock has shown that it was ahead.
+    fn evidence(&self, last: Hlc) -> Hlc {
+        match self.refuted {
+            Some((stamp, wall_ms)) if !is_behind(stamp.millis(), last) => Hlc::new(wall_ms, 0).min(last),
+            _ => last,
         }
     }
 

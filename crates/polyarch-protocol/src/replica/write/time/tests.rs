@@ -71,6 +71,16 @@ fn an_agreement_lasts_until_the_clock_is_set() {
 }
 
 #[test]
+fn a_write_that_a_member_has_shown_to_be_ahead_makes_no_later_time_wrong() {
+    let mut time = started(-9);
+    time.compare(&[PeerClock { offset_ms: 0, stamp: Hlc::default() }], off_by(-9), LAST);
+    for (days, is_lost) in [(-9, false), (-8, false), (-10, true)] {
+        time.follow(off_by(days), LAST);
+        assert_eq!(time.is_lost(), is_lost, "{days}");
+    }
+}
+
+#[test]
 fn borrowed_time_outlasts_the_link_but_neither_its_source_nor_a_step() {
     let mut time = started(-9);
     meet(&mut time, -9, &[0]);
