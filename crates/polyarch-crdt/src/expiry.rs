@@ -133,7 +133,7 @@ impl Record {
         if !self.has_expiry() {
             return Cow::Borrowed(self);
         }
-        let (deadlines, mut visible) = (Deadlines::of(self), self.clone());
+        let (deadlines, mut visible) = (Deadlines::at(self, now_ms), self.clone());
         visible.retain_siblings(|path, sibling| path.as_str() != FIELD && deadlines.of_value(path, sibling) > now_ms);
         for (number, marks) in deadlines.marks(now_ms, |_| true) {
             // No write has this dot, so none supersedes it.
@@ -147,7 +147,7 @@ impl Record {
 
 /// When the last visible value of a record expires, which may be [`NEVER`]. Returns `None` if no value is visible.
 pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
-    let deadlines = Deadlines::of(record);
+    let deadlines = Deadlines::at(record, now_ms);
     content(record).map(|(path, sibling)| deadlines.of_value(path, sibling)).filter(|deadline| *deadline > now_ms).max()
 }
 
@@ -157,7 +157,7 @@ pub fn inherited_deadline(record: &Record, now_ms: u64) -> Option<u64> {
     if last_ms != NEVER || values(record).all(|(path, _)| path.as_str().is_empty()) {
         return Some(last_ms);
     }
-    Some(Deadlines::of(record).last_finite(now_ms).unwrap_or(NEVER))
+    Some(Deadlines::at(record, now_ms).last_finite(now_ms).unwrap_or(NEVER))
 }
 
 /// When the next visible value of a record expires, which may be [`NEVER`].
@@ -182,7 +182,10 @@ pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
     let mut writes = Writes::default();
     writes.supersede_expired(record, &deadlines, &(0..=now_ms));
     let survivors = writes.survivors(&deadlines, now_ms);
-    let removed = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false, &BTreeSet::new());
+    let unneeded = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false, &BTreeSet::new());
+    let stays = |dot: &Dot| !unneeded.contains(dot) && deadlines.stored.iter().any(|one| one.dot == *dot);
+    let witnesses = deadlines.stored.iter().filter(|one| one.ended.iter().any(stays)).map(|one| one.dot).collect();
+    let removed = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false, &witnesses);
     writes.store_marks(record, &deadlines, &removed, now_ms);
     writes.into_vec()
 }
@@ -220,7 +223,7 @@ fn complete_with(
     format: Format,
     keeping_origin: Option<Origin>,
 ) -> Vec<FieldWrite> {
-    let deadlines = Deadlines::of(record);
+    let deadlines = Deadlines::at(record, now_ms);
     let puts = writes.iter().any(|write| write.put.is_some() && sums::number_of_marks(&write.path).is_none());
     let is_edited = puts || writes.iter().any(|write| !write.supersedes.is_empty());
     let mut writes = Writes(writes.into_iter().map(|write| (write.path.clone(), write)).collect());
@@ -265,11 +268,13 @@ fn complete_with(
     }
     let replaced = writes.remove_expiries(&deadlines, &survivors, now_ms, is_replaced, &kept);
     writes.store_marks(record, &deadlines, &replaced, now_ms);
-    if let Some((deadline_ms, covered)) = expiry {
+    // Only an expiry can tell slower clocks that the kept ones have passed.
+    let is_only_witness = expiry.is_none() && puts && !kept.is_empty() && !deadlines.have_ended(&kept, &replaced);
+    if let Some((deadline_ms, covered)) = expiry.or_else(|| is_only_witness.then(|| (NEVER, Survivors::default()))) {
         let mut bytes = Expiry { deadline_ms, dots: covered.dots.into_iter().collect() }.encode().to_vec();
         if format == Format::WithHistory {
             // A patch states nothing, so it must keep every statement that extends a concurrent deadline.
-            let at_ms = (update != Update::Renew).then_some(now_ms);
+            let at_ms = (update != Update::Renew && !is_only_witness).then_some(now_ms);
             let details = Details {
                 at_ms,
                 earlier: deadlines.history(&replaced, now_ms).until(at_ms.unwrap_or(NEVER)),
@@ -277,7 +282,7 @@ fn complete_with(
                 is_rewrite,
             };
             append_encoded(&details, &mut bytes);
-            let listed = writes.listed_totals(&covered.totals);
+            let listed = if is_only_witness { Vec::new() } else { writes.listed_totals(&covered.totals) };
             if !listed.is_empty() || !kept.is_empty() {
                 append_encoded(&listed, &mut bytes);
             }
@@ -293,10 +298,10 @@ fn complete_with(
 /// The [markers](crate::outlived) for these writes. A value is outlived if its field, or another shape of that, has been
 /// written since its deadline.
 pub fn outlived(record: &Record, now_ms: u64, writes: &[FieldWrite]) -> Vec<FieldWrite> {
-    if !record.has_expiry() || next_deadline(record, 0) > now_ms {
+    let deadlines = Deadlines::at(record, now_ms);
+    if deadlines.stored.iter().all(|one| one.passes_ms > now_ms) {
         return Vec::new();
     }
-    let deadlines = Deadlines::of(record);
     let writes: BTreeMap<&FieldPath, &FieldWrite> = writes.iter().map(|write| (&write.path, write)).collect();
     let mut shapes = record.clone();
     let mut record_ms = values(record).map(|(_, one)| one.hlc.millis()).max().unwrap_or(0);
@@ -354,6 +359,8 @@ struct Stored {
     listed: BTreeMap<String, BTreeMap<Origin, Mark>>,
     /// The expiries that its writer found to have passed, and left in the record. It extends none of them.
     ended: Vec<Dot>,
+    /// Its deadline, unless [`Deadlines::at`] has lowered that.
+    passes_ms: u64,
 }
 
 impl Stored {
@@ -379,7 +386,8 @@ impl Stored {
             None => History::unknown(sibling),
         };
         let lifetime = Lifetime { deadline_ms: expiry.deadline_ms, history };
-        Some(Self { dot: sibling.dot, expiry, lifetime, is_sole, is_rewrite, is_renewal, listed, ended })
+        let passes_ms = expiry.deadline_ms;
+        Some(Self { dot: sibling.dot, expiry, lifetime, is_sole, is_rewrite, is_renewal, listed, ended, passes_ms })
     }
 
     fn mark(&self, number: &str, origin: Origin) -> Option<&Mark> {
@@ -408,6 +416,22 @@ impl<'r> Deadlines<'r> {
         Self { record, stored: field(record).into_iter().flat_map(Field::siblings).filter_map(Stored::read).collect() }
     }
 
+    /// As a client sees them. One that a writer has found passed has passed for a slower clock too, which would otherwise
+    /// mix two lifetimes. The sweeper must not rely on that writer's clock.
+    fn at(record: &'r Record, now_ms: u64) -> Self {
+        let mut deadlines = Self::of(record);
+        let ended: Vec<Dot> = deadlines.stored.iter().flat_map(|one| &one.ended).copied().collect();
+        for one in deadlines.stored.iter_mut().filter(|one| ended.contains(&one.dot)) {
+            one.passes_ms = one.passes_ms.min(now_ms);
+        }
+        deadlines
+    }
+
+    /// Whether an expiry that is not `replaced` names all these as ended.
+    fn have_ended(&self, dots: &BTreeSet<Dot>, replaced: &[Dot]) -> bool {
+        self.stored.iter().any(|one| !replaced.contains(&one.dot) && dots.iter().all(|dot| one.ended.contains(dot)))
+    }
+
     /// The latest deadline of a visible value that expires.
     fn last_finite(&self, now_ms: u64) -> Option<u64> {
         let all = content(self.record).map(|(path, sibling)| self.of_value(path, sibling));
@@ -421,7 +445,7 @@ impl<'r> Deadlines<'r> {
         }
         let applying = self.applying(|one| one.covers(dot));
         let is_extended = |shorter: &Stored| applying.iter().any(|longer| longer.extends(shorter, longer.covers(dot)));
-        applying.iter().filter(|one| !is_extended(one)).map(|one| one.expiry.deadline_ms).min().unwrap_or(NEVER)
+        applying.iter().filter(|one| !is_extended(one)).map(|one| one.passes_ms).min().unwrap_or(NEVER)
     }
 
     /// The deadline of any sibling. A total has one only if it has not changed since an expiry listed it.
@@ -440,7 +464,7 @@ impl<'r> Deadlines<'r> {
     fn of_entry(&self, listing: &Stored, number: &str, origin: Origin) -> u64 {
         let covers = |one: &Stored| one.mark(number, origin).is_some();
         let extending = self.applying(covers).into_iter().filter(|longer| longer.extends(listing, covers(longer)));
-        extending.map(|longer| longer.expiry.deadline_ms).max().unwrap_or(listing.expiry.deadline_ms)
+        extending.map(|longer| longer.passes_ms).max().unwrap_or(listing.passes_ms)
     }
 
     /// The entries that a total continues and no mark has reset, each with its expiry and its deadline.
@@ -491,7 +515,7 @@ impl<'r> Deadlines<'r> {
 
     /// What a new expiry stores of those that it replaces. A lifetime that has ended is not continued.
     fn history(&self, replaced: &[Dot], now_ms: u64) -> History {
-        let continued = self.stored.iter().filter(|one| replaced.contains(&one.dot) && one.expiry.deadline_ms > now_ms);
+        let continued = self.stored.iter().filter(|one| replaced.contains(&one.dot) && one.passes_ms > now_ms);
         History::continuing(continued.map(|one| &one.lifetime))
     }
 }
@@ -565,7 +589,7 @@ impl Writes {
         let shared: BTreeSet<Dot> = applying.map(|one| one.dot).collect();
         let mut kept = BTreeSet::new();
         let mut keep = |deadline_ms: u64, mut hiding: Vec<&Stored>| {
-            hiding.retain(|one| one.expiry.deadline_ms <= now_ms);
+            hiding.retain(|one| one.passes_ms <= now_ms);
             let can_stay = !dropped.contains(&deadline_ms) && !hiding.iter().any(|one| shared.contains(&one.dot));
             kept.extend(hiding.iter().filter(|_| can_stay).map(|one| one.dot));
             can_stay

@@ -286,7 +286,9 @@ proptest! {
         prop_assert!(!before.record.visible(now_ms).has_expiry());
         prop_assert_eq!(site.shown(0), before.shown(now_ms));
         prop_assert!(expiry::garbage(&site.record, now_ms).is_empty());
-        prop_assert_eq!(site.record.is_empty(), before.shown(now_ms).is_empty());
+        // What only a faster clock has found expired stays.
+        let is_pending = expiry::next_deadline(&site.record, now_ms) != NEVER;
+        prop_assert_eq!(site.record.is_empty(), before.shown(now_ms).is_empty() && !is_pending);
     }
 
     #[test]

@@ -162,3 +162,42 @@ fn a_large_document_with_several_ended_lifetimes_can_be_deleted() {
     cluster.nodes[1].commit(commit_of(&key, Action::Delete)).unwrap();
     assert!(cluster.nodes[1].record(&key).is_empty());
 }
+
+#[test]
+fn a_slower_clock_does_not_mix_an_ended_lifetime_into_the_next() {
+    for ahead_ms in [20, 3_000] {
+        let mut cluster = cluster();
+        redis(
+            &mut cluster.nodes[0],
+            "INCRBY n 50; PEXPIRE n 4000; HSET h old 1; PEXPIRE h 4000; SADD s old; PEXPIRE s 4000",
+        );
+        let put = commit_of("d/k", Action::Put(r#"{"old": 1}"#.into()));
+        cluster.commit(0, with_ttl(put, "d/k", Some(4_000))).unwrap();
+        cluster.settle();
+        cluster.nodes.iter_mut().for_each(|node| node.advance(4_010 - ahead_ms));
+        cluster.nodes[1].now.wall_ms += ahead_ms;
+        let fast = &mut cluster.nodes[1];
+        assert_eq!(redis(fast, "INCR n; EXPIRE n 60 NX; HSET h fast 1; SADD s fast"), Value::Integer(1));
+        fast.commit(commit_of("d/k", Action::Patch(r#"{"fast": 1}"#.into()))).unwrap();
+        cluster.settle();
+        let slow = &mut cluster.nodes[0];
+        assert_eq!(redis(slow, "SCARD s"), Value::Integer(1));
+        assert_eq!(redis(slow, "INCR n; HSET h slow 1; PEXPIRE s 1"), Value::Integer(2));
+        slow.commit(commit_of("d/k", Action::Patch(r#"{"slow": 1}"#.into()))).unwrap();
+        assert_eq!(redis(slow, "SCARD s"), Value::Integer(1));
+        for wait_ms in [0, 25_000] {
+            cluster.live_ms(wait_ms);
+            cluster.settle();
+            for node in &mut cluster.nodes {
+                assert_eq!(
+                    ["GET n", "HLEN h"].map(|read| redis(node, read)),
+                    [Value::Bulk("2".into()), Value::Integer(2)]
+                );
+                let record = node.record("d/k");
+                let visible = record.visible(node.now.wall_ms);
+                let fields: Vec<_> = visible.fields().iter().map(|field| field.path().as_str()).collect();
+                assert_eq!(fields, ["/fast", "/slow"]);
+            }
+        }
+    }
+}

@@ -52,6 +52,8 @@ pub struct Transaction {
     is_after_reset: bool,
     /// See [`Transaction::keeping_expired`].
     keeps_expired: bool,
+    /// Whether the running command may write.
+    is_writing: bool,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// The size of `drafts` and `modified`.
@@ -91,6 +93,7 @@ impl Transaction {
             is_level_5: false,
             is_after_reset: false,
             keeps_expired: false,
+            is_writing: false,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
             held_bytes: 0,
@@ -267,7 +270,9 @@ impl Database<'_> {
     /// If the source fails.
     pub fn run(&mut self, invocation: &mut Invocation) -> Result<Value, Aborted> {
         self.transaction.has_stored = false;
+        self.transaction.is_writing = invocation.writes();
         let outcome = (invocation.spec().run)(self, invocation.arguments());
+        self.transaction.is_writing = false;
         assert!(
             invocation.writes() || !self.transaction.has_stored,
             "`{}` is a read but wrote",
@@ -397,7 +402,10 @@ impl Database<'_> {
     pub(crate) fn head(&mut self, key: &[u8]) -> Result<Head, Aborted> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
-        let head = self.interpret(record_key, draft)?;
+        let mut head = self.interpret(record_key, draft)?;
+        if let Some(deadline_ms) = head.timeline.early_ms().filter(|_| self.transaction.is_writing) {
+            head = self.leave_ended(head, deadline_ms)?;
+        }
         self.note_if_expired(&head);
         Ok(head)
     }
@@ -410,8 +418,12 @@ impl Database<'_> {
 
     /// The type is that of the latest string or marker. A marker counts only while it has a live element, since
     /// concurrent removals can empty a collection.
-    pub(crate) fn interpret(&mut self, record_key: Bytes, mut draft: Draft) -> Result<Head, Aborted> {
+    pub(crate) fn interpret(&mut self, record_key: Bytes, draft: Draft) -> Result<Head, Aborted> {
         let timeline = Timeline::of(&draft, self.now_ms());
+        self.interpret_with(record_key, draft, timeline)
+    }
+
+    fn interpret_with(&mut self, record_key: Bytes, mut draft: Draft, timeline: Timeline) -> Result<Head, Aborted> {
         let horizon = timeline.horizon();
         draft.hide(horizon);
         let latest = |part: Part| lww(draft.get(part)).map(|one| (one.hlc, one.dot));
@@ -435,7 +447,7 @@ impl Database<'_> {
     pub(crate) fn collection(&mut self, key: &[u8], of: CollectionType) -> Outcome<Head> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
-        if draft.has_value() || draft.collections().any(|other| other != of) {
+        if draft.has_value() || draft.has(Part::Ended) || draft.collections().any(|other| other != of) {
             return self.head_of(key, KeyType::Collection(of));
         }
         let timeline = Timeline::of(&draft, self.now_ms());

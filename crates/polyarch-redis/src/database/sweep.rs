@@ -11,7 +11,11 @@ use crate::records::draft::Draft;
 use crate::records::head::Head;
 use crate::records::horizon::hides;
 use crate::records::part::Part;
+use crate::records::timeline::Timeline;
 use crate::{Aborted, Place};
+
+/// As far as timestamps follow those of other members.
+const SKIP_MS_MAX: u64 = 1_000;
 
 impl Database<'_> {
     /// Deletes the garbage of one record. The transaction's time must be one that all members have passed. `is_stable`
@@ -26,7 +30,7 @@ impl Database<'_> {
         let is_settled = draft.record().fields().iter().flat_map(|field| field.siblings()).all(&is_stable);
         draft.remove_unused_marks(is_stable);
         if Place::is_head(&record_key) {
-            let mut head = self.interpret(record_key.clone(), draft.clone())?;
+            let mut head = self.interpret_by_clock(record_key.clone(), draft.clone())?;
             let is_unused = self.is_unused(&head)?;
             if is_unused && is_settled {
                 self.delete_elements(&head, 0)?;
@@ -41,6 +45,30 @@ impl Database<'_> {
         // At the limit the transaction becomes incomplete, and the caller sweeps the record again.
         let _ = self.store_separable(record_key, draft);
         Ok(())
+    }
+
+    /// Prepares a key for a write whose clock has not reached a deadline that another has. A clock that is only a little
+    /// slower skips to that deadline. Otherwise the write would fall under it, so the ended lifetime is deleted.
+    pub(super) fn leave_ended(&mut self, mut head: Head, deadline_ms: u64) -> Result<Head, Aborted> {
+        let timestamp = self.transaction.timestamp.unwrap_or_default();
+        if timestamp.is_undated() {
+            return Ok(head);
+        }
+        if timestamp.millis() >= deadline_ms && deadline_ms - self.now_ms() <= SKIP_MS_MAX {
+            self.transaction.now_ms = deadline_ms;
+        } else {
+            self.delete_hidden_elements(&head)?;
+            head.remove_horizon();
+            head.draft.remove_if(Part::Ended, |_| true);
+            self.store(head.record_key.clone(), head.draft.clone());
+        }
+        let draft = self.draft(&head.record_key)?;
+        self.interpret(head.record_key, draft)
+    }
+
+    fn interpret_by_clock(&mut self, record_key: Bytes, draft: Draft) -> Result<Head, Aborted> {
+        let timeline = Timeline::by_clock(&draft, self.now_ms());
+        self.interpret_with(record_key, draft, timeline)
     }
 
     fn delete_hidden_elements(&mut self, head: &Head) -> Result<(), Aborted> {
@@ -89,7 +117,7 @@ impl Database<'_> {
         if !Place::is_head(record_key) {
             return Ok(NEVER);
         }
-        let head = self.interpret(Bytes::copy_from_slice(record_key), draft)?;
+        let head = self.interpret_by_clock(Bytes::copy_from_slice(record_key), draft)?;
         if self.is_unused(&head)? || head.timeline.horizon().is_some() {
             return Ok(0);
         }

@@ -57,6 +57,10 @@ impl Draft {
         !self.expired().aside.is_empty()
     }
 
+    pub(crate) fn hidden(&self) -> impl Iterator<Item = &Sibling> {
+        self.expired().aside.iter().map(|(_, value)| value)
+    }
+
     pub(crate) fn hidden_strings(&self) -> impl Iterator<Item = &Sibling> {
         self.expired().aside.iter().filter(|(part, _)| *part == Part::Value).map(|(_, string)| string)
     }

@@ -198,7 +198,9 @@ impl Head {
             let unnamed = self.draft.hidden_strings().filter(|string| !self.timeline.names(string));
             let unnamed: Vec<Dot> = unnamed.map(|string| string.dot).collect();
             self.draft.delete_hidden(|one| unnamed.contains(&one.dot));
-            self.keep_expired();
+            if self.keep_expired() {
+                self.timeline.store_end(&mut self.draft, timestamp.unwrap_or_default());
+            }
         }
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct Bound {
 }
 
 /// The values that precede one deadline.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Horizon {
     deadline_ms: u64,
     bounds: Vec<Bound>,
@@ -42,6 +42,12 @@ impl Horizon {
         let mut bounds: Vec<Bound> = bounds.iter().filter(matters).copied().collect();
         bounds.sort_unstable();
         Self { deadline_ms, bounds }
+    }
+
+    pub(crate) fn widened(mut self, deadline_ms: u64, bounds: impl Iterator<Item = Bound>) -> Self {
+        self.deadline_ms = self.deadline_ms.max(deadline_ms);
+        self.bounds.extend(bounds);
+        self
     }
 
     pub(crate) fn deadline_ms(&self) -> u64 {

@@ -3,6 +3,7 @@
 pub(crate) mod cell;
 pub(crate) mod conflicts;
 pub(crate) mod draft;
+pub(crate) mod ended;
 mod expired;
 pub(crate) mod head;
 pub(crate) mod horizon;

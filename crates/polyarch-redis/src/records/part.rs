@@ -31,10 +31,12 @@ pub enum Part {
     Registers,
     /// The whole name of a [long](crate::is_long_name) field or member.
     Name,
+    /// The lifetime that a write has found ended, and left in the key.
+    Ended,
 }
 
 /// All parts, in the order of their changes in a write set.
-static ALL: [Part; 16] = [
+static ALL: [Part; 17] = [
     Part::Value,
     Part::Marker(HASH),
     Part::Marker(SET),
@@ -51,6 +53,7 @@ static ALL: [Part; 16] = [
     Part::Floats,
     Part::Registers,
     Part::Name,
+    Part::Ended,
 ];
 
 /// A set of parts. It has one bit for each, in the order of their changes in a write set.
@@ -86,6 +89,7 @@ impl Part {
             Self::Floats => "floats",
             Self::Registers => "registers",
             Self::Name => "name",
+            Self::Ended => "ended",
         }
     }
 
@@ -93,7 +97,7 @@ impl Part {
     pub fn needs_level_4(self) -> bool {
         match self {
             Self::Marker(of) => of != HASH && of != SET,
-            Self::State | Self::FloatMarks | Self::Floats | Self::Registers | Self::Name => true,
+            Self::State | Self::FloatMarks | Self::Floats | Self::Registers | Self::Name | Self::Ended => true,
             // No transaction adds passed deadlines.
             Self::Value | Self::Ttl | Self::Passed | Self::Kept | Self::Marks | Self::Totals => false,
         }
@@ -113,6 +117,7 @@ impl Part {
             "floats" => Some(Self::Floats),
             "registers" => Some(Self::Registers),
             "name" => Some(Self::Name),
+            "ended" => Some(Self::Ended),
             other => Self::markers().find(|marker| marker.path() == other),
         }
     }
@@ -154,6 +159,7 @@ impl Parts {
             Part::Floats => 8,
             Part::Registers => 9,
             Part::Name => 10,
+            Part::Ended => 11,
         };
         Self(1 << (COLLECTIONS.len() + after_markers))
     }

@@ -13,6 +13,7 @@ use polyarch_crdt::{Dot, Hlc, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
 
 use crate::records::draft::{Draft, decode};
+use crate::records::ended::Ended;
 use crate::records::horizon::{Bound, Horizon};
 use crate::records::part::Part;
 
@@ -93,6 +94,8 @@ pub(crate) struct Timeline {
     horizon: Option<Horizon>,
     /// That of the latest deadline that has ended. It differs only if a writer's clock is ahead of the reader's.
     ended: Option<Horizon>,
+    /// The latest deadline that only a writer has found passed. The horizon then includes [what that writer had](Ended).
+    early_ms: Option<u64>,
 }
 
 impl Ttl {
@@ -107,6 +110,20 @@ impl Ttl {
 
 impl Timeline {
     pub(crate) fn of(draft: &Draft, now_ms: u64) -> Self {
+        let mut timeline = Self::by_clock(draft, now_ms);
+        for (_, ended) in draft.decoded::<Ended>(Part::Ended) {
+            let mut entries = timeline.entries.iter().filter(|entry| entry.state != State::Extended);
+            let entry = entries.find(|entry| entry.source == Some((Part::Ttl, ended.deadline)));
+            if let Some(deadline_ms) = entry.map(|entry| entry.lifetime.deadline_ms).filter(|at_ms| *at_ms > now_ms) {
+                timeline.horizon = Some(ended.widen(timeline.horizon.take()));
+                timeline.early_ms = timeline.early_ms.max(Some(deadline_ms));
+            }
+        }
+        timeline
+    }
+
+    /// For the sweeper, to which the clock of a writer proves nothing.
+    pub(crate) fn by_clock(draft: &Draft, now_ms: u64) -> Self {
         let mut timeline = Self::default();
         // With the seeded bug, the rules of 0.3 apply, under which only the kept copy protects a deadline.
         if !(draft.has(Part::Ttl) || draft.has(Part::Passed)) || seeded_bug("deadline-not-kept") {
@@ -222,6 +239,20 @@ impl Timeline {
         self.horizon = Some(horizon);
     }
 
+    /// Stores the end of the last lifetime within the horizon.
+    pub(crate) fn store_end(&self, draft: &mut Draft, timestamp: Hlc) {
+        let last = self.entries.iter().rfind(|entry| entry.state != State::Extended && entry.is_within(self.horizon()));
+        if let Some(((_, deadline), horizon)) = last.and_then(|entry| entry.source).zip(self.horizon())
+            && !draft.decoded::<Ended>(Part::Ended).any(|(_, ended)| ended.deadline == deadline)
+        {
+            Ended::store(draft, deadline, horizon, timestamp);
+        }
+    }
+
+    pub(crate) fn early_ms(&self) -> Option<u64> {
+        self.early_ms
+    }
+
     /// The horizons before and at the end of the lifetimes whose values are not kept, if there are any.
     pub(crate) fn dropped(&self) -> Option<(Horizon, Horizon)> {
         let passed = self.entries.iter().filter(|entry| entry.is_within(self.horizon()));
@@ -238,6 +269,7 @@ impl Timeline {
         for (part, dot) in removed.filter_map(|entry| entry.source) {
             draft.remove_if(part, |stored| stored.dot == dot);
         }
+        Ended::remove_unused(draft);
     }
 
     /// Whether the rules of 0.3 apply instead.
@@ -326,6 +358,7 @@ impl Timeline {
                 !(retained.contains(&source) && entries.all(&is_retained))
             });
         }
+        Ended::remove_unused(draft);
     }
 }
 

@@ -131,10 +131,10 @@ fn timestamps_that_are_ahead_make_no_deadline_pass() {
 #[test]
 fn a_write_with_a_fast_clock_makes_no_deadline_pass_at_other_sites() {
     check("A 0 HSET a 1 + PEXPIRE 500; B 600000 HSET b 1", "a=1 b=1");
-    // A follows the nearer timestamp, so that its own write does not precede the deadline either.
-    for (fast_ms, expected) in [(600_000, "b=1 c=1"), (DAY_MS, "a=1 b=1 c=1")] {
+    // Only a lifetime that the writer has seen ends.
+    for fast_ms in [600_000, DAY_MS] {
         let script = format!("A 0 HSET a 1 + PEXPIRE 50; B 0 pull; B {fast_ms} HSET b 1; A 5 pull; A 6 HSET c 1");
-        check(&script, expected);
+        check(&script, "b=1 c=1");
     }
 }
 

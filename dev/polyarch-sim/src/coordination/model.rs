@@ -193,18 +193,25 @@ impl Stored {
 
     /// The values that have not expired, in order of fields and dots.
     pub fn visible(&self, clock_ms: u64) -> Vec<Value> {
-        self.values.iter().filter(|value| self.deadline(value.dot) > clock_ms).cloned().collect()
+        let record = self.record();
+        let shown = record.visible(clock_ms);
+        let is_shown = |value: &&Value| shown.siblings(&value.field).iter().any(|one| one.dot == value.dot);
+        self.values.iter().filter(is_shown).cloned().collect()
     }
 
-    /// The expiries of an existing key that were not written with one of its visible values, in order.
-    pub fn renewals(&self, clock_ms: u64) -> Vec<Dot> {
-        let visible = self.visible(clock_ms);
+    fn record(&self) -> Record {
         let mut record = Record::default();
         record.add_siblings(&FIELD.into(), self.expiries.iter().cloned());
         for Value { field, dot, hlc, bytes } in self.values.iter().cloned() {
             record.add_siblings(&field, [Sibling { dot, hlc, value: bytes }]);
         }
-        let mut dots = record.expiry_dots();
+        record
+    }
+
+    /// The expiries of an existing key that were not written with one of its visible values, in order.
+    pub fn renewals(&self, clock_ms: u64) -> Vec<Dot> {
+        let visible = self.visible(clock_ms);
+        let mut dots = self.record().expiry_dots();
         dots.retain(|dot| !visible.is_empty() && visible.iter().all(|value| value.dot != *dot));
         dots.sort_unstable();
         dots

@@ -152,6 +152,11 @@ impl Key {
         let known = self.known_at(site);
         let atoms = self.form.read(site, &self.name).atoms;
         let now_ms = site.time_ms().max(sites.swept_ms);
+        // A write ends the lifetimes that its site has found expired.
+        let reached_ms = |operation: &Operation| {
+            let later = known.iter().filter(|other| other.dot != operation.dot && other.follows(operation));
+            later.map(|other| other.late_ms).fold(now_ms, u64::max)
+        };
         for write in &known {
             let Request::Add { atom, .. } = write.request else { continue };
             let replaces = |other: &&Operation| {
@@ -162,9 +167,12 @@ impl Key {
             if atoms.contains(&atom) || known.iter().any(replaces) {
                 continue;
             }
-            let law = if now_ms < first_deadline_ms(write, &known) {
+            let law = if reached_ms(write) < first_deadline_ms(write, &known) {
                 NOTHING_VANISHES_EARLY
-            } else if known.iter().any(|renewal| renewal.renews(atom) && now_ms < renewed_until_ms(renewal, &known)) {
+            } else if known
+                .iter()
+                .any(|renewal| renewal.renews(atom) && reached_ms(renewal) < renewed_until_ms(renewal, &known))
+            {
                 RENEWED_CONTENTS_SURVIVE
             } else {
                 continue;
@@ -180,7 +188,9 @@ impl Key {
 
     pub(super) fn check_swept(&self, site: &Site) -> Checked {
         let left = site.records_named(self.form.keyspace(site), &self.name);
-        require(COMMANDS_HAVE_THEIR_EFFECT, left.is_empty(), || format!("{} leaves {left:?}", self.name))
+        // The sweeper waits for the deadline of a fast clock, even if that lifetime has ended.
+        let is_due = self.operations.iter().all(|operation| operation.late_ms <= site.true_ms);
+        require(COMMANDS_HAVE_THEIR_EFFECT, left.is_empty() || !is_due, || format!("{} leaves {left:?}", self.name))
     }
 }
 

@@ -17,15 +17,17 @@ pub const NAME: &str = "deadlines_follow_requests";
 pub fn check(handled: &Handled, commit: &Commit) -> Checked {
     let Handled { server_id, request, clock_ms, before, after, .. } = handled;
     let was_visible = before.visible(*clock_ms);
+    let is_visible = after.visible(*clock_ms);
     for value in &after.values {
         let is_new = handled.written.as_ref().is_some_and(|written| written.dot == value.dot);
         let (deadline, expected) = (after.deadline(value.dot), expected(handled, commit, value, is_new));
-        let is_right = if is_new || was_visible.contains(value) { deadline == expected } else { deadline <= *clock_ms };
+        let is_right =
+            if is_new || was_visible.contains(value) { deadline == expected } else { !is_visible.contains(value) };
         require(NAME, is_right, || {
             format!("at {clock_ms}, `{request}` on node {server_id} turns {before:?} into {after:?}")
         })?;
     }
-    require(NAME, !commit.edits.is_empty() || after.visible(*clock_ms) == was_visible, || {
+    require(NAME, !commit.edits.is_empty() || is_visible == was_visible, || {
         format!("`{request}` on node {server_id} removes values: {before:?} becomes {after:?}")
     })
 }
