@@ -35,6 +35,7 @@ impl Client {
         let found = found.ok_or_else(|| Error::Refused(Refusal::UnknownKeyspace(keyspace.to_owned())))?;
         // By id, so that another keyspace that takes the name meanwhile is not affected.
         let id = found.id.to_string();
+        let supersede = if found.kind == KeyspaceKind::Mv { session.replacing(&id).await? } else { Supersede::Held };
         // One write has one owner. An older node rejects the request, and has no owners.
         let ranges = session.ranges(&id).await.ok();
         let (mut scan, mut keys, mut last_key) = (session.scan(&id, prefix), 0, Bytes::new());
@@ -55,7 +56,7 @@ impl Client {
                 let (count, edits) = by_owner.entry(owner).or_default();
                 // A set can span pages.
                 *count += u64::from(std::mem::replace(&mut last_key, key.clone()) != key);
-                edits.push(Edit { keyspace: id.clone(), key, action, supersede: Supersede::Held });
+                edits.push(Edit { keyspace: id.clone(), key, action, supersede: supersede.clone() });
             }
             for (count, edits) in by_owner.into_values() {
                 session.commit_in_parts(edits, found.kind).await?;

@@ -23,6 +23,8 @@ pub(crate) const DECIDING_MEMBER: &str = "Polyarch-Deciding-Member";
 pub(crate) const FIRST_ATTEMPT: &str = "Polyarch-First-Attempt";
 pub(crate) const IF_MATCH: &str = "If-Match";
 pub(crate) const IF_NONE_MATCH: &str = "If-None-Match";
+/// The query parameter that accompanies those two.
+pub(crate) const LOCAL: &str = "local";
 pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 pub(crate) const TIMEOUT_MS_MAX: u32 = 60_000;
 
@@ -166,6 +168,12 @@ fn complete(path: &str, operation: &mut Value) {
         || matches!(operation["operationId"].as_str(), Some("write_batch" | "edit_redis_key"));
     let in_path = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
     let own = operation["parameters"].as_array().into_iter().flatten().filter(|one| one["in"] != "path").cloned();
+    let local = headers.contains(&IF_MATCH).then(|| {
+        let description = "In a strict keyspace, allows a conditional header for a key that is neither certified nor \
+                           owned. It then holds on this node only.";
+        json!({"name": LOCAL, "in": "query", "description": description, "schema": {"type": "boolean"}})
+    });
+    let own = own.chain(local);
     let headers = headers.iter().chain(&[TOKEN, TIMEOUT, PLACEMENT]).map(|name| parameter(name, "header"));
     operation["parameters"] = in_path.map(|name| parameter(name, "path")).chain(own).chain(headers).collect();
     for (_, response) in members(&mut operation["responses"]) {
@@ -203,7 +211,9 @@ fn parameter(name: &str, place: &str) -> Value {
             "The placement. Default: that of the bearer token, and otherwise the root. Any other token is rejected."
         }
         TIMEOUT => "How long the node may wait for the session token and for other members.",
-        CONTEXT => "The context of a read. The write replaces the values that the read returned.",
+        CONTEXT => {
+            "The context of a read. The write replaces the values that the read returned. `*` stands for all values."
+        }
         CONCERN => "How many members must have the write on disk: a number, `majority` or `all`.",
         IDEMPOTENCY => "A UUIDv7. The write takes effect once, however often it is sent within 10 minutes.",
         DECIDING_MEMBER => {

@@ -62,6 +62,9 @@ impl Schema {
         }
         for addition in &additions {
             addition.write(cluster).await?;
+            if addition.target.is_strict && !addition.held.as_ref().is_some_and(|held| held.is_strict) {
+                cluster.run(Command::SetStrict { keyspace: addition.name.to_owned(), is_strict: true }).await?;
+            }
             addition.report(cluster, &mut ensured).await?;
             ensured.warnings.extend(addition.stricter_types(&self.untyped));
         }

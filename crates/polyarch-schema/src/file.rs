@@ -39,6 +39,8 @@ struct KeyspaceTable {
     kind: Spanned<String>,
     #[serde(default)]
     certified: bool,
+    #[serde(default)]
+    strict: bool,
     id_increment: Option<u64>,
     id_span: Option<u64>,
     max_bytes: Option<u64>,
@@ -194,6 +196,7 @@ impl Source<'_> {
         }
         let mut keyspace = KeyspaceSchema::new(kind);
         keyspace.is_certified = table.certified;
+        keyspace.is_strict = table.strict;
         keyspace.max_bytes = table.max_bytes;
         keyspace.sequence.increment = table.id_increment.unwrap_or(keyspace.sequence.increment);
         keyspace.sequence.span = table.id_span.unwrap_or(keyspace.sequence.span);
@@ -276,6 +279,7 @@ fn write_keyspace(keyspace: &KeyspaceSchema, name: &str, lines: &mut Vec<String>
     lines.push(format!("\n[keyspaces.{name}]"));
     lines.push(setting("kind", keyspace.kind_name()));
     lines.extend(keyspace.is_certified.then(|| setting("certified", true)));
+    lines.extend(keyspace.is_strict.then(|| setting("strict", true)));
     if keyspace.sequence != Sequence::default() {
         lines.push(format!("id_increment = {}\nid_span = {}", keyspace.sequence.increment, keyspace.sequence.span));
     }

@@ -9,6 +9,8 @@ use crate::KeyspaceSchema;
 pub enum Part {
     /// The keyspace itself.
     Keyspace,
+    /// Whether it is strict.
+    Strict,
     /// The size limit of a Redis database.
     SizeLimit,
     /// Types, forms and merge rules.
@@ -55,6 +57,7 @@ pub fn applied(held: &KeyspaceSchema, wanted: &KeyspaceSchema, prunes: bool) -> 
         target.fields = target.fields.all().iter().filter(|one| wanted.fields.contains(one)).cloned().collect();
     } else {
         target.max_bytes = wanted.max_bytes.or(held.max_bytes);
+        target.is_strict |= held.is_strict;
         target.required.extend(held.required.iter().cloned());
         target.indexes.extend(held.indexes.iter().cloned());
         target.controls.history = wanted.controls.history.clone().or_else(|| held.controls.history.clone());
@@ -79,6 +82,9 @@ pub fn plan(held: Option<&KeyspaceSchema>, target: &KeyspaceSchema) -> Vec<Diffe
         None => push(Part::SizeLimit, Change::Remove, "a size limit".to_owned()),
     }
     for (change, one, other) in [(Change::Remove, held, target), (Change::Add, target, held)] {
+        if one.is_strict && !other.is_strict {
+            push(Part::Strict, change, "strict".to_owned());
+        }
         for field in one.fields.effective().missing_from(&other.fields.effective()) {
             push(Part::Fields, change, field.to_string());
         }

@@ -74,6 +74,8 @@ pub enum Setting {
     Ids(u64),
     /// The history and the guards.
     Controls,
+    /// That it is strict.
+    Strict,
 }
 
 /// The changes of the catalog and of the id sequences in a history.
@@ -204,6 +206,7 @@ impl CatalogHistory {
             let has_indexes = new.is_some_and(|id| before.indexes(*old).is_subset(now.indexes(id)));
             missing.extend((!has_indexes && !before.indexes(*old).is_empty()).then_some(Setting::Indexes));
             missing.extend(is_missing(|catalog, id| catalog.size_limit(id).is_some()).then_some(Setting::SizeLimit));
+            missing.extend(is_missing(Catalog::is_strict).then_some(Setting::Strict));
             missing.extend(
                 is_missing(|catalog, id| catalog.ownership(id).is_some_and(has_owner)).then_some(Setting::Ranges),
             );
@@ -307,6 +310,7 @@ impl Setting {
             Self::Rules => "restore the merge rules".to_owned(),
             Self::Required => "restore the required fields".to_owned(),
             Self::Indexes => "restore the indexes".to_owned(),
+            Self::Strict => "make it strict".to_owned(),
             Self::SizeLimit => "restore the size limit".to_owned(),
             Self::Ranges => "restore the key ranges".to_owned(),
             Self::Controls => "restore the history setting and the guards".to_owned(),

@@ -195,18 +195,21 @@ pub(crate) struct KeyspaceObject<'a> {
     by_name: bool,
     /// `None` if the client is not permitted to know.
     certified: Option<bool>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    strict: bool,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     required: &'a [String],
 }
 
 impl<'a> KeyspaceObject<'a> {
-    pub(crate) fn new(view: &'a KeyspaceView, certified: Option<bool>, required: &'a [String]) -> Self {
+    pub(crate) fn new(view: &'a KeyspaceView, certified: Option<bool>, strict: bool, required: &'a [String]) -> Self {
         Self {
             name: &view.name,
             kind: view.kind_name(),
             id: view.id.to_string(),
             by_name: view.by_name,
             certified,
+            strict,
             required,
         }
     }

@@ -50,7 +50,7 @@ impl Client {
         }
     }
 
-    async fn keyspace_schema(&self, keyspace: &str) -> Result<Box<KeyspaceSchema>, Error> {
+    pub(super) async fn keyspace_schema(&self, keyspace: &str) -> Result<Box<KeyspaceSchema>, Error> {
         let schema = |response| if let ResponseV3::Schema(schema) = response { Some(schema) } else { None };
         let found = self.read(RequestV3::Schema { keyspace: keyspace.to_owned() }, schema).await?;
         found.ok_or_else(|| Error::Refused(Refusal::UnknownKeyspace(keyspace.to_owned())))

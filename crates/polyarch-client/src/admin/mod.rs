@@ -22,4 +22,5 @@ mod members;
 pub(crate) mod quiesce;
 pub(crate) mod snapshot;
 mod status;
+mod strict;
 mod users;

@@ -34,13 +34,18 @@ struct Keyspace {
     by_name: bool,
     /// Whether writes are serializable transactions through Raft.
     certified: bool,
+    /// Present if it is strict.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    strict: bool,
 }
 
 impl Keyspace {
     fn of(call: &Call, view: KeyspaceView) -> Self {
         let id = view.id.to_string();
         let certified = call.connector().is_certified(&id);
-        Self { id, kind: view.kind_name(), name: view.name, by_name: view.by_name, certified }
+        let strict = call.connector().is_strict(&id);
+        Self { id, kind: view.kind_name(), name: view.name, by_name: view.by_name, certified, strict }
     }
 }
 
@@ -97,6 +102,9 @@ struct KeyspaceInput {
     /// Whether writes are serializable transactions through Raft. Only for `lww`, `doc` and `redis`.
     #[serde(default)]
     certified: bool,
+    /// In a strict `mv` keyspace, a write without a context replaces nothing. Not for `redis`.
+    #[serde(default)]
+    strict: bool,
     /// The difference between consecutive sequence ids of one server. Default: 16.
     id_increment: Option<u64>,
     /// The number of sequence ids of a group of `id_increment` servers. Default: 2^40.
@@ -134,15 +142,19 @@ async fn create_keyspace(call: Call) -> Reply {
         Kind::Doc => KeyspaceKind::Doc,
         Kind::Set => KeyspaceKind::Set,
         Kind::Counter => KeyspaceKind::Counter,
+        Kind::Redis if input.strict => return Err(Problem::wrong_kind("a Redis database cannot be strict")),
         Kind::Redis => return created(administer(&call, database_creation(&call, name, &input).await?).await),
     };
     let increment = input.id_increment.unwrap_or(default.increment);
     let sequence = Sequence { increment, span: input.id_span.unwrap_or(default.span) };
-    created(match input.certified {
-        true => administer(&call, Command::CreateCertified { name, kind, sequence }).await,
-        false if input.required.is_empty() => administer(&call, Command::Create { name, kind, sequence }).await,
-        false => administer(&call, Command::CreateRequiring { name, sequence, members: input.required }).await,
-    })
+    let strictness = Command::SetStrict { keyspace: name.clone(), is_strict: true };
+    let creation = match input.certified {
+        true => Command::CreateCertified { name, kind, sequence },
+        false if input.required.is_empty() => Command::Create { name, kind, sequence },
+        false => Command::CreateRequiring { name, sequence, members: input.required },
+    };
+    let reply = administer(&call, creation).await?;
+    created(if input.strict { administer(&call, strictness).await } else { Ok(reply) })
 }
 
 async fn database_creation(call: &Call, name: String, input: &KeyspaceInput) -> Result<Command, Problem> {

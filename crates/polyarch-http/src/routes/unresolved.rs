@@ -27,7 +27,10 @@ pub(super) struct Unresolved {
 pub(super) fn documents_of(call: &Call, request: &Request) -> Vec<KeyspaceKey> {
     let mut places: Vec<KeyspaceKey> = Vec::new();
     let mut add = |keyspace: &str, key: &Bytes, supersede: &Supersede| {
-        if matches!(supersede, Supersede::Shown(_)) && call.connector().has_mergeable_documents(keyspace) {
+        if matches!(supersede, Supersede::Shown(_))
+            && !supersede.is_all()
+            && call.connector().has_mergeable_documents(keyspace)
+        {
             places.push(KeyspaceKey { keyspace: keyspace.to_owned(), key: key.clone() });
         }
     };

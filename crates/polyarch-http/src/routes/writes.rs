@@ -16,7 +16,7 @@ use super::edits::{self, FieldInput, KeyspaceKey, with_value_actions};
 use super::{Raw, Reply, Written, idempotency, reads, write};
 use crate::call::{Call, invalid, parse};
 use crate::media;
-use crate::openapi::{CONCERN, CONTEXT, DECIDING_MEMBER, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH};
+use crate::openapi::{CONCERN, CONTEXT, DECIDING_MEMBER, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH, LOCAL};
 use crate::problem::Problem;
 
 /// How often a write with `If-Match: *` is tried while others change the key.
@@ -33,7 +33,7 @@ pub(super) fn router() -> OpenApiRouter {
 ///
 /// The body is the value: JSON for a document, one element for a set, an integer for a counter. It can have any media
 /// type but that of a patch, a form upload or byte ranges. Without a context, the value replaces all values that the node
-/// has. A document that would add to a sum needs an `Idempotency-Key`; without one the status is 428.
+/// has, except in a strict `mv` keyspace. A document that would add to a sum needs an `Idempotency-Key`; without one the status is 428.
 #[utoipa::path(
     put, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
     params(("ttl" = Option<u32>, Query, minimum = 1, description = "Seconds until the key expires.")),
@@ -76,7 +76,7 @@ with_value_actions! {
         /// Only in a batch.
         key: Option<String>,
         key_base64: Option<String>,
-        /// The context of a read. The change replaces the values that the read returned.
+        /// The context of a read. The change replaces the values that the read returned. `*` stands for all values.
         context: Option<String>,
         /// With `fields`: the identity of the read, as its `Polyarch-Server-Id`, a colon and 32 random hexadecimal digits.
         /// For a day after its first write, the same request has no effect, and another one gets `already-saved`.
@@ -253,7 +253,7 @@ fn check_repeatable(call: &Call, commit: &Commit) -> Result<(), Problem> {
 async fn write_key(call: &Call, place: KeyspaceKey, commit: Commit) -> Reply {
     match (call.header(IF_MATCH)?, call.header(IF_NONE_MATCH)?) {
         (None, None) => write(call, request(commit)).await,
-        (None, Some("*")) => write(call, conditional(commit, place, Check::Absent)).await,
+        (None, Some("*")) => write(call, conditional(call, commit, place, Check::Absent)?).await,
         // Boxed, so that the future of a plain write stays small.
         (Some(tags), None) => Box::pin(write_if_matching(call, place, commit, tags)).await,
         (_, Some(_)) => Err(invalid(IF_NONE_MATCH, "a write accepts only `*`, and only without `If-Match`")),
@@ -277,7 +277,7 @@ async fn write_if_matching(call: &Call, place: KeyspaceKey, commit: Commit, tags
         let check = view.context.map_or_else(|| Check::Value(view.siblings[0].value.clone()), Check::Unchanged);
         // If the key is unchanged since the last attempt, the cause is the write's own context.
         let may_repeat = tags == "*" && failed.as_ref() != Some(&check);
-        match write(call, conditional(commit.clone(), place.clone(), check.clone())).await {
+        match write(call, conditional(call, commit.clone(), place.clone(), check.clone())?).await {
             Err(problem) if may_repeat && problem.status() == StatusCode::PRECONDITION_FAILED => failed = Some(check),
             reply => return reply,
         }
@@ -285,10 +285,11 @@ async fn write_if_matching(call: &Call, place: KeyspaceKey, commit: Commit, tags
     Err(Problem::busy("the key kept changing, so nothing was written; retry"))
 }
 
-fn conditional(mut commit: Commit, KeyspaceKey { keyspace, key }: KeyspaceKey, check: Check) -> Request {
+fn conditional(call: &Call, mut commit: Commit, place: KeyspaceKey, check: Check) -> Result<Request, Problem> {
+    let KeyspaceKey { keyspace, key } = place;
+    commit.is_local = call.flag(LOCAL)? || !call.connector().is_strict(&keyspace);
     commit.conditions.push(Condition { keyspace, key, check });
-    commit.is_local = true;
-    request(commit)
+    Ok(request(commit))
 }
 
 /// A write without options takes the node's shorter path.
@@ -315,7 +316,11 @@ pub(super) fn concern(call: &Call) -> Result<Option<WriteConcern>, Problem> {
 
 fn edit(place: &KeyspaceKey, action: Action, context: Option<&str>) -> Result<Edit, Problem> {
     let KeyspaceKey { keyspace, key } = place.clone();
-    let supersede = context.map(edits::context).transpose()?.map_or(Supersede::Held, Supersede::Shown);
+    let supersede = match context {
+        None => Supersede::Held,
+        Some("*") => Supersede::all(),
+        Some(text) => Supersede::Shown(edits::context(text)?),
+    };
     Ok(Edit { keyspace, key, action, supersede })
 }
 

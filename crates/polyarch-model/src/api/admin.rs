@@ -284,6 +284,13 @@ pub enum Command {
         /// The edits and expiries.
         commit: Box<crate::api::commit::Commit>,
     },
+    /// Makes a keyspace strict, or not.
+    SetStrict {
+        /// The keyspace.
+        keyspace: String,
+        /// The new setting.
+        is_strict: bool,
+    },
 }
 
 impl Command {
@@ -310,7 +317,7 @@ impl Command {
             Self::CreatePlacement(_) | Self::ErasePlacement { .. } | Self::ListPlacements | Self::Advertise { .. } => {
                 true
             }
-            Self::ClaimInvitation { .. } | Self::Renew(_) => true,
+            Self::ClaimInvitation { .. } | Self::Renew(_) | Self::SetStrict { .. } => true,
             Self::SetHistory { .. } | Self::SetGuard { .. } | Self::TryWrite { .. } => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,

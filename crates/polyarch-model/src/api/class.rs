@@ -154,6 +154,7 @@ impl RequestClass {
             Command::Ensure { .. } | Command::TryWrite { .. } => class(6, Execution::Deferred),
             Command::SetHistory { .. } | Command::SetGuard { .. } => class(6, Execution::Direct),
             Command::ClaimInvitation { .. } | Command::Renew(_) => class(6, Execution::Direct),
+            Command::SetStrict { .. } => class(7, Execution::Direct),
             Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
             Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
             Command::FinishUpgrade

@@ -56,6 +56,10 @@ impl NodeCodec {
                 page.position = None;
                 return v3::encode_response(response.id, ResponseV3::State(page));
             }
+            Ok(ResponseV3::Schema(Some(mut schema))) if self.version == 6 => {
+                schema.is_strict = false;
+                return v3::encode_response(response.id, ResponseV3::Schema(Some(schema)));
+            }
             Ok(page @ (ResponseV3::State(_) | ResponseV3::Frozen(Response::Changes(_)))) if self.version >= 6 => {
                 return v3::encode_compressed(response.id, page);
             }

@@ -40,6 +40,9 @@ pub struct KeyspaceSchema {
     pub model: ModelFields,
     /// The history and the guards.
     pub controls: Controls,
+    /// Whether it is strict. A message carries that beside the other settings.
+    #[serde(skip)]
+    pub is_strict: bool,
 }
 
 impl KeyspaceSchema {
@@ -55,6 +58,7 @@ impl KeyspaceSchema {
             fields: FieldSettings::default(),
             model: ModelFields::default(),
             controls: Controls::default(),
+            is_strict: false,
         }
     }
 
@@ -71,6 +75,7 @@ impl KeyspaceSchema {
             fields: catalog.fields(id).settings().clone(),
             model: catalog.model(id).cloned().unwrap_or_else(ModelFields::unknown),
             controls: catalog.controls().get(&id).map(StoredControls::view).unwrap_or_default(),
+            is_strict: catalog.is_strict(id),
         })
     }
 
@@ -156,6 +161,7 @@ impl KeyspaceSchema {
         }
         result.controls.history_of = self.controls.history_of.clone().or_else(|| wanted.controls.history_of.clone());
         result.max_bytes = self.max_bytes.or(wanted.max_bytes);
+        result.is_strict |= wanted.is_strict;
         result.indexes.extend(wanted.indexes.iter().cloned());
         result.model.extend(&wanted.model);
         result.required.extend(result.model.required.iter().cloned());
@@ -227,6 +233,8 @@ impl KeyspaceSchema {
             Some("`id_increment` must be at least 1, and at most `id_span`")
         } else if is_redis && (DatabaseId::named(name).is_none() || self.sequence != Sequence::default()) {
             Some("a keyspace of the kind redis is named redis-0 to redis-15, and has no id settings")
+        } else if is_redis && self.is_strict {
+            Some("a Redis database cannot be strict")
         } else {
             (self.max_bytes.is_some() && !is_redis).then_some("`max_bytes` needs the kind redis")
         }

@@ -269,7 +269,7 @@ pub struct WriteChange {
 /// The values that a client's change supersedes. Variants are appended only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Supersede {
-    /// Every sibling that the node has.
+    /// Every sibling that the node has, but none in a strict `mv` keyspace.
     #[default]
     Held,
     /// No value: the new value becomes another sibling.
@@ -277,6 +277,22 @@ pub enum Supersede {
     /// The values returned by the read that issued this context. In an `lww` keyspace, also every sibling that the node
     /// has.
     Shown(SealedContext),
+}
+
+impl Supersede {
+    /// No node issues this context.
+    const ALL: &[u8] = b"*";
+
+    /// Every sibling that the node has, also in a strict keyspace. The nodes of 0.8 reject it.
+    pub fn all() -> Self {
+        Self::Shown(SealedContext::from_bytes(Self::ALL.to_vec()))
+    }
+
+    /// Whether this is [`Supersede::all`].
+    #[inline]
+    pub fn is_all(&self) -> bool {
+        matches!(self, Self::Shown(context) if context.as_bytes() == Self::ALL)
+    }
 }
 
 /// A request for a page of records.

@@ -230,6 +230,7 @@ enum EncodedResponse {
         #[serde(deserialize_with = "codec::large_items")] Vec<ReportRow>,
     ),
     UsersWithGroups(#[serde(deserialize_with = "codec::large_items")] Vec<(UserView, Vec<String>)>),
+    StrictSchema(Box<KeyspaceSchema>),
 }
 
 impl RequestV3 {
@@ -445,6 +446,7 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::FoundWrites(page) => EncodedResponse::FoundWrites(page),
         ResponseV3::Audit(page) => EncodedResponse::Audit(page),
         ResponseV3::ShortHistory(history) => EncodedResponse::ShortHistory(history),
+        ResponseV3::Schema(Some(schema)) if schema.is_strict => EncodedResponse::StrictSchema(schema),
         ResponseV3::Schema(schema) => EncodedResponse::Schema(schema),
         ResponseV3::Sites(response) => EncodedResponse::Sites(response),
         ResponseV3::Logins(report) => EncodedResponse::Logins(report),
@@ -516,6 +518,9 @@ fn decode_expanding(frame: &[u8], expanded_bytes_max: usize) -> Result<ClientRes
         EncodedResponse::FoundWrites(page) => ResponseV3::FoundWrites(page),
         EncodedResponse::Audit(page) => ResponseV3::Audit(page),
         EncodedResponse::ShortHistory(history) => ResponseV3::ShortHistory(history),
+        EncodedResponse::StrictSchema(schema) => {
+            ResponseV3::Schema(Some(Box::new(KeyspaceSchema { is_strict: true, ..*schema })))
+        }
         EncodedResponse::Schema(schema) => ResponseV3::Schema(schema),
         EncodedResponse::Sites(response) => ResponseV3::Sites(response),
         EncodedResponse::Logins(report) => ResponseV3::Logins(report),

@@ -180,6 +180,10 @@ pub enum Feature {
     ClockErrors,
     /// Writes that leave expired values. An older member would list those as conflicts.
     KeptExpired,
+    /// Strict keyspaces.
+    StrictKeyspaces,
+    /// Sequence ids from the integer ranges of their owner.
+    RangeIds,
 }
 
 impl Feature {
@@ -246,6 +250,8 @@ impl Feature {
             Self::ChangesByRecord => (Level::V8, "layout 2 of write sets"),
             Self::RestoredValues => (Level::V8, "importing a value that does not fit its declaration"),
             Self::ClockErrors => (Level::V9, "the error of a clock that is behind"),
+            Self::StrictKeyspaces => (Level::V9, "a strict keyspace"),
+            Self::RangeIds => (Level::V9, "an id from a key range"),
             Self::KeptExpired => (Level::V9, "keeping expired values for a renewal"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),

@@ -52,6 +52,7 @@ mod snapshot_source;
 mod snapshots;
 mod stalled_voters;
 mod stored_rules;
+mod strict;
 mod topology;
 mod twins;
 mod unchecked_write_sets;

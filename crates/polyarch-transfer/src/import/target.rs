@@ -30,6 +30,8 @@ pub struct Target {
     pub database: Option<DatabaseId>,
     /// Whether to overwrite keys that have another value.
     pub replaces: bool,
+    /// What such an overwrite supersedes.
+    pub replaced: Supersede,
     /// Whether to add missing fields and members to existing keys. It excludes `replaces`.
     pub merges: bool,
     /// Whether to count the outcomes without writing.
@@ -68,6 +70,7 @@ impl Target {
             declarations: Declarations::NONE,
             database: None,
             replaces: false,
+            replaced: Supersede::Held,
             merges: false,
             is_dry_run: false,
             repeated: None,
@@ -113,7 +116,7 @@ impl Target {
             return Ok((Outcome::Rejected, false));
         }
         if self.replaces && !self.is_dry_run {
-            return Ok((self.put(record, record.values.iter(), Supersede::Held).await?, false));
+            return Ok((self.put(record, record.values.iter(), self.replaced.clone()).await?, false));
         }
         let current = self.client.get(&self.keyspace, &record.key).await?;
         let siblings = current.as_ref().map(Record::siblings).unwrap_or_default();

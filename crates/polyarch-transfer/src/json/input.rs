@@ -522,6 +522,7 @@ fn supersede(context: Option<&str>, nothing_seen: bool) -> Result<Supersede, Str
     match (context, nothing_seen) {
         (None, false) => Ok(Supersede::Held),
         (None, true) => Ok(Supersede::Nothing),
+        (Some("*"), false) => Ok(Supersede::all()),
         (Some(context), false) => context_of(context).map(Supersede::Shown),
         (Some(_), true) => Err("the record has both a context and `nothing_seen`".to_owned()),
     }

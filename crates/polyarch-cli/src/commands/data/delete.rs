@@ -19,14 +19,23 @@ use crate::failure::Failure;
 use crate::json::DeletedObject;
 use crate::terminal::{Output, counted, note};
 
-const KEY_ARGUMENTS: [&str; 8] =
-    ["key", "context", "if_absent", "if_unchanged", "if_value", "local", "idempotency_key", "deciding_member"];
+const KEY_ARGUMENTS: [&str; 9] = [
+    "key",
+    "context",
+    "replace",
+    "if_absent",
+    "if_unchanged",
+    "if_value",
+    "local",
+    "idempotency_key",
+    "deciding_member",
+];
 
 /// Delete a key, all keys with a prefix, or the documents that match conditions
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Deletes all values of the key on the node. With --context, deletes only the values that an earlier read returned; \
-concurrent writes remain. If there is nothing to delete, the exit status is 1.
+concurrent writes remain. A strict mv keyspace needs --context, --replace or a condition. If there is nothing to delete, the exit status is 1.
 
 --prefix deletes page by page. It is not atomic, is safe to repeat, and succeeds also if no key matches.
 

@@ -9,6 +9,7 @@ use super::declarations::if_available;
 use super::history::KeyspaceHistory;
 use super::required::{self, Require};
 use super::size_limit::Limit;
+use super::strict::Strict;
 use super::text::kind_of;
 use super::types::TypeCommand;
 use crate::commands::{announce, confirm_deletion, print_written, spinner};
@@ -26,7 +27,7 @@ pub(crate) enum Keyspace {
     #[command(
         after_help = "With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if --if-not-exists \
         found the keyspace.\n\n\
-        Examples:\n  polyarch keyspace create carts --kind mv\n  \
+        Examples:\n  polyarch keyspace create carts --kind mv --strict\n  \
         polyarch keyspace create accounts --kind lww --certified\n  \
         polyarch keyspace create redis-3 --kind redis --certified\n  \
         polyarch keyspace create tickets --kind lww --id-increment 3\n  \
@@ -43,13 +44,16 @@ pub(crate) enum Keyspace {
         /// majority of the voters (`polyarch certify`)
         #[arg(long)]
         certified: bool,
+        /// Let no write replace a value that its writer has not read; see `polyarch keyspace strict`
+        #[arg(long)]
+        strict: bool,
         /// A field that all documents must have, as in `keyspace require`. Needs the kind doc. Can be repeated
         #[arg(long, value_name = "FIELD", value_parser = required::parse_member)]
         require: Vec<String>,
         #[command(flatten)]
         sequence: SequenceArguments,
         /// Succeed if a keyspace with this name, kind, certification and these required fields already exists, whatever
-        /// its id settings
+        /// its id settings. --strict then makes it strict
         #[arg(long)]
         if_not_exists: bool,
         /// Print one JSON object
@@ -61,7 +65,7 @@ pub(crate) enum Keyspace {
         after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\", \"certified\"}\n\
         If \"by_name\" is false, another keyspace has the same name, and this one must be addressed by its id. \
         \"certified\" is null for a user without the role `operate`. A keyspace with required fields also has \
-        \"required\"."
+        \"required\", and a strict one has \"strict\"."
     )]
     List {
         /// Print JSON lines
@@ -192,6 +196,7 @@ Example:
     History(KeyspaceHistory),
     Limit(Limit),
     Require(Require),
+    Strict(Strict),
     Type(TypeCommand),
     /// Count the keys and bytes of a keyspace
     #[command(after_help = "\
@@ -264,12 +269,16 @@ impl Kind {
 impl Keyspace {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
-            Self::Create { name, kind, certified, require, sequence, if_not_exists, json } => {
+            Self::Create { name, kind, certified, strict, require, sequence, if_not_exists, json } => {
+                if strict && kind == Kind::Redis {
+                    return Err(Failure::usage("a Redis database cannot be strict"));
+                }
                 if !require.is_empty() {
                     check_can_require(kind, certified)?;
                 }
                 connection.run(async |connection| {
-                    let (client, ids) = (&connection.client, sequence.sequence());
+                    let client = &connection.client.session();
+                    let ids = sequence.sequence();
                     let created = match (kind.plain(), ids) {
                         _ if !require.is_empty() => {
                             client.create_requiring(&name, ids.unwrap_or_default(), &require).await
@@ -282,12 +291,16 @@ impl Keyspace {
                         (Some(kind), Some(ids)) => client.create_keyspace_with_sequence(&name, kind, ids).await,
                         (Some(kind), None) => client.create_keyspace(&name, kind).await,
                     };
-                    let written = match created {
+                    let mut written = match created {
                         Err(Error::Refused(Refusal::KeyspaceExists(_))) if if_not_exists => {
                             existing(connection, &name, kind, certified, &require).await?
                         }
                         written => written?,
                     };
+                    if strict {
+                        let after = |error| Failure::from(error).after("the keyspace exists, and is not strict yet");
+                        written.token = client.set_strict(&name, true).await.map_err(after)?.token;
+                    }
                     print_written(&written, json)
                 })
             }
@@ -303,10 +316,11 @@ impl Keyspace {
                 for keyspace in &keyspaces {
                     let is_certified = certification.as_ref().map(|view| view.keyspaces.contains(&keyspace.id));
                     let required = required_of(&connection.client, keyspace).await?;
+                    let is_strict = unless_dropped(connection.client.is_strict(&keyspace.id.to_string()).await)?;
                     if json {
-                        output.json(&KeyspaceObject::new(keyspace, is_certified, &required))?;
+                        output.json(&KeyspaceObject::new(keyspace, is_certified, is_strict, &required))?;
                     } else {
-                        output.line(described(keyspace, is_certified == Some(true), &required))?;
+                        output.line(described(keyspace, is_certified == Some(true), is_strict, &required))?;
                     }
                 }
                 output.flush()
@@ -339,6 +353,7 @@ impl Keyspace {
             Self::History(history) => connection.run(async |connection| history.run(&connection.client).await),
             Self::Limit(limit) => connection.run(async |connection| limit.run(&connection.client).await),
             Self::Require(require) => connection.run(async |connection| require.run(&connection.bulk_client()).await),
+            Self::Strict(strict) => connection.run(async |connection| strict.run(&connection.client).await),
             Self::Type(command) => connection.run(async |connection| command.run(&connection.bulk_client()).await),
             Self::Stats { name, json } => {
                 connection.run(async |connection| print_stats(&connection.bulk_client(), &name, json).await)
@@ -362,10 +377,14 @@ async fn required_of(client: &Client, keyspace: &KeyspaceView) -> Result<Vec<Str
     if keyspace.kind != KeyspaceKind::Doc {
         return Ok(Vec::new());
     }
-    match if_available(client.required(&keyspace.id.to_string()).await) {
-        // It was dropped after it was listed.
-        Err(Error::Refused(Refusal::UnknownKeyspace(_))) => Ok(Vec::new()),
-        required => required,
+    unless_dropped(client.required(&keyspace.id.to_string()).await)
+}
+
+/// The setting of a keyspace that may have been dropped after it was listed.
+fn unless_dropped<T: Default>(setting: Result<T, Error>) -> Result<T, Error> {
+    match if_available(setting) {
+        Err(Error::Refused(Refusal::UnknownKeyspace(_))) => Ok(T::default()),
+        setting => setting,
     }
 }
 
@@ -475,10 +494,11 @@ async fn existing(
     Ok(Written { dot: None, hlc: None, token: session.token() })
 }
 
-fn described(keyspace: &KeyspaceView, is_certified: bool, required: &[String]) -> String {
+fn described(keyspace: &KeyspaceView, is_certified: bool, is_strict: bool, required: &[String]) -> String {
     let how = if keyspace.by_name { "" } else { "\t(addressed by id only)" };
     let certified = if is_certified { "\tcertified" } else { "" };
+    let strict = if is_strict { "\tstrict" } else { "" };
     let requires =
         if required.is_empty() { String::new() } else { format!("\trequires {}", required::listed(required)) };
-    format!("{}\t{}\t{}{certified}{requires}{how}", keyspace.name, keyspace.kind_name(), keyspace.id)
+    format!("{}\t{}\t{}{certified}{strict}{requires}{how}", keyspace.name, keyspace.kind_name(), keyspace.id)
 }

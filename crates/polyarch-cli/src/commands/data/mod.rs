@@ -35,6 +35,7 @@ pub(crate) mod schema;
 mod size_limit;
 mod spelling;
 mod state;
+mod strict;
 pub(crate) mod text;
 pub(crate) mod transfer;
 mod types;

@@ -52,7 +52,7 @@ pub(crate) struct Get {
 #[command(after_help = "\
 The effect depends on the kind of the keyspace:
   lww      replaces the value
-  mv, doc  replaces the value and all of its siblings on the node
+  mv, doc  replaces the value and all of its siblings on the node; in a strict mv keyspace, adds a sibling
   set      adds the value as an element; the other elements remain
   counter  sets the counter to the value
 
@@ -83,7 +83,7 @@ pub(crate) struct Put {
     #[command(flatten)]
     seen: Seen,
     /// Replace nothing: in an mv keyspace, the value becomes a sibling of any existing values
-    #[arg(long, conflicts_with = "context")]
+    #[arg(long, conflicts_with_all = ["context", "replace"])]
     nothing_seen: bool,
     #[command(flatten)]
     store: StoreArguments,
@@ -105,6 +105,9 @@ pub(super) struct Seen {
     /// Affect only the values that a read returned: the "context" of `get --json`, or @FILE to read it from a file
     #[arg(long)]
     context: Option<String>,
+    /// Replace all values that the node has, also in a strict keyspace
+    #[arg(long, conflicts_with = "context")]
+    replace: bool,
 }
 
 impl RecordPlace {
@@ -130,7 +133,9 @@ pub(super) fn not_empty(key: OsString) -> Result<OsString, &'static str> {
 
 impl Seen {
     pub(super) fn supersede(&self, nothing_seen: bool) -> Result<Supersede, Failure> {
-        match &self.context {
+        match self.context.as_deref() {
+            Some("*") => Ok(Supersede::all()),
+            None if self.replace => Ok(Supersede::all()),
             Some(context) => parse_context("--context", context).map(Supersede::Shown),
             None if nothing_seen => Ok(Supersede::Nothing),
             None => Ok(Supersede::Held),

@@ -24,7 +24,9 @@ impl Refusal {
     pub fn http_message(&self) -> String {
         match self {
             Self::Claimed(claim) => format!("{} has claimed this key; take over the claim to continue", claim.by),
-            Self::ConditionNotLocal { keyspace, key } => not_local(keyspace, key, "set \"local\": true"),
+            Self::ConditionNotLocal { keyspace, key } => {
+                not_local(keyspace, key, "set \"local\": true in a batch, or `?local` in the URL of a key,")
+            }
             Self::NoQuorum { voters } => no_quorum(voters, "`stale`"),
             Self::DocumentsAffected { count, key } => affected(*count, key, "set \"force\": true"),
             _ => self.to_string(),

@@ -92,6 +92,7 @@ impl Catalog {
                         catalog.size_limits.insert(id, bytes);
                     }
                 }
+                Ok(SystemRecord::Strict) if let Some(id) = named_by(key, "strict/") => _ = catalog.strict.insert(id),
                 Ok(SystemRecord::Revocation(revocation)) if key.key() == revocation.record_key() => {
                     catalog.schema.revoked.insert(revocation.key_sha256, revocation);
                 }

@@ -43,7 +43,7 @@ pub use member::{Member, MemberChange, MemberStatus};
 pub use model_fields::ModelFields;
 pub use record::{
     BaseDefinition, SystemRecord, base_key, cluster_key_key, field_rules_key, index_key, keyspace_key, member_key,
-    member_rules_key, model_key, required_key, size_limit_key, stored_level, stored_rule_key, topology_key,
+    member_rules_key, model_key, required_key, size_limit_key, stored_level, stored_rule_key, strict_key, topology_key,
 };
 pub use rules::{FieldRule, FieldRules, MemberRules, RuleDefinition, StoredRule};
 
@@ -65,6 +65,7 @@ pub struct Catalog {
     ownerships: BTreeMap<KeyspaceId, Ownership>,
     sequences: BTreeMap<KeyspaceId, Sequence>,
     size_limits: BTreeMap<KeyspaceId, u64>,
+    strict: BTreeSet<KeyspaceId>,
     fields: BTreeMap<KeyspaceId, MergedFields>,
     /// The same settings in their released form, with the write set of the latest change.
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
@@ -178,6 +179,17 @@ impl Catalog {
     /// All size limits.
     pub fn size_limits(&self) -> &BTreeMap<KeyspaceId, u64> {
         &self.size_limits
+    }
+
+    /// Whether a keyspace is strict.
+    pub fn is_strict(&self, id: KeyspaceId) -> bool {
+        self.strict.contains(&id)
+    }
+
+    /// Whether any keyspace is strict.
+    #[inline]
+    pub fn has_strict_keyspaces(&self) -> bool {
+        !self.strict.is_empty()
     }
 
     /// The kind of a keyspace, if it exists.

@@ -103,6 +103,8 @@ pub enum SystemRecord {
     HistoryOf(String),
     /// The user in the record's key is in the group in that key, if the user has this generation.
     Group(u32),
+    /// The keyspace in the record's key is strict.
+    Strict,
 }
 
 /// A published base, as the difference from its parent.
@@ -173,6 +175,11 @@ pub fn stored_rule_key(name: &str) -> Bytes {
 /// The key of a Redis database's size limit.
 pub fn size_limit_key(id: KeyspaceId) -> Bytes {
     format!("size-limit/{id}").into()
+}
+
+/// The key of the record that makes a keyspace strict.
+pub fn strict_key(id: KeyspaceId) -> Bytes {
+    format!("strict/{id}").into()
 }
 
 /// The key of the rules that a member has.

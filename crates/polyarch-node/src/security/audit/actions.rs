@@ -116,6 +116,7 @@ fn of_command(command: &Command) -> Option<Action> {
         Command::SetSizeLimit { keyspace, bytes } => {
             action!("keyspace-limit", "{keyspace:?} bytes {}", or(bytes.as_ref(), "unlimited"))
         }
+        Command::SetStrict { keyspace, is_strict } => action!("keyspace-strict", "{keyspace:?} {is_strict}"),
         Command::ResetTimestamps { force } => action!("member-reset-timestamps", "force={force}"),
         Command::SkipIds { keyspace, count } => action!("keyspace-skip-ids", "{keyspace:?} {count}"),
 

@@ -23,6 +23,7 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "keyspace-rename",
     "keyspace-require",
     "keyspace-skip-ids",
+    "keyspace-strict",
     "keyspace-truncate",
     "link-cut",
     "link-heal",

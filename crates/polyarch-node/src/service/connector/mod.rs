@@ -318,6 +318,12 @@ impl Connector {
         catalog.keyspace(keyspace).is_some_and(|(id, _)| catalog.certification().certifies(id))
     }
 
+    /// Whether the keyspace of this name is strict.
+    pub fn is_strict(&self, keyspace: &str) -> bool {
+        let catalog = self.scope.catalog.borrow();
+        catalog.keyspace(keyspace).is_some_and(|(id, _)| catalog.is_strict(id))
+    }
+
     /// Whether the keyspace of this name has documents whose fields can conflict.
     #[doc(hidden)]
     pub fn has_mergeable_documents(&self, keyspace: &str) -> bool {

@@ -271,6 +271,7 @@ impl<T: Transport> Pipeline<T> {
             | Command::SetBlocked { .. }
             | Command::SetHistory { .. }
             | Command::SetGuard { .. }
+            | Command::SetStrict { .. }
             | Command::CreateDatabase(_)
             | Command::SetSizeLimit { .. }
             | Command::CertifyDatabase(_)

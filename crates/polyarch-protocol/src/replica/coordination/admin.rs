@@ -146,6 +146,9 @@ impl<S: Storage> Replica<S> {
             Command::SetGuard { keyspace, name, guard } => {
                 self.change_catalog(now, |editor| editor.set_guard(&keyspace, &name, guard.map(|one| *one))).map(Some)
             }
+            Command::SetStrict { keyspace, is_strict } => {
+                self.change_catalog(now, |editor| editor.set_strict(&keyspace, is_strict)).map(Some)
+            }
             Command::TryWrite { login, commit } => self.try_write(*commit, &login).map(Some),
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),

@@ -89,6 +89,8 @@ impl<S: Storage> Replica<S> {
         let is_leader = writer == Writer::Leader;
         if is_leader {
             edits::contexts_to_conditions(&mut commit);
+        } else if self.catalog.has_strict_keyspaces() {
+            edits::strict::replace_checked(&mut commit);
         }
         self.check_conditions(&commit.conditions)?;
         let restores = commit.restores();
@@ -184,6 +186,8 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Vec<Change>, Refusal> {
         self.admission().check_edits(&request.edits, expiries, writer)?;
         self.write_view().check_size(&request)?;
+        let mut editor = self.editor();
+        request.edits.iter_mut().try_for_each(|edit| editor.apply_strictness(edit))?;
         self.conflicts.set_gives_context(edits::gives_context(&request.edits));
         let mut changes = Vec::with_capacity(request.edits.len());
         if self.catalog.schema().has_redis_keyspaces() {

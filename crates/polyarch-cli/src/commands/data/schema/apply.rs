@@ -199,6 +199,9 @@ impl Applying<'_> {
         if self.announce_part(name, &plan, Part::Keyspace)? {
             create(self.client, name, target).await?;
         }
+        if self.announce_part(name, &plan, Part::Strict)? {
+            self.client.set_strict(name, target.is_strict).await?;
+        }
         if self.announce_part(name, &plan, Part::SizeLimit)? {
             self.client.set_size_limit(name, target.max_bytes).await?;
         }

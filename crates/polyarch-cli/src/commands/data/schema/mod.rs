@@ -146,6 +146,7 @@ async fn of_keyspace(client: &Client, view: &KeyspaceView) -> Result<KeyspaceSch
         keyspace.max_bytes = client.size_limit(name).await?;
     } else {
         keyspace.sequence = client.sequence(name).await?;
+        keyspace.is_strict = client.is_strict(name).await?;
     }
     if view.kind == KeyspaceKind::Doc {
         keyspace.controls = super::declarations::if_available(client.controls(name).await)?;

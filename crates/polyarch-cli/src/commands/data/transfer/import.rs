@@ -334,6 +334,9 @@ impl Import {
                 .hint("select the column or field with the values with --value-field NAME"));
         }
         let mut target = Target::new(session, keyspace, kind);
+        if kind == KeyspaceKind::Mv && self.replace {
+            target.replaced = if_available(session.replacing(keyspace).await)?;
+        }
         if kind == KeyspaceKind::Doc {
             if self.dry_run {
                 note_unchecked_guards(&if_available(session.controls(keyspace).await)?);

@@ -25,6 +25,7 @@ pub(super) async fn restore(keyspace: &mut SelectedKeyspace, client: &Client) ->
                     client.add_index(name, paths).await?;
                 }
             }
+            Setting::Strict => _ = client.set_strict(name, true).await?,
             Setting::SizeLimit => _ = client.set_size_limit(name, catalog.size_limit(*old)).await?,
             Setting::Ranges => {
                 let Some(ownership) = catalog.ownership(*old) else { continue };

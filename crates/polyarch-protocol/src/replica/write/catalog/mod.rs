@@ -13,6 +13,7 @@ pub(in crate::replica) mod rules;
 pub(in crate::replica) mod schema;
 pub(in crate::replica) mod size_limit;
 pub(in crate::replica) mod stored_rules;
+mod strict;
 #[cfg(test)]
 mod tests;
 

@@ -129,6 +129,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let mut changes = self.system_deletes(settings.into_iter().chain(ranges).chain([
             assignment_key(id),
             catalog::size_limit_key(id),
+            catalog::strict_key(id),
             catalog::required_key(id),
             catalog::model_key(id),
         ]))?;
@@ -179,6 +180,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         if let Some(model) = self.view.catalog.model(old) {
             changes.push(system_change(catalog::model_key(new), Vec::new(), &SystemRecord::Model(model.clone())));
         }
+        changes.extend(self.strict_copy(old, new));
         changes.extend(self.index_copies(old, new));
         changes.extend(self.control_copies(old, new));
         self.view.check_length(&changes)?;

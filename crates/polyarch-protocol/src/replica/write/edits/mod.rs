@@ -10,6 +10,7 @@ mod entries;
 mod parsed;
 mod resolve;
 mod review;
+pub(super) mod strict;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -139,6 +140,7 @@ pub(super) fn needs_sync(commit: &Commit) -> bool {
 fn context_as_condition(edit: &mut Edit) -> Option<Condition> {
     let check = match std::mem::take(&mut edit.supersede) {
         Supersede::Held => return None,
+        all if all.is_all() => return None,
         Supersede::Nothing => Check::Absent,
         Supersede::Shown(context) => Check::Unchanged(context),
     };

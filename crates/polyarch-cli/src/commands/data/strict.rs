@@ -1,0 +1,36 @@
+//! `polyarch keyspace strict`.
+
+use clap::Args;
+use polyarch_client::Client;
+
+use crate::commands::print_written;
+use crate::failure::Failure;
+
+/// Make a keyspace strict, so that no write replaces a value that its writer has not read
+#[derive(Debug, Args)]
+#[command(after_help = "\
+In a strict mv keyspace, a put without --context adds a sibling, and a delete without it is rejected, unless they have \
+--replace or a condition. In a strict keyspace of any kind, the HTTP headers If-Match and If-None-Match need `?local` for a \
+key without an owner. `polyarch keyspace list` shows the setting.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
+
+Examples:
+  polyarch keyspace strict carts
+  polyarch keyspace strict carts --off")]
+pub(crate) struct Strict {
+    /// Keyspace name or id
+    name: String,
+    /// Let writes without a context replace all values again
+    #[arg(long)]
+    off: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl Strict {
+    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+        print_written(&client.set_strict(&self.name, !self.off).await?, self.json)
+    }
+}
