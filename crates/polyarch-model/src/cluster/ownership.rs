@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
@@ -125,6 +125,17 @@ impl Ownership {
         let range =
             |((start, owner), end): (&(Bytes, Owner), _)| (KeyRange { order, start: start.clone(), end }, *owner);
         starts.iter().zip(ends.chain([None])).map(range).collect()
+    }
+
+    /// The positive integers from each boundary to the next, with their owner. Empty unless the order is that of integers.
+    pub fn integer_segments(&self) -> Vec<(Range<u64>, Owner)> {
+        if self.order() != Some(KeyOrder::Integer) {
+            return Vec::new();
+        }
+        let first = |start: &Bytes| start[..].try_into().map_or(0, u64::from_be_bytes).max(1);
+        let ends = self.boundaries.keys().skip(1).map(first).chain([u64::MAX]);
+        let segments = self.boundaries.iter().zip(ends).map(|((start, (_, owner)), end)| (first(start)..end, *owner));
+        segments.filter(|(ids, _)| !ids.is_empty()).collect()
     }
 
     /// The owner from each boundary on.

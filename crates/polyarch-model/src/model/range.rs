@@ -41,6 +41,13 @@ fn integer(key: &[u8]) -> Option<u64> {
     digits.parse().ok()
 }
 
+/// Removes the separators of `1,000,000` or `1_000_000`. Any other text stays as it is.
+fn without_separators(bound: &str) -> String {
+    let groups: Vec<&str> = bound.split([',', '_']).collect();
+    let is_grouped = (1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|group| group.len() == 3);
+    if is_grouped { groups.concat() } else { bound.to_owned() }
+}
+
 /// Which node accepts the writes to a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Owner {
@@ -136,7 +143,7 @@ impl KeyRange {
         };
         let number = |bound: &str, open: u64| match bound {
             "" => Ok(open),
-            _ => integer(bound.as_bytes())
+            _ => integer(without_separators(bound).as_bytes())
                 .ok_or(RangeError("the bounds of an integer range are unsigned 64-bit numbers")),
         };
         match order {

@@ -41,6 +41,16 @@ impl Sequence {
         let within_span = server % self.increment + 1 + index * self.increment;
         (server / self.increment).checked_mul(self.span)?.checked_add(within_span)
     }
+
+    /// The server and the index of an id, if any server has it.
+    #[doc(hidden)]
+    pub fn position(self, id: u64) -> Option<(u32, u64)> {
+        let group = id.checked_sub(1)?.checked_div(self.span)?;
+        let within_span = (id - 1) % self.span;
+        let index = within_span.checked_div(self.increment).filter(|index| *index < self.capacity())?;
+        let server = group.checked_mul(self.increment)?.checked_add(within_span % self.increment + 1)?;
+        Some((server.try_into().ok()?, index))
+    }
 }
 
 /// The index of the first Snowflake id of a millisecond.

@@ -7,11 +7,12 @@ use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::commit::WriteConcern;
+use polyarch_protocol::range::{KeyOrder, KeyRange};
 use polyarch_protocol::ranges::{IDS_MAX, IdRequest};
 use polyarch_protocol::sequence::{SNOWFLAKE_EPOCH_MS, Sequence};
 use proptest::prelude::*;
 
-use crate::support::{Cluster, Node, TIMEOUT_MS, ids_in};
+use crate::support::{Cluster, Node, TIMEOUT_MS, ids_in, put_of};
 
 fn create(increment: u64, span: u64) -> Command {
     Command::Create { name: "s".into(), kind: KeyspaceKind::Lww, sequence: Sequence { increment, span } }
@@ -177,4 +178,71 @@ fn an_insert_gets_unique_ids_after_restarts_in_a_cut_and_small_ones_after_it() {
     assert!(matches!(draw(&mut cluster, 2, "l", 1), Err(Refusal::Unconfirmed { .. })));
     cluster.heal();
     assert_eq!(for_insert(&mut cluster), [1_600_003, 1_600_019]);
+}
+
+fn set_ranges(cluster: &mut Cluster, keyspace: &str, order: KeyOrder, ranges: &[(&str, u32)]) -> Result<(), Refusal> {
+    let ranges = ranges.iter().map(|(text, owner)| (KeyRange::parse(text, order).unwrap(), *owner)).collect();
+    cluster.command(0, Command::SetRanges { keyspace: keyspace.into(), ranges })?;
+    cluster.settle();
+    Ok(())
+}
+
+fn move_range(cluster: &mut Cluster, keyspace: &str, text: &str, to: u32) {
+    let range = KeyRange::parse(text, KeyOrder::Integer).unwrap();
+    cluster.command(0, Command::MoveRange { keyspace: keyspace.into(), range, to, force: false }).unwrap();
+    cluster.settle();
+}
+
+#[test]
+fn ids_follow_the_integer_ranges_of_their_owner() {
+    let mut cluster = Cluster::upgraded(3);
+    set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-1,000,000", 1), ("1,000,001-2,000,000", 2)]).unwrap();
+    let drawn = [0, 1, 2].map(|at| draw(&mut cluster, at, "l", 2).unwrap());
+    assert_eq!(drawn, [[1, 2], [1_000_001, 1_000_002], [3, 4]]);
+    move_range(&mut cluster, "l", "1,000,001-2,000,000", 3);
+    assert_eq!(draw(&mut cluster, 2, "l", 1), Ok(vec![1_001_001]));
+    cluster.command(0, Command::SkipIds { keyspace: "l".into(), count: 10 }).unwrap();
+    assert_eq!(draw(&mut cluster, 0, "l", 1), Ok(vec![1_011]));
+}
+
+#[test]
+fn no_id_is_issued_twice_while_ranges_are_set_split_and_removed() {
+    for (increment, span) in [(1, 3_000), (3, 9_000), (16, 1 << 20)] {
+        let mut cluster = Cluster::upgraded(3);
+        cluster.command(0, create(increment, span)).unwrap();
+        cluster.settle();
+        let mut issued = BTreeSet::new();
+        let mut draw_everywhere = |cluster: &mut Cluster| {
+            for at in 0..3 {
+                let ids = draw(cluster, at, "s", 40).unwrap();
+                assert!(ids.iter().all(|id| issued.insert(*id)), "{increment} {span}: {ids:?}");
+            }
+        };
+        draw_everywhere(&mut cluster);
+        set_ranges(&mut cluster, "s", KeyOrder::Integer, &[("1-2000", 3), ("2001-4000", 1)]).unwrap();
+        draw_everywhere(&mut cluster);
+        move_range(&mut cluster, "s", "60-1000", 2);
+        draw_everywhere(&mut cluster);
+        cluster.command(0, Command::Pin { keyspace: "s".into(), to: None }).unwrap();
+        cluster.settle();
+        draw_everywhere(&mut cluster);
+    }
+}
+
+#[test]
+fn an_owner_uses_up_its_ranges_one_after_the_other() {
+    let mut cluster = Cluster::upgraded(2);
+    set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-3", 1), ("4-6", 2), ("7-8", 1)]).unwrap();
+    assert_eq!([5, 5].map(|count| draw(&mut cluster, 0, "l", count)), [Ok(vec![1, 2, 3]), Ok(vec![7, 8])]);
+    assert!(matches!(draw(&mut cluster, 0, "l", 1), Err(Refusal::IdsExhausted { server_id: 1, .. })));
+}
+
+#[test]
+fn the_order_of_ranges_changes_only_while_the_keyspace_is_empty() {
+    let mut cluster = Cluster::upgraded(2);
+    set_ranges(&mut cluster, "l", KeyOrder::Bytes, &[("a-m", 1), ("n-z", 2)]).unwrap();
+    set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-100", 1)]).unwrap();
+    set_ranges(&mut cluster, "l", KeyOrder::Bytes, &[("a-z", 1)]).unwrap();
+    assert_eq!(cluster.commit(1, put_of("l/p", "v")).unwrap().dot.unwrap().origin.server_id, 1);
+    assert!(set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-100", 1)]).is_err());
 }

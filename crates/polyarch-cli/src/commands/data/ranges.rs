@@ -15,8 +15,9 @@ pub(crate) enum Ranges {
     /// Replace all ranges of a keyspace
     #[command(after_help = "\
 A range is FIRST-LAST or FIRST..LAST, and both bounds are inclusive. Omit a bound for an open end, as in `..m` or `n..`. \
-A byte range also includes the keys that begin with LAST, so `a-m` includes `mango`. Writes to keys in no range are \
-rejected.
+A byte range also includes the keys that begin with LAST, so `a-m` includes `mango`. A number can be written \
+as 1,000,000, which implies --integer. Writes to keys in no range are rejected. With integer ranges, each owner takes its \
+sequence ids from its ranges.
 
 The command waits until every member has the change. If a member does not respond, the change stands and the exit status \
 is 5. To change the owner of a range that is being written, use `polyarch ranges move`.
@@ -24,7 +25,7 @@ is 5. To change the owner of a range that is being written, use `polyarch ranges
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
 Examples:
-  polyarch ranges set orders --integer 1-1000000=1 1000001-2000000=2 2000001-3000000=3
+  polyarch ranges set orders 1-1,000,000=1 1,000,001-2,000,000=2 2,000,001-3,000,000=3
   polyarch ranges set users ..m=1 n..=2")]
     Set {
         /// Keyspace name or id
@@ -129,7 +130,7 @@ impl From<Policy> for RoutingPolicy {
 /// The order of a keyspace's ranges.
 #[derive(Debug, Args)]
 pub(crate) struct OrderArguments {
-    /// Compare keys as unsigned decimal numbers; the first range fixes the order of a keyspace
+    /// Compare keys as unsigned decimal numbers; the order can change only while the keyspace is empty
     #[arg(long, conflicts_with = "bytes")]
     integer: bool,
     /// Compare keys by their bytes [default for the first range, unless all bounds are numbers]
@@ -142,11 +143,15 @@ impl OrderArguments {
         if self.integer || self.bytes {
             return Ok(if self.integer { KeyOrder::Integer } else { KeyOrder::Bytes });
         }
-        let are_numbers = ranges.iter().all(|range| range.bytes().all(|byte| b"0123456789-.".contains(&byte)));
+        let are_numbers = ranges.iter().all(|range| range.bytes().all(|byte| b"0123456789-., ".contains(&byte)));
+        let has_commas = ranges.iter().any(|range| range.contains(','));
+        let are_integers = ranges.iter().all(|range| KeyRange::parse(range, KeyOrder::Integer).is_ok());
         match client.ranges(keyspace).await?.order {
+            // Only numbers have commas between thousands.
+            _ if are_integers && has_commas => Ok(KeyOrder::Integer),
             Some(order) => Ok(order),
-            None if are_numbers => Err(Failure::usage(
-                "the bounds can be numbers or bytes, and the order of a keyspace cannot change later; nothing was changed",
+            None if are_numbers || are_integers => Err(Failure::usage(
+                "the bounds can be numbers or bytes, and the order cannot change once the keyspace has keys; nothing was changed",
             )
             .hint("pass --integer (9 is before 10) or --bytes (10 is before 9)")),
             None => Ok(KeyOrder::Bytes),

@@ -34,6 +34,7 @@ use crate::cluster::schema::Schema;
 use crate::cluster::topology::Topology;
 use crate::cluster::users::Users;
 use crate::model::keyspace::KeyspaceId;
+use crate::model::range::Owner;
 use crate::model::sequence::Sequence;
 pub use controls::{Controls, HistorySetting, StoredControls, guard_key, history_key, history_of_key};
 pub use field_changes::{FieldChange, LostChange, MergedFields};
@@ -190,6 +191,14 @@ impl Catalog {
     #[inline]
     pub fn has_strict_keyspaces(&self) -> bool {
         !self.strict.is_empty()
+    }
+
+    /// The servers that issue the sequence ids of a keyspace from their integer ranges. If it is empty, every server
+    /// issues its own.
+    pub fn id_owners(&self, id: KeyspaceId) -> BTreeSet<u32> {
+        let ownership = self.ownership(id).filter(|_| self.schema.supports(crate::cluster::level::Feature::RangeIds));
+        let segments = ownership.map(Ownership::integer_segments).unwrap_or_default().into_iter();
+        segments.filter_map(|(_, owner)| if let Owner::Server(id) = owner { Some(id) } else { None }).collect()
     }
 
     /// The kind of a keyspace, if it exists.

@@ -70,11 +70,6 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    /// The needs of a request for ids, which has no keys.
-    pub(super) fn of_ids(is_snowflake: bool) -> Self {
-        Self { confirmation: !is_snowflake, ..Self::default() }
-    }
-
     /// The tenures under which the request's keys are owned.
     pub(super) fn tenures(&self) -> &BTreeSet<Tenure> {
         &self.owners.tenures
@@ -101,6 +96,21 @@ impl Router<'_> {
         let is_retry = commit.idempotency.is_some_and(|key| key.is_retry) && !seeded_bug("retry-unconfirmed");
         let confirmation = is_retry || (is_conditional && !seeded_bug("condition-unconfirmed"));
         Ok(Needs { owners, only_owner: is_conditional, confirmation, idempotency: commit.idempotency })
+    }
+
+    /// The needs of a request for ids. A member without an integer range gets them from one that has a range.
+    pub(super) fn ids_needs(&self, keyspace: KeyspaceId, is_snowflake: bool) -> Needs {
+        let own = self.config.server_id;
+        let mut owners = Owners::default();
+        let issuers = self.catalog.id_owners(keyspace);
+        let reachable = issuers.iter().find(|server_id| self.is_reachable(**server_id));
+        if let Some(issuer) = issuers.get(&own).or(reachable).or(issuers.first()).filter(|_| !is_snowflake)
+            && let Some(ownership) = self.catalog.ownership(keyspace)
+        {
+            let tenures = ownership.tenures().filter(|(_, owner)| *owner == Owner::Server(*issuer));
+            tenures.for_each(|(tenure, owner)| owners.add_written(own, ownership, tenure, owner));
+        }
+        Needs { owners, only_owner: true, confirmation: !is_snowflake, idempotency: None }
     }
 
     /// The needs of a plain write of one key.

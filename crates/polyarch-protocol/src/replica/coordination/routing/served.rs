@@ -147,7 +147,8 @@ fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
         }
         _ => return None,
     }
-    let is_local = matches!(work, Work::Ids(_)) || matches!(&work, Work::Commands(request) if request.uses_watch());
+    let is_local = matches!(&work, Work::Ids(request) if request.is_snowflake)
+        || matches!(&work, Work::Commands(request) if request.uses_watch());
     let is_valid = login.name.len() <= CLIENT_BYTES_MAX && !is_local;
     let login = (!login.name.is_empty()).then(|| login.into());
     let submission = Submission { work, login, seen: Some(AppliedSet::new()), wait_ms };

@@ -43,7 +43,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let order = ranges.first().map(|(range, _)| range.order()).ok_or_else(|| invalid("no range is given"))?;
         ranges.sort_by(|(one, _), (other, _)| one.start().cmp(other.start()));
         for (range, server_id) in &ranges {
-            self.check_range(keyspace, range.clone(), *server_id)?;
+            self.check_range(range.clone(), *server_id)?;
             if range.order() != order {
                 return Err(invalid("integer ranges and byte ranges cannot be mixed"));
             }
@@ -55,6 +55,12 @@ impl<S: Storage> CatalogEditor<'_, S> {
             return Err(invalid(format!("the ranges {one}={its} and {other}={others} overlap")));
         }
         let mut owners = ownership_of(self.view.catalog, keyspace).owners();
+        if let Err(refusal) = self.check_order(keyspace, order) {
+            if self.has_documents(keyspace)? {
+                return Err(refusal);
+            }
+            owners.clear();
+        }
         owners.insert(Bytes::new(), Owner::Nobody);
         owners.values_mut().for_each(|owner| *owner = Owner::Nobody);
         ranges.iter().for_each(|(range, server_id)| assign(&mut owners, range, Owner::Server(*server_id)));
@@ -93,7 +99,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
         to: u32,
     ) -> Result<(KeyspaceId, KeyRange), Refusal> {
         let keyspace = self.keyspace_for_ranges(name)?;
-        Ok((keyspace, self.check_range(keyspace, range, to)?))
+        let range = self.check_range(range, to)?;
+        self.check_order(keyspace, range.order())?;
+        Ok((keyspace, range))
     }
 
     pub(in crate::replica) fn set_policy(&mut self, name: &str, policy: RoutingPolicy) -> Result<Decision, Refusal> {
@@ -108,16 +116,21 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.view.keyspace_id(name)
     }
 
-    fn check_range(&self, keyspace: KeyspaceId, range: KeyRange, server_id: u32) -> Result<KeyRange, Refusal> {
+    fn check_range(&self, range: KeyRange, server_id: u32) -> Result<KeyRange, Refusal> {
         let range = range.checked().map_err(invalid)?;
         self.check_owner(&format!("the range {range}"), server_id)?;
+        Ok(range)
+    }
+
+    fn check_order(&self, keyspace: KeyspaceId, wanted: KeyOrder) -> Result<(), Refusal> {
         match self.view.catalog.ownership(keyspace).and_then(Ownership::order) {
-            Some(order) if order != range.order() => Err(invalid(format!(
-                "the ranges of keyspace `{}` are in {} order, which cannot change",
+            Some(order) if order != wanted => Err(invalid(format!(
+                "the ranges of keyspace `{}` are in {} order, which cannot change except by `polyarch ranges set` while \
+                 the keyspace is empty",
                 self.view.catalog.name_of(keyspace),
                 order.as_str()
             ))),
-            _ => Ok(range),
+            _ => Ok(()),
         }
     }
 
@@ -138,7 +151,14 @@ impl<S: Storage> CatalogEditor<'_, S> {
         transfer: Transfer,
     ) -> Result<Decision, Refusal> {
         let ownership = ownership_of(self.view.catalog, keyspace);
-        let held = ownership.owners();
+        let mut held = ownership.owners();
+        let mut changes = Vec::new();
+        if ownership.order().is_some() && ownership.order() != order {
+            // They would apply again after another change of the order.
+            let replaced = held.split_off(&b"\0"[..]).into_iter();
+            let keys = replaced.map(|(start, owner)| boundary(keyspace, ownership.order(), &start, owner).key());
+            changes = self.system_deletes(keys)?;
+        }
         if owners.len() > BOUNDARIES_MAX.max(held.len()) {
             let len = owners.len();
             return Err(invalid(format!(
@@ -164,7 +184,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
             };
             records.push((key, SystemRecord::Assignment(hash)));
         }
-        let mut changes = Vec::new();
         for (key, record) in records {
             let held = self.held(&key)?;
             changes.push(system_change(key, held, &record));

@@ -182,8 +182,8 @@ impl<S: Storage> Replica<S> {
                 self.router().commands_needs(request)?
             }
             Work::Ids(request) => {
-                self.check_id_request(request)?;
-                Needs::of_ids(request.is_snowflake)
+                let keyspace = self.check_id_request(request)?;
+                self.router().ids_needs(keyspace, request.is_snowflake)
             }
         };
         Ok(Some(needs))

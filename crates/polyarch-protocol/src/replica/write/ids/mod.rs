@@ -7,7 +7,11 @@
 //! A process that is not confirmed cannot trust its mark. If the request allows it, the process counts from a random
 //! point far above all sequences instead.
 //!
+//! In a keyspace with integer ranges, sequence ids [follow the ranges](ranged).
+//!
 //! Rejected: a local file of reservations, which would be restored with the image.
+
+mod ranged;
 
 use std::collections::BTreeMap;
 
@@ -48,6 +52,8 @@ pub(super) struct Blocks {
 /// Reserved indexes of ids.
 #[derive(Debug, Clone, Copy)]
 struct Block {
+    /// The start of the range, if the block has ids from one instead.
+    range: Option<u64>,
     next: u64,
     end: u64,
     /// The write set that raised the mark to `end`.
@@ -75,14 +81,15 @@ pub(super) enum Mark {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rest {
     keyspace: KeyspaceId,
+    range: Option<u64>,
     next: u64,
     end: u64,
 }
 
 impl Blocks {
     /// Keeps the rest of a block, which the write set `mark` has reserved.
-    pub(super) fn keep(&mut self, Rest { keyspace, next, end }: Rest, mark: Dot) {
-        self.reserved.insert(keyspace, Block { next, end, mark });
+    pub(super) fn keep(&mut self, Rest { keyspace, range, next, end }: Rest, mark: Dot) {
+        self.reserved.insert(keyspace, Block { range, next, end, mark });
     }
 
     /// The next ids after a point that depends on nothing on the disk.
@@ -130,12 +137,27 @@ impl<S: Storage> IdIssuer<'_, S> {
     /// The next ids for a checked request, whose keyspace is `named`.
     pub(super) fn issue(&mut self, request: &IdRequest, named: KeyspaceId, now: Now) -> Result<Issue, Refusal> {
         let server_id = self.view.config.server_id;
+        let exhausted = || Refusal::IdsExhausted {
+            keyspace: request.keyspace.clone(),
+            server_id,
+            is_snowflake: request.is_snowflake,
+        };
+        if !request.is_snowflake && !self.view.catalog.id_owners(named).is_empty() {
+            return self.issue_from_ranges(named, request.count)?.ok_or_else(exhausted);
+        }
         let count = u64::from(request.count);
         let keyspace = if request.is_snowflake { SNOWFLAKE } else { named };
         let sequence = self.view.catalog.sequence(named);
         let (mark, held) = self.mark(keyspace, server_id)?;
         // An operator, or an earlier process whose writes have come back, may have raised the mark.
-        let block = self.view.state.id_blocks.reserved.get(&keyspace).copied().filter(|block| block.end >= mark);
+        let block = self
+            .view
+            .state
+            .id_blocks
+            .reserved
+            .get(&keyspace)
+            .copied()
+            .filter(|block| block.range.is_none() && block.end >= mark);
         let mut first = block.map_or(if seeded_bug("id-mark-ignored") { 0 } else { mark }, |block| block.next);
         let (ids, block_end): (Option<Vec<u64>>, u64) = if request.is_snowflake {
             let now_ms = self.view.state.time().at(now);
@@ -144,13 +166,9 @@ impl<S: Storage> IdIssuer<'_, S> {
             let ids = (0..count).map(|offset| snowflake_id(server_id, first.checked_add(offset)?));
             (ids.collect(), ahead.max(first.saturating_add(BLOCK_IDS_MAX)))
         } else {
+            first = self.skip_ranges(keyspace, first, count)?;
             let ids = (0..count).map(|offset| sequence.id(server_id, first.checked_add(offset)?));
             (ids.collect(), first.saturating_add((sequence.capacity() / BLOCKS_MIN).min(BLOCK_IDS_MAX)))
-        };
-        let exhausted = || Refusal::IdsExhausted {
-            keyspace: request.keyspace.clone(),
-            server_id,
-            is_snowflake: request.is_snowflake,
         };
         let ids = ids.ok_or_else(exhausted)?;
         let next = first + count;
@@ -161,12 +179,15 @@ impl<S: Storage> IdIssuer<'_, S> {
                 (Mark::Raise(mark_change(keyspace, server_id, held, end)), end)
             }
         };
-        Ok(Issue { ids, mark, rest: Rest { keyspace, next, end } })
+        Ok(Issue { ids, mark, rest: Rest { keyspace, range: None, next, end } })
     }
 
-    /// The changes that raise the sequence mark of every member by `count`.
+    /// The changes that raise the sequence mark of every member or range by `count`.
     pub(super) fn skip(&mut self, name: &str, count: u64) -> Result<Vec<Change>, Refusal> {
         let keyspace = self.view.keyspace_id(name)?;
+        if !self.view.catalog.id_owners(keyspace).is_empty() {
+            return self.skip_in_ranges(name, keyspace, count);
+        }
         let mut changes = Vec::new();
         let members: Vec<u32> = self.view.catalog.members().map(|member| member.server_id).collect();
         for server_id in members {
