@@ -86,7 +86,7 @@ pub enum ConnectError {
         refusal: PeerRefusal,
     },
     /// The peer authenticated this endpoint and rejected it.
-    #[error("{address} rejected this connection, {code}: {reason:?}")]
+    #[error("{address} rejected this connection: {reason:?}")]
     Refused {
         /// The address that was dialled.
         address: SocketAddr,
