@@ -527,6 +527,16 @@ pub const GUIDES: &[AlarmGuide] = &[
         notes: "",
     },
     AlarmGuide {
+        name: "separate-clusters",
+        meaning: "The nodes of the profile belong to different clusters, usually because `polyarch init` ran on more \
+            than one machine. Only `polyarch alarms` and `polyarch status --all` detect this.",
+        risk: "Each write exists in only one of the clusters, whatever its write concern.",
+        action: "Choose the cluster to keep. At each other node, save any data with `polyarch export KEYSPACE FILE \
+            --node ADDRESS`. Then stop that node, move its data directory away, list the kept cluster in its `peers`, \
+            and run `polyarch start --config FILE`. Load the saved data with `polyarch import --replace`.",
+        notes: "",
+    },
+    AlarmGuide {
         name: "slow-script",
         meaning: "A Redis script has run for more than two seconds. The writes of its node wait for it, and at the \
             leader all certified requests do. The alarm names the script's SHA-1, its user and the node.",

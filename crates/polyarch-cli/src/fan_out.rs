@@ -1,6 +1,6 @@
 //! Fan-out requests: a status request to every member of the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -31,6 +31,8 @@ pub(crate) struct FanOut {
     pub(crate) silent: Vec<Silent>,
     /// Every address that was tried, the profile's first, with the server id that responded.
     pub(crate) attempts: Vec<(NodeAddress, Result<u32, Error>)>,
+    /// The indexes of the attempts that each cluster of the root has answered, by its id.
+    clusters: BTreeMap<String, BTreeSet<usize>>,
 }
 
 /// A node that responded.
@@ -102,6 +104,22 @@ impl FanOut {
         Self::attempt(&Connection { is_picked: true, ..connection.whole_cluster() }).await
     }
 
+    /// Describes the clusters, if the nodes that responded belong to several.
+    pub(crate) fn separate_clusters(&self) -> Option<String> {
+        if self.clusters.len() < 2 {
+            return None;
+        }
+        let described = self.clusters.iter().map(|(cluster_id, indexes)| {
+            let nodes: Vec<&str> = indexes.iter().map(|index| self.attempts[*index].0.as_str()).collect();
+            format!("{} at {}", printable_line(cluster_id), nodes.join(", "))
+        });
+        Some(format!(
+            "the nodes belong to {} separate clusters, which never replicate to each other: {}",
+            self.clusters.len(),
+            described.collect::<Vec<_>>().join("; ")
+        ))
+    }
+
     /// Starts a request to each address that has not been tried. Returns whether there was any.
     fn send(&mut self, client: &Client, nodes: Vec<NodeAddress>, requests: &mut Requests) -> bool {
         let before = self.attempts.len();
@@ -149,6 +167,9 @@ impl FanOut {
             let (index, outcome) = joined.expect("a request neither panics nor is aborted");
             self.attempts[index].1 = outcome.map(|answered| {
                 let server_id = answered.status.server_id;
+                if answered.client.placement_name().is_none() {
+                    self.clusters.entry(answered.status.cluster_id.clone()).or_default().insert(index);
+                }
                 self.answered.entry(server_id).or_insert(answered);
                 server_id
             });

@@ -11,8 +11,9 @@ const INTRODUCTION: &str = "\
 [`polyarch alarms`](commands.md#polyarch-alarms) lists the active alarms of all members. For alarms that have ended, run \
 `polyarch events --all-nodes --alarms`. `polyarch alarms --explain NAME` describes an alarm offline.
 
-The command itself derives `behind`, `no-answer`, `not-joined` and `not-reached` from the members' responses. These four \
-are in no event log and not in `polyarch_active_alarms`, so also use the [alert rules](../operations/metrics.md).
+The command itself derives `behind`, `no-answer`, `not-joined`, `not-reached` and `separate-clusters` from the members' \
+responses. These are in no event log and not in `polyarch_active_alarms`, so also use the \
+[alert rules](../operations/metrics.md).
 
 Below, `--node ADDRESS` and `--config FILE` name the node that raised the alarm, unless the text names another. See also \
 [troubleshooting](../operations/troubleshooting.md).";

@@ -30,6 +30,7 @@ const NO_ANSWER: &str = "no-answer";
 const NOT_JOINED: &str = "not-joined";
 const NOT_REACHED: &str = "not-reached";
 const BEHIND: &str = "behind";
+const SEPARATE_CLUSTERS: &str = "separate-clusters";
 
 /// Replication lag above this is an alarm.
 const BEHIND_MS_MAX: u64 = 60_000;
@@ -229,7 +230,9 @@ fn found(fan_out: &FanOut) -> Vec<(u32, AlarmView)> {
         (silent.server_id, alarm(NO_ANSWER, text))
     });
     let statuses: Vec<&StatusView> = fan_out.answered.values().map(|answered| &answered.status).collect();
-    silent.chain(compared(&statuses)).collect()
+    let first = fan_out.answered.keys().next().copied();
+    let separate = first.zip(fan_out.separate_clusters().map(|text| alarm(SEPARATE_CLUSTERS, text)));
+    separate.into_iter().chain(silent).chain(compared(&statuses)).collect()
 }
 
 /// The alarms that follow from comparing the members' statuses.

@@ -15,7 +15,7 @@ use polyarch_client::{
 };
 
 use self::replication::{applied_text, is_progress_unknown, replication_lines};
-use crate::advice::quarantine_remedy;
+use crate::advice::{explain_command, quarantine_remedy};
 use crate::commands::cluster::convergence::{Comparison, Members, convergence};
 use crate::commands::cluster::quarantine;
 use crate::commands::data::declarations::if_available;
@@ -67,7 +67,7 @@ Nodes of older releases omit the later keys.
 A node knows the progress of linked members only. For other members, \"behind\" and \"ahead\" are 0 and \"equal\" is null.
 
 If a node does not respond, --all prints {\"node\", \"member\", \"error\"} for it. The exit status is 4 if the \
-profile lists that node.
+profile lists that node. It is 1 if the nodes belong to separate clusters.
 
 --all also compares the holders of each placement, and adds \"converged\", \"applied\" and \"digest\" to the objects \
 in \"placements\". The exit status is 6 if a placement is closed on a holder, or cannot be queried.
@@ -106,7 +106,9 @@ impl Status {
     }
 
     async fn of_all(&self, connection: &Connection) -> Result<(), Failure> {
-        let FanOut { answered, silent, attempts } = FanOut::attempt(connection).await;
+        let fan_out = FanOut::attempt(connection).await;
+        let separate_clusters = fan_out.separate_clusters();
+        let FanOut { answered, silent, attempts, .. } = fan_out;
         let has_holder = !answered.is_empty();
         let answers =
             answered.iter().map(async |(id, node)| (*id, Answer::with(node.status.clone(), &node.client).await));
@@ -179,6 +181,10 @@ impl Status {
         if is_summary {
             summary.into_lines("nodes").iter().try_for_each(|line| output.line(line))?;
             output.line("`polyarch status --node ADDR` shows the details of one node, and --full those of all\n")?;
+        }
+        if let Some(text) = separate_clusters {
+            output.flush()?;
+            return Err(Failure::alarming(text).hint(format_args!("see `{}`", explain_command("separate-clusters"))));
         }
         // A node that rejected the request is running, and whether it has converged is unknown.
         if !self.json && rejection.is_none() {
