@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use polyarch_protocol::Topology;
 use polyarch_protocol::certification::VOTERS_MAX;
 use polyarch_protocol::users::ANONYMOUS;
 use polyarch_store::state::StateBackend;
 use polyarch_transport::ClientName;
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 
 /// `[bootstrap]`: how [`bootstrap`](crate::bootstrap) creates a cluster.
 ///
@@ -21,6 +23,9 @@ pub struct BootstrapConfig {
     pub founder: Option<u32>,
     /// The server ids of the first voters. Default `[]`.
     pub voters: Vec<u32>,
+    /// The first topology: `"mesh"`, `"ring"` or `"star"`. `polyarch topology set` changes it later. Default: `"mesh"`.
+    #[serde(deserialize_with = "topology")]
+    pub topology: Topology,
     /// The name of the first administrator, who has the role `admin`. Default `"admin"`.
     pub admin_user: String,
     /// The file whose only line is the password of the first administrator, with no spaces around it. Default: none, so
@@ -40,6 +45,7 @@ impl Default for BootstrapConfig {
         Self {
             founder: None,
             voters: Vec::new(),
+            topology: Topology::default(),
             admin_user: "admin".to_owned(),
             admin_password_file: None,
             state_backend: StateBackend::default(),
@@ -66,5 +72,15 @@ impl BootstrapConfig {
             return Some(("bootstrap.state_backend", format!("is \"{backend}\", which this binary does not include")));
         }
         None
+    }
+}
+
+/// A new cluster has one member, so its topology can name no other.
+fn topology<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Topology, D::Error> {
+    match String::deserialize(deserializer)?.as_str() {
+        "mesh" => Ok(Topology::Mesh),
+        "ring" => Ok(Topology::Ring),
+        "star" => Ok(Topology::Star { hubs: Vec::new() }),
+        _ => Err(D::Error::custom("`bootstrap.topology` takes \"mesh\", \"ring\" or \"star\"")),
     }
 }

@@ -27,6 +27,9 @@ impl ConfigError {
             let message = "this is a client profile, not a node configuration: it has `nodes` and no `data_dir`";
             return Err(Self::Malformed { path, message: message.to_owned() });
         }
+        if let Some(source) = unknown.source() {
+            return Err(Self::Malformed { path, message: format!("`{}` is not a setting; {source}", unknown.name()) });
+        }
         let places: Vec<_> = known().filter(|known| known.key == unknown.key).map(Setting::place).collect();
         Err(match places.is_empty() {
             true => Self::UnknownKey { path, key: unknown.name(), nearest: unknown.nearest().map(Setting::name) },
@@ -38,6 +41,15 @@ impl ConfigError {
 impl Setting<'_> {
     fn name(self) -> String {
         self.table.map_or_else(|| self.key.to_owned(), |table| format!("{table}.{}", self.key))
+    }
+
+    /// What determines a value that operators expect among the settings.
+    fn source(self) -> Option<&'static str> {
+        match self.key {
+            "server_id" => Some("the server id is in the certificate `cert`, from `polyarch certs node --server-id N`"),
+            "topology" => Some("use `polyarch topology set`, or for a new cluster write `topology` under [bootstrap]"),
+            _ => None,
+        }
     }
 
     /// Where a known setting must be written.
@@ -91,4 +103,17 @@ fn known<'a>() -> impl Iterator<Item = Setting<'a>> {
 
 fn is_table(name: &str) -> bool {
     SECTIONS.iter().any(|(table, _)| *table == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_id_and_a_topology_lead_to_where_they_are_set() {
+        let check = |text: &str| ConfigError::check_keys(Path::new("node.toml"), &text.parse().unwrap());
+        assert!(check("server_id = 1").unwrap_err().to_string().contains("is in the certificate"));
+        assert!(check("topology = 'ring'").unwrap_err().to_string().contains("`polyarch topology set`"));
+        assert!(check("[bootstrap]\ntopology = 'ring'").is_ok());
+    }
 }

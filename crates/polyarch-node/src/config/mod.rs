@@ -246,7 +246,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("metrics", &["listen"]),
     ("conflicts", &["rate_percent_max", "ledger_mib_max", "ledger_days_max"]),
     ("network", &["congestion_control"]),
-    ("bootstrap", &["founder", "voters", "admin_user", "admin_password_file", "state_backend"]),
+    ("bootstrap", &["founder", "voters", "topology", "admin_user", "admin_password_file", "state_backend"]),
     ("replica", &["ordinal", "first_server_id"]),
 ];
 

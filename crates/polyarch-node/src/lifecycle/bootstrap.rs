@@ -256,6 +256,7 @@ fn founding(config: &BootstrapConfig) -> Result<Founding, StartError> {
     Ok(Founding {
         admin: hash.map(|hash| (config.admin_user.clone(), hash)),
         has_voters: !config.voters.is_empty(),
+        topology: config.topology.clone(),
         ..Founding::default()
     })
 }

@@ -6,7 +6,7 @@ use polyarch_crdt::ClusterKey;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::users::{PasswordHash, Role, UserChange, UserUpdate};
-use polyarch_protocol::{Input, Level, Output, Replica, RequestTag, StorageError, one_line};
+use polyarch_protocol::{Input, Level, Output, Replica, RequestTag, StorageError, Topology, one_line};
 use polyarch_store::files::{Directory, Files, is_system_entry};
 use polyarch_store::{DirectoryLock, DiskStore, OpenError};
 use polyarch_transport::Credentials;
@@ -137,6 +137,7 @@ pub(super) struct Founding {
     pub(super) admin: Option<(String, PasswordHash)>,
     /// Whether the node sets the voters once it runs.
     pub(super) has_voters: bool,
+    pub(super) topology: Topology,
     /// The id of a placement. A cluster has a random one.
     pub(super) cluster_id: Option<ClusterId>,
     /// The upgrade level of a placement. A cluster has the newest, because it has no member of an older release.
@@ -165,7 +166,7 @@ pub(super) fn found(
     let (store, frontier, _) = DiskStore::open_directory(directory, &store_config(config))?;
     let replica_config = replica_config(config, server_id, cluster_id);
     let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
-    write_first_records(&mut replica, level, founding.admin)?;
+    write_first_records(&mut replica, level, founding.admin, founding.topology)?;
     let committed = Directory::existing(directory).and_then(|files| {
         if founding.has_voters {
             files.write_atomically(first_voters::MARKER_FILE, b"")?;
@@ -182,6 +183,7 @@ fn write_first_records(
     replica: &mut Replica<DiskStore>,
     level: Level,
     admin: Option<(String, PasswordHash)>,
+    topology: Topology,
 ) -> Result<(), StartError> {
     let failed = |refusal: Refusal| StartError::Storage(StorageError::Failed(refusal.to_string()));
     let tag = |request| RequestTag { connection: 0, request };
@@ -191,6 +193,9 @@ fn write_first_records(
         let add = UserUpdate::Change(UserChange::Add { role: Some(Role::Admin), grants: Vec::new() });
         replica.handle(Input::UpdateUser(tag(1), name.clone(), add.into()), now());
         replica.handle(Input::UpdateUser(tag(2), name, UserUpdate::Password(password).into()), now());
+    }
+    if topology != Topology::default() {
+        replica.handle(Input::SetTopology(tag(3), topology), now());
     }
     let end = replica.storage_mut().sync()?;
     replica.handle(Input::Durable(end), now());

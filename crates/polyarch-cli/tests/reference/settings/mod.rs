@@ -152,7 +152,7 @@ fn type_name(key: &str, field: &Field, choices: &[String]) -> Result<String, Str
             format!("one of {}", quoted.join(", "))
         }
         "bool" => "boolean".to_owned(),
-        "String" => "string".to_owned(),
+        "String" | "Topology" => "string".to_owned(),
         "PathBuf" => "path".to_owned(),
         "SocketAddr" => "`IP:PORT`".to_owned(),
         "NonZeroU16" => "integer from 1 to 65,535".to_owned(),
