@@ -389,6 +389,10 @@ impl From<StartError> for Failure {
             }
             StartError::NoMemberTrusted { .. } => Self::usage(&error)
                 .hint("all nodes need the same `ca`; `polyarch certs show FILE` prints a certificate's identity"),
+            StartError::ServerIdInUse { .. } => Self::usage(&error).hint(
+                "to replace that member, stop it first. Another member needs its own certificate, from `polyarch \
+                 cluster add` or `polyarch certs node`",
+            ),
             StartError::Bind(_) => Self::usage(&error)
                 .hint("`listen` in the configuration must be an address of this machine with a free UDP port"),
             StartError::Metrics { .. } => {

@@ -22,7 +22,7 @@ pub enum StartError {
         identity: String,
     },
     /// The data directory was not initialized by `init` or `join`.
-    #[error("{directory} is not initialized; run `polyarch init` to create a cluster or `polyarch join` to join one")]
+    #[error("{directory} is not initialized; run the node with `polyarch start`, which joins or creates its cluster")]
     NotFounded {
         /// The directory.
         directory: PathBuf,
@@ -75,6 +75,14 @@ pub enum StartError {
         address: String,
         /// Its cluster.
         cluster_id: String,
+    },
+    /// The data directory is empty, and a running member has the server id of its certificate.
+    #[error("a running member has server id {server_id}, as {address} reports; this node has not joined")]
+    ServerIdInUse {
+        /// The server id.
+        server_id: u32,
+        /// The peer that reaches that member.
+        address: String,
     },
     /// `join` has no peer addresses.
     #[error("`peers` is empty in the configuration; list the address of at least one member to join through")]

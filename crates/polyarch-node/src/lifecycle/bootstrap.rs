@@ -16,7 +16,7 @@ use tokio::time::{Instant, interval, sleep};
 use tracing::info;
 
 use super::admin_password::admin_password;
-use super::discovery::{Problem, Report, Wait, ask, no_answer, report_empty};
+use super::discovery::{Problem, Report, Wait, ask, in_use_max, no_answer, report_empty};
 use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity, lock_vacant};
 use crate::config::bootstrap::BootstrapConfig;
 use crate::config::derived::transport_config;
@@ -26,6 +26,8 @@ use crate::metrics::serve_probes_while_joining;
 use crate::service::access::passwords;
 use crate::tasks::boxed::Boxed;
 
+pub(super) const NO_FOUNDER: &str = "`bootstrap.founder` is not set, so this node can only join an existing cluster; for \
+                                     a new cluster, set it to the same server id on all nodes";
 /// The pause between two queries of a peer.
 const QUERY_PAUSE: Duration = Duration::from_millis(500);
 /// How often a change of what the node waits for is reported, and how often the same is reported again.
@@ -43,8 +45,8 @@ const PORT_POLL: Duration = Duration::from_millis(20);
 /// passes the same text to `progress`. A founder sets the voters after its [start](crate::NodeBuilder::start_with).
 ///
 /// # Errors
-/// If the directory is in use or not empty, an address cannot be bound, the node and all peers reject each other's certificates, or
-/// the administrator's password is unusable. No cluster was created.
+/// If the directory is in use or not empty, an address cannot be bound, the node and all peers reject each other's certificates, a
+/// running member has the same server id, or the administrator's password is unusable. No cluster was created.
 pub async fn bootstrap(settings: &NodeSettings, mut progress: impl FnMut(&str)) -> Result<NodeIdentity, StartError> {
     // `progress` may not be `Send`, so it stays outside of the boxed future.
     let (sender, mut texts) = unbounded_channel::<String>();
@@ -68,10 +70,10 @@ async fn initialize(settings: &NodeSettings, progress: UnboundedSender<String>) 
     let (credentials, cluster, server_id) = credentials(config)?;
     check_vacant(&config.data_dir)?;
     let peers = Peers::new(config.other_peers(), server_id, &settings.bootstrap);
-    if peers.reports.is_empty() && !peers.is_founder {
+    if peers.reports.is_empty() && !peers.is_founder() {
         return Err(StartError::NoPeers);
     }
-    let is_founder = peers.is_founder;
+    let is_founder = peers.is_founder();
     let listener = Endpoint::bind(credentials.clone(), config.listen, transport_config(config))?;
     listener.turn_away_clients();
     // A restore must not fill a directory that this node reports as empty.
@@ -81,7 +83,7 @@ async fn initialize(settings: &NodeSettings, progress: UnboundedSender<String>) 
         Err(error) = serve_probes_while_joining(config) => Err(error),
         decision = async {
             tokio::select! {
-                decision = decide(credentials, peers, progress) => decision,
+                decision = decide(credentials, peers, in_use_max(config), progress) => decision,
                 Err(error) = respond(&listener, &config.data_dir, server_id, is_founder) => Err(error),
             }
         } => decision,
@@ -111,7 +113,7 @@ enum Decision {
 struct Peers {
     reports: BTreeMap<String, Result<Report, Problem>>,
     server_id: u32,
-    is_founder: bool,
+    founder: Option<u32>,
     voters: Vec<u32>,
 }
 
@@ -119,16 +121,28 @@ impl Peers {
     fn new(addresses: Vec<String>, server_id: u32, config: &BootstrapConfig) -> Self {
         let silent = |address: String| (address.clone(), Err(Problem::new(&address, "no response")));
         let reports = addresses.into_iter().map(silent).collect();
-        Self { reports, server_id, is_founder: config.founder == Some(server_id), voters: config.voters.clone() }
+        Self { reports, server_id, founder: config.founder, voters: config.voters.clone() }
+    }
+
+    fn is_founder(&self) -> bool {
+        self.founder == Some(self.server_id)
+    }
+
+    /// A peer that reaches a member with this node's server id.
+    fn reaches_same_id(&self) -> Option<&String> {
+        self.reports.iter().find_map(|(address, report)| matches!(report, Ok(Report::InUse(_))).then_some(address))
     }
 
     fn decision(&self) -> Option<Decision> {
+        if self.reaches_same_id().is_some() {
+            return None;
+        }
         for report in self.reports.values() {
             if let Ok(Report::Member(cluster_id)) = report {
                 return Some(Decision::Join(*cluster_id));
             }
         }
-        (self.is_founder && self.obstacles().is_empty()).then_some(Decision::Found)
+        (self.is_founder() && self.obstacles().is_empty()).then_some(Decision::Found)
     }
 
     /// Why a founder cannot rule out an existing cluster.
@@ -161,7 +175,13 @@ impl Peers {
     }
 
     fn progress(&self) -> String {
-        if self.is_founder {
+        if let Some(address) = self.reaches_same_id() {
+            return format!(
+                "waiting for the running member with server id {} to stop ({address} reaches it)",
+                self.server_id
+            );
+        }
+        if self.is_founder() {
             let obstacles = self.obstacles().join("; ");
             return format!("waiting for a peer that has the cluster, or for all peers to create it ({obstacles})");
         }
@@ -169,7 +189,26 @@ impl Peers {
             Ok(_) => format!("{address}: it is waiting too"),
             Err(problem) => problem.to_string(),
         });
-        format!("waiting for a peer that has the cluster ({})", states.collect::<Vec<_>>().join("; "))
+        let waiting = format!("waiting for a peer that has the cluster ({})", states.collect::<Vec<_>>().join("; "));
+        match self.missing_founder() {
+            Some(cause) => format!("{waiting}; {cause}"),
+            None => waiting,
+        }
+    }
+
+    /// Why no node may create the cluster, if other nodes wait too.
+    fn missing_founder(&self) -> Option<String> {
+        if !self.reports.values().any(Result::is_ok) {
+            return None;
+        }
+        match self.founder {
+            None => Some(NO_FOUNDER.to_owned()),
+            // A waiting founder rejects queries, so its report is a problem.
+            Some(founder) if self.reports.values().all(Result::is_ok) => Some(format!(
+                "`bootstrap.founder` is {founder}, but no peer is the founder; check that setting on all nodes, and `peers`"
+            )),
+            Some(_) => None,
+        }
     }
 }
 
@@ -177,12 +216,14 @@ impl Peers {
 async fn decide(
     credentials: Credentials,
     mut peers: Peers,
+    in_use_max: Duration,
     progress: UnboundedSender<String>,
 ) -> Result<Decision, StartError> {
     let endpoint = Endpoint::client(credentials, TransportConfig::default())?;
     let mut queries = query_all(&endpoint, &peers);
     let mut ticks = interval(PROGRESS_INTERVAL);
     let mut reported = (String::new(), Instant::now());
+    let mut last_unused = Instant::now();
     loop {
         if peers.decision() == Some(Decision::Found) {
             // Reports of different ages could miss a cluster that has moved from one peer to another.
@@ -193,6 +234,14 @@ async fn decide(
         }
         if let Some(error) = peers.distrust() {
             return Err(error);
+        }
+        match peers.reaches_same_id() {
+            // Waiting longer would let this node join during the next restart of that member.
+            Some(address) if last_unused.elapsed() > in_use_max => {
+                return Err(StartError::ServerIdInUse { server_id: peers.server_id, address: address.clone() });
+            }
+            Some(_) => {}
+            None => last_unused = Instant::now(),
         }
         tokio::select! {
             Some(Ok((address, report))) = queries.join_next() => {
@@ -265,15 +314,35 @@ fn founding(config: &BootstrapConfig) -> Result<Founding, StartError> {
 mod tests {
     use super::*;
 
-    /// The decision of server 1, with one peer for each report. `None` is a silent peer.
     fn decision(founder: u32, voters: &[u32], reports: &[Option<Report>]) -> Option<Decision> {
-        let config = BootstrapConfig { founder: Some(founder), voters: voters.to_vec(), ..BootstrapConfig::default() };
+        peers(Some(founder), voters, reports).decision()
+    }
+
+    /// The peers of server 1, one for each report. `None` is a silent peer.
+    fn peers(founder: Option<u32>, voters: &[u32], reports: &[Option<Report>]) -> Peers {
+        let config = BootstrapConfig { founder, voters: voters.to_vec(), ..BootstrapConfig::default() };
         let addresses: Vec<String> = (0..reports.len()).map(|index| format!("peer-{index}:7400")).collect();
         let mut peers = Peers::new(addresses.clone(), 1, &config);
         let answered =
             addresses.into_iter().zip(reports).filter_map(|(address, report)| Some((address, Ok((*report)?))));
         peers.reports.extend(answered);
-        peers.decision()
+        peers
+    }
+
+    #[test]
+    fn a_node_neither_joins_nor_creates_a_cluster_while_its_server_id_is_in_use() {
+        let in_use = Some(Report::InUse(ClusterId(7)));
+        assert_eq!(decision(1, &[], &[in_use]), None);
+        assert_eq!(decision(2, &[], &[Some(Report::Member(ClusterId(7))), in_use]), None);
+    }
+
+    #[test]
+    fn nodes_that_wait_for_each_other_name_the_missing_founder() {
+        let empty = Some(Report::Empty(2));
+        assert!(peers(None, &[], &[empty, None]).progress().contains("`bootstrap.founder` is not set"));
+        assert!(peers(Some(9), &[], &[empty]).progress().contains("`bootstrap.founder` is 9"));
+        assert!(!peers(Some(3), &[], &[empty, None]).progress().contains("founder"));
+        assert!(!peers(None, &[], &[None]).progress().contains("founder"), "its cluster may be down");
     }
 
     #[test]

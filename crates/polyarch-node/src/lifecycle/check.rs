@@ -5,6 +5,7 @@ use polyarch_store::state::{StateBackend, StateError};
 use polyarch_transport::Credentials;
 
 use super::admin_password::admin_password;
+use super::bootstrap::NO_FOUNDER;
 use super::init::{NodeIdentity, check_vacant, credentials, identified};
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
@@ -20,8 +21,8 @@ pub struct Checked {
     pub credentials: Credentials,
     /// The owner of the data directory; `None` if the directory is empty or missing.
     pub identity: Option<NodeIdentity>,
-    /// The messages of the alarms that the certificates would raise, and of what would keep a founder from creating its
-    /// cluster.
+    /// The messages of the alarms that the certificates would raise, and of what would keep a new cluster from being
+    /// created.
     pub warnings: Vec<String>,
 }
 
@@ -57,6 +58,9 @@ pub fn check(settings: &NodeSettings) -> Result<Checked, StartError> {
     // Not an error, because a founder with an empty directory may only have to join.
     if identity.is_none() && settings.bootstrap.founder == credentials.identity().server_id() {
         warnings.extend(admin_password(&settings.bootstrap).err().map(|error| error.to_string()));
+    }
+    if identity.is_none() && settings.bootstrap.founder.is_none() {
+        warnings.push(NO_FOUNDER.to_owned());
     }
     Ok(Checked { credentials, identity, warnings })
 }

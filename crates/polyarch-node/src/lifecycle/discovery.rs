@@ -1,13 +1,14 @@
 //! The query for a peer's cluster, and the response of a node that has none.
 //!
 //! The query is a hello without a cluster id. A member responds with a hello that has one, and a node that is waiting for
-//! its cluster with a hello that has none.
+//! its cluster with a hello that has none. A member is then asked whether it reaches a process with the asking node's
+//! server id. After the join that is too late: both processes would have data, and both would reject writes.
 
 use std::fmt;
 use std::time::Duration;
 
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage};
+use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage, PeerVersion};
 use polyarch_transport::{
     Alpn, CloseCode, Connection, Credentials, DialError, Endpoint, Expect, Obstacle, StreamError, TransportConfig,
     nobody_listens,
@@ -15,7 +16,9 @@ use polyarch_transport::{
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::config::NodeConfig;
 use crate::error::StartError;
+use crate::peers::links::SERVER_ID_QUERY;
 use crate::random_u128;
 
 /// How long a peer may take to report its identity.
@@ -27,11 +30,16 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 /// The time to send the close of a query. After a dial without a response, all of it passes.
 const CLOSE_TIMEOUT_MS: u64 = 100;
 
+/// How long a peer may take to notice a lost link, in addition to the idle timeout.
+const LINK_LOSS_MAX: Duration = Duration::from_secs(10);
+
 /// A peer's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Report {
     /// It belongs to this cluster.
     Member(ClusterId),
+    /// It belongs to this cluster, and reaches a member that has the asking node's server id.
+    InUse(ClusterId),
     /// The node with this server id has an empty data directory.
     Empty(u32),
 }
@@ -68,6 +76,11 @@ impl fmt::Display for Problem {
     }
 }
 
+/// How long [`Report::InUse`] can refer to a process that has ended.
+pub(super) fn in_use_max(config: &NodeConfig) -> Duration {
+    Duration::from_millis(config.gossip.idle_timeout_ms) + LINK_LOSS_MAX
+}
+
 pub(super) fn no_answer(problems: &[Problem]) -> StartError {
     let tried = problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("; ");
     match problems.iter().all(|problem| problem.obstacle != Obstacle::NoAnswer) {
@@ -76,13 +89,17 @@ pub(super) fn no_answer(problems: &[Problem]) -> StartError {
     }
 }
 
+/// A peer that has a cluster.
+pub(super) struct Member {
+    pub(super) address: String,
+    pub(super) cluster_id: ClusterId,
+    /// Whether it reaches a member that has the asking node's server id.
+    pub(super) is_id_in_use: bool,
+}
+
 /// The first peer that reports its cluster, or the error of each peer. All are queried concurrently, because an absent
 /// peer uses its entire timeout.
-pub(super) async fn ask_any(
-    credentials: &Credentials,
-    peers: &[String],
-    wait: Wait,
-) -> Result<(String, ClusterId), Vec<Problem>> {
+pub(super) async fn ask_any(credentials: &Credentials, peers: &[String], wait: Wait) -> Result<Member, Vec<Problem>> {
     let mut asking = JoinSet::new();
     for address in peers {
         let (credentials, address) = (credentials.clone(), address.clone());
@@ -93,7 +110,8 @@ pub(super) async fn ask_any(
             let report = ask(&endpoint, &address, wait).await;
             endpoint.close(CloseCode::NONE, "asked").await;
             match report? {
-                Report::Member(cluster_id) => Ok((address, cluster_id)),
+                Report::Member(cluster_id) => Ok(Member { address, cluster_id, is_id_in_use: false }),
+                Report::InUse(cluster_id) => Ok(Member { address, cluster_id, is_id_in_use: true }),
                 Report::Empty(_) => Err(Problem::new(&address, "it has no cluster yet")),
             }
         });
@@ -156,10 +174,27 @@ async fn exchange(endpoint: &Endpoint, address: &str) -> Result<Report, Problem>
     if answer.as_ref().is_some_and(|frame| matches!(PeerMessage::decode(frame), Ok(PeerMessage::Base(_)))) {
         answer = reader.next(wire::FRAME_BYTES_MAX).await.map_err(failed)?;
     }
-    match answer.map(|frame| PeerMessage::decode(&frame)) {
-        Some(Ok(PeerMessage::Hello(hello))) => Ok(hello.cluster_id.map_or(Report::Empty(peer_id), Report::Member)),
-        _ => Err(Problem::new(address, "it did not report its cluster")),
+    let Some(Ok(PeerMessage::Hello(hello))) = answer.map(|frame| PeerMessage::decode(&frame)) else {
+        return Err(Problem::new(address, "it did not report its cluster"));
+    };
+    match hello.cluster_id {
+        None => Ok(Report::Empty(peer_id)),
+        Some(cluster_id) if is_id_in_use(&connection, address).await? => Ok(Report::InUse(cluster_id)),
+        Some(cluster_id) => Ok(Report::Member(cluster_id)),
     }
+}
+
+/// A member of an earlier release cannot be asked.
+async fn is_id_in_use(connection: &Connection, address: &str) -> Result<bool, Problem> {
+    if PeerVersion::of(connection.version()) < Some(PeerVersion::V9) {
+        return Ok(false);
+    }
+    let failed = |error: StreamError| Problem::new(address, error);
+    let (mut writer, mut reader) = connection.open_bi().await.map_err(|error| Problem::new(address, error))?;
+    writer.queue(&SERVER_ID_QUERY);
+    writer.flush().await.map_err(failed)?;
+    let response = reader.next(wire::CONTROL_BYTES_MAX).await.map_err(failed)?;
+    Ok(response.is_some_and(|frame| frame[..] == [1]))
 }
 
 async fn connect(endpoint: &Endpoint, address: &str) -> Result<Connection, Problem> {

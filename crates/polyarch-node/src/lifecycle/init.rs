@@ -1,6 +1,7 @@
 //! Initializes a data directory as the first node of a cluster or as a new member.
 
 use std::path::Path;
+use std::time::Duration;
 
 use polyarch_crdt::ClusterKey;
 use polyarch_protocol::client::Refusal;
@@ -11,8 +12,9 @@ use polyarch_store::files::{Directory, Files, is_system_entry};
 use polyarch_store::{DirectoryLock, DiskStore, OpenError};
 use polyarch_transport::Credentials;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 
-use super::discovery::{Wait, ask_any, no_answer};
+use super::discovery::{Member, Wait, ask_any, in_use_max, no_answer};
 use crate::config::NodeConfig;
 use crate::config::derived::{now, replica_config, store_config};
 use crate::config::placement::PLACEMENTS_DIRECTORY;
@@ -30,6 +32,9 @@ const FOUNDING_FILE: &str = "founding.toml";
 const FIRST_FORMAT: u32 = 1;
 /// The format of a directory whose cluster has finished its upgrade to this release.
 const NEWEST_FORMAT: u32 = Level::NEWEST.data_format();
+
+/// The pause before `join` asks again whether its server id is in use.
+const IN_USE_PAUSE: Duration = Duration::from_millis(500);
 
 /// `identity.toml`: the node that owns a data directory. Written by `init`, `join` or `restore`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,7 +125,7 @@ fn init_boxed(config: &NodeConfig) -> Boxed<'_, Result<Founded, StartError>> {
         let (credentials, cluster, server_id) = credentials(config)?;
         check_vacant(&config.data_dir)?;
         let unanswered = match ask_any(&credentials, &config.other_peers(), Wait::UntilPortClosed).await {
-            Ok((address, cluster_id)) => {
+            Ok(Member { address, cluster_id, .. }) => {
                 return Err(StartError::AlreadyFounded { address, cluster_id: cluster_id.to_string() });
             }
             Err(problems) => problems.iter().map(ToString::to_string).collect(),
@@ -213,7 +218,7 @@ fn write_first_records(
 /// writes once it has received the cluster's data.
 ///
 /// # Errors
-/// When the directory is not empty or no peer responds.
+/// When the directory is not empty, no peer responds, or a running member has the same server id.
 pub async fn join(config: &NodeConfig) -> Result<NodeIdentity, StartError> {
     join_boxed(config).await
 }
@@ -226,10 +231,18 @@ fn join_boxed(config: &NodeConfig) -> Boxed<'_, Result<NodeIdentity, StartError>
         if peers.is_empty() {
             return Err(StartError::NoPeers);
         }
-        // This waits for a member that is still starting.
-        let asked = ask_any(&credentials, &peers, Wait::Full).await;
-        let (_, cluster_id) = asked.map_err(|problems| no_answer(&problems))?;
-        adopt(config, identity(cluster, cluster_id, server_id))
+        let begun = Instant::now();
+        loop {
+            // This waits for a member that is still starting.
+            let member = ask_any(&credentials, &peers, Wait::Full).await.map_err(|problems| no_answer(&problems))?;
+            if !member.is_id_in_use {
+                return adopt(config, identity(cluster, member.cluster_id, server_id));
+            }
+            if begun.elapsed() > in_use_max(config) {
+                return Err(StartError::ServerIdInUse { server_id, address: member.address });
+            }
+            sleep(IN_USE_PAUSE).await;
+        }
     })
 }
 

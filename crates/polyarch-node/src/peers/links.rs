@@ -59,6 +59,10 @@ const LAST_MESSAGES_MAX: Duration = Duration::from_millis(500);
 /// How long a peer may take to open the control stream, on a LAN.
 const CONTROL_OPEN_MAX: Duration = Duration::from_secs(5);
 
+/// The only frame of a stream on which a joining node asks whether a reachable member has its server id. From peer
+/// protocol 9.
+pub(crate) const SERVER_ID_QUERY: [u8; 2] = [b'J', 1];
+
 /// How dials are spaced.
 #[derive(Debug, Clone)]
 pub(crate) struct DialConfig {
@@ -279,7 +283,8 @@ impl Links {
     }
 }
 
-/// Serves the streams that the peer opens after the control stream: its calls, its pub/sub packets, and requests for snapshots.
+/// Serves the streams that the peer opens after the control stream: its calls, its pub/sub packets, requests for
+/// snapshots, and the query of a joining node.
 async fn serve_streams(link: LinkId, connection: Connection, links: Arc<Links>, server_id: u32) {
     while let Ok((mut writer, mut reader)) = connection.accept_bi().await {
         let (donor, request_max) = (links.donor.clone(), CONTROL_OPEN_MAX + connection.delay_max());
@@ -293,6 +298,13 @@ async fn serve_streams(link: LinkId, connection: Connection, links: Arc<Links>, 
                 }
                 if frame[..] == PUBSUB_STREAM_HEADER {
                     return broker.read_packets(link, writer, reader).await;
+                }
+                if frame[..] == SERVER_ID_QUERY {
+                    // The link of a node that is about to join is not established, so it is no route.
+                    writer.queue(&[u8::from(router.reachable().contains(&server_id))]);
+                    // The peer repeats a query that fails.
+                    let _ = deliver(&mut writer).await;
+                    return;
                 }
                 if !donor.knows(link).await {
                     return give_up(&mut writer, "no link is established".to_owned()).await;
