@@ -12,6 +12,7 @@ use polyarch_transport::certs::{CertificateOptions, create_ca, issue};
 use polyarch_transport::{ClusterName, Identity};
 use toml::de::DeTable;
 
+use super::invitation::Founding;
 use super::{Invitation, setup_error};
 use crate::config::NodeConfig;
 use crate::config::settings::{self, NodeSettings};
@@ -100,7 +101,8 @@ impl NodeDirectory {
              cert = \"{CERTS}/node-{server_id}.pem\"\n\
              key = \"{CERTS}/node-{server_id}.key\"\n"
         );
-        write(&self.path, CONFIG, &config)
+        let founding = invitation.and_then(|invitation| invitation.0.founding.as_ref());
+        write(&self.path, CONFIG, &(config + &founding.map(bootstrap_table).unwrap_or_default()))
     }
 
     /// Obtains the invited member's keys and stores them, unless an interrupted call has done so.
@@ -189,6 +191,12 @@ pub(super) fn lasting_certificate() -> CertificateOptions {
 
 pub(super) fn file_error(path: &Path, error: &io::Error) -> StartError {
     setup_error(format!("cannot use {path:?}: {error}"))
+}
+
+fn bootstrap_table(founding: &Founding) -> String {
+    let voters = toml::Value::from(founding.voters.clone());
+    let topology = toml::Value::from(founding.topology.as_str());
+    format!("\n[bootstrap]\nfounder = {}\nvoters = {voters}\ntopology = {topology}\n", founding.founder)
 }
 
 fn marker(directory: &Path) -> Option<&'static str> {

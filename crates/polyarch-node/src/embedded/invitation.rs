@@ -1,9 +1,11 @@
 //! Invitations: all that a new member needs, as one line of text.
 //!
 //! The member's keys are encrypted, and the cluster gives the secret only to the first machine that asks. That machine
-//! logs in with a short-lived client certificate, so an invitation that was used or has expired admits nobody.
+//! logs in with a short-lived client certificate, so an invitation that was used or has expired admits nobody. The
+//! invitations of a new cluster have plain keys, because no member exists yet that could give the secret.
 
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::str::FromStr;
 
 use base64::Engine as _;
@@ -21,7 +23,7 @@ use crate::error::StartError;
 const PREFIX: &str = "polyarch-invitation-";
 
 /// The permission for one machine to become a member, with the addresses of its cluster. From
-/// [`Node::invite`](crate::Node::invite) or `polyarch site add`.
+/// [`Node::invite`](crate::Node::invite), `polyarch cluster` or `polyarch site add`.
 ///
 /// `to_string` and `parse` carry it to that machine. **Keep it secret** until it is used or has expired.
 #[derive(Clone)]
@@ -32,12 +34,27 @@ pub(super) struct Contents {
     pub(super) server_id: u32,
     pub(super) peers: Vec<String>,
     pub(super) ca: String,
-    /// The client certificate of the invitation. In version 1, the member's own.
+    /// The client certificate of the invitation. Without `sealed`, the member's own.
     pub(super) cert: String,
     pub(super) key: String,
     /// Since version 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sealed: Option<Sealed>,
+    /// Since version 3. A site has no address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) address: Option<String>,
+    /// Since version 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) founding: Option<Founding>,
+}
+
+/// How the machines of a new cluster create it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Founding {
+    pub(super) founder: u32,
+    pub(super) voters: Vec<u32>,
+    pub(super) topology: String,
+    pub(super) authority_sha256: String,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -72,6 +89,22 @@ impl Invitation {
         self.0.server_id
     }
 
+    /// The address that the new member advertises, if the invitation has one.
+    #[doc(hidden)]
+    pub fn address(&self) -> Option<&str> {
+        self.0.address.as_deref()
+    }
+
+    /// Where the member listens. For a host name, whose addresses can change, that is every address of its machine.
+    pub(super) fn listen(&self) -> Option<SocketAddr> {
+        let address = self.address()?;
+        address.parse().ok().or_else(|| {
+            let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
+            let any: IpAddr = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+            Some(SocketAddr::new(any, address.rsplit_once(':')?.1.parse().ok()?))
+        })
+    }
+
     /// Reserves the invitation for the machine that has chosen `claim`, and returns the member's keys.
     pub(super) async fn redeem(&self, claim: [u8; 16]) -> Result<Keys, StartError> {
         let Contents { peers, ca, cert, key, sealed, .. } = &self.0;
@@ -101,9 +134,11 @@ impl Invitation {
     /// Checks that an existing node is the invited one. Another would start, and never replicate.
     pub(super) fn check(&self, config: &NodeConfig) -> Result<(), StartError> {
         let found = Credentials::load_ignoring_dates(&config.ca, &config.credential_files().certificate, &config.key)?;
-        let authority = match &self.0.sealed {
-            Some(sealed) => sealed.authority_sha256.clone(),
-            None => Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?.authority_sha256().to_owned(),
+        let authority = match (&self.0.sealed, &self.0.founding) {
+            (Some(sealed), _) => sealed.authority_sha256.clone(),
+            // The file stays in use after its certificate has been renewed, and has expired.
+            (_, Some(founding)) => founding.authority_sha256.clone(),
+            _ => Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?.authority_sha256().to_owned(),
         };
         let is_trusted = found.authority_sha256() == authority || found.trusted_sha256().contains(&authority);
         if is_trusted && found.identity().server_id() == Some(self.0.server_id) {
@@ -138,7 +173,11 @@ fn nonce() -> Nonce {
 
 impl fmt::Display for Invitation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let version = if self.0.sealed.is_some() { 2 } else { 1 };
+        let version = match (&self.0.address, &self.0.sealed) {
+            (Some(_), _) => 3,
+            (_, Some(_)) => 2,
+            _ => 1,
+        };
         write!(
             f,
             "{PREFIX}{version}:{}",
@@ -153,7 +192,7 @@ impl FromStr for Invitation {
     /// Ignores white space and a byte order mark, which mail and editors add.
     fn from_str(text: &str) -> Result<Self, InvitationError> {
         let text: String = text.trim_start_matches('\u{feff}').split_whitespace().collect();
-        let Some(("1" | "2", encoded)) = text.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) else {
+        let Some(("1" | "2" | "3", encoded)) = text.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) else {
             return Err(InvitationError);
         };
         BASE64.decode(encoded).ok().and_then(|json| serde_json::from_slice(&json).ok()).map(Self).ok_or(InvitationError)

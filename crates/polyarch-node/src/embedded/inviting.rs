@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use polyarch_protocol::Topology;
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::enrolment::InvitationName;
 use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue};
 use polyarch_transport::{ClusterName, Credentials, Identity};
 
 use super::directory::{file_error, lasting_certificate};
-use super::invitation::{Contents, Invitation, Keys, Sealed};
+use super::invitation::{Contents, Founding, Invitation, Keys, Sealed};
 use super::setup_error;
 use crate::error::StartError;
 use crate::node::Node;
@@ -28,6 +29,8 @@ pub struct InvitationDraft {
     pub site: Option<String>,
     pub placement: Option<String>,
     pub peers: Vec<String>,
+    /// The address that the member advertises.
+    pub address: Option<String>,
     directory: PathBuf,
     credentials: Credentials,
     keys: Keys,
@@ -61,6 +64,7 @@ impl InvitationDraft {
             site: None,
             placement: None,
             peers: Vec::new(),
+            address: None,
             directory: directory.to_owned(),
             credentials,
             keys,
@@ -94,6 +98,29 @@ impl InvitationDraft {
             cert,
             key,
             sealed: Some(sealed),
+            address: self.address,
+            founding: None,
+        }))
+    }
+
+    /// The invitation to a cluster that `founder` has yet to create. It has the member's key, and does not expire.
+    pub fn for_new_cluster(self, founder: u32, voters: &[u32], topology: &Topology) -> Result<Invitation, StartError> {
+        let [cert, key] = self.keys.node;
+        let founding = Founding {
+            founder,
+            voters: voters.to_vec(),
+            topology: topology.to_string(),
+            authority_sha256: self.credentials.authority_sha256().to_owned(),
+        };
+        Ok(Invitation(Contents {
+            server_id: self.name.server_id,
+            peers: self.peers,
+            ca: read(&CertificateFiles::of_authority(&self.directory).certificate)?,
+            cert,
+            key,
+            sealed: None,
+            address: self.address,
+            founding: Some(founding),
         }))
     }
 }

@@ -1,4 +1,4 @@
-//! The directory of a site that `polyarch start` runs from an invitation. It is that of an embedded node.
+//! The directory of a site or machine that `polyarch start` runs from an invitation. It is that of an embedded node.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -19,8 +19,12 @@ impl Invitation {
         let directory = NodeDirectory::lock(path, true)?;
         if directory.is_new()? {
             directory.redeem(self).await?;
-            directory.create((Ipv4Addr::UNSPECIFIED, PORT).into(), &[NO_ADDRESS.to_owned()], Some(self))?;
-            directory.add_http(HTTP_PORT)?;
+            if let Some((listen, address)) = self.listen().zip(self.address()) {
+                directory.create(listen, &[address.to_owned()], Some(self))?;
+            } else {
+                directory.create((Ipv4Addr::UNSPECIFIED, PORT).into(), &[NO_ADDRESS.to_owned()], Some(self))?;
+                directory.add_http(HTTP_PORT)?;
+            }
             directory.mark_created()?;
         } else {
             directory.redeem_again(self).await;
