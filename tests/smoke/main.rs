@@ -7,6 +7,7 @@ mod coordination;
 mod data;
 mod embedded;
 mod examples;
+mod first_cluster;
 mod gateways;
 mod invitations;
 mod models;

@@ -14,6 +14,7 @@ use crate::commands::cluster::confirm::Confirm;
 use crate::commands::cluster::diff::Diff;
 use crate::commands::cluster::events::Events;
 use crate::commands::cluster::link::Link;
+use crate::commands::cluster::machines::ClusterCommand;
 use crate::commands::cluster::members::NodeCommand;
 use crate::commands::cluster::placement::Placement;
 use crate::commands::cluster::quarantine::Quarantine;
@@ -127,7 +128,7 @@ Each setting has an environment variable, such as POLYARCH_DATA_DIR or POLYARCH_
 {hostname}, {ordinal} and {server_id}. Output and signals are those of `serve`. An invalid configuration has exit status 78.
 
 Examples:
-  polyarch start shop-07.invitation
+  polyarch start node-1.invitation
   POLYARCH_BOOTSTRAP_FOUNDER=1 POLYARCH_BOOTSTRAP_VOTERS=1,2,3 polyarch start --config node.toml")]
     Start(Start),
     Probe(Probe),
@@ -192,6 +193,9 @@ Examples:
     /// Show or set the replication topology: mesh, ring, star or custom
     #[command(subcommand)]
     Topology(TopologyCommand),
+    /// Create the files of a new cluster, or of one more machine
+    #[command(subcommand, after_help = "Example:\n  polyarch cluster new kv 10.0.0.1 10.0.0.2 10.0.0.3")]
+    Cluster(ClusterCommand),
     /// List, drain, remove and readmit cluster members
     #[command(subcommand)]
     Node(NodeCommand),
@@ -266,7 +270,7 @@ impl Command {
             Self::Certs(certs) => {
                 matches!(certs, Certs::Node { .. } | Certs::Cluster(_) | Certs::Revoke(_) | Certs::Revoked(_))
             }
-            Self::Site(_) => false,
+            Self::Cluster(_) | Self::Site(_) => false,
             Self::Node(node) => !matches!(node, NodeCommand::Join(_)),
             Self::Dev(_) | Self::Demo(_) | Self::Config(_) | Self::Init(_) | Self::Join(_) | Self::Serve(_) => false,
             Self::Start(_) | Self::Probe(_) | Self::Verify(_) | Self::Log(Log::Dump(_)) | Self::Placement(_) => false,
@@ -353,6 +357,7 @@ impl Arguments {
             Command::Topology(topology) => topology.run(connection),
             Command::Node(node) => node.run(connection),
             Command::Placement(placement) => placement.run(connection),
+            Command::Cluster(cluster) => cluster.run(connection),
             Command::Site(site) => site.run(connection),
             Command::Audit(audit) => audit.run(connection),
             Command::Events(events) => events.run(connection),
@@ -410,6 +415,8 @@ mod tests {
             "polyarch config template --server-id 2 --address b:1 --peers a:1,b:1 --metrics 0.0.0.0:1",
             "polyarch serve --config f --join",
             "polyarch start --log-format json",
+            "polyarch cluster new kv a b:1 ::1 --topology ring --dir d --json",
+            "polyarch cluster add a --replace --dir d --json",
             "polyarch probe ready --config f",
             "polyarch certs gateway --host a,10.0.0.1 --host *.b.c --name eu",
             "polyarch certs cluster --cluster c --nodes 5 --first-server-id 101 --host a --client b --address a:1",

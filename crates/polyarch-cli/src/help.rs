@@ -18,7 +18,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Conflicts", "conflicts review explain doctor"),
     ("Development", "dev demo bench"),
     ("Running a node", "config start init join serve probe"),
-    ("Cluster", "node site topology link placement certify upgrade quiesce"),
+    ("Cluster", "cluster node site topology link placement certify upgrade quiesce"),
     ("Security", "certs user guard history audit"),
     ("Monitoring", "status alarms events diff log"),
     ("Backup and recovery", "backup restore undo verify repair storage confirm quarantine fork"),

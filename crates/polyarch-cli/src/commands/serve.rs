@@ -6,7 +6,7 @@ use std::future::Future;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ const ORPHAN_STOP_MAX: Duration = Duration::from_secs(10);
 /// The pause between two attempts of `serve --join`.
 const JOIN_RETRY: Duration = Duration::from_secs(1);
 
+const NEW_CLUSTER: &str = "for a new cluster, set `bootstrap.founder` and run `polyarch start` on all nodes";
+
 /// The options of `init` and `join`.
 #[derive(Debug, Args)]
 pub(crate) struct Initialize {
@@ -66,10 +68,10 @@ pub(crate) struct Serve {
 /// The options of `start`.
 #[derive(Debug, Args)]
 pub(crate) struct Start {
-    /// Instead of --config, the file from `polyarch site add`
-    #[arg(conflicts_with = "file")]
+    /// An invitation from `polyarch cluster` or `site add`, a node.toml, or a directory with one of them
+    #[arg(conflicts_with = "file", value_name = "FILE")]
     invitation: Option<PathBuf>,
-    /// The directory for the invited site's node.toml, certificates and data
+    /// The directory for the invited node's node.toml, certificates and data
     #[arg(long, requires = "invitation", default_value = "polyarch-site")]
     dir: PathBuf,
     #[command(flatten)]
@@ -201,9 +203,21 @@ impl Start {
         if let Some(invitation) = invitation {
             run.config.file = Some(runtime(1)?.block_on(super::site::prepare(&invitation, &dir))?);
         }
-        let settings = run.config.load_strictly().map_err(Failure::misconfigured)?;
+        let settings =
+            run.config.load_strictly().map_err(|failure| with_file_hint(failure, &run.config).misconfigured())?;
         run.until_stopped(node, settings, IfEmpty::Bootstrap)
     }
+}
+
+/// `start` reads no file that it was not given.
+fn with_file_hint(failure: Failure, config: &ConfigArguments) -> Failure {
+    if config.file.is_some() || !failure.mentions("`data_dir` is required") {
+        return failure;
+    }
+    if Path::new("node.toml").exists() {
+        return failure.hint("to use the file in this directory, run `polyarch start --config node.toml`");
+    }
+    failure.hint("pass an invitation or a configuration file; `polyarch cluster new` writes the files of a new cluster")
 }
 
 impl Run {
@@ -325,6 +339,7 @@ pub(super) fn start_failure(error: StartError) -> Failure {
         | StartError::NotANode { .. }
         | StartError::WrongIdentity { .. }
         | StartError::NotVacant { .. }
+        | StartError::ServerIdInUse { .. }
         | StartError::IdentityMissing { .. }
         | StartError::RestoreUnfinished { .. }
         | StartError::AdminPassword { .. }
@@ -344,11 +359,11 @@ async fn join(config: &NodeConfig) -> Result<(), Failure> {
                 return Ok(());
             }
             Err(error @ StartError::NoMemberAnswers { .. }) => {
-                warn!("cannot join yet, retrying: {error}; the first node of a new cluster needs `polyarch init`");
+                warn!("cannot join yet, retrying: {error}; {NEW_CLUSTER}");
                 sleep(JOIN_RETRY).await;
             }
             Err(error @ StartError::NoPeers) => {
-                return Err(Failure::from(error).hint("the first node of a new cluster needs `polyarch init`"));
+                return Err(Failure::from(error).hint(NEW_CLUSTER));
             }
             Err(error) => return Err(error.into()),
         }

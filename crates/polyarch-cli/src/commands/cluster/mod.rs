@@ -1,4 +1,4 @@
-//! Commands that inspect and change a running cluster.
+//! Commands that create, inspect and change a cluster.
 
 pub(crate) mod alarms;
 pub(crate) mod audit;
@@ -8,6 +8,7 @@ mod convergence;
 pub(crate) mod diff;
 pub(crate) mod events;
 pub(crate) mod link;
+pub(crate) mod machines;
 pub(crate) mod members;
 pub(crate) mod placement;
 pub(crate) mod quarantine;

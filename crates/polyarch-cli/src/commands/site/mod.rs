@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use polyarch_client::{Identity, PlacementName};
 
 pub(crate) use self::list::absence;
-pub(super) use self::start::prepare;
+pub(super) use self::start::{invitations_in, prepare};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 

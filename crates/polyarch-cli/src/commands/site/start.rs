@@ -1,7 +1,9 @@
-//! The first step of `polyarch start` with an invitation.
+//! The first step of `polyarch start` with a file.
 
+use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{env, fs};
 
 use polyarch_node::{Invitation, StartError};
 
@@ -9,14 +11,21 @@ use crate::commands::serve::start_failure;
 use crate::failure::Failure;
 use crate::systemd;
 
+const CONFIG: &str = "node.toml";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Returns the site's configuration file. The first start waits until a member responds.
+/// Returns the node's configuration file. The first start with a sealed invitation waits until a member responds.
 pub(crate) async fn prepare(file: &Path, directory: &Path) -> Result<PathBuf, Failure> {
-    let text = polyarch_toml::read(file, FILE_BYTES_MAX).map_err(|error| {
+    let file = &if file.is_dir() { file_in(file).map_err(Failure::misconfigured)? } else { file.to_owned() };
+    let text = polyarch_toml::read(file, FILE_BYTES_MAX);
+    let is_invitation = text.as_ref().is_ok_and(|text| text.parse::<Invitation>().is_ok());
+    if !is_invitation && file.extension().is_some_and(|extension| extension == "toml") {
+        return Ok(file.clone());
+    }
+    let text = text.map_err(|error| {
         Failure::file(file, &error)
-            .hint("a site that has joined also starts with `--config DIR/node.toml`")
+            .hint("a node that has joined also starts with `--config DIR/node.toml`")
             .misconfigured()
     })?;
     let invitation: Invitation = text.parse().map_err(|error| {
@@ -24,6 +33,9 @@ pub(crate) async fn prepare(file: &Path, directory: &Path) -> Result<PathBuf, Fa
             .hint("copy the invitation again, or pass a configuration file with --config")
             .misconfigured()
     })?;
+    if !directory.join(CONFIG).exists() {
+        check_machine(&invitation, file)?;
+    }
     loop {
         match invitation.prepare_site(directory).await {
             Err(StartError::NoMemberAnswers { tried }) => {
@@ -35,4 +47,41 @@ pub(crate) async fn prepare(file: &Path, directory: &Path) -> Result<PathBuf, Fa
             result => return result.map_err(start_failure),
         }
     }
+}
+
+/// The configuration in a directory, or else its only invitation.
+fn file_in(directory: &Path) -> Result<PathBuf, Failure> {
+    let config = directory.join(CONFIG);
+    if config.symlink_metadata().is_ok() {
+        return Ok(config);
+    }
+    match &invitations_in(directory)?[..] {
+        [file] => Ok(file.clone()),
+        files => Err(Failure::usage(format_args!(
+            "{} needs a {CONFIG} or one file NAME.invitation, but has {} such files",
+            directory.display(),
+            files.len()
+        ))),
+    }
+}
+
+pub(crate) fn invitations_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let entries = fs::read_dir(directory).map_err(|error| Failure::file(directory, &error))?;
+    let paths = entries.flatten().map(|entry| entry.path());
+    Ok(paths.filter(|path| path.extension().is_some_and(|extension| extension == "invitation")).collect())
+}
+
+/// The file of another machine must neither be claimed nor occupy the directory. A service manager tries again, because
+/// the address may not be up yet.
+fn check_machine(invitation: &Invitation, file: &Path) -> Result<(), Failure> {
+    let Some(address) = invitation.address().and_then(|address| address.parse::<SocketAddr>().ok()) else {
+        return Ok(());
+    };
+    if env::var_os("POLYARCH_LISTEN").is_some() {
+        return Ok(());
+    }
+    UdpSocket::bind(address).map(drop).map_err(|error| {
+        Failure::usage(format_args!("{} is for {address}, where this machine cannot listen: {error}", file.display()))
+            .hint(format_args!("use this machine's file. Behind NAT, set POLYARCH_LISTEN=0.0.0.0:{}", address.port()))
+    })
 }
