@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::host::Isolation;
 use super::numbers::Numbers;
 use super::values::Converter;
-use super::{Accounting, RuleFailure, RuleResult, keys};
+use super::{Accounting, RuleFailure, RuleResult, keys, traceback};
 use crate::libraries;
 use crate::meter::Meter;
 
@@ -93,7 +93,7 @@ impl Machine {
 
     pub(super) fn check_syntax(&self, source: &str) -> std::result::Result<(), String> {
         let _isolation = Isolation::enter(Accounting::StringWork);
-        self.load(without_bom(source).as_bytes()).map(drop).map_err(|error| self.reason(&error))
+        self.load(without_bom(source).as_bytes()).map(drop).map_err(|error| self.reason(&error, source))
     }
 
     pub(super) fn run(&mut self, source: &str, path: &str, candidates: &[Candidate], limits: Limits) -> RuleResult {
@@ -102,7 +102,7 @@ impl Machine {
         let _isolation = Isolation::enter(limits.accounting);
         let result = self.compile(source).and_then(|rule| self.call(&rule, path, candidates, limits));
         result.map_err(|error| {
-            let reason = self.reason(&error);
+            let reason = self.reason(&error, source);
             let limit = self.meter.stopped().map(|stop| match stop {
                 Stop::Memory | Stop::Length => format!("it allocated more than {} MiB", limits.bytes >> 20),
                 Stop::Depth => stop.to_string(),
@@ -165,7 +165,7 @@ impl Machine {
     }
 
     /// The message of an error. Stops the meter if the cause is a limit.
-    fn reason(&self, error: &Error) -> String {
+    fn reason(&self, error: &Error, source: &str) -> String {
         let message = match error {
             Error::SyntaxError { message, .. } => message.clone(),
             error => self.meter.explain(error),
@@ -177,6 +177,7 @@ impl Machine {
         if STACK_MESSAGES.iter().any(|part| message.contains(part)) {
             self.meter.stop(Stop::Depth);
         }
+        let message = traceback::at_call(&message, error, source).unwrap_or(message);
         let message = message.replacen("user_script:", "line ", 1);
         message.chars().filter(|character| !character.is_control()).take(REASON_CHARS_MAX).collect()
     }

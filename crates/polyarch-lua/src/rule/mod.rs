@@ -17,6 +17,7 @@ mod numbers;
 mod portability;
 #[cfg(test)]
 mod tests;
+mod traceback;
 mod values;
 
 use std::cell::Cell;

@@ -50,6 +50,19 @@ fn merged(source: &str, values: &str) -> String {
 }
 
 #[test]
+fn an_error_in_the_library_names_the_line_of_the_rule_and_the_function() {
+    let reason = |source: &str| outcome(source, "[1, 2]").unwrap_err().reason;
+    let expected = "line 2: bad argument #1 to 'math.max' (number expected, got table)";
+    assert_eq!(reason("\nlocal most = math.max(candidates[1], 2)\nreturn most"), expected);
+    assert_eq!(reason("\nreturn math.max(candidates[1], 2)"), expected);
+    for (call, name) in [("pairs(nil)", "pairs"), ("table.sort(candidates)", "table.sort"), ("unpack(1)", "unpack")] {
+        let reason = reason(&format!("\n\nlocal result = {call}"));
+        assert!(reason.starts_with("line 3: ") && reason.contains(&format!("'{name}'")), "{reason}");
+    }
+    assert_eq!(reason("error('no stage', 0)"), "no stage");
+}
+
+#[test]
 fn a_rule_returns_a_candidate_a_new_value_or_nothing() {
     assert_eq!(merged(STAGE, r#"["repaired", "new"]"#), r#""repaired""#);
     assert_eq!(outcome(STAGE, r#"["repaired", ["new"]]"#), Ok(None));
