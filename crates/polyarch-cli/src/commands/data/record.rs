@@ -28,6 +28,9 @@ values and the elements of a set are each followed by a newline. A document has 
 field, and a note names those fields. Another note names each remnant: an object that is omitted because it is missing a \
 required field.
 
+If conflicting values are binary or have several lines, a pipe or a file could not separate them. It then receives \
+nothing, and the exit status is 3; use --json.
+
 With --json: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\", \"token\"}
 Keys and values that are not UTF-8 appear as \"key_base64\" and \"value_base64\".
 A document with open conflicts also has \"conflicts\": {FIELD: [{\"value\", \"server_id\", \"gtid\", \"hlc\"}]}.
@@ -175,19 +178,32 @@ fn print_values(record: &Record, output: &mut Output) -> Result<(), Failure> {
         output.bytes(value)?;
         return if output.is_terminal() && !value.ends_with(b"\n") { output.line("") } else { Ok(()) };
     }
+    let is_conflict = record.context().is_some();
+    let values = different_values(record).count();
+    if is_conflict && !output.is_terminal() && !different_values(record).all(is_line) {
+        return Err(Failure::refused(format_args!(
+            "{values} values were written concurrently, and they are not single lines of text; nothing was printed"
+        ))
+        .hint("--json prints each value, and the context with which `polyarch put --context` replaces them"));
+    }
     for value in different_values(record) {
         output.bytes(value)?;
         output.bytes(b"\n")?;
     }
-    if record.context().is_none() {
+    if !is_conflict {
         // The elements of a set are not a conflict.
         return Ok(());
     }
-    let values = different_values(record).count();
     note(&format!(
         "{values} values were written concurrently; --json shows their origins and the context that resolves them"
     ));
     Ok(())
+}
+
+/// Whether a value is one line of text. It can end with a newline, as the output of `echo` does.
+fn is_line(value: &[u8]) -> bool {
+    let line = value.strip_suffix(b"\n").unwrap_or(value);
+    str::from_utf8(line).is_ok_and(|line| !line.contains(['\n', '\0']))
 }
 
 impl Put {
