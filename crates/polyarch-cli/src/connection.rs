@@ -21,7 +21,7 @@ use crate::local_cluster::files::{DEV_DIRECTORY, profile_path};
 
 /// How long a command that is done waits for its connections to be closed.
 const CLOSE_MAX: Duration = Duration::from_millis(5);
-/// How long a failed command waits for the details of a missing quorum.
+/// How long a failed command waits for the details of its hint.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The part of a command that uses a connection.
@@ -111,7 +111,8 @@ impl ConnectionArguments {
             let ended = match work(connection).await {
                 Err(failure) => {
                     let failure = with_quorum_advice(failure, &client).await;
-                    Err(with_placement_advice(failure, &client).await)
+                    let failure = with_placement_advice(failure, &client).await;
+                    Err(with_keyspace_advice(failure, &client).await)
                 }
                 Ok(()) => Ok(()),
             };
@@ -294,5 +295,34 @@ async fn with_placement_advice(failure: Failure, client: &Client) -> Failure {
             failure.and_hint("the command used the root; if you meant a placement, pass --placement")
         }
         _ => failure,
+    }
+}
+
+/// Names the keyspace that the user may have misspelled.
+async fn with_keyspace_advice(failure: Failure, client: &Client) -> Failure {
+    let Some(Refusal::UnknownKeyspace(typed)) = failure.refusal() else { return failure };
+    let keyspaces = client.with_timeout(ADVICE_TIMEOUT).keyspaces().await.unwrap_or_default();
+    match nearest(typed, keyspaces.iter().map(|view| view.name.as_str())) {
+        Some(name) => failure.and_hint(format_args!("did you mean `{name}`?")),
+        None => failure,
+    }
+}
+
+/// The most similar other name, if at most a third of the characters differ.
+fn nearest<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let distance = |name: &str| strsim::osa_distance(&typed.to_lowercase(), &name.to_lowercase());
+    let name = names.filter(|name| *name != typed).min_by_key(|name| distance(name))?;
+    (distance(name) <= typed.len().max(name.len()) / 3).then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_similar_name_is_suggested() {
+        let suggested = |typed| nearest(typed, ["lww", "mv", "orders"].into_iter());
+        assert_eq!(["lwww", "MV", "odrers", "order"].map(suggested), ["lww", "mv", "orders", "orders"].map(Some));
+        assert_eq!(["kv", "notes", "lww"].map(suggested), [None; 3]);
     }
 }
