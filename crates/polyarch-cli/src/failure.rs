@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use polyarch_client::{PeerRefusal, Refusal, RefusalOutcome, Tried};
+use polyarch_client::{KeyspaceKind, PeerRefusal, Refusal, RefusalOutcome, Tried};
 use polyarch_node::{ConfigError, RepairDataError, RestoreError, StartError};
 use polyarch_protocol::one_line;
 use polyarch_store::host::HostFault;
@@ -257,6 +257,13 @@ impl Failure {
                  member; for a new idempotency key, --deciding-member selects a reachable one"
             }
             Refusal::SeveralOwners { .. } => "`polyarch node list` shows the ranges of each member",
+            Refusal::WrongKind { kind: KeyspaceKind::Mv, action, .. } if action == "a merge rule" => {
+                "merge rules need a keyspace of the kind `doc`. In `mv`, your program merges the siblings with a function: \
+                 `update` in Python and JavaScript, `merge_with` in Rust"
+            }
+            Refusal::WrongKind { action, .. } if ["a merge rule", "a query", "a guard"].contains(&action.as_str()) => {
+                "this needs a keyspace of the kind `doc`: `polyarch keyspace create NAME --kind doc`"
+            }
             _ => return failure,
         };
         failure.hint(hint)

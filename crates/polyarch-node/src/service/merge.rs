@@ -170,7 +170,8 @@ impl Merging {
             }
             let known = self.known(catalog).join(", ");
             format!(
-                "this node has no merge rule `{name}`; the available rules are {known}, and `prefer:` with server ids"
+                "this node has no merge rule `{name}`; the available rules are {known}, and `prefer:` with server ids. \
+                 A field can also be declared as `@sum`, `@set`, `@list:ID` or `@whole`"
             )
         })
     }
