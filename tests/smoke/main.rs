@@ -9,6 +9,7 @@ mod embedded;
 mod examples;
 mod first_cluster;
 mod gateways;
+mod hints;
 mod invitations;
 mod models;
 mod operations;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use polyarch_client::{
-    Client, Error, MemberChange, MemberStatus, PeerView, PlacementName, PlacementView, RangesView, Refusal, StatusView,
-    Written,
+    Client, Error, MemberChange, MemberStatus, Owner, PeerView, PlacementName, PlacementView, RangesView, Refusal,
+    StatusView, Written,
 };
 use tokio::time::sleep;
 
@@ -148,12 +148,8 @@ impl Which {
                 self.change_in_placements(connection, change, connection.client.placements().await?).await?;
             }
             let written = match self.change_in(connection, change, waits, self.all_placements).await {
-                Err(failure) if has_remedy(failure.refusal(), MemberChange::HOLDER_REMEDY) => {
-                    return Err(
-                        failure.and_hint(format_args!("it holds {}", self.held_names(connection).await.join(", ")))
-                    );
-                }
-                written => written?,
+                Ok(written) => written,
+                Err(failure) => return Err(self.with_obstacles(failure, connection, change).await),
             };
             if self.all_placements && is_root_first {
                 self.change_in_placements(connection, change, connection.placements().await?).await?;
@@ -166,6 +162,40 @@ impl Which {
             }
             output.flush()
         })
+    }
+
+    /// Lists all that must precede a drain or a removal, because the node reports only the first obstacle.
+    async fn with_obstacles(&self, failure: Failure, connection: &Connection, change: MemberChange) -> Failure {
+        let Some(&Refusal::MemberChange { status, .. }) = failure.refusal() else { return failure };
+        let is_removal = change == MemberChange::Remove { force: false };
+        if !is_removal && change != MemberChange::Drain {
+            return failure;
+        }
+        let id = self.server_id;
+        let mut steps = Vec::new();
+        let mut owned = ranges_by_keyspace(&connection.client).await.unwrap_or_default();
+        owned.retain(|(_, view)| view.ranges.iter().any(|(_, owner)| *owner == Owner::Server(id)));
+        if !owned.is_empty() {
+            let names: Vec<String> = owned.into_iter().map(|(name, _)| name).collect();
+            steps.push(format!("move its key ranges in {} with `polyarch ranges move`", names.join(", ")));
+        }
+        let group = connection.client.certification().await;
+        if group.is_ok_and(|view| view.voters.contains(&id) || view.learners.contains(&id)) {
+            steps.push("replace it as a voter with `polyarch certify voters`".to_owned());
+        }
+        let is_root = connection.client.placement_name().is_none();
+        let mut held = self.held(connection.client.placements().await.unwrap_or_default());
+        held.retain(|(_, status)| is_root && !status.has_left());
+        if !held.is_empty() {
+            let names: Vec<String> = held.iter().map(|(placement, _)| placement.to_string()).collect();
+            steps.push(format!("run `polyarch node drain {id} --all-placements`, as it holds {}", names.join(", ")));
+        } else if is_removal && !status.has_left() {
+            steps.push(format!("run `polyarch node drain {id}`"));
+        }
+        if steps.len() < 2 && held.is_empty() {
+            return failure;
+        }
+        failure.and_hint(steps.join("; then "))
     }
 
     /// Returns `None` if the change `is_repeatable`, and an earlier run has made it.
