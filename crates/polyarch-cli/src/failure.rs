@@ -406,7 +406,7 @@ impl From<StartError> for Failure {
                 Self::usage(&error).hint("`metrics.listen` must be an address of this machine with a free TCP port")
             }
             StartError::NoMemberAnswers { .. } => {
-                Self::unreachable(&error).hint("start a member with `polyarch serve`, then join again")
+                Self::unreachable(&error).hint("start a member with `polyarch start`, then try again")
             }
             StartError::Descriptors { .. } => Self::usage(&error).host_hint(HostFault::Descriptors),
             StartError::Open(open)

@@ -79,10 +79,10 @@ impl ConfigArguments {
     }
 
     /// The command that runs the node.
-    pub(crate) fn serve_command(&self) -> String {
+    pub(crate) fn start_command(&self) -> String {
         match &self.file {
-            Some(file) => format!("polyarch serve --config {}", shell_word(file)),
-            None => "polyarch serve".to_owned(),
+            Some(file) => format!("polyarch start --config {}", shell_word(file)),
+            None => "polyarch start".to_owned(),
         }
     }
 

@@ -305,7 +305,7 @@ impl Keep {
             output.line(format_args!(
                 "now run `{}`, and on the members that have the kept branch\n`polyarch \
                  quarantine retry {}`",
-                self.config.serve_command(),
+                self.config.start_command(),
                 self.origin
             ))?;
         }

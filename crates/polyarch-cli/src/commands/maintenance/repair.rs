@@ -158,7 +158,7 @@ impl Repair {
             }
         }
         if first.report.is_some() || others.iter().any(|(_, outcome)| outcome.report.is_some()) {
-            output.line(format_args!("now run `{}`", self.config.serve_command()))?;
+            output.line(format_args!("now run `{}`", self.config.start_command()))?;
         }
         output.flush()
     }

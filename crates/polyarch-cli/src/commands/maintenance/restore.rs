@@ -186,10 +186,11 @@ impl Restore {
         for (name, chain) in &plan.placements {
             output.line(format_args!("restored placement `{name}` {}", source(chain)))?;
         }
-        output.line(format_args!("now run `{}`", self.config.serve_command()))?;
+        output.line(format_args!("now run `{}`", self.config.start_command()))?;
         if self.stop.is_given() {
             note("first restore or empty every other node, or the omitted writes are replicated again");
         }
+        note("if all voters are restored, certified data then needs `polyarch certify voters IDS --new-group`");
         note("if all members are restored, sequence ids can repeat; see `polyarch id skip --help`");
         output.flush()
     }
