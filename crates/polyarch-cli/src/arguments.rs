@@ -75,6 +75,8 @@ use crate::{help, logging};
 Getting started:
   polyarch dev                    start a cluster on this machine
   polyarch put lww hello world    write to it, in a second terminal
+  polyarch cluster new kv 10.0.0.1 10.0.0.2 10.0.0.3
+                                  write the files for three machines
 
 Exit status:
   0    success, or the reader closed the output early, as `head` does
@@ -106,15 +108,18 @@ enum Command {
     /// Write and check a node's configuration file
     #[command(subcommand)]
     Config(Config),
-    /// Initialize a data directory as the first node of a new cluster
+    /// Replaced by `start`. Initialize a data directory as the first node of a new cluster
+    #[command(hide = true)]
     #[command(after_help = "With --json: {\"cluster\", \"cluster_id\", \"server_id\"}\n\n\
         Example:\n  polyarch init --config certs/node-1.toml")]
     Init(Initialize),
-    /// Initialize a data directory as a new member of an existing cluster
+    /// Replaced by `start`. Initialize a data directory as a new member of an existing cluster
+    #[command(hide = true)]
     #[command(after_help = "With --json: {\"cluster\", \"cluster_id\", \"server_id\"}\n\n\
         Example:\n  polyarch join --config certs/node-2.toml")]
     Join(Initialize),
-    /// Run a node in the foreground
+    /// Replaced by `start`. Run a node in the foreground
+    #[command(hide = true)]
     #[command(after_help = "Prints `listening on ADDRESS` when the node accepts connections. SIGTERM or SIGINT \
         stops the node gracefully; a second signal stops it immediately. SIGHUP reloads certificates and roles.\n\nExample:\n  polyarch serve --config certs/node-1.toml")]
     Serve(Serve),
@@ -125,7 +130,10 @@ its `peers` has the cluster. The node that `bootstrap.founder` names creates the
 voters, but only when every peer responds and is empty too.
 
 Each setting has an environment variable, such as POLYARCH_DATA_DIR or POLYARCH_HTTP_LISTEN. Values can contain \
-{hostname}, {ordinal} and {server_id}. Output and signals are those of `serve`. An invalid configuration has exit status 78.
+{hostname}, {ordinal} and {server_id}. An invalid configuration has exit status 78.
+
+Prints `listening on ADDRESS` when the node accepts connections. SIGTERM or SIGINT stops the node gracefully; a second \
+signal stops it immediately. SIGHUP reloads certificates and roles.
 
 Examples:
   polyarch start node-1.invitation
@@ -374,7 +382,7 @@ impl Arguments {
             Command::Repair(repair) => repair.run(connection.placement()?.as_ref()),
             Command::Storage(storage) => storage.run(connection.placement()?.as_ref()),
             Command::Log(log) => log.run(connection),
-            Command::Completions(completions) => completions.run(Self::command()),
+            Command::Completions(completions) => completions.run(help::without_hidden(&Self::command())),
             Command::Man(man) => man.run(Self::command()),
         }
     }

@@ -39,7 +39,7 @@ pub(crate) struct ConnectionArguments {
     #[arg(long, global = true, value_name = "ADDR")]
     node: Option<NodeAddress>,
     /// Use this placement instead of the root [default: the profile's]. `schema apply`, `user`, `export`, `undo`,
-    /// `report`, `mirror`, bulk changes and the totals of `find` take several, or a pattern such as 'shop-*'. For
+    /// `report`, `mirror` and bulk changes take several, or a pattern such as 'shop-*'. For
     /// `certs`: the placements that a node may hold
     #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     placement: Vec<PlacementPattern>,
@@ -155,8 +155,7 @@ impl ConnectionArguments {
         let invalid = || {
             Failure::usage(
                 "--placement takes one name here; only `schema apply`, `user`, `update`, `delete --where`, `import`, \
-                 `export`, `undo`, `certs` and the totals of \
-                 `find` take several, or a pattern",
+                 `export`, `undo`, `report`, `mirror` and `certs` take several, or a pattern",
             )
         };
         match &self.placement[..] {

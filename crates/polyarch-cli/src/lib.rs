@@ -7,7 +7,8 @@
 //! ```
 //!
 //! - `arguments`: the command line and the dispatch to commands.
-//! - `help`: the groups of commands in `--help`.
+//! - `help`: the groups of commands in `--help`, and the summaries of `-h`.
+//! - `usage_tips`: tips in usage errors, such as `delete` for `rm`.
 //! - `bench`: benchmarks of a cluster.
 //! - `commands`: the commands, in one folder per subject.
 //! - `demo`: a scripted tour of replication and conflicts.
@@ -61,6 +62,7 @@ mod summary;
 mod systemd;
 mod terminal;
 mod times;
+mod usage_tips;
 mod version;
 mod waiting;
 
@@ -69,7 +71,6 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser};
 use polyarch_node::{Node, NodeBuilder};
 #[doc(inline)]
@@ -85,7 +86,7 @@ pub fn main() -> ExitCode {
     main_with(Node::builder())
 }
 
-/// Like [`main`], for an application that adds its own merge rules. `serve` starts the given node.
+/// Like [`main`], for an application that adds its own merge rules. `start` runs the given node.
 ///
 /// ```no_run
 /// use polyarch_node::{Candidate, Node};
@@ -125,9 +126,10 @@ fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> Exit
     let arguments = match Arguments::try_parse_from(&args) {
         Ok(arguments) => arguments,
         Err(error) => {
-            // Parsing twice spares a valid command the rendering of the groups.
-            let error = help::grouped(Arguments::command()).try_get_matches_from(&args).err().unwrap_or(error);
-            return explain(&with_synonym(error), &args);
+            // Parsing twice spares a valid command the layout of the help.
+            let definition = help::laid_out(Arguments::command(), &args, error.kind());
+            let error = definition.try_get_matches_from(&args).err().unwrap_or(error);
+            return explain(&usage_tips::with_tip(error, Arguments::command(), &args), &args);
         }
     };
     let result = arguments.run(&program, &args, node);
@@ -143,16 +145,6 @@ fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> Exit
             failure.report()
         }
     }
-}
-
-/// Suggests `put` for `set`, where the most similar spelling is `get`.
-fn with_synonym(mut error: clap::Error) -> clap::Error {
-    let has =
-        |kind, name: &str| error.get(kind).is_some_and(|names| names.to_string().split(", ").any(|it| it == name));
-    if has(ContextKind::InvalidSubcommand, "set") && has(ContextKind::SuggestedSubcommand, "get") {
-        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec!["put".to_owned()]));
-    }
-    error
 }
 
 /// Prints help or a usage error.

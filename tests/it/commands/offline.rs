@@ -23,11 +23,15 @@ fn help_is_a_subcommand_at_every_level() {
 #[test]
 fn the_help_begins_with_the_commands_for_data() {
     let start = "<COMMAND>\n\nData:\n  get";
-    for flag in ["-h", "--help"] {
-        let help = polyarch(&[flag]).ok().text();
-        assert!(help.contains(start) && !help.contains('\x1b'), "{help}");
-    }
-    polyarch(&[]).exits(2).says(start);
+    let help = polyarch(&["--help"]).ok().text();
+    assert!(help.contains(start) && !help.contains('\x1b'), "{help}");
+}
+
+#[test]
+fn no_arguments_print_the_short_help() {
+    let help = polyarch(&["-h"]).ok().text();
+    assert!(help.contains("\nCommon commands:\n") && !help.contains('\x1b'), "{help}");
+    polyarch(&[]).exits(2).says(&help);
 }
 
 #[test]
@@ -40,6 +44,7 @@ fn completions_know_commands_and_options() {
     for shell in ["bash", "zsh", "fish"] {
         let script = polyarch(&["completions", shell]).ok().keeps_silent().text();
         assert!(script.contains("keyspace") && script.contains("if-not-exists"), "{shell}");
+        assert!(!script.contains("Replaced by") && !script.contains("supervised"), "{shell}");
     }
     polyarch(&["completions", "ksh"]).exits(2).says("bash");
 }
@@ -51,6 +56,7 @@ fn each_command_has_a_man_page() {
     polyarch(&["man", directory.to_str().unwrap()]).ok();
     let page = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
     assert!(page("polyarch.1").contains(r"polyarch\-dev(1)"));
+    assert!(!page("polyarch.1").contains(r"polyarch\-serve(1)") && page("polyarch-serve.1").contains("Replaced by"));
     assert!(page("polyarch-keyspace-create.1").contains(r"if\-not\-exists"));
     let import = page("polyarch-import.1");
     assert!(import.contains(r"[\fB\-\-key\-field\fR\ \fINAME\fR]"), "{import}");

@@ -31,7 +31,8 @@ fn write_tree(command: &Command, directory: &Path) -> io::Result<()> {
         man.render_version_section(&mut page)?;
     }
     fs::write(directory.join(man.get_filename()), page)?;
-    command.get_subcommands().filter(|child| !child.is_hide_set()).try_for_each(|child| write_tree(child, directory))
+    // A replaced command keeps its page, although no other page lists it.
+    command.get_subcommands().try_for_each(|child| write_tree(child, directory))
 }
 
 fn synopsis(command: &Command) -> String {

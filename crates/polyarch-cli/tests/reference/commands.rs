@@ -9,7 +9,8 @@ const ORIGIN: &str = "the help texts in `crates/polyarch-cli/src/`";
 
 const INTRODUCTION: &str = "\
 `polyarch help COMMAND` prints the same text, and `polyarch man DIRECTORY` writes it as man pages. All commands share the \
-[global options](#global-options) and the [exit statuses](#exit-status).";
+[global options](#global-options) and the [exit statuses](#exit-status). Commands and options that are marked \
+as replaced keep working, but the help does not list them.";
 
 pub(crate) fn page(root: Command) -> Result<String, String> {
     let mut root = root.disable_help_subcommand(true);
@@ -21,14 +22,15 @@ pub(crate) fn page(root: Command) -> Result<String, String> {
     add_arguments(&mut page, &root, None)?;
     page.add("## Exit status");
     page.add_table(["Status", "Meaning"], exit_statuses(&root));
-    for command in visible(&root) {
+    for command in root.get_subcommands() {
         add_command(&mut page, command, &root, 2)?;
     }
     Ok(page.into_text())
 }
 
-fn visible(parent: &Command) -> impl Iterator<Item = &Command> {
-    parent.get_subcommands().filter(|command| !command.is_hide_set())
+/// The other hidden options are for internal use.
+fn is_documented(argument: &Arg) -> bool {
+    !argument.is_hide_set() || argument.get_help().is_some_and(|help| help.to_string().starts_with("Replaced by"))
 }
 
 fn full_name(command: &Command) -> &str {
@@ -55,7 +57,7 @@ fn add_command(page: &mut Page, command: &Command, parent: &Command, level: usiz
     if let Some(notes) = command.get_after_long_help().or(command.get_after_help()) {
         add_notes(page, &notes.to_string());
     }
-    visible(command).try_for_each(|child| add_command(page, child, command, level + 1))
+    command.get_subcommands().try_for_each(|child| add_command(page, child, command, level + 1))
 }
 
 fn usage(command: &Command) -> String {
@@ -68,7 +70,7 @@ fn add_subcommand_table(page: &mut Page, parent: &Command) {
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
         [format!("[`{}`](#{})", command.get_name(), anchor(full_name(command))), prose(&about)]
     };
-    page.add_table(["Command", "Description"], visible(parent).map(row));
+    page.add_table(["Command", "Description"], parent.get_subcommands().map(row));
 }
 
 /// Adds a table for each heading of the help. Options that `parent` passes on are described there.
@@ -76,7 +78,7 @@ fn add_arguments(page: &mut Page, command: &Command, parent: Option<&Command>) -
     let mut tables: Vec<(&str, Vec<[String; 2]>)> = Vec::new();
     let options = command.get_arguments().filter(|argument| !argument.is_positional());
     for argument in command.get_positionals().chain(options) {
-        if argument.is_hide_set() || parent.is_some_and(|parent| is_inherited(argument, parent)) {
+        if !is_documented(argument) || parent.is_some_and(|parent| is_inherited(argument, parent)) {
             continue;
         }
         let missing = || format!("`{argument}` of `{}` needs a help text", full_name(command));

@@ -55,7 +55,8 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Initialize a data directory as a new member; the same as `polyarch join`
+    /// Replaced by `start`. Initialize a data directory as a new member; the same as `polyarch join`
+    #[command(hide = true)]
     #[command(after_help = "Example:\n  polyarch node join --config certs/node-4.toml")]
     Join(Initialize),
     /// Make a member reject writes, and wait until another member has all its write sets

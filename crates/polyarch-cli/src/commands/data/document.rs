@@ -33,8 +33,9 @@ Without --ttl, the document keeps its deadline.
 A sum is overwritten, as in a stocktake; changes that the node has not received still add to it.
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
-Example:
-  polyarch patch profiles ada '{\"city\": \"London\", \"phone\": null}'")]
+Examples:
+  polyarch patch profiles ada '{\"city\": \"London\", \"phone\": null}'
+  polyarch patch profiles ada - < changes.json")]
 pub(crate) struct Patch {
     #[command(flatten)]
     place: RecordPlace,

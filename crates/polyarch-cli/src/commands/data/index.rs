@@ -49,7 +49,10 @@ Examples:
 The state is building, ready, or dropped for lack of memory. Queries use only ready indexes.
 
 With --json, one line per index: {\"keyspace\", \"paths\", \"state\", \"entries\", \"bytes\"}
-The sizes are null for a user who may not read all keys.")]
+The sizes are null for a user who may not read all keys.
+
+Example:
+  polyarch index list orders")]
     List {
         /// Keyspace name or id [default: all keyspaces, which needs the role `operate`]
         keyspace: Option<String>,

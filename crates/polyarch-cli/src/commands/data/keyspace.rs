@@ -65,7 +65,8 @@ pub(crate) enum Keyspace {
         after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\", \"certified\"}\n\
         If \"by_name\" is false, another keyspace has the same name, and this one must be addressed by its id. \
         \"certified\" is null for a user without the role `operate`. A keyspace with required fields also has \
-        \"required\", and a strict one has \"strict\"."
+        \"required\", and a strict one has \"strict\".\n\n\
+        Example:\n  polyarch keyspace list"
     )]
     List {
         /// Print JSON lines

@@ -24,7 +24,7 @@ use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
 use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word, warn};
 
-/// Find documents by their content, or count and sum them
+/// Find documents by their content
 #[derive(Debug, Args)]
 #[command(after_help = "\
 All conditions must hold. Quote those with <, >, !, * or a space, which a shell would interpret:
@@ -48,19 +48,14 @@ a type, the value is read as that type. A warning names the values that the quer
 Prints documents as `polyarch scan` does, also with --json. A query is not a snapshot. Without an index \
 (`polyarch index add`), it reads all documents and sorts at most 10,000.
 
---count and --sum print their numbers. --by prints GROUP<TAB>COUNT for each group, and then any sum; GROUP is JSON, or \
-`absent`. With --json, one line per group: {\"group\", \"count\", \"sum\"}, without the keys that do not apply. \
-`polyarch report` has more measures, periods and CSV.
---explain with --json: {\"index\": [PATH..]|null, \"examined\", \"results\"}
+`polyarch report` counts and sums the matching documents.
 
-With --placement 'shop-*', the totals cover all those placements. If one is missing or a holder is away, a warning \
-names it, and the exit status is 6.
+--explain with --json: {\"index\": [PATH..]|null, \"examined\", \"results\"}
 
 Examples:
   polyarch find orders /customer=ada '/total>=100' --sort /created --reverse --limit 20
   polyarch find orders --sort /stage,-/created --skip 40 --limit 20 --fields /customer,/total
-  polyarch find orders '/tags/*=sale' --count
-  polyarch find orders /stage=sent --sum /total --by /shop
+  polyarch find orders '/tags/*=sale' --keys-only
   polyarch find orders /customer=ada --explain")]
 pub(crate) struct FindCommand {
     #[command(flatten)]
@@ -76,14 +71,16 @@ pub(crate) struct FindCommand {
     /// Print keys without documents
     #[arg(long, conflicts_with_all = TOTALS)]
     keys_only: bool,
-    /// Print the number of matching documents
-    #[arg(long, conflicts_with = "order")]
+    /// Replaced by `report`. Print the number of matching documents. With --json: {"count"}. With --placement 'shop-*',
+    /// the totals cover all those placements; if one is missing or a holder is away, the exit status is 6
+    #[arg(long, hide = true, conflicts_with = "order")]
     count: bool,
-    /// Print the exact sum of the numbers at this path
-    #[arg(long, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
+    /// Replaced by `report --sum`. Print the exact sum of the numbers at this path. With --json: {"sum"}
+    #[arg(long, hide = true, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
     sum: Option<String>,
-    /// Count and sum separately for each value at this path
-    #[arg(long, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
+    /// Replaced by `report --by`. Print GROUP<TAB>COUNT for each value at this path, and then any sum; GROUP is JSON, or
+    /// `absent`. With --json, one line per group: {"group", "count", "sum"}, without the keys that do not apply
+    #[arg(long, hide = true, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
     by: Option<String>,
     /// The options of `report`, so that their error can name that command
     #[arg(long = "zone", aliases = ["avg", "min", "max", "top"], hide = true)]

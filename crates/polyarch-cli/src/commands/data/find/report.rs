@@ -19,7 +19,7 @@ use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
 use crate::terminal::{Output, printable_line, warn};
 
-/// Compute sums, averages, least and greatest values, by value or by period
+/// Compute counts, sums, averages, least and greatest values, by value or by period
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Conditions and paths are those of `polyarch find`. Under a *, only the elements that meet the conditions are grouped and \
