@@ -49,6 +49,7 @@ With --prefix and --json: {\"deleted\", \"token\"}
 Examples:
   polyarch delete notes hello
   polyarch delete locks job-7 --if-value worker-2
+  polyarch delete carts ada --replace
   polyarch delete sessions --prefix guest/
   polyarch delete orders --where /stage=cancelled '/created<2026-01-01' --dry-run")]
 pub(crate) struct Delete {

@@ -75,6 +75,7 @@ Examples:
   polyarch put sessions ada 7f3a --ttl 30m --write-concern 2
   polyarch put locks job-7 worker-2 --if-absent
   polyarch put photos cat - < cat.jpg
+  polyarch put carts ada '' --replace
   context=$(polyarch get carts ada --json | jq -r .context)
   polyarch put carts ada '3 apples' --context $context")]
 pub(crate) struct Put {
