@@ -52,8 +52,8 @@ pub struct Transaction {
     is_after_reset: bool,
     /// See [`Transaction::keeping_expired`].
     keeps_expired: bool,
-    /// Whether the running command may write.
-    is_writing: bool,
+    /// The name of the running command, if it may write.
+    writing: Option<&'static str>,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// The size of `drafts` and `modified`.
@@ -93,7 +93,7 @@ impl Transaction {
             is_level_5: false,
             is_after_reset: false,
             keeps_expired: false,
-            is_writing: false,
+            writing: None,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
             held_bytes: 0,
@@ -270,9 +270,9 @@ impl Database<'_> {
     /// If the source fails.
     pub fn run(&mut self, invocation: &mut Invocation) -> Result<Value, Aborted> {
         self.transaction.has_stored = false;
-        self.transaction.is_writing = invocation.writes();
+        self.transaction.writing = invocation.writes().then_some(invocation.spec().name);
         let outcome = (invocation.spec().run)(self, invocation.arguments());
-        self.transaction.is_writing = false;
+        self.transaction.writing = None;
         assert!(
             invocation.writes() || !self.transaction.has_stored,
             "`{}` is a read but wrote",
@@ -403,7 +403,7 @@ impl Database<'_> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
         let mut head = self.interpret(record_key, draft)?;
-        if let Some(deadline_ms) = head.timeline.early_ms().filter(|_| self.transaction.is_writing) {
+        if let Some(deadline_ms) = head.timeline.early_ms().filter(|_| self.transaction.writing.is_some()) {
             head = self.leave_ended(head, deadline_ms)?;
         }
         self.note_if_expired(&head);
