@@ -238,11 +238,25 @@ fn an_owner_uses_up_its_ranges_one_after_the_other() {
 }
 
 #[test]
-fn the_order_of_ranges_changes_only_while_the_keyspace_is_empty() {
+fn the_ids_after_an_unpin_wait_for_the_earlier_owner() {
     let mut cluster = Cluster::upgraded(2);
+    set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-1000", 1), ("1001-", 2)]).unwrap();
+    cluster.command(0, Command::SkipIds { keyspace: "l".into(), count: 5_000 }).unwrap();
+    cluster.settle();
+    assert_eq!(draw(&mut cluster, 1, "l", 1), Ok(vec![6_001]));
+    cluster.isolate(&[0]);
+    cluster.command(1, Command::Pin { keyspace: "l".into(), to: None }).unwrap();
+    assert!(matches!(draw(&mut cluster, 1, "l", 1), Err(Refusal::Unconfirmed { .. })));
+}
+
+#[test]
+fn only_an_empty_keyspace_changes_from_byte_ranges_to_integers() {
+    let mut cluster = Cluster::upgraded(2);
+    set_ranges(&mut cluster, "m", KeyOrder::Bytes, &[("a-z", 1)]).unwrap();
+    cluster.commit(0, put_of("m/p", "v")).unwrap();
+    assert!(set_ranges(&mut cluster, "m", KeyOrder::Integer, &[("1-100", 1)]).is_err());
     set_ranges(&mut cluster, "l", KeyOrder::Bytes, &[("a-m", 1), ("n-z", 2)]).unwrap();
     set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-100", 1)]).unwrap();
-    set_ranges(&mut cluster, "l", KeyOrder::Bytes, &[("a-z", 1)]).unwrap();
-    assert_eq!(cluster.commit(1, put_of("l/p", "v")).unwrap().dot.unwrap().origin.server_id, 1);
-    assert!(set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-100", 1)]).is_err());
+    assert!(set_ranges(&mut cluster, "l", KeyOrder::Bytes, &[("a-z", 1)]).is_err());
+    assert_eq!(cluster.commit(1, put_of("l/42", "v")).unwrap().dot.unwrap().origin.server_id, 1);
 }

@@ -130,7 +130,7 @@ impl From<Policy> for RoutingPolicy {
 /// The order of a keyspace's ranges.
 #[derive(Debug, Args)]
 pub(crate) struct OrderArguments {
-    /// Compare keys as unsigned decimal numbers; the order can change only while the keyspace is empty
+    /// Compare keys as unsigned decimal numbers; the order cannot change once the keyspace has keys
     #[arg(long, conflicts_with = "bytes")]
     integer: bool,
     /// Compare keys by their bytes [default for the first range, unless all bounds are numbers]

@@ -160,7 +160,12 @@ impl<S: Storage> Replica<S> {
         {
             self.lose_confirmation();
         }
-        let (in_force, confirmation) = (tenures_of(self.config.server_id, after), &mut self.coordination.confirmation);
+        let mut in_force = tenures_of(self.config.server_id, after);
+        if after.schema().supports(Feature::RangeIds) && !before.schema().supports(Feature::RangeIds) {
+            // The other members must have stopped issuing ids within these ranges.
+            in_force.retain(|tenure| after.id_owners(tenure.keyspace).is_empty());
+        }
+        let confirmation = &mut self.coordination.confirmation;
         confirmation.version += u64::from(!confirmation.tenures.is_subset(&in_force));
         confirmation.tenures.retain(|tenure| in_force.contains(tenure));
         confirmation.confirming.retain(|tenure| in_force.contains(tenure));

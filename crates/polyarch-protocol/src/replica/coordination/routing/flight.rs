@@ -262,9 +262,13 @@ impl Routing {
         }
         let mut replies = replies.into_iter();
         for (queued, result) in finished {
-            let response = |written| match &queued.submission.work {
+            let response = |written: crate::api::Written| match &queued.submission.work {
                 Work::Commands(request) => {
                     Response::Replies(request.forwarded_replies(replies.next().unwrap_or_default().replies, written))
+                }
+                Work::Ids(_) => {
+                    let ids = replies.next().and_then(|reply| forward::decode(reply.replies.first()?));
+                    Response::Ids { ids: ids.unwrap_or_default(), token: written.token }
                 }
                 _ => Response::Written(written),
             };

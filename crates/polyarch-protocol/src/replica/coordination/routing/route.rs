@@ -14,7 +14,7 @@ use crate::cluster::catalog::{Catalog, MemberStatus};
 use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Ownership, Tenure};
 use crate::model::keyspace::KeyspaceId;
-use crate::model::range::{KeyRange, Owner, RoutingPolicy};
+use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 use crate::replica::Now;
 use crate::replica::coordination::upgrade::check_feature;
 use crate::replica::coordination::writing_members;
@@ -104,10 +104,15 @@ impl Router<'_> {
         let mut owners = Owners::default();
         let issuers = self.catalog.id_owners(keyspace);
         let reachable = issuers.iter().find(|server_id| self.is_reachable(**server_id));
-        if let Some(issuer) = issuers.get(&own).or(reachable).or(issuers.first()).filter(|_| !is_snowflake)
-            && let Some(ownership) = self.catalog.ownership(keyspace)
+        let issuer = issuers.get(&own).or(reachable).or(issuers.first());
+        if let Some(ownership) = self.catalog.ownership(keyspace)
+            && ownership.order() == Some(KeyOrder::Integer)
+            && self.catalog.schema().supports(Feature::RangeIds)
+            && !is_snowflake
         {
-            let tenures = ownership.tenures().filter(|(_, owner)| *owner == Owner::Server(*issuer));
+            // After an unpin, the earlier owners must have stopped issuing ids from their ranges.
+            let issuer = issuer.map_or(Owner::Anyone, |server_id| Owner::Server(*server_id));
+            let tenures = ownership.tenures().filter(|(_, owner)| *owner == issuer);
             tenures.for_each(|(tenure, owner)| owners.add_written(own, ownership, tenure, owner));
         }
         Needs { owners, only_owner: true, confirmation: !is_snowflake, idempotency: None }

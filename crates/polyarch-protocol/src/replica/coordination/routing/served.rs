@@ -126,6 +126,10 @@ impl Router<'_> {
                 replies.push(ForwardedReplies { replies: result.encoded().into_owned() });
                 Ok(result.written)
             }
+            Response::Ids { ids, token } => {
+                replies.push(ForwardedReplies { replies: vec![forward::encode(&ids)] });
+                Ok(crate::api::Written { dot: None, hlc: None, token })
+            }
             _ => Err(Refusal::Busy),
         };
         let results: Vec<_> = results.into_values().map(written).collect();

@@ -56,7 +56,8 @@ impl<S: Storage> CatalogEditor<'_, S> {
         }
         let mut owners = ownership_of(self.view.catalog, keyspace).owners();
         if let Err(refusal) = self.check_order(keyspace, order) {
-            if self.has_documents(keyspace)? {
+            // The marks of ids belong to the integer boundaries.
+            if order == KeyOrder::Bytes || self.has_documents(keyspace)? {
                 return Err(refusal);
             }
             owners.clear();
@@ -125,8 +126,8 @@ impl<S: Storage> CatalogEditor<'_, S> {
     fn check_order(&self, keyspace: KeyspaceId, wanted: KeyOrder) -> Result<(), Refusal> {
         match self.view.catalog.ownership(keyspace).and_then(Ownership::order) {
             Some(order) if order != wanted => Err(invalid(format!(
-                "the ranges of keyspace `{}` are in {} order, which cannot change except by `polyarch ranges set` while \
-                 the keyspace is empty",
+                "the ranges of keyspace `{}` are in {} order, which cannot change. Only an empty keyspace can \
+                 go from bytes to integers, with `polyarch ranges set`",
                 self.view.catalog.name_of(keyspace),
                 order.as_str()
             ))),
@@ -154,7 +155,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let mut held = ownership.owners();
         let mut changes = Vec::new();
         if ownership.order().is_some() && ownership.order() != order {
-            // They would apply again after another change of the order.
             let replaced = held.split_off(&b"\0"[..]).into_iter();
             let keys = replaced.map(|(start, owner)| boundary(keyspace, ownership.order(), &start, owner).key());
             changes = self.system_deletes(keys)?;

@@ -64,18 +64,19 @@ impl<S: Storage> IdIssuer<'_, S> {
         Ok(None)
     }
 
-    /// The changes that skip `count` ids in each owned range that has any left.
+    /// The changes that skip `count` ids in each owned range, or its rest. That must not use up all of them.
     pub(super) fn skip_in_ranges(&mut self, name: &str, id: KeyspaceId, count: u64) -> Result<Vec<Change>, Refusal> {
         let mut changes = Vec::new();
-        for segment in self.segments(id)? {
-            let Owner::Server(server_id) = segment.owner else { continue };
+        let mut leaves_ids = false;
+        for segment in self.segments(id)?.into_iter().filter(|segment| matches!(segment.owner, Owner::Server(_))) {
             let first = self.skip_arithmetic(id, segment.unreserved)?;
-            if first >= segment.ids.end {
-                continue;
-            }
-            let end = first.checked_add(count).filter(|end| *end < segment.ids.end);
-            let exhausted = || Refusal::IdsExhausted { keyspace: name.to_owned(), server_id, is_snowflake: false };
-            changes.push(segment.raise(id, end.ok_or_else(exhausted)?));
+            let end = first.saturating_add(count).min(segment.ids.end);
+            leaves_ids |= end < segment.ids.end;
+            changes.extend((first < end).then(|| segment.raise(id, end)));
+        }
+        if !leaves_ids {
+            let server_id = self.view.config.server_id;
+            return Err(Refusal::IdsExhausted { keyspace: name.to_owned(), server_id, is_snowflake: false });
         }
         Ok(changes)
     }

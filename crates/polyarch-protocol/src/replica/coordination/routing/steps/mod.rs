@@ -183,6 +183,9 @@ impl<S: Storage> Replica<S> {
             }
             Work::Ids(request) => {
                 let keyspace = self.check_id_request(request)?;
+                if queued.tag.is_forwarded() && self.catalog.id_owners(keyspace).is_empty() {
+                    return Err(Refusal::InvalidRange("the ranges have changed; repeat the request".to_owned()));
+                }
                 self.router().ids_needs(keyspace, request.is_snowflake)
             }
         };
