@@ -149,6 +149,11 @@ impl Problem {
         Self { detail: format!("{list}[{index}]: {}", self.detail), ..self }
     }
 
+    /// Names what has happened before the error.
+    pub(crate) fn after(self, done: &str) -> Self {
+        Self { detail: format!("{done}: {}", self.detail), ..self }
+    }
+
     pub(crate) fn with_detail(self, detail: String) -> Self {
         Self { detail, ..self }
     }

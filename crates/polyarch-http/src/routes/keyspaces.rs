@@ -154,7 +154,11 @@ async fn create_keyspace(call: Call) -> Reply {
         false => Command::CreateRequiring { name, sequence, members: input.required },
     };
     let reply = administer(&call, creation).await?;
-    created(if input.strict { administer(&call, strictness).await } else { Ok(reply) })
+    if !input.strict {
+        return created(Ok(reply));
+    }
+    let reply = administer(&call, strictness).await;
+    created(reply.map_err(|problem| problem.after("the keyspace exists, and is not strict yet")))
 }
 
 async fn database_creation(call: &Call, name: String, input: &KeyspaceInput) -> Result<Command, Problem> {

@@ -44,7 +44,7 @@ pub(crate) enum Keyspace {
         /// majority of the voters (`polyarch certify`)
         #[arg(long)]
         certified: bool,
-        /// Let no write replace a value that its writer has not read; see `polyarch keyspace strict`
+        /// In an mv keyspace, let no write replace a value that its writer has not read; see `polyarch keyspace strict`
         #[arg(long)]
         strict: bool,
         /// A field that all documents must have, as in `keyspace require`. Needs the kind doc. Can be repeated

@@ -3,15 +3,18 @@
 use clap::Args;
 use polyarch_client::Client;
 
-use crate::commands::print_written;
+use crate::commands::announce;
 use crate::failure::Failure;
 
-/// Make a keyspace strict, so that no write replaces a value that its writer has not read
+/// Make a keyspace strict, so that no write in an mv keyspace replaces a value that its writer has not read
 #[derive(Debug, Args)]
 #[command(after_help = "\
 In a strict mv keyspace, a put without --context adds a sibling, and a delete without it is rejected, unless they have \
 --replace or a condition. In a strict keyspace of any kind, the HTTP headers If-Match and If-None-Match need `?local` for a \
 key without an owner. `polyarch keyspace list` shows the setting.
+
+The command waits until every member has the change. If a member does not respond, the change stands and the exit status \
+is 5.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
@@ -31,6 +34,7 @@ pub(crate) struct Strict {
 
 impl Strict {
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
-        print_written(&client.set_strict(&self.name, !self.off).await?, self.json)
+        let session = client.session();
+        announce(&session, &session.set_strict(&self.name, !self.off).await?, self.json).await
     }
 }

@@ -25,7 +25,7 @@ impl Refusal {
         match self {
             Self::Claimed(claim) => format!("{} has claimed this key; take over the claim to continue", claim.by),
             Self::ConditionNotLocal { keyspace, key } => {
-                not_local(keyspace, key, "set \"local\": true in a batch, or `?local` in the URL of a key,")
+                not_local(keyspace, key, "add `?local` to the URL of a key, or set \"local\": true")
             }
             Self::NoQuorum { voters } => no_quorum(voters, "`stale`"),
             Self::DocumentsAffected { count, key } => affected(*count, key, "set \"force\": true"),
