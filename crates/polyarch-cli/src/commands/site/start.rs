@@ -1,6 +1,6 @@
 //! The first step of `polyarch start` with a file.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
@@ -17,7 +17,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Returns the node's configuration file. The first start with a sealed invitation waits until a member responds.
 pub(crate) async fn prepare(file: &Path, directory: &Path) -> Result<PathBuf, Failure> {
-    let file = &if file.is_dir() { file_in(file).map_err(Failure::misconfigured)? } else { file.to_owned() };
+    let file = &if file.is_dir() { file_in(file, directory).map_err(Failure::misconfigured)? } else { file.to_owned() };
     let text = polyarch_toml::read(file, FILE_BYTES_MAX);
     let is_invitation = text.as_ref().is_ok_and(|text| text.parse::<Invitation>().is_ok());
     if !is_invitation && file.extension().is_some_and(|extension| extension == "toml") {
@@ -49,14 +49,16 @@ pub(crate) async fn prepare(file: &Path, directory: &Path) -> Result<PathBuf, Fa
     }
 }
 
-/// The configuration in a directory, or else its only invitation.
-fn file_in(directory: &Path) -> Result<PathBuf, Failure> {
+/// The configuration in a directory, or else its only invitation. Once that is deleted, the node has a configuration
+/// in its `own` directory.
+fn file_in(directory: &Path, own: &Path) -> Result<PathBuf, Failure> {
     let config = directory.join(CONFIG);
     if config.symlink_metadata().is_ok() {
         return Ok(config);
     }
     match &invitations_in(directory)?[..] {
         [file] => Ok(file.clone()),
+        [] if own.join(CONFIG).exists() => Ok(own.join(CONFIG)),
         files => Err(Failure::usage(format_args!(
             "{} needs a {CONFIG} or one file NAME.invitation, but has {} such files",
             directory.display(),
@@ -74,13 +76,10 @@ pub(crate) fn invitations_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> 
 /// The file of another machine must neither be claimed nor occupy the directory. A service manager tries again, because
 /// the address may not be up yet.
 fn check_machine(invitation: &Invitation, file: &Path) -> Result<(), Failure> {
-    let Some(address) = invitation.address().and_then(|address| address.parse::<SocketAddr>().ok()) else {
-        return Ok(());
-    };
-    if env::var_os("POLYARCH_LISTEN").is_some() {
-        return Ok(());
-    }
-    UdpSocket::bind(address).map(drop).map_err(|error| {
+    let resolved = invitation.address().and_then(|address| address.to_socket_addrs().ok());
+    let addresses: Vec<SocketAddr> = resolved.into_iter().flatten().collect();
+    let Some(address) = addresses.first().filter(|_| env::var_os("POLYARCH_LISTEN").is_none()) else { return Ok(()) };
+    UdpSocket::bind(&addresses[..]).map(drop).map_err(|error| {
         Failure::usage(format_args!("{} is for {address}, where this machine cannot listen: {error}", file.display()))
             .hint(format_args!("use this machine's file. Behind NAT, set POLYARCH_LISTEN=0.0.0.0:{}", address.port()))
     })
