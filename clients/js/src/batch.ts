@@ -3,7 +3,7 @@ import type { Document, Documents } from './documents.js';
 import { mayHaveWritten } from './errors.js';
 import type { Handle, Register, WriteOptions } from './handle.js';
 import { copyOf, type JsonInput, type Patch } from './json.js';
-import type { Counters, Sets } from './kinds.js';
+import { type Counters, type Sets, Siblings, type SiblingsOptions } from './kinds.js';
 import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import type { Transport } from './transport.js';
 import type { ConditionInput, EditInput } from './wire.js';
@@ -29,8 +29,11 @@ export class Batch {
         this.#options = checkOptions(options, OPTIONS.batch);
     }
 
+    put<T>(handle: Siblings<T>, key: Data, value: T, options?: WriteOptions & SiblingsOptions): this;
+    put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions): this;
     put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions): this {
         this.#check(handle);
+        if (handle instanceof Siblings) return this.#edit(handle.superseding(key, value, options));
         return this.#edit(handle.putting(key, value, options));
     }
 
@@ -59,8 +62,11 @@ export class Batch {
         return this.#edit(handle.setting(key, path, value));
     }
 
-    delete(handle: Handle<unknown>, key: Data): this {
+    delete<T>(handle: Siblings<T>, key: Data, options?: SiblingsOptions): this;
+    delete(handle: Handle<unknown>, key: Data): this;
+    delete(handle: Handle<unknown>, key: Data, options?: SiblingsOptions): this {
         this.#check(handle);
+        if (handle instanceof Siblings) return this.#edit(handle.deleting(key, options));
         return this.#edit({ ...handle.place(key), delete: true });
     }
 

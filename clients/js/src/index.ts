@@ -49,7 +49,7 @@ export {
 } from './errors.js';
 export { Handle, Register, type ScanOptions, type WriteOptions } from './handle.js';
 export type { Json, JsonInput, JsonObject, Patch } from './json.js';
-export { Counters, Sets, Siblings, Values } from './kinds.js';
+export { Counters, Sets, Siblings, type SiblingsOptions, type SiblingsRead, Values } from './kinds.js';
 export type { DocumentLiveOptions, LiveOptions, LiveQueryOptions } from './live.js';
 export type {
     FindOptions,

@@ -1,6 +1,6 @@
 // The handles of values, siblings, sets and counters.
 
-import { type Data, toBase64, toBytes } from './bytes.js';
+import { type Data, keyOf, toBase64, toBytes } from './bytes.js';
 import { type Codec, text } from './codecs.js';
 import { OpenConflictError } from './errors.js';
 import { decodeAll, Handle, nameOf, Register, type WriteOptions } from './handle.js';
@@ -20,8 +20,55 @@ export class Values<T, R extends T = T> extends Register<T, R | undefined> {
     }
 }
 
-/** An `mv` keyspace: a key has all its concurrent values. */
+/** The siblings of a key. A write with `context` replaces these `values`, and keeps those written since. */
+export interface SiblingsRead<T> {
+    key: Data;
+    values: T[];
+    context: string;
+}
+
+/** The siblings that a write replaces. Give at most one of the options. */
+export interface SiblingsOptions {
+    /** Those of the read that returned this context. */
+    context?: string;
+    /** All that the node has. It needs nodes of release 0.9. */
+    replace?: boolean;
+}
+
+/**
+ * An `mv` keyspace: a key has all its concurrent values.
+ *
+ * @example
+ * const read = await carts.siblings('ada');
+ * await carts.resolve(read, [...read.values.flat(), 'tea']);
+ */
 export class Siblings<T, R extends T = T> extends Register<T, R[]> {
+    /** Like `get`, with the context of the read. An absent key has no values, but it has a context. */
+    async siblings(key: Data): Promise<SiblingsRead<R>> {
+        checkSurplus(arguments[1], OPTIONS.read);
+        const record = await this.read(key);
+        return { key: keyOf(record), values: this.decode(record), context: record.context! };
+    }
+
+    /** Replaces the siblings of a read, and keeps those that were written since. */
+    async resolve(read: SiblingsRead<T>, value: T, options?: WriteOptions): Promise<void> {
+        if (typeof read?.context !== 'string') throw new TypeError('expected a result of `siblings`');
+        await this.write({ ...this.putting(read.key, value, options), context: read.context });
+    }
+
+    /** Without `context` or `replace`, it adds a sibling in a strict keyspace, and replaces all values in any other. */
+    override async put(key: Data, value: T, options?: WriteOptions & SiblingsOptions): Promise<void> {
+        await this.write(this.superseding(key, value, options));
+    }
+
+    /** Throws `RejectedError` for an existing key of a strict keyspace, and deletes all values in any other. */
+    override delete(key: Data): Promise<void>;
+    /** Deletes the siblings that the options select. */
+    override delete(key: Data, options?: SiblingsOptions): Promise<void>;
+    override async delete(key: Data, options?: SiblingsOptions): Promise<void> {
+        await this.write(this.deleting(key, options));
+    }
+
     /** Replaces the siblings that `merge` received with its result, and keeps those that were written since. */
     async update(key: Data, merge: (siblings: T[]) => T | Promise<T>, options?: WriteOptions): Promise<T> {
         if (options) checkOptions(options, OPTIONS.write);
@@ -32,6 +79,19 @@ export class Siblings<T, R extends T = T> extends Register<T, R[]> {
             await hold.write({ ...this.putting(hold.key, value, options), context: record.context ?? undefined });
             return value;
         });
+    }
+
+    /** @internal */
+    superseding(key: Data, value: T, options: WriteOptions & SiblingsOptions = {}): EditInput {
+        const context = contextOf(options);
+        return { ...this.putting(key, value, { ttl: options.ttl }), context };
+    }
+
+    /** @internal */
+    deleting(key: Data, options?: SiblingsOptions): EditInput {
+        // `Array.map` passes an index instead of options.
+        const context = !options || typeof options === 'number' ? undefined : contextOf(options);
+        return { ...this.place(key), delete: true, context };
     }
 
     /** @internal */
@@ -107,4 +167,10 @@ export class Counters extends Handle<bigint> {
     decode(item: ListedKey): bigint {
         return decodeAll({ decode: (stored) => BigInt(text.decode(stored)) }, item)[0] ?? 0n;
     }
+}
+
+function contextOf(options: SiblingsOptions): string | undefined {
+    const { context, replace } = checkOptions(options, OPTIONS.siblings);
+    if (replace && context !== undefined) throw new TypeError('give either `context` or `replace`');
+    return replace ? '*' : context;
 }

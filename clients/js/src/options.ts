@@ -42,6 +42,7 @@ export const OPTIONS = {
     write: { known: ['ttl'], rejected: NOT_IN_WRITES },
     update: { known: ['ttl', 'resolve', 'default'], rejected: NOT_IN_WRITES },
     delete: { known: ['ttl'], rejected: NOT_IN_WRITES },
+    siblings: { known: ['ttl', 'context', 'replace'], rejected: NOT_IN_WRITES },
     // These calls keep the other fields anyway.
     patch: { known: ['ttl', 'merge'], rejected: NOT_IN_WRITES },
     edit: { known: ['ttl', 'merge', 'resolve', 'default'], rejected: NOT_IN_WRITES },

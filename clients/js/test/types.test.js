@@ -32,6 +32,13 @@ const files = db.values('lww');
 await files.put('k', photo);
 db.batch().put(files, 'k', photo);
 new Blob([(await files.get('k'))!, ...(await db.siblings('mv', bytes).get('k'))]);
+const carts = db.siblings('mv', text);
+const read = await carts.siblings('k');
+await carts.resolve(read, read.values.join());
+db.batch().put(carts, 'k', '', { context: read.context, ttl: 1 }).delete(carts, 'other', { replace: true });
+await Promise.all(['k'].map(carts.delete, carts));
+// @ts-expect-error: only siblings have contexts.
+db.batch().put(files, 'k', photo, { context: read.context });
 export const released: [Values<Uint8Array>, Siblings<Uint8Array>, Values<string>] =
     [files, db.siblings('mv'), db.values('lww', text)];
 `;

@@ -22,6 +22,11 @@ def blocking(db: polyarch.Client[polyarch.Blocking]) -> None:
     assert_type(db.documents("doc").get("a").value, dict[str, Any] | None)
     assert_type(db.values("lww").get("a"), bytes | None)
     assert_type(db.siblings("mv", set[str]).get("a"), list[set[str]])
+    carts = db.siblings("mv", set[str])
+    assert_type(carts.siblings("a").values, list[set[str]])
+    carts.delete("a", context=carts.siblings("a").context)
+    carts.resolve(carts.siblings("a"), 1)  # type: ignore[arg-type]
+    db.values("lww").put("a", b"", replace=True)  # type: ignore[call-arg]
     assert_type(db.sets("set").get("a"), set[str])
     assert_type(db.transaction(lambda tx: tx.get(jobs, "a").exists), bool)
     with jobs.edit("a") as job:
@@ -44,6 +49,7 @@ async def asynchronous(db: polyarch.Client[polyarch.Async]) -> None:
     async for item in db.counters("counter").scan():
         assert_type(item, tuple[str, int])
     assert_type(await jobs.count(), int)
+    assert_type(await db.siblings("mv").siblings("a"), polyarch.SiblingsRead[bytes])
     async for event in jobs.live_events():
         assert_type(event.items, dict[str, polyarch.Document[Job]])
     async with jobs.edit("a") as job:

@@ -47,7 +47,7 @@ from ._errors import (
     Unavailable,
     Unreplicated,
 )
-from ._handles import Counters, Handle, Sets, Siblings, Values
+from ._handles import Counters, Handle, Sets, Siblings, SiblingsRead, Values
 from ._queries import Page, Plan
 
 __all__ = [
@@ -90,6 +90,7 @@ __all__ = [
     "SessionBehind",
     "Sets",
     "Siblings",
+    "SiblingsRead",
     "Total",
     "Transaction",
     "Unavailable",

@@ -43,8 +43,19 @@ class Batch(Changes[F]):
         self._conditions: list[Json] = []
         self._saved: list[Document[Any]] = []
 
-    def put(self, handle: Register[F, T, Any], key: Key, value: T, *, ttl: float | None = None) -> None:
-        self._edits.append(self._place(handle, key) | handle._put(value) | wire.lifetime(ttl))
+    def put(
+        self,
+        handle: Register[F, T, Any],
+        key: Key,
+        value: T,
+        *,
+        ttl: float | None = None,
+        context: str | None = None,
+        replace: bool = False,
+    ) -> None:
+        """`context` and `replace` are those of `Siblings.put`."""
+        edit = self._place(handle, key) | handle._put(value) | wire.lifetime(ttl)
+        self._edits.append(edit | handle._superseding(context, replace))
 
     def patch(
         self, handle: Documents[F, Any], key: Key, patch: Mapping[str, object], *, ttl: float | None = None
@@ -65,8 +76,11 @@ class Batch(Changes[F]):
         """As `Documents.set`."""
         self._edits.append(self._place(handle, key) | handle._assignment(path, value))
 
-    def delete(self, handle: Handle[F, Any, Any], key: Key) -> None:
-        self._edits.append(self._place(handle, key) | {"delete": True})
+    def delete(
+        self, handle: Handle[F, Any, Any], key: Key, *, context: str | None = None, replace: bool = False
+    ) -> None:
+        """`context` and `replace` are those of `Siblings.delete`."""
+        self._edits.append(self._place(handle, key) | {"delete": True} | handle._superseding(context, replace))
 
     def increment(self, handle: Counters[F], key: Key, amount: int = 1) -> None:
         self._edits.append(self._place(handle, key) | {"increment": amount})

@@ -3,6 +3,7 @@
 import base64
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Generic, TypeVar
 
@@ -114,6 +115,12 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
         distinct = dict.fromkeys(wire.bytes_of(sibling, "value") for sibling in item["siblings"])
         return [self._codec.decode(data, wire.key_of(item)) for data in distinct]
 
+    def _superseding(self, context: str | None, replace: bool) -> Json:
+        """The member of an edit that selects the siblings that it replaces."""
+        if context is not None or replace:
+            raise TypeError("`context` and `replace` need a handle of `Client.siblings`")
+        return {}
+
     def _read(self, key: Key) -> Steps[Json]:
         return wire.read(self._scope, self.keyspace, key, self._form)
 
@@ -191,8 +198,51 @@ class Values(Register[F, T, T | None]):
         return values[0] if values else None
 
 
+@dataclass(frozen=True)
+class SiblingsRead(Generic[T]):
+    """The siblings of a key. A write with `context` replaces these `values`, and keeps those written since."""
+
+    key: str
+    values: list[T]
+    context: str
+
+
 class Siblings(Register[F, T, list[T]]):
-    """An `mv` keyspace, which keeps concurrent values."""
+    """An `mv` keyspace, which keeps concurrent values.
+
+    read = carts.siblings("ada")
+    carts.resolve(read, {"tea"}.union(*read.values))
+    """
+
+    @operation
+    def siblings(self, key: Key) -> Steps[SiblingsRead[T]]:
+        """Like `get`, with the context of the read. An absent key has no values, but it has a context."""
+        item = yield from self._read(key)
+        return SiblingsRead(wire.key_of(item), self._decode(item), item["context"])
+
+    @operation
+    def resolve(self, read: SiblingsRead[T], value: T, *, ttl: float | None = None) -> Steps[None]:
+        """Replaces the siblings of a read, and keeps those that were written since. `ttl` is as for `put`."""
+        return self._write(read.key, self._put(value) | wire.lifetime(ttl) | {"context": read.context})
+
+    @operation
+    def put(
+        self, key: Key, value: T, *, ttl: float | None = None, context: str | None = None, replace: bool = False
+    ) -> Steps[None]:
+        """Replaces the siblings of the read that returned `context`, or with `replace` all that the node has.
+
+        Without either, it adds a sibling in a strict keyspace, and replaces all in any other.
+        The value expires after `ttl` seconds, rounded up, or else never.
+        """
+        return self._write(key, self._put(value) | wire.lifetime(ttl) | self._superseding(context, replace))
+
+    @operation
+    def delete(self, key: Key, *, context: str | None = None, replace: bool = False) -> Steps[None]:
+        """Removes the siblings of the read that returned `context`, or with `replace` all that the node has.
+
+        Without either, it raises `Rejected` for an existing key of a strict keyspace, and removes all in any other.
+        """
+        return self._write(key, {"delete": True} | self._superseding(context, replace))
 
     @operation
     def update(self, key: Key, merge: Callable[[list[T]], T], *, ttl: float | None = None) -> Steps[T]:
@@ -208,6 +258,13 @@ class Siblings(Register[F, T, list[T]]):
 
         with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
             return (yield from wire.until_unchanged(self._scope, attempt))
+
+    def _superseding(self, context: str | None, replace: bool) -> Json:
+        if context is None:
+            return {"context": "*"} if replace else {}
+        if replace:
+            raise TypeError("give either `context` or `replace`")
+        return {"context": context}
 
     def _decode(self, item: Json) -> list[T]:
         return self._values(item)

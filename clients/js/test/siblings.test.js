@@ -1,0 +1,69 @@
+// Writes of siblings with and without the context of a read.
+
+import assert from 'node:assert/strict';
+import { after, before, describe, it } from 'node:test';
+import { connect, text } from 'polyarch';
+import { Cluster, DEADLINE_MS } from './cluster.js';
+
+const sorted = async (handle, key) => (await handle.get(key)).sort();
+
+describe('a handle of siblings', () => {
+    const cluster = new Cluster([1]);
+    const open = () => connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
+    let db;
+    let carts;
+
+    before(async () => {
+        await cluster.start();
+        db = open();
+        carts = db.siblings('mv', text);
+    });
+    after(() => cluster.remove());
+
+    it('keeps a concurrent write through a read, a merge and a write', async () => {
+        await carts.put('present', 'bread');
+        for (const [key, values] of Object.entries({ absent: [], present: ['bread'] })) {
+            const read = await carts.siblings(key);
+            assert.deepEqual([read.key, read.values], [key, values]);
+            await open().siblings('mv', text).put(key, 'milk');
+            await carts.resolve(read, 'tea');
+            assert.deepEqual(await sorted(carts, key), ['milk', 'tea']);
+
+            await carts.resolve(await carts.siblings(key), 'milk,tea', { ttl: 3600 });
+            assert.deepEqual(await carts.get(key), ['milk,tea']);
+            assert.ok(await carts.expiresAt(key));
+        }
+    });
+
+    it('puts and deletes with a context only the values of its read', async () => {
+        const absent = await carts.siblings('ada');
+        await carts.put('ada', 'milk');
+        const withMilk = await carts.siblings('ada');
+        await carts.put('ada', 'tea', { context: absent.context });
+        await carts.delete('ada', { context: absent.context });
+        assert.deepEqual(await sorted(carts, 'ada'), ['milk', 'tea']);
+        await carts.delete('ada', { context: withMilk.context });
+        assert.deepEqual(await carts.get('ada'), ['tea']);
+        await Promise.all(['bob', 'ada'].map(carts.delete, carts));
+        assert.deepEqual(await carts.get('ada'), []);
+    });
+
+    it('writes with contexts in a batch', async () => {
+        const first = await carts.siblings('batch');
+        const second = await carts.siblings(Uint8Array.of(255));
+        await carts.putMany([[first.key, 'milk'], [second.key, 'milk']]);
+        const batch = db.batch().put(carts, first.key, 'tea', { context: first.context });
+        await batch.delete(carts, second.key, { context: second.context }).commit();
+        assert.deepEqual([await sorted(carts, first.key), await carts.get(second.key)], [['milk', 'tea'], ['milk']]);
+    });
+
+    it('writes nothing with a misplaced context', async () => {
+        await carts.put('kept', 'milk');
+        const { context } = await carts.siblings('kept');
+        await assert.rejects(carts.put('kept', 'tea', { context, replace: true }), /either/);
+        await assert.rejects(carts.resolve({ key: 'kept' }, 'tea'), /`siblings`/);
+        await assert.rejects(carts.delete('kept', context), /options must be an object/);
+        await assert.rejects(carts.put('other', 'tea', { context }), { name: 'RejectedError' });
+        assert.deepEqual([await carts.get('kept'), await carts.get('other')], [['milk'], []]);
+    });
+});
