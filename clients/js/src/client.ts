@@ -38,9 +38,11 @@ export type KeyspaceKind = 'lww' | 'mv' | 'doc' | 'set' | 'counter';
 
 export interface KeyspaceOptions {
     certified?: boolean;
+    /** In an `mv` keyspace, a write replaces siblings only with a context or `replace`. */
+    strict?: boolean;
     /** The required fields of a `doc` keyspace, as for `Client.setRequiredMembers`. */
     required?: readonly string[];
-    /** Accepts an existing keyspace that has the same kind and `certified`, and requires all of `required`. */
+    /** Accepts an existing keyspace that has the same kind and `certified`, and meets `strict` and `required`. */
     existOk?: boolean;
 }
 
@@ -170,14 +172,19 @@ export class Client {
         const { certified = false, existOk = false } = checkOptions(options, OPTIONS.keyspace);
         const path = `/v1/keyspaces/${segment(name)}`;
         const members = patternsOf(options.required ?? []);
-        // Nodes of older releases reject the member.
+        // Nodes of older releases reject these members.
         const required = members.length > 0 ? members : undefined;
+        const strict = options.strict || undefined;
         try {
-            await this.#administer('PUT', path, { kind, certified, required });
+            await this.#administer('PUT', path, { kind, certified, strict, required });
         } catch (error) {
             if (!existOk || !hasCode(error, ['keyspace-exists'])) throw error;
             const existing = await this.#transport.read<Keyspace>({ method: 'GET', path });
             if (existing.kind !== kind || existing.certified !== certified) throw error;
+            if (strict && !existing.strict) {
+                const detail = `${JSON.stringify(name)} exists, but is not strict`;
+                throw new RejectedError({ code: error.code, status: error.status, detail });
+            }
             const present = required ? await this.requiredMembers(name) : [];
             if (members.every((member) => present.includes(member))) return;
             const cause = `${JSON.stringify(name)} exists, but does not require all of ${JSON.stringify(members)}`;

@@ -35,7 +35,7 @@ const STREAM = ['prefix', 'signal', 'onRetry', 'pauseWhenHidden'];
 export const OPTIONS = {
     client: { known: CALL, rejected: remedy('use `writeConcern`', WRITE_CONCERNS) },
     withOptions: { known: CALL, rejected: remedy('use another `connect`', ['token', 'placement', 'session']) },
-    keyspace: { known: ['certified', 'required', 'existOk'] },
+    keyspace: { known: ['certified', 'strict', 'required', 'existOk'] },
     require: { known: ['force'] },
     read: { known: [] },
     change: { known: [], rejected: NOT_IN_WRITES },

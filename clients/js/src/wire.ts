@@ -168,4 +168,5 @@ export interface ProblemObject {
 export interface Keyspace {
     kind: string;
     certified: boolean;
+    strict?: boolean;
 }

@@ -66,4 +66,43 @@ describe('a handle of siblings', () => {
         await assert.rejects(carts.put('other', 'tea', { context }), { name: 'RejectedError' });
         assert.deepEqual([await carts.get('kept'), await carts.get('other')], [['milk'], []]);
     });
+
+    async function createStrict(name, options) {
+        await db.createKeyspace(name, 'mv', { strict: true, ...options });
+        return db.siblings(name, text);
+    }
+
+    it('keeps the values of a strict keyspace that a write without a context has not seen', async () => {
+        const strict = await createStrict('blind');
+        await strict.delete('ada');
+        await strict.put('ada', 'milk');
+        await strict.putMany([['ada', 'tea']]);
+        await assert.rejects(strict.delete('ada'), { name: 'RejectedError', code: 'context', status: 400 });
+        await strict.expire('ada', 3600);
+        await strict.persist('ada');
+        assert.deepEqual(await sorted(strict, 'ada'), ['milk', 'tea']);
+        await strict.update('ada', (values) => values.sort().join());
+        assert.deepEqual(await strict.get('ada'), ['milk,tea']);
+        await strict.delete('ada', { context: (await strict.siblings('ada')).context });
+        assert.deepEqual(await strict.get('ada'), []);
+    });
+
+    it('overwrites all values with `replace`, in any keyspace', async () => {
+        for (const handle of [await createStrict('replaced'), carts]) {
+            await handle.put('all', 'milk');
+            await handle.put('all', 'tea', { replace: true });
+            assert.deepEqual(await handle.get('all'), ['tea']);
+            await db.batch().put(handle, 'all', 'bread', { replace: true }).commit();
+            assert.deepEqual(await handle.get('all'), ['bread']);
+            await handle.delete('all', { replace: true });
+            assert.deepEqual(await handle.get('all'), []);
+        }
+    });
+
+    it('accepts an existing keyspace unless it should be strict and is not', async () => {
+        await db.ensureSchema('[keyspaces.declared]\nkind = "mv"\nstrict = true\n');
+        await createStrict('declared', { existOk: true });
+        await db.createKeyspace('declared', 'mv', { existOk: true });
+        await assert.rejects(createStrict('mv', { existOk: true }), { name: 'RejectedError', message: /not strict/ });
+    });
 });

@@ -1,4 +1,5 @@
 import asyncio
+import uuid
 
 import pytest
 from cluster import DEADLINE_SECONDS
@@ -69,3 +70,58 @@ def test_a_misplaced_context_writes_nothing(db, key):
         with pytest.raises(polyarch.Rejected):
             carts.put(key, "tea", context=context)
     assert carts.get(key) == []
+
+
+@pytest.fixture
+def name():
+    return f"strict-{uuid.uuid4().hex}"
+
+
+@pytest.fixture
+def strict(admin, name):
+    admin.create_keyspace(name, "mv", strict=True)
+    return admin.siblings(name, str)
+
+
+def test_a_strict_keyspace_keeps_the_values_that_a_write_without_a_context_has_not_seen(strict):
+    strict.delete("ada")
+    strict.put("ada", "milk")
+    strict.put_many({"ada": "tea"})
+    with pytest.raises(polyarch.Rejected) as raised:
+        strict.delete("ada")
+    assert (raised.value.code, raised.value.status) == ("context", 400)
+    strict.expire("ada", 3600)
+    strict.persist("ada")
+    assert sorted(strict.get("ada")) == ["milk", "tea"]
+    strict.update("ada", lambda values: ",".join(sorted(values)))
+    assert strict.get("ada") == ["milk,tea"]
+    strict.delete("ada", context=strict.siblings("ada").context)
+    assert strict.get("ada") == []
+
+
+def test_replace_overwrites_all_values_in_any_keyspace(admin, strict, key):
+    for carts in (strict, admin.siblings("mv", str)):
+        carts.put(key, "milk")
+        carts.put(key, "tea", replace=True)
+        assert carts.get(key) == ["tea"]
+        with admin.batch() as batch:
+            batch.put(carts, key, "bread", replace=True)
+        assert carts.get(key) == ["bread"]
+        carts.delete(key, replace=True)
+        assert carts.get(key) == []
+
+
+def test_a_condition_on_its_key_lets_a_write_replace_all_values(admin, strict):
+    strict.put("ada", "milk")
+    with admin.batch(local=True) as batch:
+        batch.require_value(strict, "ada", "milk")
+        batch.put(strict, "ada", "tea")
+    assert strict.get("ada") == ["tea"]
+
+
+def test_an_existing_keyspace_is_accepted_unless_it_should_be_strict_and_is_not(admin, name):
+    admin.ensure_schema(f'[keyspaces.{name}]\nkind = "mv"\nstrict = true\n')
+    admin.create_keyspace(name, "mv", strict=True, exist_ok=True)
+    admin.create_keyspace(name, "mv", exist_ok=True)
+    with pytest.raises(polyarch.Rejected, match="is not strict"):
+        admin.create_keyspace("mv", "mv", strict=True, exist_ok=True)

@@ -165,18 +165,29 @@ class Client(Bound[F]):
 
     @operation
     def create_keyspace(
-        self, name: str, kind: Kind, *, certified: bool = False, required: Iterable[str] = (), exist_ok: bool = False
+        self,
+        name: str,
+        kind: Kind,
+        *,
+        certified: bool = False,
+        strict: bool = False,
+        required: Iterable[str] = (),
+        exist_ok: bool = False,
     ) -> Steps[None]:
         """Creates a keyspace. `required` has the required fields of its documents, as for `set_required_members`.
 
-        `exist_ok` accepts an existing one that has the same kind and certification, and requires these members.
+        In a `strict` keyspace of the kind `mv`, a write replaces siblings only with a context or `replace`.
+        `exist_ok` accepts an existing one that has the same kind and certification, requires these members, and is
+        strict if `strict` is set.
         """
         path = f"/v1/keyspaces/{wire.segment(name)}"
         members = patterns_of(required)
         body: wire.Json = {"kind": kind, "certified": certified}
-        # Nodes of older releases reject the member.
+        # Nodes of older releases reject these members.
         if members:
             body["required"] = members
+        if strict:
+            body["strict"] = True
         try:
             yield from self._administer("PUT", path, body)
         except Rejected as error:
@@ -185,6 +196,8 @@ class Client(Bound[F]):
             existing = yield from Call(self._scope, "read", "GET", path).json()
             if existing["kind"] != kind or existing["certified"] != certified:
                 raise
+            if strict and not existing.get("strict"):
+                raise Rejected(f"{name!r} exists, but is not strict", error.code, error.status) from error
             if members and not set(members).issubset((yield from self._required_members(name))):
                 message = f"{name!r} exists, but does not require all of {members}; use `set_required_members`"
                 raise Rejected(message, error.code, error.status) from error
