@@ -7,8 +7,12 @@ use polyarch_crdt::Sibling;
 use polyarch_crdt::expiry::NEVER;
 
 use crate::database::{Database, Outcome, PAGE_RECORDS};
+use crate::records::ended::{LastWrites, note_hidden};
 use crate::records::head::Head;
 use crate::{Aborted, CollectionType, Part};
+
+/// The most expired elements that a write reads. A slower clock can still show the others until their deadline.
+const WRITER_RECORDS_MAX: usize = 10_000;
 
 impl Database<'_> {
     pub(crate) fn put_string(&mut self, mut head: Head, value: Bytes, deadline_ms: u64) -> Result<(), Aborted> {
@@ -99,9 +103,26 @@ impl Database<'_> {
     pub(crate) fn clear(&mut self, head: &mut Head) -> Result<(), Aborted> {
         if self.transaction.keeps_expired && head.keep_expired() {
             self.drop_lifetimes(head)?;
+            self.note_element_writers(head)?;
         }
         self.delete_elements(head, 1)?;
         head.clear();
+        Ok(())
+    }
+
+    /// The head has only the latest writers of a collection.
+    fn note_element_writers(&mut self, head: &mut Head) -> Result<(), Aborted> {
+        let Some(horizon) = head.timeline.horizon() else { return Ok(()) };
+        let mut writers = LastWrites::new();
+        let mut left = WRITER_RECORDS_MAX;
+        for of in head.draft.collections() {
+            self.scan(&head.elements(of).prefix(), None, PAGE_RECORDS, |_, _, draft| {
+                note_hidden(&mut writers, &draft, horizon);
+                left = left.saturating_sub(1);
+                Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            })?;
+        }
+        head.element_writers = writers;
         Ok(())
     }
 

@@ -12,30 +12,33 @@ use crate::records::draft::Draft;
 use crate::records::horizon::{Bound, Horizon};
 use crate::records::part::Part;
 
+/// The last timestamp of each server.
+pub(crate) type LastWrites = BTreeMap<u32, Hlc>;
+
+/// Adds the values of a record that a horizon hides.
+pub(crate) fn note_hidden(writers: &mut LastWrites, draft: &Draft, horizon: &Horizon) {
+    for value in draft.hidden().chain(draft.written().filter(|value| horizon.covers(value))) {
+        let last = writers.entry(value.dot.origin.server_id).or_default();
+        *last = value.hlc.max(*last);
+    }
+}
+
 /// A value of [`Part::Ended`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Ended {
     /// The value of [`Part::Ttl`] that had passed.
     pub(crate) deadline: Dot,
-    /// A time after the last write of the lifetime, but not after its deadline.
-    before_ms: u64,
     /// The last timestamp of each writer.
     writers: Vec<(u32, Hlc)>,
 }
 
 impl Ended {
-    /// Stores the end of what a horizon hides, for a write with this timestamp.
-    pub(crate) fn store(draft: &mut Draft, deadline: Dot, horizon: &Horizon, timestamp: Hlc) {
-        let mut writers = BTreeMap::<u32, Hlc>::new();
-        let mut before_ms = 0;
-        for value in draft.hidden().chain(draft.written().filter(|marker| horizon.covers(marker))) {
-            let last = writers.entry(value.dot.origin.server_id).or_default();
-            *last = value.hlc.max(*last);
-            before_ms = before_ms.max(value.hlc.millis() + 1).min(horizon.deadline_ms());
-        }
+    /// Stores the end of what a horizon hides, for a write with this timestamp. `writers` are those of the elements.
+    pub(crate) fn store(draft: &mut Draft, deadline: Dot, horizon: &Horizon, timestamp: Hlc, mut writers: LastWrites) {
+        note_hidden(&mut writers, draft, horizon);
         writers.retain(|server_id, last| *server_id != draft.own.origin.server_id || *last < timestamp);
         draft.remove_if(Part::Ended, |_| true);
-        draft.put_encoded(Part::Ended, &Self { deadline, before_ms, writers: writers.into_iter().collect() });
+        draft.put_encoded(Part::Ended, &Self { deadline, writers: writers.into_iter().collect() });
     }
 
     /// Removes those whose deadline is no longer stored.
@@ -49,6 +52,6 @@ impl Ended {
     /// A horizon that hides the values of the lifetime too.
     pub(crate) fn widen(&self, horizon: Option<Horizon>) -> Horizon {
         let bound = |&(server_id, last)| Bound { before_ms: 0, server_id: Some(server_id), last, after: None };
-        horizon.unwrap_or_default().widened(self.before_ms, self.writers.iter().map(bound))
+        horizon.unwrap_or_default().widened(self.writers.iter().map(bound))
     }
 }

@@ -17,6 +17,7 @@ use polyarch_crdt::lifetime::{CLOCK_OFFSET_MS_MAX, History};
 use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
 use crate::records::draft::{DORMANT, Draft};
+use crate::records::ended::LastWrites;
 use crate::records::horizon::{Horizon, hides};
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::kept::marks_reset;
@@ -86,6 +87,8 @@ pub(crate) struct Head {
     clock: Clock,
     /// Whether clearing the key leaves what its horizon hides.
     keeps_expired: bool,
+    /// The writers of the elements that it then leaves.
+    pub(crate) element_writers: LastWrites,
     /// What a write takes over from the totals and markers that it may replace.
     inherited: Inherited,
 }
@@ -110,6 +113,7 @@ impl Head {
             timeline,
             clock,
             keeps_expired: false,
+            element_writers: LastWrites::new(),
             inherited,
         };
         if of.is_none() {
@@ -199,7 +203,7 @@ impl Head {
             let unnamed: Vec<Dot> = unnamed.map(|string| string.dot).collect();
             self.draft.delete_hidden(|one| unnamed.contains(&one.dot));
             if self.keep_expired() {
-                self.timeline.store_end(&mut self.draft, timestamp.unwrap_or_default());
+                self.timeline.store_end(&mut self.draft, timestamp.unwrap_or_default(), self.element_writers.clone());
             }
         }
     }

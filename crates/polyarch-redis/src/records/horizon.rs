@@ -44,8 +44,7 @@ impl Horizon {
         Self { deadline_ms, bounds }
     }
 
-    pub(crate) fn widened(mut self, deadline_ms: u64, bounds: impl Iterator<Item = Bound>) -> Self {
-        self.deadline_ms = self.deadline_ms.max(deadline_ms);
+    pub(crate) fn widened(mut self, bounds: impl Iterator<Item = Bound>) -> Self {
         self.bounds.extend(bounds);
         self
     }

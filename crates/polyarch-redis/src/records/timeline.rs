@@ -13,7 +13,7 @@ use polyarch_crdt::{Dot, Hlc, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
 
 use crate::records::draft::{Draft, decode};
-use crate::records::ended::Ended;
+use crate::records::ended::{Ended, LastWrites};
 use crate::records::horizon::{Bound, Horizon};
 use crate::records::part::Part;
 
@@ -240,12 +240,12 @@ impl Timeline {
     }
 
     /// Stores the end of the last lifetime within the horizon.
-    pub(crate) fn store_end(&self, draft: &mut Draft, timestamp: Hlc) {
+    pub(crate) fn store_end(&self, draft: &mut Draft, timestamp: Hlc, writers: LastWrites) {
         let last = self.entries.iter().rfind(|entry| entry.state != State::Extended && entry.is_within(self.horizon()));
         if let Some(((_, deadline), horizon)) = last.and_then(|entry| entry.source).zip(self.horizon())
             && !draft.decoded::<Ended>(Part::Ended).any(|(_, ended)| ended.deadline == deadline)
         {
-            Ended::store(draft, deadline, horizon, timestamp);
+            Ended::store(draft, deadline, horizon, timestamp, writers);
         }
     }
 

@@ -126,6 +126,10 @@ impl Cluster {
                 }
             }
         }
+        // The model has one deadline, which passes for all values at once.
+        if site.has_ended_lifetime() {
+            site.now_ms = site::DEADLINE_MS;
+        }
         if site != self.sites[at] {
             checks::site(&self.history, &site)?;
             self.past.push(site.clone());

@@ -1,6 +1,7 @@
 //! A site's copy of the document, and its reads.
 
 use polyarch_crdt::document::{self, Remnant, ShownDocument};
+use polyarch_crdt::expiry::{self, Expiry};
 use polyarch_crdt::{AppliedSet, CausalContext, ClusterKey, ClusterKeys, Dot, FieldChange, Hlc, Origin, Record};
 
 use super::facts::Event;
@@ -62,6 +63,13 @@ impl Site {
         self.applied.add(event.dot);
         self.hlc = self.hlc.max(event.hlc);
         self.declared = self.declared.max(event.declares.map(|number| (event.hlc, event.dot, number)));
+    }
+
+    /// Whether the site has a write that has found the document expired. Only such a write stores no deadline.
+    pub(super) fn has_ended_lifetime(&self) -> bool {
+        let mut expiries =
+            self.record.siblings(&expiry::FIELD.into()).iter().filter_map(|one| Expiry::decode(&one.value));
+        expiries.any(|expiry| expiry.deadline_ms == expiry::NEVER)
     }
 
     /// Merges a snapshot.

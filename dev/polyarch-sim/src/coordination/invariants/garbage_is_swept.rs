@@ -15,7 +15,8 @@ pub fn check(server_id: u32, registers: &Registers, healed_ms: u64) -> Checked {
         require(NAME, !is_dropped(registers, key.keyspace()), || {
             format!("node {server_id} keeps {key:?} of a dropped keyspace: {stored:?}")
         })?;
-        let is_garbage = stored.values.is_empty() || stored.visible(healed_ms).len() < stored.values.len();
+        let is_garbage =
+            stored.values.is_empty() || stored.values.iter().any(|value| stored.deadline(value.dot) <= healed_ms);
         require(NAME, !is_garbage, || format!("node {server_id} keeps {key:?}, expired by {healed_ms}: {stored:?}"))?;
     }
     Ok(())
