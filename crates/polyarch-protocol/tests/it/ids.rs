@@ -233,7 +233,7 @@ fn no_id_is_issued_twice_while_ranges_are_set_split_and_removed() {
 fn an_owner_uses_up_its_ranges_one_after_the_other() {
     let mut cluster = Cluster::upgraded(2);
     set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-3", 1), ("4-6", 2), ("7-8", 1)]).unwrap();
-    assert_eq!([5, 5].map(|count| draw(&mut cluster, 0, "l", count)), [Ok(vec![1, 2, 3]), Ok(vec![7, 8])]);
+    assert_eq!([3, 2].map(|count| draw(&mut cluster, 0, "l", count)), [Ok(vec![1, 2, 3]), Ok(vec![7, 8])]);
     assert!(matches!(draw(&mut cluster, 0, "l", 1), Err(Refusal::IdsExhausted { server_id: 1, .. })));
 }
 

@@ -1,6 +1,7 @@
 //! No id is issued twice, over restarts, clock steps and changes of membership.
 //!
-//! After its disk was restored, a server may repeat Snowflake ids, and sequence ids that had no write concern.
+//! After its disk was restored, a server may repeat Snowflake ids, and sequence ids that had no write concern. The owners
+//! of a range count as one server, and one that was removed by force takes its last marks with it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ pub const NAME: &str = "ids_are_unique";
 /// Who issues ids.
 #[derive(Debug, Clone, Copy)]
 pub struct Issuer {
-    /// The server.
+    /// The server, or 0 for the owners of ranges.
     pub server_id: u32,
     /// How often its disk was restored.
     pub restores: usize,
@@ -35,9 +36,12 @@ impl Ids {
         for id in ids {
             let Some((first, was_replicated)) = issued.insert(*id, (issuer, is_replicated)) else { continue };
             let is_restored = first.server_id == issuer.server_id && first.restores < issuer.restores;
-            require(NAME, is_restored && !(was_replicated && issuer.barriers_were_complete), || {
-                format!("node {} returns {id} for {request:?}, as node {} did", issuer.server_id, first.server_id)
-            })?;
+            let has_lost_owner = issuer.server_id == 0 && !issuer.barriers_were_complete;
+            require(
+                NAME,
+                has_lost_owner || (is_restored && !(was_replicated && issuer.barriers_were_complete)),
+                || format!("node {} returns {id} for {request:?}, as node {} did", issuer.server_id, first.server_id),
+            )?;
         }
         Ok(())
     }

@@ -41,12 +41,14 @@ impl World {
         self.ownership.pending.values().find(|pending| pending.at == at).map(|pending| &pending.request)
     }
 
-    /// These errors are final in a healthy cluster too: the policy is `refuse`, the keyspace is unpinned, or another node
+    /// These errors are final in a healthy cluster too: the policy is `refuse`, the keyspace is unpinned, a range has no ids left, or another node
     /// has changed the counter.
     pub(super) fn note_closing_answer(&mut self, at: usize, operation: Operation, answer: &Answer) {
-        use Refusal::{Changed, ConditionNotLocal, NotOwner};
-        if let (Ok(_) | Err(NotOwner { .. } | ConditionNotLocal { .. } | Changed { .. }), Some(left)) =
-            (answer, self.ownership.closing.get_mut(at))
+        use Refusal::{Changed, ConditionNotLocal, IdsExhausted, NotOwner};
+        if let (
+            Ok(_) | Err(NotOwner { .. } | ConditionNotLocal { .. } | Changed { .. } | IdsExhausted { .. }),
+            Some(left),
+        ) = (answer, self.ownership.closing.get_mut(at))
         {
             left.retain(|other| *other != operation);
         }

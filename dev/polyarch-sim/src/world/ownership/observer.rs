@@ -136,7 +136,10 @@ impl World {
             }
             (Request::Ids(request), Ok(Response::Ids { ids, .. })) => {
                 let (restores, barriers_were_complete) = (self.restores_of(at), self.barriers_were_complete());
-                let issuer = Issuer { server_id: at as u32 + 1, restores, barriers_were_complete };
+                let mut issuer = Issuer { server_id: at as u32 + 1, restores, barriers_were_complete };
+                if !request.is_snowflake && request.keyspace != crate::ownership::workload::UNOWNED {
+                    issuer = Issuer { server_id: 0, restores: self.ownership.model.restores_us.len(), ..issuer };
+                }
                 self.ownership.ids.check(issuer, request, ids)?;
                 let is_after_restore = restores > 0 && !request.is_snowflake;
                 self.count_ownership(if is_after_restore { Outcome::IdsAfterRestore } else { Outcome::IdsIssued });

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, seeded_bug};
-use polyarch_redis::Flag;
+use polyarch_redis::{Flag, Reply};
 
 use super::streams::{Queued, Rejections, Stream};
 use super::{Router, Routing, Target, session_of};
@@ -267,7 +267,10 @@ impl Routing {
                     Response::Replies(request.forwarded_replies(replies.next().unwrap_or_default().replies, written))
                 }
                 Work::Ids(_) => {
-                    let ids = replies.next().and_then(|reply| forward::decode(reply.replies.first()?));
+                    let ids = replies.next().and_then(|reply| match &reply.replies[..] {
+                        [Reply::Value(Some(ids))] => forward::decode(ids),
+                        _ => None,
+                    });
                     Response::Ids { ids: ids.unwrap_or_default(), token: written.token }
                 }
                 _ => Response::Written(written),

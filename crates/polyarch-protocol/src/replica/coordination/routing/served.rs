@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_redis::Reply;
 
 use super::Router;
 use super::streams::{Queued, Rejections, Stream};
@@ -127,7 +128,7 @@ impl Router<'_> {
                 Ok(result.written)
             }
             Response::Ids { ids, token } => {
-                replies.push(ForwardedReplies { replies: vec![forward::encode(&ids)] });
+                replies.push(ForwardedReplies { replies: vec![Reply::Value(Some(forward::encode(&ids)))] });
                 Ok(crate::api::Written { dot: None, hlc: None, token })
             }
             _ => Err(Refusal::Busy),

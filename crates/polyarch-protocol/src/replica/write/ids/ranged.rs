@@ -34,7 +34,7 @@ impl Segment {
 }
 
 impl<S: Storage> IdIssuer<'_, S> {
-    /// Up to `count` ids from the first own range that has any. `None` if none has.
+    /// The ids from the first own range that has `count` left.
     pub(super) fn issue_from_ranges(&mut self, keyspace: KeyspaceId, count: u32) -> Result<Option<Issue>, Refusal> {
         let own = Owner::Server(self.view.config.server_id);
         let kept = self.view.state.id_blocks.reserved.get(&keyspace).copied();
@@ -51,7 +51,7 @@ impl<S: Storage> IdIssuer<'_, S> {
                 ids.push(id);
                 next = id + 1;
             }
-            let Some(first) = ids.first() else { continue };
+            let Some(first) = ids.first().filter(|_| ids.len() == count as usize) else { continue };
             let (mark, end) = if let Some(block) = block.filter(|block| block.end >= next) {
                 (Mark::Raised(block.mark), block.end)
             } else {
