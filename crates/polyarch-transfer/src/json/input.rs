@@ -542,7 +542,7 @@ fn invalid_context(text: &str) -> String {
     match text {
         "" | "null" | "None" | "nil" | "undefined" => format!(
             "`{text}` is not a context. To replace nothing, use --nothing-seen (in a batch, \
-             \"nothing_seen\": true). To replace all values, omit the context. As a condition, use --if-absent"
+             \"nothing_seen\": true). To replace all values, use the context `*`. As a condition, use --if-absent"
         ),
         _ => "invalid context; pass the value of \"context\" as `polyarch get --json` prints it".to_owned(),
     }

@@ -19,17 +19,8 @@ use crate::failure::Failure;
 use crate::json::DeletedObject;
 use crate::terminal::{Output, counted, note};
 
-const KEY_ARGUMENTS: [&str; 9] = [
-    "key",
-    "context",
-    "replace",
-    "if_absent",
-    "if_unchanged",
-    "if_value",
-    "local",
-    "idempotency_key",
-    "deciding_member",
-];
+const KEY_ARGUMENTS: [&str; 8] =
+    ["key", "context", "if_absent", "if_unchanged", "if_value", "local", "idempotency_key", "deciding_member"];
 
 /// Delete a key, all keys with a prefix, or the documents that match conditions
 #[derive(Debug, Args)]

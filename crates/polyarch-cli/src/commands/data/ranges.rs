@@ -143,7 +143,7 @@ impl OrderArguments {
         if self.integer || self.bytes {
             return Ok(if self.integer { KeyOrder::Integer } else { KeyOrder::Bytes });
         }
-        let are_numbers = ranges.iter().all(|range| range.bytes().all(|byte| b"0123456789-., ".contains(&byte)));
+        let are_numbers = ranges.iter().flat_map(|range| range.split(['-', '.'])).all(is_like_a_number);
         let has_commas = ranges.iter().any(|range| range.contains(','));
         let are_integers = ranges.iter().all(|range| KeyRange::parse(range, KeyOrder::Integer).is_ok());
         match client.ranges(keyspace).await?.order {
@@ -157,6 +157,12 @@ impl OrderArguments {
             None => Ok(KeyOrder::Bytes),
         }
     }
+}
+
+/// Also true of an open bound, and of `10k` or `1M`.
+fn is_like_a_number(bound: &str) -> bool {
+    let digits = bound.strip_suffix(['k', 'K', 'M']).filter(|digits| !digits.is_empty()).unwrap_or(bound);
+    digits.bytes().all(|byte| b"0123456789, ".contains(&byte))
 }
 
 fn parse_assignment(text: &str) -> Result<(String, u32), &'static str> {
