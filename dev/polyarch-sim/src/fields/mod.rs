@@ -126,10 +126,7 @@ impl Cluster {
                 }
             }
         }
-        // The model has one deadline, which passes for all values at once.
-        if site.has_ended_lifetime() {
-            site.now_ms = site::DEADLINE_MS;
-        }
+        site.follow_ended_lifetime();
         if site != self.sites[at] {
             checks::site(&self.history, &site)?;
             self.past.push(site.clone());
@@ -158,6 +155,7 @@ impl Cluster {
         }
         let mut merged = all.pop().expect("it was added");
         require(all.iter().all(|site| site.record == merged.record), || "the sites diverge".to_owned())?;
+        merged.follow_ended_lifetime();
         checks::site(&self.history, &merged)?;
         merged.now_ms = site::DEADLINE_MS;
         self.sites = vec![merged];

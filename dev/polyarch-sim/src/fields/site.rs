@@ -65,11 +65,14 @@ impl Site {
         self.declared = self.declared.max(event.declares.map(|number| (event.hlc, event.dot, number)));
     }
 
-    /// Whether the site has a write that has found the document expired. Only such a write stores no deadline.
-    pub(super) fn has_ended_lifetime(&self) -> bool {
+    /// Passes the deadline once a write has found it passed, because the model has one for all values. Only such a write
+    /// stores an expiry without a deadline.
+    pub(super) fn follow_ended_lifetime(&mut self) {
         let mut expiries =
             self.record.siblings(&expiry::FIELD.into()).iter().filter_map(|one| Expiry::decode(&one.value));
-        expiries.any(|expiry| expiry.deadline_ms == expiry::NEVER)
+        if expiries.any(|expiry| expiry.deadline_ms == expiry::NEVER) {
+            self.now_ms = DEADLINE_MS;
+        }
     }
 
     /// Merges a snapshot.
