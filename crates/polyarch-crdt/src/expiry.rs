@@ -29,6 +29,9 @@ use crate::{Dot, Field, FieldPath, Hlc, Origin, Record, Sibling, append_encoded,
 pub const FIELD: &str = "expires";
 /// The deadline of values that were made persistent.
 pub const NEVER: u64 = u64::MAX;
+/// How long before its deadline a lifetime ends for a slow clock, if a writer has found that deadline passed. Without
+/// this bound, one clock that is hours ahead would empty the keys that it writes at all sites.
+pub const EARLY_MS_MAX: u64 = 5 * 60_000;
 
 const VERSION: u8 = 1;
 /// The largest backward step of the wall clock that [`clock`] ignores.
@@ -165,7 +168,8 @@ pub fn next_deadline(record: &Record, now_ms: u64) -> u64 {
     let deadlines = Deadlines::of(record);
     let all = values(record).map(|(path, sibling)| deadlines.of_value(path, sibling));
     let listed = deadlines.listed().map(|(.., deadline_ms)| deadline_ms);
-    all.chain(listed).filter(|deadline| *deadline > now_ms).min().unwrap_or(NEVER)
+    let early = deadlines.ended().map(|(_, at_ms)| at_ms);
+    all.chain(listed).chain(early).filter(|deadline| *deadline > now_ms).min().unwrap_or(NEVER)
 }
 
 /// The deadline of the value that the write set `dot` put into a record, which may be [`NEVER`].
@@ -420,11 +424,17 @@ impl<'r> Deadlines<'r> {
     /// mix two lifetimes. The sweeper must not rely on that writer's clock.
     fn at(record: &'r Record, now_ms: u64) -> Self {
         let mut deadlines = Self::of(record);
-        let ended: Vec<Dot> = deadlines.stored.iter().flat_map(|one| &one.ended).copied().collect();
+        let ended: Vec<Dot> = deadlines.ended().filter(|(_, at_ms)| *at_ms <= now_ms).map(|(dot, _)| dot).collect();
         for one in deadlines.stored.iter_mut().filter(|one| ended.contains(&one.dot)) {
             one.passes_ms = one.passes_ms.min(now_ms);
         }
         deadlines
+    }
+
+    /// The expiries that a writer has found passed, each with the time from which that counts.
+    fn ended(&self) -> impl Iterator<Item = (Dot, u64)> {
+        let ended = self.stored.iter().filter(|one| self.stored.iter().any(|later| later.ended.contains(&one.dot)));
+        ended.map(|one| (one.dot, one.expiry.deadline_ms.saturating_sub(EARLY_MS_MAX)))
     }
 
     /// Whether an expiry that is not `replaced` names all these as ended.

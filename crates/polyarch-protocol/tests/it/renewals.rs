@@ -201,3 +201,26 @@ fn a_slower_clock_does_not_mix_an_ended_lifetime_into_the_next() {
         }
     }
 }
+
+#[test]
+fn a_write_with_a_clock_that_is_hours_ahead_empties_no_key_at_another_site() {
+    let mut cluster = cluster();
+    redis(&mut cluster.nodes[0], "INCRBY n 50; EXPIRE n 3600; HSET h old 1; EXPIRE h 3600");
+    let put = commit_of("d/k", Action::Put(r#"{"old": 1}"#.into()));
+    cluster.commit(0, with_ttl(put, "d/k", Some(3_600_000))).unwrap();
+    cluster.settle();
+    let fast = &mut cluster.nodes[1];
+    fast.now.wall_ms += 7_200_000;
+    redis(fast, "INCR n; HSET h fast 1");
+    fast.commit(commit_of("d/k", Action::Patch(r#"{"fast": 1}"#.into()))).unwrap();
+    cluster.settle();
+    let right = &mut cluster.nodes[0];
+    assert_eq!(["GET n", "HLEN h"].map(|read| redis(right, read)), [Value::Bulk("51".into()), Value::Integer(2)]);
+    let record = right.record("d/k");
+    let fields = |now_ms| -> Vec<String> {
+        record.visible(now_ms).fields().iter().map(|field| field.path().as_str().to_owned()).collect()
+    };
+    assert_eq!(fields(right.now.wall_ms), ["/fast", "/old"]);
+    // Live views wake at that time.
+    assert_eq!(fields(polyarch_crdt::expiry::next_deadline(&record, right.now.wall_ms)), ["/fast"]);
+}

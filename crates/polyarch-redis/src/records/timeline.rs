@@ -7,7 +7,7 @@
 //! arrive, and so can a renewal of the [values that they hide](super::expired). (Rejected: a copy of such a deadline. A site
 //! that had replaced the original in time would not remove the copy.)
 
-use polyarch_crdt::expiry::NEVER;
+use polyarch_crdt::expiry::{EARLY_MS_MAX, NEVER};
 use polyarch_crdt::lifetime::{History, Lifetime, dropped_lifetimes};
 use polyarch_crdt::{Dot, Hlc, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
@@ -96,6 +96,8 @@ pub(crate) struct Timeline {
     ended: Option<Horizon>,
     /// The latest deadline that only a writer has found passed. The horizon then includes [what that writer had](Ended).
     early_ms: Option<u64>,
+    /// When the next such deadline is near enough to count.
+    next_early_ms: Option<u64>,
 }
 
 impl Ttl {
@@ -114,7 +116,12 @@ impl Timeline {
         for (_, ended) in draft.decoded::<Ended>(Part::Ended) {
             let mut entries = timeline.entries.iter().filter(|entry| entry.state != State::Extended);
             let entry = entries.find(|entry| entry.source == Some((Part::Ttl, ended.deadline)));
-            if let Some(deadline_ms) = entry.map(|entry| entry.lifetime.deadline_ms).filter(|at_ms| *at_ms > now_ms) {
+            let deadline_ms = entry.map(|entry| entry.lifetime.deadline_ms);
+            let Some(deadline_ms) = deadline_ms.filter(|at_ms| *at_ms > now_ms) else { continue };
+            let counts_ms = deadline_ms.saturating_sub(EARLY_MS_MAX);
+            if counts_ms > now_ms {
+                timeline.next_early_ms = Some(counts_ms.min(timeline.next_early_ms.unwrap_or(NEVER)));
+            } else {
                 timeline.horizon = Some(ended.widen(timeline.horizon.take()));
                 timeline.early_ms = timeline.early_ms.max(Some(deadline_ms));
             }
@@ -295,7 +302,8 @@ impl Timeline {
     /// The first deadline after `now_ms` that removes only a part of the values.
     pub(crate) fn next_horizon_ms(&self, now_ms: u64) -> Option<u64> {
         let ended = self.entries.iter().filter(|entry| entry.state == State::Ended);
-        ended.map(|entry| entry.lifetime.deadline_ms).find(|deadline_ms| *deadline_ms > now_ms)
+        let next_ms = ended.map(|entry| entry.lifetime.deadline_ms).find(|deadline_ms| *deadline_ms > now_ms);
+        next_ms.into_iter().chain(self.next_early_ms).min()
     }
 
     /// Whether [`Part::Passed`] has a deadline beyond the horizon, which would be removed with those within it.

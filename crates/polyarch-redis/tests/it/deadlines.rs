@@ -136,6 +136,9 @@ fn a_write_with_a_fast_clock_makes_no_deadline_pass_at_other_sites() {
         let script = format!("A 0 HSET a 1 + PEXPIRE 50; B 0 pull; B {fast_ms} HSET b 1; A 5 pull; A 6 HSET c 1");
         check(&script, "b=1 c=1");
     }
+    // A lifetime ends at most five minutes early, so another site can still renew it.
+    let cart = format!("A 0 HSET a 1 + PEXPIRE 3600000; B 0 pull; B {DAY_MS} HSET b 1; A 5 pull");
+    check(&format!("{cart}; A 6 HSET c 1 + PERSIST"), "a=1 b=1 c=1");
 }
 
 #[test]

@@ -152,10 +152,10 @@ impl Key {
         let known = self.known_at(site);
         let atoms = self.form.read(site, &self.name).atoms;
         let now_ms = site.time_ms().max(sites.swept_ms);
-        // A write ends the lifetimes that its site has found expired.
+        // A write ends the lifetimes that its site has found expired, if their deadlines are near.
         let reached_ms = |operation: &Operation| {
             let later = known.iter().filter(|other| other.dot != operation.dot && other.follows(operation));
-            later.map(|other| other.late_ms).fold(now_ms, u64::max)
+            later.map(|other| other.late_ms).fold(now_ms, u64::max).min(now_ms + expiry::EARLY_MS_MAX)
         };
         for write in &known {
             let Request::Add { atom, .. } = write.request else { continue };
