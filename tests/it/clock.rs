@@ -23,21 +23,27 @@ fn a_linked_node_whose_clock_jumps_keeps_the_keys_and_falls_back_to_the_time_of_
     let (mut cluster, clock) = with_a_clock_at_the_last_of(3);
     cluster.at(3, "keyspace create k --kind doc").ok();
     cluster.at(3, r#"put k cart {"tea":1} --ttl 1h"#).ok();
+    clock.set_ahead(-1_800);
+    eventually("the time of the others", NOTICED_WITHIN, || {
+        cluster.at(3, "alarms").text().contains("so the node uses the time").then_some(())
+    });
+    cluster.at(3, r#"put k order {"tea":1} --ttl 10m --write-concern all"#).ok();
+    let ttl_ms = cluster.at(1, "ttl k order --json").ok().json()["ttl_ms"].as_u64().unwrap();
+    assert!((500_000..610_000).contains(&ttl_ms), "{ttl_ms}");
+
     clock.set_ahead(AHEAD_S);
     eventually("the alarm", NOTICED_WITHIN, || cluster.has_alarm(3, "clock-ahead").then_some(()));
     cluster.at(3, "get k cart").exits(1);
-    cluster.at(3, r#"patch k cart {"milk":1}"#).ok();
-    clock.set_ahead(-1_800);
-    eventually("the time of the others", NOTICED_WITHIN, || {
-        (cluster.at(3, r#"put k order {"tea":1} --ttl 10m"#).code == Some(0)).then_some(())
-    });
-    assert!(cluster.has_alarm(3, "clock-behind"));
-    cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
-    let ttl_ms = cluster.at(1, "ttl k order --json").ok().json()["ttl_ms"].as_u64().unwrap();
-    assert!((500_000..610_000).contains(&ttl_ms), "{ttl_ms}");
+    cluster.at(3, r#"patch k cart {"milk":1} --write-concern all"#).ok();
     assert_eq!(cluster.at(1, "get k cart").ok().json(), serde_json::json!({"milk": 1, "tea": 1}));
+
+    // The others' clocks are behind the node's last write too, so it cannot use their time.
+    clock.set_ahead(-1_800);
+    eventually("the alarm", NOTICED_WITHIN, || cluster.has_alarm(3, "clock-behind").then_some(()));
+    cluster.at(3, r#"put k later {"tea":1} --ttl 10m"#).exits(3).says("behind its own last write");
     clock.set_ahead(0);
     eventually("the alarm to end", NOTICED_WITHIN, || (!cluster.has_alarm(3, "clock-behind")).then_some(()));
+    cluster.at(3, r#"put k later {"tea":1} --ttl 10m"#).ok();
     cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
     cluster.stop();
     cluster.verify_equal_histories();

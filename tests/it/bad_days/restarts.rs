@@ -128,6 +128,7 @@ fn a_shop_sells_in_1970_without_lifetimes_and_no_deadline_removes_its_sales() {
         cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
         expect_each(&cluster, 1, "HGETALL cart#; GET n#; LRANGE list# 0 -1; EXISTS lock", "[tea 1]; 5; [new]; 0");
         cluster.redis(SHOP).expect("SET session 1 EX 60", "OK");
+        cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
         cluster.stop();
     }
     cluster.verify_equal_histories();

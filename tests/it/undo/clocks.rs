@@ -8,7 +8,10 @@ use crate::support::{Cluster, EQUAL_MAX, eventually};
 fn set_ahead(cluster: &Cluster, clock: &Clock, seconds: i64) {
     clock.set_ahead(seconds);
     eventually("the step of the clock", EQUAL_MAX, || {
-        cluster.at(2, "put k probe x --ttl 1h --write-concern all").ok();
+        // A clock that is set back has no lifetimes until the peer has agreed with it.
+        if cluster.at(2, "put k probe x --ttl 1h --write-concern all").code != Some(0) {
+            return None;
+        }
         let ttl_ms = cluster.at(1, "ttl k probe --json").ok().json()["ttl_ms"].as_i64()?;
         ((ttl_ms / 1_000 - 3_600 - seconds).abs() < 100).then_some(())
     });
