@@ -116,9 +116,6 @@ async fn checked_target(
     {
         return Err(refused("it has documents or another history, so it cannot store this one"));
     }
-    if !wanted.controls.is_empty() && !client.coordination().await?.is_some_and(|view| view.is_upgraded) {
-        return Err(refused("a history or a guard needs a finished upgrade").hint("run `polyarch upgrade finish`"));
-    }
     let target = applied(own, wanted, prunes);
     target.check(name, own).map_err(|cause| refused(&cause))?;
     if wanted.is_certified && held.is_none() && client.certification().await?.group.is_none() {
