@@ -189,7 +189,30 @@ check_purge() {
     expect 'the state after a purge' "$(unit 3 ActiveState)" inactive
 }
 
+# A new cluster on the same machines, from the files of docs/deployment/first-cluster.md.
+check_invitations() {
+    local id
+    on "$workstation" 'polyarch cluster new kv 10.0.0.1 10.0.0.2 10.0.0.3 --topology ring'
+    for id in "${nodes[@]}"; do
+        on "$id" 'sudo dpkg --purge polyarch
+            sudo rm -rf /etc/polyarch /var/lib/polyarch /etc/systemd/system/polyarch.service.d
+            sudo dpkg -i polyarch_*.deb'
+        on "$workstation" "scp kv/node-$id.invitation 10.0.0.$id:"
+    done
+    for id in 3 1 2; do
+        on "$id" 'sudo install -m 640 -g polyarch node-$ID.invitation /etc/polyarch/
+            sudo systemctl enable --now polyarch'
+    done
+    on "$workstation" 'export POLYARCH_PROFILE=$PWD/kv/client.toml'
+    eventually on "$workstation" 'polyarch keyspace create notes --kind lww --if-not-exists'
+    eventually on "$workstation" 'polyarch put notes order-1 paid --write-concern all'
+    on 2 'sudo rm /etc/polyarch/node-2.invitation
+        sudo systemctl reload polyarch
+        sudo systemctl restart polyarch'
+    eventually serves 2 fjall
+}
+
 trap '[ $? -eq 0 ] || print_logs' EXIT
 run_steps create_user boot_machines follow_page check_package check_monitoring check_restart_after_a_crash \
     check_port_443 check_that_sled_stays check_that_the_unit_selects_fjall_for_a_new_disk check_another_data_directory \
-    check_invalid_configuration check_priorities check_purge
+    check_invalid_configuration check_priorities check_purge check_invitations
