@@ -48,6 +48,13 @@ output=$(set -e; eval "$(sed -n 's/^\$ //p' <<< "$story")" 2>&1) || true
 # `get` ends a value with a line break only on a terminal.
 diff <(grep -v '^\$ ' <<< "$story" | tr -d '\n') <(tr -d '\n' <<< "$output")
 
+polyarch put doc job/1 '{"stage":"new"}' --write-concern all
+for node in 1 2; do polyarch link cut "$node" --node 127.0.0.1:7403; done
+polyarch patch doc job/1 '{"stage":"repaired","price":50}' --node 127.0.0.1:7401
+polyarch patch doc job/1 '{"stage":"diagnosed","phone":"555-0100"}' --node 127.0.0.1:7403
+for node in 1 2; do polyarch link heal "$node" --node 127.0.0.1:7403; done
+everywhere job/1 '{"phone":"555-0100","price":50,"stage":"diagnosed"}'
+
 polyarch merge add doc /price=@sum
 polyarch merge define stage examples/repairs/stage.lua --sample '"diagnosed"' --sample '"repaired"'
 polyarch merge add doc /stage=stage --write-concern all
