@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Measures everything that docs/benchmarks.md reports, and rewrites its tables and its chart.
+# Measures everything that docs/benchmarks.md, benches/comparisons.md and benches/scale.md report, and rewrites their
+# tables and the chart.
 set -euo pipefail
 export LC_ALL=C
 # A node would take these as settings, and a test as options.

@@ -1,4 +1,4 @@
-"""Rewrites the tables and the chart of docs/benchmarks.md from the results of benches/measure.sh."""
+"""Rewrites the tables and the chart of the benchmark pages from the results of benches/measure.sh."""
 
 import argparse
 import sys
@@ -6,14 +6,14 @@ from pathlib import Path
 
 from chart import render_chart
 from results import Results
-from tables import fill_page
+from tables import PAGES, fill_page
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
 def render_files(results: Results) -> dict[str, str]:
-    page = (ROOT / "docs/benchmarks.md").read_text(encoding="utf-8")
-    return {"docs/benchmarks.svg": render_chart(results), "docs/benchmarks.md": fill_page(page, results)}
+    pages = {name: fill_page((ROOT / name).read_text(encoding="utf-8"), results) for name in PAGES}
+    return {"docs/benchmarks.svg": render_chart(results), **pages}
 
 
 def main() -> None:

@@ -6,6 +6,9 @@ from dataclasses import dataclass
 from chart import describe_chart
 from results import Results, Row
 
+# Each table is on one of these pages.
+PAGES = ["docs/benchmarks.md", "benches/comparisons.md", "benches/scale.md"]
+
 
 @dataclass(frozen=True)
 class Column:

@@ -6,7 +6,7 @@ from xml.etree import ElementTree
 
 from chart import COLUMNS, render_chart
 from results import Results
-from tables import BLOCK, TABLES, fill_page
+from tables import BLOCK, PAGES, TABLES, fill_page
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -83,9 +83,9 @@ class Report(unittest.TestCase):
         with self.assertRaisesRegex(ValueError, "no results"):
             Results({})
 
-    def test_the_page_has_a_block_for_every_table(self):
-        page = (ROOT / "docs/benchmarks.md").read_text(encoding="utf-8")
-        self.assertCountEqual([block[2] for block in BLOCK.finditer(page)], ["chart", "setup", *TABLES])
+    def test_the_pages_have_one_block_for_every_table(self):
+        pages = "".join((ROOT / name).read_text(encoding="utf-8") for name in PAGES)
+        self.assertCountEqual([block[2] for block in BLOCK.finditer(pages)], ["chart", "setup", *TABLES])
 
     def test_the_readme_repeats_results_of_the_page(self):
         page = (ROOT / "docs/benchmarks.md").read_text(encoding="utf-8")

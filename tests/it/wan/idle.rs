@@ -14,7 +14,7 @@ const METERED: &str = "[gossip]\ngossip_interval_ms = 20000\nidle_timeout_ms = 6
 const OBSERVED: Duration = Duration::from_secs(180);
 
 #[test]
-#[ignore = "takes three minutes, and prints the idle traffic of docs/benchmarks.md; .ci/long runs it"]
+#[ignore = "takes three minutes, and prints the idle traffic of benches/scale.md; .ci/long runs it"]
 fn measure_idle_traffic_with_default_and_metered_settings() {
     let runs = [(BRANCH, ""), (BRANCH, METERED), (SATELLITE, ""), (SATELLITE, METERED)];
     let [branch, metered_branch, satellite, metered_satellite] = std::thread::scope(|scope| {

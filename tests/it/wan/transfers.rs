@@ -39,7 +39,7 @@ fn a_satellite_site_receives_everything() {
 }
 
 #[test]
-#[ignore = "takes about six minutes, and prints the transfer times for the links of docs/benchmarks.md; .ci/long runs it"]
+#[ignore = "takes about six minutes, and prints the transfer times for the links of benches/scale.md; .ci/long runs it"]
 fn measure_the_largest_transfers_on_every_link() {
     // Enough to leave the start-up of the congestion controller behind.
     let fast = Sizes { records: 40_000, ..FULL };

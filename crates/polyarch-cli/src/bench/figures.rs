@@ -1,4 +1,4 @@
-//! The results of a benchmark. `--json` prints these structures, and `docs/benchmarks.md` defines each value.
+//! The results of a benchmark. `--json` prints these structures, and `benches/output.md` defines each value.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

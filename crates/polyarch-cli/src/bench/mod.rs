@@ -52,7 +52,7 @@ Examples:
   polyarch bench load put --sustained --nodes 5 --topology star
   polyarch bench suite --chart suite.svg
 
-docs/benchmarks.md describes the results and the fields of --json.")]
+docs/benchmarks.md has published results, and links to the definition of each result and of the fields of --json.")]
 pub(crate) struct Bench {
     #[command(subcommand)]
     what: What,
