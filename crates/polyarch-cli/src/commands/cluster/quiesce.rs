@@ -21,11 +21,17 @@ const RELEASE_WAIT: Duration = Duration::from_secs(3);
 /// Pause writes on every member, and prove that all members are equal
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Every member rejects client writes with a retryable error; reads continue. The command succeeds when all members have \
-the same writes and the same digest, which it prints. The pause then lasts until --release or the time limit.
+Every member rejects client writes with the retryable error `Quiesced`, and also rejects `keyspace truncate`. Reads, \
+replication, `merge convert` and the other schema changes continue.
 
-If a member does not respond, the command names it, releases the pause and exits with status 4. Ctrl-C before the proof \
-releases the pause too.
+Each member then scans the keyspace. The command succeeds when all members have the same writes and the same digest, \
+which it prints. With --all, their applied-sets are equal too.
+
+The pause lasts until --release or the time limit, even if the command is killed, and `polyarch status` shows it. \
+Each member applies the time limit by its own clock, which never affects the proof.
+
+If a member does not respond, the command names it, releases the pause and exits with status 4. Ctrl-C before the \
+proof releases the pause too. In both cases, the release needs a reachable node that has the pause.
 
 A pause covers the root, or with --placement one placement. If the cluster has placements, --all for the root pauses \
 nothing and exits with status 6, unless you pass --allow-partial.

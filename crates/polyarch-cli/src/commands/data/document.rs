@@ -29,6 +29,7 @@ use crate::terminal::{Output, escaped, moment};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The patch is a JSON merge patch (RFC 7396): it sets the fields that it contains, and `null` removes a field.
+The patch writes every field that it names, even if the field already has that value.
 Without --ttl, the document keeps its deadline.
 A sum is overwritten, as in a stocktake; changes that the node has not received still add to it.
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.

@@ -16,7 +16,7 @@ Instead of a rule, `merge add` can declare how a value is stored. Programs still
   @whole    an object is one value, so concurrent changes of it conflict instead of mixing
   @sum      concurrent changes of a number add up; a write without a context overwrites it
   @set      an array has distinct elements, which are added and removed independently; reads sort it
-  @list:ID  an array has objects with distinct members ID, which are edited, moved and removed independently
+  @list:ID  an array has objects with a distinct field ID, which are edited, moved and removed independently
 A path can have both a declaration and a rule. `merge convert` rewrites the documents that were written before.
 
 Examples:
@@ -28,8 +28,10 @@ Examples:
 /// Rewrite the documents that are not stored in their declared form
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Reads return the same documents afterwards, except that sets are sorted. The command also compacts sums that many \
-processes have changed. It can be interrupted and repeated.
+Reads return the same documents afterwards, except that sets are sorted. The command can be interrupted and repeated.
+
+The command also compacts sums. A sum keeps a total for each process that has changed it, so restarts make it grow. \
+An overwrite removes the totals, and the command overwrites each sum that has more than 16 with its own value.
 
 Every member must be reachable. The command also runs under `polyarch quiesce`, which rules out writes that other \
 sites accept at the same moment.

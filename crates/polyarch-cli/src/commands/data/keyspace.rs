@@ -78,6 +78,8 @@ pub(crate) enum Keyspace {
 The name is free immediately, and the records are deleted in the background. Writes that a member accepts before it \
 learns of the drop are deleted too.
 
+Without --yes, the command asks for confirmation on a terminal, and otherwise fails.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -97,6 +99,8 @@ Example:
 The keyspace gets a new id, its sequence ids restart, and its watches end. Writes that a member accepts before it learns of the truncation are \
 deleted too.
 
+Without --yes, the command asks for confirmation on a terminal, and otherwise fails.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -115,7 +119,7 @@ Example:
     #[command(after_help = "\
 The keyspace keeps its id, data and watches. The command needs every member, so that none can still drop the keyspace \
 under its old name. If one is unreachable, nothing changes and the exit status is 4. If one stops responding during the \
-command, the rename stands and the status is 5.
+command, the rename stands and the status is 5. A certified keyspace needs only a quorum.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
@@ -132,7 +136,8 @@ Example:
     },
     /// Change a quiesced keyspace from lww to mv, or from mv to lww
     #[command(after_help = "\
-The stored values do not change. For any other change of kind, create a keyspace and copy the data.
+The command repeats the proof of the quiesce, and waits until every member has the change. The stored values do not \
+change. For any other change of kind, create a keyspace and copy the data.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 With --dry-run and --json: {\"dry_run\", \"from\", \"to\"} and the keys of `keyspace stats`

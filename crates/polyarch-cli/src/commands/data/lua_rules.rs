@@ -17,9 +17,30 @@ use crate::terminal::{Output, PathOrStdio, read_bounded, warn};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The source is Lua 5.1. It reads the list `candidates`, whose items have `value`, `server_id`, `gtid` and `hlc`. It returns \
-a candidate, a new value, or nothing to leave the conflict open. A new definition applies to all keyspaces that use the \
-name.
+The source is a chunk of Lua 5.1. It runs when a read finds a field with different concurrent values. A new \
+definition applies to all keyspaces that use the name. The global `candidates` lists the values in the order of \
+their GTIDs:
+  value      a string, number, boolean, null, array, empty object, or object with the form whole
+  server_id  the server that accepted the write
+  gtid       the GTID of the write
+  hlc        its HLC timestamp, as a string; a later one is greater
+
+If the rule returns a candidate, a read returns exactly the value that was written. The rule can also return a new \
+value, but not an object that no candidate has. If the rule returns nothing, the conflict stays open, and a read \
+returns the latest value.
+
+JSON's null is the global `null`, which counts as true in a condition. `is_array(value)` distinguishes a candidate's \
+`[]` from `{}`. An empty table that the rule creates is `[]`.
+
+Integers above 2^53 compare exactly with each other, and keep their value if the rule returns them. Arithmetic uses \
+doubles, and has the same results on x86-64 and arm64. The operator `^` is correctly rounded.
+
+A rule has no clock, no randomness and no `pcall`, and its global variables last for one call. `pairs` and `next` \
+return keys in sorted order. A rule can use these functions:
+  assert, error, ipairs, next, pairs, select, tonumber, tostring, type, unpack
+  string  the whole library
+  table   concat, insert, remove, sort
+  math    abs, ceil, floor, fmod, max, min, modf, sqrt
 
 Any valid source is stored. The command also runs `merge check`, and prints its finding as a warning. The check generates \
 only a few simple values, so give the values that the rule is for as samples. Without --sample, a replacement keeps the earlier samples.
@@ -163,8 +184,21 @@ impl TryRule {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "With --json: {\"cases\", \"merged\", \"failed\", \"first_failure\"}\n\n\
-    Example:\n  polyarch merge check stock --keyspace products")]
+#[command(after_help = "\
+The check tries generated values and your samples, so passing it is not a proof. These are its findings:
+  not commutative  the result depends on the order of the candidates' GTIDs, as in a concatenation
+  not idempotent   the result depends on how often a value was written, as the mean does
+  not associative  the result can depend on who wrote a merged value back, as the median does
+  reached a limit  a conflict with these values stays open, as after an endless loop
+  merged 0 cases   the check has tested nothing; give it samples
+
+`merge define`, `merge add`, `merge set` and `schema apply` print a finding for a rule in Lua as a warning, and \
+succeed.
+
+With --json: {\"cases\", \"merged\", \"failed\", \"first_failure\"}
+
+Example:
+  polyarch merge check stock --keyspace products")]
 pub(crate) struct CheckRule {
     /// The rule's name, or a file whose path has a dot or a slash
     rule: String,

@@ -38,6 +38,8 @@ one with the same FIELDS, and takes precedence over more general ones. `polyarch
 rules. With `prefer:first` the earliest concurrent write wins, and with `prefer:3,1` that of server 3, then that of \
 server 1, and otherwise the latest.
 
+Repeating an assignment writes nothing.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -74,7 +76,8 @@ Each rule has the form FIELDS=RULE. FIELDS is a JSON Pointer in which `*` matche
 nested fields. The first matching rule applies. A field without a rule keeps all concurrent values, and reads return the \
 latest. `polyarch merge list KEYSPACE` shows the available rules.
 
-The command names the assignments that it removes. `polyarch merge add` keeps them.
+Types and forms are assignments too, such as /amount=@number, so the command also replaces them. It replaces only \
+the assignments that its node has, and names those that it removes. `polyarch merge add` keeps them.
 
 A custom rule in Rust must pass `polyarch merge check`. For a rule in Lua, a finding is only a warning.
 

@@ -31,7 +31,7 @@ Examples:
 pub(crate) struct TypeCommand {
     /// Keyspace name or id
     keyspace: String,
-    /// A JSON Pointer, in which * is any element or member, and its type
+    /// A JSON Pointer, in which * is any element or field, and its type
     #[arg(value_name = "PATH=TYPE", value_parser = parse_declaration)]
     declarations: Vec<(String, ValueType)>,
     /// Remove the type of this path. Can be repeated

@@ -23,7 +23,7 @@ pub(crate) struct ApplyOptions {
     /// Print the differences, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Also remove the declarations, assignments, indexes, guards and history that a keyspace of the file has in addition
+    /// Also remove the settings that a keyspace of the file has in addition, such as types, indexes and guards
     #[arg(long)]
     prune: bool,
     /// Print JSON lines

@@ -33,6 +33,30 @@ Prints each difference, and converts the documents that need it. It never remove
 can be interrupted and repeated. If stored documents or an unreachable member prevent a step, the others are made, and \
 the exit status is 6. A dry run has the same status, except that it tries no conversion.
 
+The command checks the file and the limits before its first change. The file is TOML, with a table [keyspaces.NAME] \
+for each keyspace:
+  kind, certified        as in `keyspace create`; an existing keyspace must have the same values
+  id_increment, id_span  likewise, but the increment is 16 by default, also with a span
+  strict                 true makes the keyspace strict
+  require                the required fields, as in [\"/customer\", \"/items/*/id\"]
+  indexes                the paths of each index, as in [[\"/customer\", \"/created\"]]
+  max_bytes              the size limit of a Redis database
+  history                as in { into = \"order-history\", keep = \"400d\" }
+  guards.NAME            a table with the lists when, protect, becomes and except
+
+The table [keyspaces.NAME.fields] has a line for each pattern, as in `\"/items/*/qty\" = { type = \"integer\", merge \
+= \"sum\" }`. A specific pattern takes precedence over a general one.
+  type             number, integer, time, text, string or boolean
+  merge            a form: sum, set, list:ID or whole
+  rule             a merge rule
+  accept_unlawful  true accepts a custom rule in Rust that fails the rule check
+
+A table [rules.NAME] defines a merge rule in Lua. In [rules], `NAME = \"FILE\"` is short for a table with only \
+`file`.
+  file     a file with the source, relative to the schema file
+  source   the source itself
+  samples  JSON texts for the rule check
+
 With --json, one line per difference: {\"change\": \"add\"|\"remove\"|\"convert\", \"keyspace\", \"setting\"}
 
 Examples:
@@ -47,6 +71,33 @@ Examples:
     /// Print the schema file for the JSON Schema of a program's model
     #[command(after_help = "\
 These are the declarations that `ensure` adds in the clients. The command needs no cluster.
+
+To get the JSON Schema of a model, save the result of one of these calls:
+  Rust        schemars::schema_for!(Product)
+  Python      polyarch.json_schema(Product)
+  JavaScript  z.toJSONSchema(Product, { io: 'input' })
+
+An enum with fields, any other union with an object, and Rust's `Duration` get the form whole, so that variants \
+never mix. A set without bounds on its size gets the form set. A recursive type is declared for three levels, and is \
+whole below them.
+
+In an object that merges by fields, a field without a default is required, so that a removal wins over a concurrent \
+edit.
+
+Outside unions, these values get their type: integers, floats, decimals, booleans, and strings with the `format` \
+date-time, date or decimal. A time then needs an offset. In Python, `NaiveDatetime` gets no type.
+
+Annotations in the model declare the rest:
+  x-merge  a form: sum, set, list:ID or whole; nothing is declared inside whole
+  x-rule   a merge rule
+  x-type   another type, such as text, or no type with any
+  x-index  an index: true on a field, or [[\"/a\", \"/b\"]] on its object
+
+A sum must be signed and unbounded, because two sites can both sell the last item. A sum cannot be inside a union or \
+a plain array.
+
+Polyarch does not see a validator that compares two fields, so give their object `x-merge: whole`. For a type that \
+schemars does not know, write `#[schemars(with = \"String\", extend(\"format\" = \"date-time\"))]`.
 
 Examples:
   polyarch schema derive products.json > schema.toml
