@@ -16,6 +16,23 @@ use crate::terminal::{Output, note, printable_line, quoted};
 #[command(after_help = "\
 The keyspace needs a history; see `polyarch keyspace history`. Without an entry, the exit status is 1.
 
+An entry is a document of the history keyspace. Its key is KEY@TIME-COUNTER-GTID, so the entries of a document are \
+adjacent, and in the order of their timestamps. An entry has these fields:
+  key, time, gtid  the document and the write
+  by               the authenticated name, which a client cannot set
+  node             the server that ran the write, which can be an owner or the leader
+  kind             write, delete, deadline, resolution, conversion or undo
+  expires          the new deadline, or null if the write has removed it
+  changes          the changed paths; an entry of the kind delete has no values
+  omitted          the number of changes left out; above 768 KiB, an entry omits its largest
+
+Each change has these fields:
+  path                  the changed path
+  old                   the values that the node had
+  new, added or moved   the change; without any of them, the path was removed
+  conflict              present if the path has several values afterwards
+  old_large, new_large  the length and the hash of a value above 1 KiB
+
 With --json, one line per entry: {\"by\", \"changes\": [{\"path\", \"old\", \"new\", \"added\"}], \"expires\", \"gtid\", \
 \"key\", \"kind\", \"node\", \"time\"}
 
@@ -36,6 +53,9 @@ pub(crate) struct History {
 #[command(after_help = "\
 Each write of a document then also stores an entry with its login and its changes. The command creates the history \
 keyspace, and waits until every member has the setting.
+
+Both keyspaces must be in one placement, and both or neither must be certified. A certified history cannot have \
+--keep. Before you drop or rename the history keyspace, end the history with --off.
 
 With --json: {\"keyspace\", \"into\", \"keep_ms\", \"history_of\"}, or for a change {\"gtid\", \"hlc\", \"token\"}
 

@@ -24,6 +24,14 @@ An index serves equalities on its first paths, and then one range or the sort on
 query, never its result. The definition replicates, and each node builds the index in memory and caches it on disk. \
 Adding an existing index changes nothing.
 
+`one-of` and `absent` count as equalities, and `starts-with`, `exists` and periods as ranges. The paths of a sort \
+can have any directions. A query can combine several indexes, and can often count without reading documents. An `or` \
+needs an index for each alternative.
+
+A document has one entry, or one for each distinct value under *. An entry takes about 42 bytes in addition to its \
+key and values. Of a string, the index keeps 254 bytes, and a hash for equalities. A range or a sort reads all \
+documents that share those bytes.
+
 The exit status is 3 if the node drops the index for lack of memory. Ctrl-C stops only the wait.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.

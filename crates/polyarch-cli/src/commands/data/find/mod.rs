@@ -41,9 +41,14 @@ With the type time, a month or a date is that period, in UTC unless it names a z
 The argument `or` divides alternatives, and parentheses group conditions:
   /stage=new '(' /owner=ada or /author=ada ')'
   '/items has' '(' /sku=tea '/qty>1' ')'    both hold for one element
-A path is a JSON Pointer, in which * is any element or member. Write a path that contains an operator as a JSON string. \
-A value is JSON if it parses, and otherwise a string: /zip=8001 is a number, and '/zip=\"8001\"' is a string. If the path has \
-a type, the value is read as that type. A warning names the values that the query could not compare or add.
+A path is a JSON Pointer, in which * is any element or field, and a number also selects an element of an array. \
+Write a path that contains an operator as a JSON string.
+
+A value is JSON if it parses, and otherwise a string: /zip=8001 is a number, and '/zip=\"8001\"' is a string. If \
+only the other reading has matches, the command prints a note. If the path has a type, the value is read as that \
+type. A warning names the values that the query could not compare or add.
+
+With --csv, the columns have the order of --fields.
 
 Prints documents as `polyarch scan` does, also with --json. A query is not a snapshot. Without an index \
 (`polyarch index add`), it reads all documents and sorts at most 10,000.

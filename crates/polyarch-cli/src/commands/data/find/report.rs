@@ -29,8 +29,25 @@ Prints a header, and then one row per group, with tabs between its values: the g
 and the sums, averages, minima and maxima. Documents without a value are in the group null. With --json, one line per \
 group: {\"group\": [..], \"count\", \"sum\": [..], \"avg\": [..], \"min\": [..], \"max\": [..]}
 
+A suffix of --by selects a period. Groups need no type, but a condition on a period needs the type time.
+  :hour   2026-10-25T02:00:00+01:00; an hour that the clocks repeat is two groups
+  :day    2026-10-25; a day can have 23 or 25 hours
+  :week   2026-W43; by ISO 8601, a week begins on Monday, and is in the year of its Thursday
+  :month  2026-10
+  :year   2026
+  :value  the stored value; /a:day:value groups by a field with the name a:day
+
+Without --zone, the command warns if the offset of a stored time would give another day, week, month or year. A \
+stored date is the same day in every zone, and under :hour it is a group of its own. A period without documents has \
+no row.
+
+--top ranks the groups by the first measure, in the order --sum, --avg, --min, --max. Ties keep the order of their \
+groups.
+
+The CSV of a report has no keys, so `polyarch import` reads it as an ordinary table, and keeps its apostrophes.
+
 With --placement 'shop-*', the report covers all those placements. If one is missing or a holder is away, a warning \
-names it, and the exit status is 6.
+names it, and the exit status is 6. The averages and the largest groups are those of all documents together.
 
 Examples:
   polyarch report orders /paid=2026-03 --by /paid:day --zone Europe/Paris --sum /total,/tip --avg /total
