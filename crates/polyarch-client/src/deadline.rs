@@ -1,4 +1,8 @@
 //! Call deadlines: a total time, or a time without progress.
+//!
+//! Progress means that the request is being sent, or that responses are arriving. Once the client is connected, 20
+//! round trips are added to a limit on the time without progress. A read that loses its connection in the middle of a
+//! transfer is repeated at most three times.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -5,6 +5,8 @@
 //!
 //! Each round of dials runs in its own task. A call waits for the round until its own deadline, so calls with short
 //! deadlines do not restart the same dial repeatedly.
+//!
+//! If a node has not responded within 300 ms, the client dials the next one as well.
 
 use std::fmt;
 use std::future::Future;

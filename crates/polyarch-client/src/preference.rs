@@ -3,6 +3,9 @@
 //! While reads and writes go to a later node, they start a probe in the background now and then. If an earlier node
 //! accepts writes and has caught up, the probe holds new calls, waits for the running ones, and waits until that node
 //! has their effects. Calls therefore keep their order across a return, also without a session.
+//!
+//! A probe starts every 2 s. The client returns to the first node of the list that qualifies, and holds new calls for
+//! up to about a second.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -6,6 +6,8 @@
 //! so this wrapper opens the window a little instead. The acknowledgement of that probe reveals the losses.
 //!
 //! A controller has no timer. The probe leaves with the next write or received packet; on a link, that is a heartbeat.
+//!
+//! The window opens for two more packets when nothing was sent or acknowledged for 2 s.
 
 use std::any::Any;
 use std::sync::Arc;

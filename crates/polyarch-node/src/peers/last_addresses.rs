@@ -2,6 +2,9 @@
 //!
 //! A container has a new address after a restart, and its name can resolve to the old one for a while. Two members that
 //! restart in turn could then not find each other. The file is only a hint, because every dial verifies the server id.
+//!
+//! Only a node that advertises a name stores these addresses. (Rejected: flooding the observed addresses, which needs a
+//! new message and a third member.)
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -2,6 +2,9 @@
 //!
 //! A link is one QUIC connection. The dialler opens its control stream; each side opens a stream
 //! of its own for the feed it serves, a new one for each subscription.
+//!
+//! After sending a group, a feed pauses for `feed_coalesce_ms`. Receiving and syncing each write set separately on two
+//! peers would cost more than accepting the write. After an idle period, a write set is sent immediately.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,24 @@
 //! Compaction of closed epochs into bases: when a base is published, which node publishes it, and how nodes adopt it.
+//!
+//! The reachable, writable member with the smallest server id publishes the next base when all of these hold:
+//!
+//! - At least 16 closed epochs are in no base (`Limits::base_epochs_min`).
+//! - As far as the publisher knows, the reachable members have those epochs up to the same point.
+//! - Those members have received the previous base.
+//!
+//! A base is identified by the GTID of its write set. Of two concurrent bases one wins, and the next base includes the
+//! epochs of the other. An epoch in the base is replicated only if some node has more of it.
+//!
+//! Each kind of message uses the base differently:
+//!
+//! - A session token, and the dependencies of an epoch's first write set, omit the base's epochs. The remainder
+//!   includes the base's write set or a later one of that origin, so it is equivalent even for peer protocol version 1,
+//!   which has no bases.
+//! - The set in a heartbeat must be exact. It therefore names the base, but only to a peer that is known to have that
+//!   base.
+//! - A flooded progress entry names the base. A member without that base underestimates the progress.
+//!
+//! **Architecture Invariant:** a node uses a base only after it has durably applied everything in it.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

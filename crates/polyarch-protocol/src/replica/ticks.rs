@@ -1,4 +1,7 @@
 //! The tick schedule, and detection of process pauses.
+//!
+//! Wakeups are most of an idle node's CPU time, so the replica schedules its own ticks (`tick_due_ms`). It ticks every
+//! 100 ms during activity and for 2 s afterwards, and then at least every 400 ms.
 
 use super::{Now, Replica};
 use crate::storage::Storage;

@@ -2,6 +2,9 @@
 //!
 //! A single change crosses the cluster without delay. When many links of a large cluster change together, as after the
 //! loss of a hub, a node sends only the newest entry of each server, once per tick.
+//!
+//! A node forwards an entry only to the peers that the entry does not list, because its author sends it to those. The
+//! delay applies in a cluster of more than eight members, after four floods in one tick.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,10 @@
 //! Sending and receiving heartbeats.
+//!
+//! A heartbeat carries only the origins that have advanced. It causes a new feed plan only for an origin whose feed is
+//! missing or about to move, and other progress waits for the next tick.
+//!
+//! A node that receives a heartbeat at least half an interval after its own last one sends its next immediately, in the
+//! acknowledging packet. All idle nodes therefore wake together.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The first look at a peer's message: whether the link may carry it, and which part handles it.
+//!
+//! **Architecture Invariant:** a link carries only messages of its negotiated protocol version. Every message declares
+//! the version that introduced it, and `PeerSession::can_carry` compares that with the version of the link.
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 

@@ -3,6 +3,37 @@
 //! [`Peers`] is the state. A [`Linker`], [`Feeder`], [`Gossiper`] or [`Comparer`] borrows it with what it reads of the
 //! replica, returns decisions, and collects outputs in its [`Outbox`]. Only [`steps`] has the whole replica, and
 //! carries them out.
+//!
+//! # Large stars
+//!
+//! A hub must do no work for each pair of a link and an origin, and no spoke may retry on a fixed timer. These rules
+//! apply to a cluster of any size:
+//!
+//! - The driver ends a group of inputs after 100 ms, and pauses its ticks after a slow one that wrote nothing.
+//!   Heartbeats that wait for the driver are merged.
+//! - A feed's stall timeout is at least twice the round trip of the last clock probe, which passes the input queues of
+//!   both nodes.
+//!
+//! These apply beyond eight members:
+//!
+//! - **Plans.** A node with more than eight links plans once per tick. For each origin it compares only the present
+//!   source, the peers that have more, and those that may be nearest. An idle node plans no feeds.
+//! - **Distances and routes.** A member with one link shares the distances of its neighbour.
+//! - **New origins.** `SubscribeMore` adds them to the running feed. A feed with the right source restarts only after
+//!   several stalls.
+//! - **Progress.** A node with more than eight links forwards the entries once per interval, each as its difference
+//!   from the previous one.
+//! - **Dials.** A spoke that reaches a majority dials one absent site at a time. The hub and the absent site dial each
+//!   other continuously.
+//!
+//! These apply beyond 32 members:
+//!
+//! - **Confirmations.** A barrier keeps eight calls in flight.
+//! - **Stalls.** A spoke announces its stalls only once it has served a forwarded request or Raft.
+//!
+//! Until a site is confirmed, it is not idle: each tick plans its feeds, and compares the responses that it has not yet
+//! applied with its applied-set. With 160 sites, that takes about 1 % of a core at each, which saturates a machine that
+//! runs them all.
 
 mod arrivals;
 mod clock_offset;

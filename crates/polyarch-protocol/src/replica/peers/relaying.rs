@@ -3,6 +3,9 @@
 //! A member passes on only what it has stored. While it cannot store, it marks its link state, and the others link
 //! around it. It removes the mark only after it has been sound for a while, so that an intermittent fault does not
 //! move the links back and forth.
+//!
+//! The others plan links and feeds without a marked member, and attach it as a leaf. If the driver is blocked, the
+//! node's watchdog sets the mark.
 
 use crate::api::event::Event;
 

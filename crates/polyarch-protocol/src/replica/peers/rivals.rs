@@ -2,6 +2,8 @@
 //!
 //! A new process counts versions from 1, and loses against its predecessor until it receives that entry. A flood skips
 //! the author's neighbours, which may have restarted too. The winner is therefore sent towards the author.
+//!
+//! The rule applies to link states and to progress entries. The author continues above the winner's version.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,14 @@
 //! Detection of processes that share a server id.
+//!
+//! Each of these observations proves a second live process, because a restart cannot cause it:
+//!
+//! - A process receives a hello with its own server id.
+//! - A process whose link was replaced by a newer process's link reconnects while the newer process is still linked.
+//! - A process receives a link state that supersedes its own, and that states that its author had read an entry of this
+//!   process.
+//!
+//! (Rejected: counting how often a node's own entry is superseded. A dead process can leave several entries in parts of
+//! the cluster that become reachable one after another.)
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

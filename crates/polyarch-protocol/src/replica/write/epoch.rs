@@ -1,4 +1,8 @@
 //! This process's epoch, which gives its write sets their GTIDs and dependencies.
+//!
+//! The first write set of an epoch carries the whole applied-set as its dependencies, and names the preceding epoch.
+//! Later write sets carry only the changes to the applied-set, which are usually none. No file stores the epoch:
+//! `Frontier` tracks each server's newest epoch from the replicated write sets.
 
 use polyarch_crdt::{AppliedSet, Dot, Origin, seeded_bug};
 

@@ -19,6 +19,11 @@
 //! The end with the smaller server id drops a link. One end is enough, and if the ends disagree (they may briefly know
 //! different topologies) the link has a chance to stay. The other end does not undo the drop. It dials only planned
 //! neighbours, whose links are kept, and unreachable members, whose link is kept if it is the only path.
+//!
+//! A node immediately dials its planned neighbours, both in the plan for the live members and in the plan for all
+//! members. It dials one more unreachable member every `dial_next_ms`. In a cluster of more than eight members, a
+//! linked node pauses these further dials whenever a member becomes reachable. Otherwise the spokes of a new hub would
+//! link to each other, and the floods would overload the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,10 @@
 //! The pace of one link: its round-trip time, and whether its feed is making progress.
 //!
 //! The feed planner derives its timeouts from this, so that the same settings suit a LAN and a satellite link.
+//!
+//! The driver reports the bytes of an incomplete group as `Input::FeedProgress`. While they keep arriving, the
+//! subscription does not change. The timeouts of connections are computed in `liveness.rs` of `polyarch-transport`, and
+//! those of calls in `deadline.rs` of `polyarch-client`.
 
 /// A reliable stream that has delivered nothing for this many round trips is not merely repairing losses.
 const DELAY_ROUND_TRIPS: u64 = 20;

@@ -1,5 +1,7 @@
 //! Translation of a client's edit into written fields and superseded dots, based on the keyspace's kind and the staged
 //! state.
+//!
+//! The delete of a missing key writes nothing. It succeeds, and its session token covers the state that it examined.
 
 use std::collections::BTreeSet;
 

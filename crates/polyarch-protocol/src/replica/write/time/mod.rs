@@ -10,6 +10,9 @@
 //! No correction changes a deadline. (Rejected: accepting lifetimes, and extending them when the clock is set. Other sites
 //! would act on the wrong deadlines first, and a paused machine looks like a clock that was behind. Also rejected: the
 //! time of a majority, because machines that continue from one power cut agree with each other.)
+//!
+//! **Architecture Invariant:** timestamps order only concurrent writes, and can be reset. Deadlines use the replica's
+//! time, and readers get that time from the node's `View`.
 
 mod steps;
 #[cfg(test)]
