@@ -17,6 +17,9 @@
 //! nothing is changed and [`OpenError::StateLost`] gives the remedy. A log with a *snapshot gap* ([`LogBoundary`]) is
 //! missing the write sets of the merged snapshot, so it cannot rebuild the state store either:
 //! [`OpenError::StateLostBehindSnapshot`].
+//!
+//! A start needs no checkpoint. If a checkpoint does not fit on the disk during the replay, the records stay in memory,
+//! where the previous process had them too.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

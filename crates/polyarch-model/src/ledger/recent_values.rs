@@ -1,4 +1,8 @@
 //! A cache of recently overwritten values, for the conflict ledger.
+//!
+//! It holds the last 128 to 256 replaced values, or fewer if they exceed 1 MiB. It turns itself off while more than
+//! 4,096 values per second are replaced without a conflict. While 16 MiB of pending entries wait for one publication,
+//! new entries refer to cached values by GTID instead of copying them.
 
 use std::iter::successors;
 use std::mem;

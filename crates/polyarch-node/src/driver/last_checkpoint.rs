@@ -1,4 +1,7 @@
 //! The checkpoint of a clean stop, which spares the next start its replay, and the index cache that follows it.
+//!
+//! The node writes this checkpoint after it has closed its connections, if the stop would leave 8 MiB of log to replay.
+//! With a state store of at least 8 MiB, 64 KiB of log suffice. A kill at that time loses nothing.
 
 use parking_lot::Mutex;
 use polyarch_protocol::{ChainHeads, Replica};

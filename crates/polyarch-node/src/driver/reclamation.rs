@@ -3,6 +3,14 @@
 //! When enough was deleted, two checkpoints bring the deletes into the state store and release the log. A compaction then
 //! rewrites the state store if most of it is unused. On a disk without space for that, the next
 //! [checkpoint](super::checkpoints) is a rewrite.
+//!
+//! The driver counts the bytes of deleted records. It acts when they reach 1 MiB and a quarter of the state store's
+//! size, and deletes have paused for 2 s or continued for 5 minutes. After the two checkpoints it measures the
+//! remaining records, and compacts if the files are at least twice as large, plus 2 MiB. If a checkpoint begins before
+//! the compaction ends, the copy is discarded, and retried with a growing delay.
+//!
+//! A new process does not know the deletes before its last checkpoint. It scans at most 64 MiB of records, and compacts
+//! if the files are at least four times as large.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,6 +2,34 @@
 //!
 //! **Architecture Invariant:** this module decides only how much of the log the policy releases. Regardless of that
 //! decision, the store removes only segments that two checkpoints cover.
+//!
+//! # Disk space
+//!
+//! The retained log yields when its space is needed:
+//!
+//! - For a write, the store removes the oldest segment and tries again.
+//! - For checkpoints, rewrites, a conversion and the other stores on the disk, the driver restores their free space
+//!   once a second.
+//! - For a snapshot, the driver frees the space of a rebuild before the fetch, and keeps it free until the merge ends.
+//! - For a rebuild, the driver removes the segments that the source has, up to the last checkpoint. Without a linked
+//!   source, it removes none for the rebuild.
+//!
+//! A segment can be removed only after checkpoints, so the driver requests them in advance for the segments whose space
+//! a rebuild would need.
+//!
+//! The retained log leaves free what writes need, and a quarter of `disk_reserve_mib`. With sled it also leaves 1.5
+//! times the state store. With placements it leaves twice the reserve, and 1.5 times the other stores. Receiving a
+//! snapshot requires twice the reserve to remain free, unless the disk is full already.
+//!
+//! A full node closes any segment of 2 MiB, so that it can be removed. With `log_retention = "members"`, it also
+//! deletes the segments that all members have, however new, until writes resume.
+//!
+//! # The age limit
+//!
+//! For `log_hours_max`, the node closes its active segment at each start, and after every sixteenth of the limit. It
+//! deletes a segment when the segment's last write is older than the limit. That age is taken from the file's
+//! modification time, which a restart renews for the active segment, or from the node's newest timestamp if that is
+//! earlier. A jump of the clock counts only after ten minutes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, UNIX_EPOCH};

@@ -2,6 +2,9 @@
 //!
 //! A wall clock that is ahead for a moment must not empty them. A setting of the clock therefore counts only after
 //! the node has run with it for a while, and the other members have not contradicted it.
+//!
+//! After a start or a jump of the clock, the new time counts once it has lasted ten minutes, and not while it is ahead
+//! of most members. On a node without peers, a wrong clock can therefore empty the ledger.
 
 use polyarch_protocol::Now;
 

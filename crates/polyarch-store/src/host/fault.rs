@@ -1,4 +1,7 @@
 //! Classification of errors that the host causes.
+//!
+//! `HostFault` classifies an error by its system error code, including a code that a backend has turned into text or a
+//! panic. Only invalid, truncated or missing files count as damage. An unknown code does not.
 
 use std::io::{self, ErrorKind};
 

@@ -14,6 +14,10 @@
 //! then adds a key to the memtable's order and to the state store. With longer intervals, the size of a record is
 //! unbounded while timestamps do not advance, as happens after a clock was ahead. Also rejected: keeping runs in the
 //! memtable. Finding the run of a part costs the writing thread three cache misses.)
+//!
+//! When the journal reaches 16 MiB, a *spill* writes it out alone, so conflicts do not cause records to be written more
+//! often. For an open entry, the memtable keeps only a flag, and a reader or a checkpoint derives the entry from its
+//! record.
 
 mod journal;
 mod page;

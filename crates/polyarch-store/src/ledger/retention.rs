@@ -5,6 +5,17 @@
 //! disk space allow, and the next checkpoint continues from there. Open conflicts are part of the records, and stay.
 //! (Rejected: a task that reads all entries and has the writing thread remove each. That decodes each entry twice and
 //! delays writes.)
+//!
+//! Checkpoints prune on a schedule, and whenever half of `ledger_mib_max` has been added. Pruning begins within ten
+//! minutes after a limit is exceeded by a sixteenth. With large values, it waits for free disk space of up to twice the
+//! ledger's size. Entries in SSTables are pruned several MiB at a time, when the newest of them expires.
+//!
+//! A run file is deleted when all of its entries are pruned. It is rewritten when more than half of the bytes in all
+//! run files are pruned, and until then pruned values stay on disk. sled also keeps emptied leaves: one for 250 KiB of
+//! pruned entries, or for a hundred individually stored conflicts.
+//!
+//! A ledger far above the default size is slow to read. With sled, it can take twice its limit on disk, and its emptied
+//! leaves use memory.
 
 use std::collections::BTreeMap;
 use std::mem;

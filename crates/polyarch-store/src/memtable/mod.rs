@@ -11,6 +11,9 @@
 //!
 //! The same lock protects the reference to the state store, because a snapshot merge replaces it and both generations
 //! atomically. A lookup that falls through uses the state store of that moment.
+//!
+//! The cached generation serves only reads of single records. It counts towards the memtable's limit, and is dropped if
+//! the memtable is over half of that limit.
 
 mod arena;
 pub(crate) mod hashing;

@@ -1,4 +1,8 @@
 //! A file system that the stores of this process share: what they need of it, and its ballast file.
+//!
+//! The file `ballast` has half of the reserve, and at most 64 MiB. A running node creates it only when less than 32
+//! times the reserve is left to spare. A disk that was filled suddenly, or while the node was stopped, may therefore
+//! have no ballast.
 
 use std::collections::BTreeMap;
 use std::fs;

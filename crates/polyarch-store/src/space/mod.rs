@@ -5,6 +5,41 @@
 //! (Rejected: a constant reserve. sled moves every changed leaf, so a checkpoint's need grows with the state store.)
 //!
 //! A store of an earlier release may never have had that space. Its copy is [waived](Space::is_waived) until it has.
+//!
+//! # The need
+//!
+//! The stores of a process add up their *need* for each file system, and the log leaves it free. The need of one store
+//! has these parts:
+//!
+//! - The copy. For fjall, that is the size of its tables. For sled, it is the slots of its leaves and a quarter more,
+//!   because a copy has other leaves. After a rewrite, it is the size of that copy.
+//! - Twice the records since the last checkpoint, which are written once and then copied. With sled they count 1.5
+//!   times, which is the most that a slot wastes.
+//! - 8 MiB for the backend's metadata.
+//!
+//! The need changes with each checkpoint, and includes the next segment of the log. After a restart, a full node can
+//! accept a few more writes before it raises the alarm again. The ballast file and an unfinished copy count as free. If
+//! the log or the state store is a link to another file system, only the reserve is kept.
+//!
+//! With default settings, values of 4 KiB and a disk of 700 MiB, the state store and the log of a full node took 51 to
+//! 68 % of the disk with sled, and 60 to 74 % with fjall. The values alone were a fifth of the disk with sled, and a
+//! third with fjall. This command prints those shares: `cargo test-all --test it a_full_node_recovers_with_default --
+//! --ignored --nocapture`.
+//!
+//! # The waiver
+//!
+//! A store ends its waiver by writing the file `copy-reserved`, when it is nearly empty or when 1.5 times the need is
+//! free. Until then, its writes leave only the space of a checkpoint. For sled, that checkpoint counts on the free
+//! slots of its files. (Rejected: deciding at each start. A full node would then use up the space of its copy after a
+//! restart.)
+//!
+//! # Deletes on a full disk
+//!
+//! A claim of space counts until its step ends, although the step has already used a part of it. A delete that finds no
+//! space therefore waits until nothing is claimed, and holds back the next claims.
+//!
+//! Deletes can fill the log faster than checkpoints release it. When they have logged a quarter as much as they have
+//! left, the driver closes the segment, waits for two checkpoints, and removes the log. All writes wait meanwhile.
 
 mod budget;
 mod disk;

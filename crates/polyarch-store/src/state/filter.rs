@@ -5,6 +5,10 @@
 //!
 //! **Architecture Invariant:** a complete filter has every key of the backend. A batch adds its keys before it writes
 //! them, and the scan starts after all batches that have not added theirs.
+//!
+//! The filter is built after 4,096 lookups of absent keys, unless the background check has found damage. When it has
+//! more than one key for each of its bytes, it is built again, which drops the deleted keys. If the scan finds more
+//! than one key for every two bytes, there is no filter until the next open.
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;

@@ -20,6 +20,17 @@
 //! - The checksums of all blocks are verified, but that of the manifest is not. Without the journal's file, older
 //!   values are mistaken for newer ones, and a tree without a manifest is removed. [`check_files`] guards against
 //!   these.
+//!
+//! Compactions run on the checkpoint thread, which reports their failures. Without enough free disk space, compaction
+//! waits. When 64 tables await compaction, the node rewrites the state store. `lsm-tree` is pinned with fjall, because
+//! this module calls its compaction directly.
+//!
+//! A table has twice the size of the memtable or 1/32 of the state store, whichever is more, and at most 64 MiB. Every
+//! fourth checkpoint rewrites the first level of four tables, so large tables would multiply the cost of small
+//! checkpoints.
+//!
+//! Index and filter blocks are partitioned at every level. A state store keeps the options that it was created with
+//! until a compaction or a conversion replaces it.
 
 use std::error::Error;
 use std::fs::{self, File};

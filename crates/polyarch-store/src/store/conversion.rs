@@ -2,6 +2,11 @@
 //!
 //! It is a [rewrite](super::rewrite) or a snapshot merge whose successor has the other backend. The decision rests on the
 //! size of the records, because one checkpoint can bring all of them into memory.
+//!
+//! That size is estimated from a sample of 32 leaves. Each placement decides separately.
+//!
+//! If a conversion is due during a replay, the replay leaves its checkpoints to the conversion. After a kill, the node
+//! starts the conversion again. A snapshot or a backup that would need a conversion goes straight into fjall.
 
 use std::path::Path;
 use std::sync::Arc;

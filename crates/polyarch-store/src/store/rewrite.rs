@@ -2,6 +2,23 @@
 //!
 //! A rewrite needs space only for the records that remain, and returns the space of all others. Unlike a
 //! [compaction](super::compaction), it reads through the memtable, so it needs no checkpoint first and none interrupts it.
+//!
+//! A rewrite includes the records of a checkpoint that failed, together with the deletes that came later. A checkpoint
+//! is a rewrite in these cases:
+//!
+//! - Writing in place does not fit, or would use the space that is kept for the copy. For sled, the index shows which
+//!   slots a batch moves.
+//! - The disk is full, and deletes and checkpoints have changed 1/32 of the state store since the last attempt. A new
+//!   process tries once regardless.
+//! - The disk is nearly full, and deletes and checkpoints have changed a quarter of the state store.
+//! - A compaction is due, and fits only into the space that writes leave free.
+//!
+//! A rewrite that does not fit stops before the disk is full. It is repeated after further deletes, or when there is
+//! more space.
+//!
+//! At the memtable's hard limit, writers wait for a rewrite. On a full disk they wait only within its first 10 s, and
+//! later writes are rejected until it ends. Deletes continue until the memtable has grown by the reserve, and then
+//! wait.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -5,6 +5,9 @@
 //! their results, so they cannot change what a write does.
 //!
 //! With a warm cache, reading twice is slower. The threads get work only while the kernel counts many disk reads.
+//!
+//! Eight threads read ahead while Linux reports at least a page of disk reads for every eighth write set. That pays off
+//! only on a slow disk.
 
 mod keys;
 mod readers;

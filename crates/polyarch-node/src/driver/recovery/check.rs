@@ -1,4 +1,15 @@
 //! The background check of the state store on disk: when a pass begins, its thread, and its pace.
+//!
+//! The check uses about 1.5 % of a core. A pass begins 10 s after the start, and 10 s after the previous pass. It reads
+//! through the page cache, so it sees a fault of the medium once the kernel has dropped the page.
+//!
+//! For sled, a pass reads the index and decodes every leaf. For fjall, it compares each table with the checksum in the
+//! manifest, and then scans the records.
+//!
+//! A checkpoint waits for the check only while the check reads the index, or reads a suspect leaf again. A leaf or
+//! table that fails the check therefore counts as damage only if it is still in use afterwards. The digest is compared
+//! only if no checkpoint was written during the pass. (Rejected: retaining the files of one checkpoint for a whole
+//! pass, which can double the disk space for hours.)
 
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -5,6 +5,9 @@
 //!
 //! (Rejected: a rebuild without a restart. After one failed read, sled fails all reads from disk and cannot be closed,
 //! and the replica stops at the first record that it cannot read.)
+//!
+//! A node that has stopped writing at a damaged record has no links. It therefore restarts first, and fetches the
+//! snapshot afterwards.
 
 mod check;
 mod log_proof;

@@ -1,4 +1,7 @@
 //! The agreement of the root and the placements to restart their process.
+//!
+//! All clients have to reconnect after the restart, also those of other placements. If several state stores of the node
+//! are damaged, the restart waits until all of them are ready for their rebuild.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -2,6 +2,9 @@
 //!
 //! When a node catches up on a key that it has also written, each value of the other side is such a sibling for
 //! microseconds. Keeping all of them would push the values that really lost out of the ledger.
+//!
+//! A node records up to 250 such siblings per second, after a burst of 4,096. Further values may be available only
+//! while a log contains them.
 
 /// The burst size, and the time per token after the burst.
 const BURST_MAX: u64 = 4_096;

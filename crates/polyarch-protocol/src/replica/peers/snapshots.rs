@@ -2,6 +2,10 @@
 //!
 //! The replica decides and the driver fetches. The driver stores the snapshot in files, and returns to the replica when
 //! all of it is merged with this node's data ([`Replica::adopt`](crate::Replica::adopt)).
+//!
+//! A node with a full disk cannot reach the deletes that follow in its peers' logs. It therefore tries to fetch a
+//! snapshot after 5 s, and then at doubling intervals of up to 10 minutes. The fetch succeeds once the cluster's data
+//! fits twice into the node's free space. With `log_retention = "all"`, the node does not try.
 
 use polyarch_crdt::{AppliedSet, Origin};
 

@@ -5,6 +5,10 @@
 //!   rewriting its slot. A crash would tear the only copy, and not every leaf can be compressed further.)
 //! - An open replaces the logs of the index with a snapshot, and then creates a log. After a crash between the two
 //!   steps, the next open deletes the only snapshot. An empty log prevents that.
+//!
+//! For a clipped leaf, the repair tries the 256 values of the lost byte. If several give a well-formed leaf, or the
+//! state store is marked as damaged, the checkpoint's digest decides. sled has the same fault at 4 GiB, which no leaf
+//! reaches. The checkpoint marker and the background check detect other damage.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
