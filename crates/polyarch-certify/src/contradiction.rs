@@ -2,6 +2,16 @@
 //!
 //! Raft rules that out, but a restore that the [restart check](crate::restart) misses does not. `openraft` would take the
 //! two logs for equal, or panic.
+//!
+//! A voter is contradicted in these cases:
+//!
+//! - A current leader names a log id that cannot be in one log with the voter's last committed entry, or with a commit
+//!   that an earlier leader has announced.
+//! - Two voters lead in its term.
+//! - Its replica receives a write set that had no effect in the voter's log.
+//!
+//! A contradicted voter empties its log once its replica has the committed write sets, and rejoins by the restart
+//! check. Until it restarts, a voter also supports no candidate whose log ends before an announced commit.
 
 use crate::messages::Request;
 use crate::types::{LogId, Vote};

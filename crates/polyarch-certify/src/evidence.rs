@@ -3,6 +3,10 @@
 //! A voter that has merely restarted finds its disk at least as far as any member has seen it. A disk that is behind was
 //! restored. Until a member has reported its evidence, the voter exchanges no other message with it. The member's evidence
 //! therefore concerns earlier processes only, and arrives before the member can rely on the voter.
+//!
+//! A voter's *position* is its term, and the index of its last entry if that entry is of the same term. A position only
+//! grows. Votes and acknowledgements are evidence, and followers ask each other once per heartbeat while they may
+//! differ. Changed evidence is written to the Raft log at most once per heartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 

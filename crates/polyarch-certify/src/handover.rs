@@ -1,4 +1,11 @@
 //! The transfer of a leadership that this voter should not keep.
+//!
+//! A leader transfers its leadership if it cannot accept writes, is about to stop, or has a slow disk while a majority
+//! has not. It sends no heartbeats during a transfer. If no voter takes over within an election timeout, the former
+//! leader stands for election again as soon as it can lead.
+//!
+//! On the wire, a vote request shows only whether its election is a transfer. The recipient assumes that its own leader
+//! authorized the transfer, if that voter leads the preceding term.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,6 +2,10 @@
 //!
 //! A snapshot holds no data. It is built or accepted only when the replica has all its write sets on disk, so each
 //! committed write set is always in the replica or in the Raft log.
+//!
+//! A snapshot has only a log id, the voters and the last GTID. A voter whose log reaches 128 MiB accepts no more
+//! entries until its replica has all committed write sets. If a follower keeps the leader from compacting a log of 32
+//! MiB, the leader stops sending it entries. That follower then catches up by feeds and a snapshot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

@@ -1,4 +1,13 @@
 //! Changes of the voters. A new voter first receives the log as a learner, and joint consensus then makes the change.
+//!
+//! A new leader completes a change that was interrupted in joint consensus.
+//!
+//! An invited member starts with an empty log. If it was a voter before, voters that missed its removal could form a
+//! majority with it. The invitation therefore names an entry that the leader has just committed, and the member stores
+//! that entry's id and term.
+//!
+//! **Architecture Invariant:** an invited voter supports no candidate, itself included, whose last entry is below the
+//! entry that its invitation names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

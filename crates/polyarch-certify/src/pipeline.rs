@@ -2,6 +2,9 @@
 //!
 //! Every commit is followed by a request that carries only the commit index. With one request in flight, the next entry
 //! would wait for its response, and a commit would take two round trips.
+//!
+//! Consecutive proposals share a Raft entry, and a proposal above 1 MiB takes several. Up to 16 appends or 1 MiB are in
+//! flight to each voter.
 
 use std::collections::VecDeque;
 use std::time::Duration;

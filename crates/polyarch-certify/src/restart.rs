@@ -9,6 +9,15 @@
 //!
 //! A voter against which there is no [evidence](crate::evidence) needs only a majority, and starts no new term. Members can
 //! lose their newest evidence in a crash, so it still applies step 3 for a limited time.
+//!
+//! That time is 16 heartbeats. Further rules:
+//!
+//! - While there is no leader, the voter renews the reports that are ahead of its log, because uncommitted entries can
+//!   vanish with a restored disk.
+//! - Removed and excused members are skipped, and a learner reports only its snapshot.
+//! - A sole voter asks all members, because its image can be older than the other voters.
+//! - With `restart_check = "all-members"`, and until the upgrade to 0.4 is finished, every start takes the three steps.
+//! - With `restart_check = "trust-disk"`, a voter whose log has once reached the entry of step 3 skips the check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

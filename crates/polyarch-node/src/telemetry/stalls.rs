@@ -2,6 +2,27 @@
 //!
 //! Such a time hardly counts towards the timeouts of requests, so their responses are late instead of errors. The same holds
 //! while a large request, reply or certified write set is in transit.
+//!
+//! These parts keep a stall from looking like a failure:
+//!
+//! - The call router sends Raft's messages and relays calls on the links' tasks, by the routes that the replica
+//!   computed last.
+//! - A backlog holds messages for the driver, so that the calls behind them are still read. It holds up to 4 MiB for
+//!   each control stream, and 16 MiB for each call stream.
+//! - The watchdog sends `Stalled` to all members every 500 ms. Each node joins these times with its own stalls, and
+//!   postpones the deadlines of its waiting requests by 49/50 of them. A request whose path has broken, or whose leader
+//!   was replaced, is not postponed.
+//! - A publication of 100,000 records or more goes into a copy of the memtable's active generation, which then replaces
+//!   the original. Readers would otherwise block the threads that also serve the links.
+//!
+//! (Rejected: postponing only the requests at the stalled member. A request also depends on followers, and on the feeds
+//! of relays.)
+//!
+//! A node that is receiving the parts of a call or of a Raft proposal reports that as a stall too, so timeouts allow
+//! for any size. A stalled voter votes, but does not stand for election.
+//!
+//! The watchdog distinguishes a blocked driver from a working one by its CPU clock. Once the driver is stuck, the
+//! notices end, and Raft's messages wait for the driver.
 
 use std::collections::VecDeque;
 use std::pin::pin;

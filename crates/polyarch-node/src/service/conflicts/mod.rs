@@ -3,6 +3,17 @@
 //! The ledger only indexes open conflicts, whose values are read from the records. Resolved conflicts are stored in the
 //! ledger. Remnants depend on the required fields and on the clock, so no index has them: a listing scans the keyspaces
 //! that have required fields. A value that an entry names but does not contain may be in another entry of its key, or in the log.
+//!
+//! Three cases are listed differently than one would expect:
+//!
+//! - A conflict is listed once for each write that resolves it. Such duplicates also occur for overlapping contexts,
+//!   for conflicting shapes of a document, and if an old context is reused after a restart or after thousands of other
+//!   conflicts.
+//! - In a document, `{}` does not conflict with the fields below it. The entries still cover that case like any other
+//!   two shapes, because a change is applied without knowing its keyspace's kind. A reader omits such an entry, but a
+//!   node that knows the `{}` only by its GTID cannot.
+//! - A key that contains the bytes `00 01` has the form of a set element. Two empty values of such a key are therefore
+//!   not listed as a conflict, and its empty values may be listed by GTID only.
 
 mod places;
 

@@ -1,4 +1,10 @@
 //! Sending, relaying and dispatch of routed calls.
+//!
+//! `Reach`, and the responses to `Reach` and `Forward`, leave their sender only after its log is synced, also with
+//! `durability = "interval"`.
+//!
+//! The caller repeats `Reach` every 500 ms until its deadline. With four or more members, a barrier backs off: up to 2
+//! s, or up to 8 s for a confirmation.
 
 use polyarch_crdt::seeded_bug;
 

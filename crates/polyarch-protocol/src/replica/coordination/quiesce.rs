@@ -1,4 +1,7 @@
 //! Quiesce: a replicated pause of client writes. The client drives it, so no node keeps coordinator state.
+//!
+//! The client first writes a record that makes members reject client writes. One barrier then collects all writes, and
+//! a second barrier spreads them and returns the digests. The record has a time limit, in case the client dies.
 
 use polyarch_crdt::Dot;
 

@@ -5,6 +5,9 @@
 //! not dropped it, and a second one that none did before the rename arrived.
 //!
 //! Rejected: letting the rename win, which would return a keyspace whose records are partly swept.
+//!
+//! A rename fails if either barrier brings a drop of the keyspace. An alter runs only the second barrier. A change that
+//! has lost against a concurrent rename or alter is written once more.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,10 @@
 //!
 //! Members of older releases store and relay records that they cannot read, but ignore them. Features that depend on such
 //! records stay disabled until a barrier, which only current members can answer, has reached every member.
+//!
+//! After that barrier, `upgrade finish` writes the record `level`. Each feature names the level that it needs, so a new
+//! release disables nothing during its own upgrade. A placement has its own record, and its holders copy the level of
+//! the root to it.
 
 use polyarch_crdt::seeded_bug;
 

@@ -1,4 +1,7 @@
 //! Changes of users. The replica stores the records, and each node's request pipeline enforces them.
+//!
+//! Concurrent grants merge, except at every 32nd revocation of a user. A change that is concurrent with that revocation
+//! keeps only the lower role, and the grants that both sides cover.
 
 use std::collections::BTreeSet;
 

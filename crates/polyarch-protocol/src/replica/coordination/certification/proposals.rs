@@ -2,6 +2,8 @@
 //!
 //! Later transactions are certified against them, so a key can be written many times in one round trip. That is safe
 //! because a proposal takes effect only directly after the one before it.
+//!
+//! Above 32 MiB or 65,536 pending proposals, the leader rejects requests with `Busy`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,6 +1,8 @@
 //! The memory that waiting requests may use on one node.
 //!
 //! A request outlives its connection, so the limits of a connection do not bound it.
+//!
+//! Waiting requests use at most 256 MiB. Further requests that would have to wait get `Busy`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,15 @@
 //! The decision where a request runs: here, at the owner of its keys, or at the home of its idempotency key.
+//!
+//! A Redis write at an owner needs a confirmed tenure, unless all replies of its request are constant.
+//! `Invocation::has_constant_reply` lists those commands, so a new command is safe by default.
+//!
+//! The first attempt of a write with an idempotency key needs confirmation in two cases:
+//!
+//! - Under a boundary it needs a confirmed tenure, or an earlier owner could run its retry again. The attempt waits
+//!   only during the first two seconds of the barrier, and not at all if anyone owns the key. It then gets
+//!   `IdempotencyUnavailable`.
+//! - On a joining member it needs a confirmed process, because an owner's barrier may have missed that member. The
+//!   attempt waits as briefly.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,9 @@
 //! A connection has a *stream* only while one of its requests waits. The stream runs its requests in order, and has at most
 //! one group of them at another member, so pipelined writes keep their order. A group that another member forwarded to
 //! this node is a stream too.
+//!
+//! A *group* consists of consecutive requests for one owner. A request that waits also delays the later requests of its
+//! connection. Later reads on the connection wait until the entry node has applied the owner's write.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,14 @@
 //! The age of write sets by the monotonic clock, which keeps a receipt for its full time whatever the wall clocks show.
+//!
+//! The sweeper deletes a receipt after ten minutes, and first raises a *floor* to the newest time that it deletes. A
+//! key at or below the floor is rejected. The ten minutes must have passed by the slowest member's wall clock, and by
+//! the sweeper's monotonic clock since it applied the receipt. No wall clock can therefore remove the receipt of a
+//! valid key. A restarted sweeper deletes no receipt for ten minutes.
+//!
+//! Clocks that were ahead leave the floor in the future. While the floor is ahead of the clocks of a node and of all
+//! its linked members, the node accepts the keys that are recent by all those clocks. A member without any link keeps
+//! to the floor. (Rejected: remembering the ranges of deleted keys, which would reject new keys when the corrected
+//! clocks reach those ranges.)
 
 use std::collections::VecDeque;
 

@@ -9,6 +9,13 @@
 //!
 //! [`Sweep`] is the state. A [`Sweeper`] borrows it with what it reads of the replica, and returns the next step. Only
 //! [`steps`] has the whole replica, and carries that step out.
+//!
+//! The sweeper scans one page per tick, and up to 32 after pages with much garbage. It slows down if linked members
+//! need more than a second to apply its deletes. It skips a keyspace until the first deadline of its forecast, or until
+//! a write set that could add garbage. A late write to a dropped keyspace is applied, reported and swept.
+//!
+//! A long pass runs another barrier after two seconds, plus ten times the duration of the barrier, so that it does not
+//! skip what has expired meanwhile.
 
 mod absences;
 mod age;

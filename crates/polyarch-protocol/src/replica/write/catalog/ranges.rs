@@ -1,4 +1,11 @@
 //! Writing the boundaries and the routing policy of a keyspace.
+//!
+//! The present owner writes a move. Any node can write a forced move, `ranges set`, `pin` and `unpin`. Boundaries last
+//! as long as their keyspace and its order.
+//!
+//! Every change also writes the keyspace's *assignment* record. A move by the present owner repeats the record's value,
+//! and any other change hashes the new map into it. Different siblings of that record, or of a boundary, raise the
+//! alarm `ranges-lost`.
 
 use std::collections::BTreeMap;
 

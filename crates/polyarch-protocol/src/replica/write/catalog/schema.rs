@@ -1,4 +1,7 @@
 //! Creating, dropping, truncating, renaming and altering keyspaces.
+//!
+//! A joining member cannot create or drop a keyspace, because it may not know the earlier generations of the name, or a
+//! rename.
 
 use polyarch_crdt::{Hlc, seeded_bug};
 

@@ -3,6 +3,9 @@
 //! A boundary has a mark too: how many ids from its start are reserved. Only its confirmed owner raises it, so the next owner
 //! continues behind it. After a split, a mark can reach beyond the next boundary. The ids that servers have reserved by
 //! [arithmetic](Sequence) are skipped, and arithmetic skips the ids of these marks.
+//!
+//! This scheme applies from upgrade level 9. An owner raises a mark only under a confirmed tenure. A barrier separates
+//! the scheme from the ids by arithmetic.
 
 use std::ops::Range;
 
