@@ -2,6 +2,10 @@
 //!
 //! A default is stored as its JSON text and a space. It yields to a concurrent value without a conflict, because its
 //! writer would not have stored it after reading that value.
+//!
+//! A read drops a default if its field has a value of a higher rank, or has fields below it. From the lowest, the ranks
+//! are the default `null`, the default 0, any other default, and a chosen value. The base of a sum yields only to a
+//! number.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -5,6 +5,12 @@
 //! #read      member (4), id (16)      the identity of the read, which only one write can save
 //! #convert   nothing, or `force`      the other edits are a conversion
 //! ```
+//!
+//! Directives exist because `Action` is frozen. They are never stored. Before upgrade level 7, a node removes the
+//! directives that the member which runs the write may not know.
+//!
+//! The value of `?/stock` includes the program's defaults. The member in `#read` is big-endian. A conversion may run
+//! under a quiesce.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,10 @@
 //! Documents that are read from their stored bytes. The decoded record is the oracle of their property tests.
+//!
+//! A query evaluates a path on the stored bytes, and parses only its value. If the path meets siblings, changes of a
+//! sum or elements, its top-level field is decoded. A record with a deadline or a possible remnant is decoded
+//! completely.
+//!
+//! Reads print a document from the stored bytes too, unless it has conflicts, changed sums or lists.
 
 use super::Required;
 use crate::Record;

@@ -2,6 +2,9 @@
 //!
 //! It equals the [text](super::text) of what [`show`](super::show) assembles, which is the oracle of its test. Leaves are
 //! stored as JSON in the order of their paths, so most are copied without being parsed.
+//!
+//! The same pass hashes the fields for the context. Only a field with several siblings is parsed and merged. A rare
+//! record is assembled as a tree instead, by the code that is also the oracle in `tests/it/shortcuts.rs`.
 
 mod plain;
 

@@ -8,6 +8,13 @@
 //! ```
 //!
 //! Reads first [fold](folded) the [totals] into the numbers, and then treat those like any other values.
+//!
+//! A total has `start: u64`, which is the seq at which it began, and its decimal `sum`. Since upgrade level 7 it ends
+//! with `true`, which makes an overwrite such as `"12"` count as a number. The marks are a sequence of the `dot` and
+//! the `sum` of each total that a reset saw.
+//!
+//! These values, and the position of an element as `bytes`, are stored as a version (1 byte: 1) and postcard. Totals,
+//! decimals and positions are those of the Redis types.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,10 @@
 //! The work of one request on one document. Many conditions share its parsed values and its long order keys.
+//!
+//! Paths borrow values and defaults instead of copying them. After 16 lookups, or a large value, the document is parsed
+//! once for all remaining paths. Expensive order keys, such as that of a long text, are kept.
+//!
+//! `tests/it/bounds.rs` of `polyarch-query` combines the limits at their maxima, and allows 200 MiB. Most of that is
+//! the parsed document, if it consists of tiny objects.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,7 @@
 //! Conditions on times whose values are periods, such as `2026-03` or `2026-03-31[Europe/Paris]`.
+//!
+//! A period is a range of order keys. Near its ends, a key does not show whether the value is a date or has an offset.
+//! An index therefore supplies a wider range, and those documents are read.
 
 use std::ops::Range;
 

@@ -2,6 +2,10 @@
 //!
 //! A short run takes less time than a switch of threads. A long run leaves the network thread, and each rule has one at a
 //! time, so that a runaway rule occupies at most one core. None of this changes a result.
+//!
+//! A call first runs on the reading thread with small limits, in a Lua state that is reused. If it exceeds those
+//! limits, it runs again in a new state. The node remembers the inputs of the long runs that fail, and a page of a scan
+//! ends after 100 ms of long runs.
 
 use std::any::Any;
 use std::cell::Cell;

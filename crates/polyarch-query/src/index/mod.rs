@@ -1,4 +1,9 @@
 //! One index: the keys of a keyspace's documents, in the order of their values at up to four paths.
+//!
+//! An entry is the concatenated order keys and the document's key. Two trees share the entries. One is ordered by
+//! value, for queries. The other is ordered by key, because a changed record no longer has the values under which it
+//! was indexed. A search that meets more than about 16,000 entries by value uses the second tree instead, so paging
+//! through a wide range is not quadratic.
 
 pub(crate) mod image;
 pub(crate) mod indexer;

@@ -2,6 +2,18 @@
 //!
 //! One *access* proposes the keys: a lookup, or for an OR one for each alternative. The entries of all indexes then exclude
 //! keys before their documents are read. A poor choice therefore costs entries, but hardly any documents.
+//!
+//! The planner uses the conditions that a filter implies for stored values, without defaults and without groups on one
+//! element. An index that serves all of them and the sort wins immediately. Otherwise the planner counts the granted
+//! entries of each access up to 16, 256 and 4,096, and takes the smallest.
+//!
+//! An index of the sort always supplies the order. If another access has under an eighth of its entries, the request
+//! copies the sort's entries for those few keys, and scans the copy.
+//!
+//! All indexes of a keyspace change under their locks together, so a union misses no document that moves between them.
+//!
+//! If indexes have all paths of a count, it reads only one document of each group, and the documents with a deadline or
+//! a long value. Defaults, `has`, and `contains` without the type `text` can also need the documents.
 
 pub(crate) mod lookup;
 pub(crate) mod scans;

@@ -1,4 +1,11 @@
 //! A checked report. `tally` adds one document to it, and `table` holds its groups.
+//!
+//! A report finds its documents as totals do. It then visits the elements under each `*`, and evaluates the filter
+//! again as if each list had only the visited element.
+//!
+//! Documents, cursors and placements all add rows to the table, in any order. An average therefore travels as its sum
+//! and count, and the largest groups are chosen only at the end. A period is identified by its local name, so no change
+//! of the clocks can split it.
 
 pub(crate) mod table;
 pub(crate) mod tally;

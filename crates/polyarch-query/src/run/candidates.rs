@@ -1,4 +1,7 @@
 //! The records that a query examines, in the order of their keys: those that an index proposes, or else all.
+//!
+//! A page of records shares the bytes of the state store and the memtable. Only the records that a slice leaves
+//! unexamined are copied, so a waiting query keeps none of the store's memory.
 
 use std::collections::VecDeque;
 use std::ops::Bound;

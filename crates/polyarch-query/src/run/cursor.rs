@@ -1,4 +1,8 @@
 //! The progress of a query. The client keeps all of it, so any node can continue, with or without an index.
+//!
+//! Without a sort or totals, the cursor is the last key that was examined. Other cursors have a checksum that includes
+//! the query, which detects mistakes. They need no signature, because the node applies the grants to every key that a
+//! cursor names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

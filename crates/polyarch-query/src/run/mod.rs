@@ -2,6 +2,11 @@
 //!
 //! Candidates come in the order of their keys. That is the order of a query without a sort, and of the documents with one
 //! sort value, whose values an index supplies in order. Any other order needs a [`Ranking`] of all candidates.
+//!
+//! With an index of the sort, a document is returned only in the pass of its current value. An index keeps 255 bytes of
+//! each order key, and a hash of a longer one. The ties that it cannot order need a ranking, as a sort without an index
+//! does. A ranking is a pass over all candidates that keeps the positions of the next page. The query then reads those
+//! documents again, and skips any that has moved.
 
 mod candidates;
 pub(crate) mod cursor;

@@ -1,4 +1,12 @@
 //! Reads the selected keys page by page, and writes each on the condition that it is as it was read.
+//!
+//! Bulk changes need no support in the nodes. Each write has up to 100 documents, each with a local condition on its
+//! read. It has no context, so that numbers are overwritten. Its idempotency key has the id of the run, which an undo
+//! finds in the receipt.
+//!
+//! The idempotency key of a write that moves a sum or an array names no home, so one member checks all those
+//! conditions. Removing the old path resets exactly the totals that were moved, and later changes remain there without
+//! a base.
 
 use std::cell::Cell;
 use std::time::Duration;

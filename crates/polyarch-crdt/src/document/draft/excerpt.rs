@@ -2,6 +2,16 @@
 //!
 //! A [`Draft`](super::Draft) renders and flattens its record. On an excerpt it yields the same writes, at the cost of the
 //! touched members only.
+//!
+//! An excerpt has these parts of the record:
+//!
+//! - The touched fields, and the required fields of each object above them.
+//! - One other field of each such object, which shows that the object does not become empty.
+//! - Of a set or a list, the anchor and the touched elements.
+//! - All of any other value that has a declared form or several shapes.
+//!
+//! If the excerpt has a remnant, the write uses the whole record. The property tests in `tests/it/shortcuts.rs` compare
+//! the writes from an excerpt with those from the whole record.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,11 @@
 //! A [`Draft`] compares the operation with the writer's *read*: its context, or else the node's document. The result is
 //! [`Edits`] of stored fields in the declared forms, which are checked against the required fields and against what the
 //! node now returns. The edits then become writes, which supersede what the writer read.
+//!
+//! A *rewrite* removes what its context saw at a path, writes everything in the declared form, and overwrites the
+//! numbers. Resolutions and conversions are rewrites. So is a field edit that replaces an object with an object, with
+//! one exception: the edit has a context, and the object is the document or has declared forms. The resolution of a sum
+//! replaces only its bases, so that two equal resolutions keep each other's changes.
 
 mod changes;
 mod comparison;

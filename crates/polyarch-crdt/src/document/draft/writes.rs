@@ -1,4 +1,11 @@
 //! From the edits of a draft to the writes of fields, with the dots that each supersedes.
+//!
+//! The conflict ledger is built without the catalog, so a write set names what the ledger must keep, in changes that
+//! store nothing:
+//!
+//! - `!PATH` for a remnant that the write discards or completes.
+//! - `!PATH` and `!!PATH` for one of two conflicting shapes that the write removes.
+//! - `=NUMBER/PATH` for the value of reset changes that no read had returned.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

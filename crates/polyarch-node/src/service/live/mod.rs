@@ -2,6 +2,25 @@
 //!
 //! The log only names the keys that have changed, and their values come from reads. A client requests the next page when
 //! it has handled the last, so a slow client skips versions.
+//!
+//! A connection keeps one `Follower`, which holds about 2 MiB each of changed keys, of keys that are being sent, and of
+//! deadlines. Its position in the log precedes its listing.
+//!
+//! - **Batches.** The store has no snapshots. After the follower has read the changed keys, it reads the log up to the
+//!   published applied-set. If a batch in that part has one of the keys, the follower reads that batch's keys too, for
+//!   at most 64 rounds. (Rejected: reading under the lock of the publication, which would delay writers.)
+//! - **Moves between nodes.** A read can be ahead of the follower's position, so the cursor also has the write sets
+//!   that the reads may have seen. A node resumes only if it has them all, and waits 1 s for them.
+//! - **Rules and grants.** The cursor has a hash of the readable prefixes, and of the catalog's parts that determine a
+//!   read. Another hash causes a reset. Types are hashed last, so a node recognizes a hash that only omits the newest
+//!   types. It then searches the selected documents for their names, and continues if no document has them.
+//! - **Deadlines.** The follower schedules the next deadline of each key that it reads. It scans the prefix for
+//!   deadlines when it resumes, and when it passes the last deadline that fitted in its schedule.
+//! - **Filters.** A filtered view lists the candidates of an index, if one serves its conditions. It remembers up to 2
+//!   MiB of the keys that it has sent, so that a change of another document sends nothing. The conditions are part of
+//!   the selection that its cursor names.
+//! - **Limits.** A view with a limit keeps the positions of its documents, and of 32 more. Changed keys update them,
+//!   and a query continues from the last one if too few remain.
 
 mod changed;
 mod follower;

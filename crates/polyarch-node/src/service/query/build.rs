@@ -1,4 +1,7 @@
 //! The build of indexes, which shares its pages among several threads.
+//!
+//! A build needs no scan permit. Its threads take pages in turn, and hold the keyspace's lock together for one slice,
+//! so no update comes between the read of a record and its entries.
 
 use std::ops::Bound;
 use std::panic::resume_unwind;

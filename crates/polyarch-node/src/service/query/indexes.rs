@@ -2,6 +2,15 @@
 //!
 //! **Architecture Invariant:** a ready index has entries for all that its documents' records yield at any time, before and
 //! after each deadline, except for the keys in the [backlog](crate::view::index_backlog). No clock therefore affects an index.
+//!
+//! The indexes of a keyspace are built again if their backlog exceeds 32 MiB, after a snapshot, and if the merge rules
+//! or required fields change what reads return.
+//!
+//! If the indexes exceed their memory limit, the keyspace that grew drops an index: first one that is being built, and
+//! then its largest. Memory is reserved for each entry, so an index is dropped before one document can take it far
+//! beyond the limit.
+//!
+//! After a start, a query waits until the indexes are loaded or built, and scans only briefly once a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -2,6 +2,11 @@
 //!
 //! The driver wakes a listener only for a publication that changes a key with one of its prefixes. The listener then skips
 //! the log up to that publication, so other writes cost it nothing.
+//!
+//! A view with an equality waits only for those values, which the driver compares with the old and the new record. If a
+//! field has siblings, or a publication has needed 10 ms for these comparisons, the driver wakes all views of the path.
+//!
+//! Two caches of 2 MiB let the listeners of one write share its decoding and rendering.
 
 mod audience;
 mod shared;

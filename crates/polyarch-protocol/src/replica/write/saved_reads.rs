@@ -7,6 +7,9 @@
 //! ff, id (16)                          the value of a receipt
 //! time (6), zeros (10), fe, id (16)    nothing
 //! ```
+//!
+//! The first record has the hash of the request. The time in the second key is one day ahead, and the sweeper deletes
+//! both records when that time is due.
 
 use bytes::Bytes;
 use polyarch_crdt::document::ReadId;

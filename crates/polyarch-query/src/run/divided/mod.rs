@@ -2,6 +2,17 @@
 //!
 //! The threads read pages in turn, and examine them concurrently. The request adds their [`Part`]s in the order of the
 //! keys, so neither its results nor its cursor depend on the threads.
+//!
+//! A scan is divided after 256 records, unless it returns over a quarter of its documents. From 1,024 records on, it
+//! also uses the cores that neither its login's share nor the node needs for other scans, unless the keyspace has a
+//! merge rule in Lua. Reading is not concurrent, because no backend offers keys at which to split a range.
+//!
+//! A divided scan first *screens* each record. It reads only as far as the fields of the first conditions, and skips a
+//! record that can neither match nor cause a warning.
+//!
+//! **Architecture Invariant:** the results do not depend on the threads. The request adds totals, rankings and warnings
+//! in the order of the keys, and discards whatever follows the end of its page, errors included. The undivided scan is
+//! the oracle in `tests/it/divided.rs`.
 
 mod part;
 mod steps;

@@ -2,6 +2,19 @@
 //!
 //! **Architecture Invariant:** a file proves by its own contents that it fits the data. Restores, snapshots and log
 //! retention therefore need not know of it, and it can be deleted at any time.
+//!
+//! A file has both orders of the entries, so a start builds the trees in linear time. A start ignores the file, and
+//! builds the indexes, if the log does not lead from the file's chain heads to the node's own. It also does so in these
+//! cases:
+//!
+//! - The release, the Unicode version, the upgrade level, the types, the required fields or the merge rules differ.
+//! - A checksum is wrong, or the indexes exceed their memory limit.
+//! - The log since the file has more than 16 MiB plus 512 bytes for each entry, or its changed keys need 32 MiB.
+//! - The state store was set aside as damaged, which removes the files.
+//!
+//! Writing a file leaves free the space for a copy of the state stores, and twice `disk_reserve_mib`. Below that space
+//! and one reserve, the node removes the files. A disk that the retained log fills therefore has no cache. No file is
+//! written before the upgrade to 0.8 is finished, because the purge of an earlier release would leave it.
 
 mod file;
 mod load;

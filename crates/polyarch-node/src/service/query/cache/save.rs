@@ -1,4 +1,8 @@
 //! The writing of one keyspace's cache file, while its indexes change.
+//!
+//! The writer holds an index's lock for 4,096 entries at a time, and copies references to them. It then gets the chain
+//! heads from the driver, which syncs the log first. The file lists the keys that have changed during the copy or are
+//! still in the backlog, and a start indexes them again.
 
 use std::io;
 

@@ -1,4 +1,10 @@
 //! When a cache file is worth writing again.
+//!
+//! - A file is always written if it is missing or has other indexes, if the log has begun another segment, or if the
+//!   file is outdated and an hour old.
+//! - A running node writes it after one change for every 50 entries. The next write waits 100 times as long as this one
+//!   took, from 30 s to an hour.
+//! - A clean stop writes it after one change for every 5,000 entries, or after 8 MiB of log.
 
 use std::time::Duration;
 

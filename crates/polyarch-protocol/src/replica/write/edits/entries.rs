@@ -2,6 +2,9 @@
 //!
 //! An entry's key sorts after all entries of its document that the writer has. Timestamps ensure that only while clocks
 //! agree, so a node that has applied a later timestamp than its own looks up the document's last entry.
+//!
+//! An entry is stored whole because each field would repeat its long key. A history names its keyspace, so that a
+//! truncation of either keeps the link between them.
 
 use std::collections::BTreeSet;
 
