@@ -13,6 +13,10 @@
 //!
 //! **Architecture Invariant:** nothing in this crate reads a clock, a disk, a socket, a random source or a `HashMap` in
 //! iteration order. All such inputs are arguments.
+//!
+//! The applied-set is a `crdts::VClock` of dots. Registers, documents, sets and counters are Polyarch's own and share
+//! that one clock, because `crdts::MVReg` loses a write when two clients write through one server with the same
+//! context. `MVReg`, `Orswot` and `PNCounter` are oracles in the property tests.
 
 mod applied_set;
 mod base;

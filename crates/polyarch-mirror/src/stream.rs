@@ -1,4 +1,7 @@
 //! Live state of one keyspace in one placement, as transactions.
+//!
+//! **Architecture Invariant:** the mirror is an ordinary client. It commits rows only together with their cursor, and
+//! only if the stored cursor is unchanged.
 
 use std::cell::{RefCell, RefMut};
 use std::pin::Pin;

@@ -6,6 +6,9 @@
 //!
 //! **Architecture Invariant:** nothing in this crate reads a clock, a disk, a socket, a random
 //! source or a `HashMap` in iteration order.
+//!
+//! **Architecture Invariant:** the client, the store and the voter depend on `polyarch-model`, and never on this crate.
+//! The re-exports are for the crates that run a replica.
 
 mod api;
 mod background_scan;

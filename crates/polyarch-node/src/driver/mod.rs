@@ -5,6 +5,10 @@
 //!
 //! **Architecture Invariant:** no other thread touches the replica, and this one never waits for a
 //! peer or a client.
+//!
+//! The driver consists of parts that own their state: checkpoints, the conversion to fjall, log retention, space
+//! reclamation, the check and rebuild of the state store, the alarms of memory and disk space, reading ahead, the
+//! snapshot merge, the salvage and the voter.
 
 mod background_scans;
 mod catch_up;

@@ -1,4 +1,7 @@
 //! Nodes that an application opens with one call, and clusters for its tests.
+//!
+//! This module also creates the directories, invitations and test clusters of `polyarch cluster`, `polyarch site add`
+//! and `polyarch start`.
 
 mod directory;
 mod invitation;

@@ -1,4 +1,7 @@
 //! The node's end of [`Node::client`].
+//!
+//! That client is the ordinary Rust client, whose links pass their frames to a `LocalConnection` instead of QUIC. An
+//! embedded and a remote client therefore have the same retries and ordering.
 
 use std::sync::{Arc, Weak};
 

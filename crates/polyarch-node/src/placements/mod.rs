@@ -1,5 +1,20 @@
 //! The placements of a node. One task opens those that the node stores, joins those that its certificate permits,
 //! advertises them in the root, and creates and erases them on request.
+//!
+//! Each placement is an `Instance` with its own `Replica`, `Driver` and store. Instances share the endpoint, the
+//! certificate and the gateways, but no log, applied-set or catalog. (Rejected: shared links and one catalog. A range
+//! move needs its record in the applied-set of its data, and a relay would see forwarded values.)
+//!
+//! **Architecture Invariant:** a node sends a placement's data only to a node whose certificate permits it, or to a
+//! client that is authorized in it. Records of the root only advertise holders, because every member can write them.
+//!
+//! **Architecture Invariant:** a connection changes its placement only by a new login, and a request never falls back
+//! to the root.
+//!
+//! **Architecture Invariant:** readiness, and a command about a whole node, cover the placements or name those that
+//! they leave out (`coverage.rs` in `polyarch-cli`).
+//!
+//! **Architecture Invariant:** a cluster without placements opens no additional file, thread or connection.
 
 mod commands;
 mod opening;

@@ -1,4 +1,6 @@
 //! Connections from within the node's process.
+//!
+//! **Architecture Invariant:** gateways reach data only through a `LocalConnection`, which authorizes every request.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -2,6 +2,9 @@
 //!
 //! All requests pass through a [`pipeline`], whether they come over [`quic`] or from this process ([`local`]). Both
 //! convert them at the [`edge`].
+//!
+//! The service consists of parts that own their state: streams, access control, merging, the read barrier, indexes,
+//! Redis and meters.
 
 pub(crate) mod access;
 pub(crate) mod admission;

@@ -3,6 +3,9 @@
 //! A read of one record runs on the network thread, because a switch of threads would take longer than the read. A read of
 //! a key range ([`RangeRead`]) runs on a blocking thread, because even a short page may have to sort the memtable's keys or
 //! skip many deleted records.
+//!
+//! Scans and reads of sets have a budget of records and bytes (`ScanBudget`). There is one blocking thread for each
+//! core, and only the requesting connection waits for it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
 //! Renders records as responses, for each kind of keyspace.
+//!
+//! The pass that renders a document also finds its open conflicts.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash};

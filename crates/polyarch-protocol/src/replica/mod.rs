@@ -7,6 +7,16 @@
 //!
 //! **Architecture Invariant:** [`Replica`]'s private `commit` is the only way into the log, for client and peer writes
 //! alike.
+//!
+//! The replica consists of parts that own their state: the write path, peers, membership, conflicts, coordination, and
+//! the watches, indexes and scripts of Redis.
+//!
+//! A part that needs more than its own state has a handler, such as `Router`, `Sweeper` or `Certification`. The handler
+//! borrows that state and the few other things that it reads. It never calls the replica: it returns decisions, and the
+//! part's module `steps`, its only `impl Replica`, carries them out.
+//!
+//! Unit tests build a handler from `fixture.rs`. In debug builds and in the simulator, `Replica::validate` calls each
+//! part's `validate` after every input.
 
 mod alarms;
 mod bases;

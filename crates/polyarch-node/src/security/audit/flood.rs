@@ -1,4 +1,8 @@
 //! The summary of floods: within a minute, only the first entries of a kind are written, and the others are counted.
+//!
+//! A *kind* is one action and outcome of one user, address and protocol. The counted entries of a kind are written as
+//! one summary at the end of the minute, with the time, arguments and GTID of the last. The entries of further kinds
+//! are counted without a user and an address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

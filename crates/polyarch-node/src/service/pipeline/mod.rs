@@ -1,4 +1,9 @@
 //! The path of all client requests: authorization, the wait for a session token, ordering and group commit.
+//!
+//! The QUIC service has one pipeline for each stream. The gateways, the in-process `Node::connect(name)` and
+//! `Node::client()`, and the metrics collector use pipelines too. A request is a read, a write, Redis commands or
+//! administration. The pipeline also enforces limits and parses documents. Writes that arrive together go to the driver
+//! in one message, and consecutive responses return in one.
 
 mod audits;
 mod commands;

@@ -1,4 +1,6 @@
 //! The table of sites: when each member was last reachable, and its last report.
+//!
+//! `service/edge/relay.rs` fetches the reports over the links.
 
 mod report;
 

@@ -2,6 +2,9 @@
 //!
 //! **Architecture Invariant:** a local write set enters the log or the Raft log only with the bytes of [`encode`]. A write
 //! set that readers reject would stop the feeds of its origin, and the node's next start.
+//!
+//! The write set therefore passes the checks of its readers first, also in release builds. A failure rejects only that
+//! request.
 
 use std::fmt::Display;
 
