@@ -18,7 +18,7 @@ from pathlib import Path
 
 ARTIFACTS = Path(sys.argv.pop(1)).resolve() if len(sys.argv) > 1 else sys.exit(__doc__)
 REPOSITORY = Path(__file__).resolve().parents[2]
-PRINT_EXAMPLE = [Path(sys.executable), REPOSITORY / "tests/manual/page.py", REPOSITORY / "docs/clients/testing.md"]
+PRINT_EXAMPLE = [Path(sys.executable), REPOSITORY / "tests/manual/page.py", REPOSITORY / "docs/clients/sessions.md"]
 [CLIENT_WHEEL] = ARTIFACTS.glob("polyarch-*.whl")
 VERSION = CLIENT_WHEEL.name.split("-")[1]
 # Without --only-binary, pip would treat the npm package as a source archive if no wheel fits.
@@ -50,7 +50,7 @@ def setUpModule() -> None:
         npm_config_update_notifier="false",
     )
     for language, name in {"toml": "schema.toml", "python": "test_stock.py", "js": "stock.test.mjs"}.items():
-        Path(name).write_text(run(*PRINT_EXAMPLE, language))
+        Path(name).write_text(run(*PRINT_EXAMPLE, language, "--section=Test an application"))
 
 
 def check_dev(*launcher: str, is_ctrl_c: bool) -> None:

@@ -14,7 +14,12 @@ export interface BatchOptions {
     local?: boolean;
 }
 
-/** Changes of several keys, which `commit` writes atomically. */
+/**
+ * Changes of several keys, which `commit` writes atomically.
+ *
+ * The handles must come from the same `connect` as the batch's client. If the batch has a condition on a key, its `put`
+ * or `delete` of that key replaces all siblings.
+ */
 export class Batch {
     readonly #transport: Transport;
     readonly #options: BatchOptions;

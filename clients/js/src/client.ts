@@ -24,13 +24,21 @@ import { commit, hasCode, untilUnchanged, writeOnce } from './writes.js';
 export interface ConnectOptions extends CallOptions {
     /** A user's token or a JWT, or a function that returns one. The function is called again after a 401. */
     token?: Token;
-    /** The certificates of a private CA as PEM text, which replace the default ones. Only in Node.js. */
+    /**
+     * The certificates of a private CA as PEM text, which replace the default ones. Only in Node.js.
+     *
+     * For example, pass `readFileSync('ca.pem', 'utf8')`.
+     */
     ca?: string;
     /** Default: the placement of the token. */
     placement?: string;
     /** The `sessionToken` of another client, whose writes this client then reads. */
     session?: string | null;
-    /** Sends the requests, as for a proxy or a client certificate. It must not repeat them. */
+    /**
+     * Sends the requests, as for a proxy or a client certificate. It must not repeat them.
+     *
+     * Watches and live views need responses with a `body`.
+     */
     fetch?: typeof fetch;
 }
 
@@ -38,7 +46,9 @@ export type KeyspaceKind = 'lww' | 'mv' | 'doc' | 'set' | 'counter';
 
 export interface KeyspaceOptions {
     certified?: boolean;
-    /** In an `mv` keyspace, a write replaces siblings only with a context or `replace`. */
+    /**
+     * In an `mv` keyspace, a write replaces siblings only with a context or `replace`. It needs nodes of release 0.9.
+     */
     strict?: boolean;
     /** The required fields of a `doc` keyspace, as for `Client.setRequiredMembers`. */
     required?: readonly string[];
@@ -59,7 +69,19 @@ export interface Conversion {
     skipped: number;
 }
 
-/** Creates a client of the nodes at these URLs, such as `http://127.0.0.1:7405`. It sends nothing yet. */
+/**
+ * Creates a client of the nodes at these URLs, such as `http://127.0.0.1:7405`. It sends nothing yet.
+ *
+ * In Node.js, calls use the client's own HTTP/1.1 connections, which need the least CPU time. A connection has one call
+ * at a time, and is closed after about 4 s without a call. In these cases, the client follows the program's own HTTP
+ * setup instead:
+ *
+ * - If the program has set a proxy, a mock or an `Agent` with options by undici's `setGlobalDispatcher`, calls use that
+ *   dispatcher, unless the client has `ca`.
+ * - If a tracer subscribes to the diagnostics channel `undici:request:create`, calls use undici.
+ * - If the program has replaced the global `fetch` before `connect`, or runs in Bun or Deno, calls use `fetch`, unless
+ *   the client has `ca`.
+ */
 export function connect(urls: string | readonly string[], options: ConnectOptions = {}): Client {
     const { token, ca, placement, session: sessionToken, fetch: ownFetch, ...callOptions } = options;
     checkOptions(callOptions, OPTIONS.client);
@@ -76,7 +98,12 @@ export function connect(urls: string | readonly string[], options: ConnectOption
     return new Client(new Transport(connection, session, callOptions));
 }
 
-/** A session with a cluster. Calls can run concurrently, and there is nothing to close. */
+/**
+ * A session with a cluster. Calls can run concurrently, and there is nothing to close.
+ *
+ * If you pass an option that a call does not have, and that would change its result, such as `merge` to `put`, the call
+ * throws a `TypeError` with the remedy. Any other unknown option causes one warning.
+ */
 export class Client {
     readonly #transport: Transport;
 
@@ -121,6 +148,8 @@ export class Client {
     /**
      * Runs `body`, and commits its writes if the certified keys that it read are unchanged. Otherwise it runs `body`
      * again until the timeout, so `body` must have no other effects.
+     *
+     * The handles must come from the same `connect` as this client.
      */
     async transaction<T>(body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
         checkSurplus(arguments[1]);
@@ -148,7 +177,11 @@ export class Client {
         return new Client(new Transport(this.#transport.connection, new Session(), this.#transport.options));
     }
 
-    /** A client with the same session and other options. */
+    /**
+     * A client with the same session and other options.
+     *
+     * For the write concern of a single call, use `db.withOptions({ writeConcern: 'all' })`.
+     */
     withOptions(options: CallOptions): Client {
         checkOptions({ ...options }, OPTIONS.withOptions);
         const { connection, session, options: earlier } = this.#transport;
@@ -199,7 +232,10 @@ export class Client {
         return (await this.#transport.read<{ members: string[] }>({ method: 'GET', path })).members;
     }
 
-    /** Replaces the required fields. Without `force`, throws `RejectedError` if stored documents would lose parts. */
+    /**
+     * Replaces the list of required fields. If stored documents would lose parts, it needs `force`, or throws
+     * `RejectedError` with the code `documents-affected`.
+     */
     async setRequiredMembers(keyspace: string, members: readonly string[], options?: RequireOptions): Promise<void> {
         checkOptions({ ...options }, OPTIONS.require);
         const body = { members: patternsOf(members), force: options?.force ?? false };
@@ -235,7 +271,7 @@ export class Client {
         await this.#administer('POST', `/v1/keyspaces/${segment(keyspace)}/rules`, { fields, rule });
     }
 
-    /** Removes the merge rule of a pattern, or else its declaration. */
+    /** Removes the merge rule of a pattern. If the pattern has none, it removes its declaration, such as `@whole`. */
     async removeRule(keyspace: string, fields: string): Promise<void> {
         await this.#administer('DELETE', `/v1/keyspaces/${segment(keyspace)}/rules${query({ fields })}`);
     }

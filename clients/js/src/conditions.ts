@@ -9,6 +9,8 @@ export type Operand = Json | Date;
 /**
  * Conditions by field, all of which must hold. A plain value means equality. A field is the name of a top-level member,
  * or a JSON Pointer in which `*` is any element or member.
+ *
+ * `{}` matches all documents. A condition that is `undefined` is a `TypeError`.
  */
 export type Where = Readonly<Record<string, Operand | Operator>>;
 

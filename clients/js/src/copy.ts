@@ -13,7 +13,11 @@ export interface View<R> extends Map<Data, R> {
     readonly cursor: string;
     /** False for the option `stored`, before a node has sent the differences. */
     readonly isSynced: boolean;
-    /** The keys whose values the handle cannot read. The map does not list them, and `get` throws their error. */
+    /**
+     * The keys whose values the handle cannot read. The map does not list them, and `get` throws their error.
+     *
+     * If a codec has failed, the error is an `InvalidValueError`, whose `stored` has the raw values.
+     */
     readonly errors: ReadonlyMap<Data, Error>;
     /** The keys as the node sent them and the cursor, for the option `stored`. */
     toJSON(): StoredView;

@@ -74,7 +74,7 @@ export interface EditOptions<T> extends UpdateOptions {
 }
 
 export interface DocumentScanOptions extends ScanOptions {
-    /** With `false`, the scan is faster, but its documents cannot be saved. */
+    /** With `false`, the scan is faster, but its documents cannot be saved, resolved or dumped. */
     context?: boolean;
 }
 
@@ -107,7 +107,10 @@ export class Document<T> {
     readonly exists: boolean;
     /** The values of each field whose conflict no rule merges, by JSON Pointer. */
     readonly conflicts: Record<string, Candidate[]>;
-    /** The incomplete parts that `value` omits. An absent key can have one. Scans and live views do not have them. */
+    /**
+     * The incomplete parts that `value` omits. An absent key can have one. Only `get` returns remnants. They are not in
+     * `conflicts`, and block no edit.
+     */
     readonly remnants: Remnant[];
     /** @internal */
     readonly keyspace: string;
@@ -149,7 +152,11 @@ export class Document<T> {
         });
     }
 
-    /** This read and its present `value` as JSON text, for `Documents.restore`. */
+    /**
+     * This read and its present `value` as JSON text, for `Documents.restore`.
+     *
+     * With this text, a form keeps its unsaved changes across a reload.
+     */
     dump(): string {
         checkWritable(this);
         const { keyspace, context, text, types, value, conflicts, remnants, isSaved } = this;
@@ -162,7 +169,26 @@ export class Document<T> {
     }
 }
 
-/** A `doc` keyspace: concurrent changes of different fields merge. Stored documents are not checked against `T`. */
+/**
+ * A `doc` keyspace: concurrent changes of different fields merge. Stored documents are not checked against `T`.
+ *
+ * A read returns an integer beyond 2^53 as a `bigint`, and any other number as a `number`. A `Date` is stored and read
+ * as its ISO string, and `-0` as `0`. A value that JSON cannot store is a `TypeError`, and nothing is written. Examples
+ * are `NaN`, a `Map`, an instance of a class, and `undefined` in an array.
+ *
+ * `null` is stored, and `undefined` or `delete` removes a field. Only in `patch` does `null` remove a field.
+ *
+ * A declared number that is stored as a string is read as a number. If it has more digits than a `number` can hold, it
+ * stays a string, so compute it with a library for decimals. A save, a resolver or a transaction's `put` throws a
+ * `TypeError` for two mistakes with such a decimal:
+ *
+ * - A new string consists of the decimal and other numbers, as after `total += price`.
+ * - A `number` of 16 or more digits, other than a safe integer, replaces the decimal, as after `price -= 1`.
+ *
+ * Other rounding is not detected, such as `total = price * 2`. Outside a transaction, `put`, `patch` and `set` have no
+ * such check. A correct result can also look like joined digits: "33.33…" plus 100 is "133.33…". Store that result with
+ * an exponent, as in `new Decimal(price).plus(100).toExponential()`.
+ */
 export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     constructor(transport: Transport, keyspace: string) {
         super(transport, keyspace, json<T>());
@@ -190,7 +216,11 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         }
     }
 
-    /** Like `find`, but returns `limit` documents, by default 100, with a cursor. Only the last page has fewer. */
+    /**
+     * Like `find`, but returns `limit` documents, by default 100, with a cursor. Only the last page has fewer.
+     *
+     * The cursor can be too long for a URL.
+     */
     async findPage(where: Where | Filter, options: QueryOptions = {}): Promise<Page<T>> {
         const { limit = PAGE_DOCUMENTS_DEFAULT } = checkOptions(options, OPTIONS.find, where);
         if (limit === 0) throw new TypeError('the `limit` of a page must be at least 1');
@@ -246,8 +276,13 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /**
-     * Passes the document to `change`, which modifies it, and writes the changed fields. The objects that `change`
-     * receives have no prototype. If another write comes first, as by deleting the document, it can run again.
+     * Passes the document to `change`, which modifies it, and writes the changed fields. If another write comes first,
+     * as by deleting the document, `change` can run again. If `change` throws, its changes are not written.
+     *
+     * The objects that `change` receives have no prototype, so a field can have any name, including `__proto__`.
+     *
+     * Throws `OpenConflictError` if a changed field has an open conflict and no resolver. A conflict inside an element
+     * of a list blocks only edits that change its field or remove the element.
      */
     edit(key: Data, change: (draft: T) => unknown, options: EditOptions<T> = {}): Promise<void> {
         return this.holding(key, async (hold) => {
@@ -285,6 +320,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /**
      * Writes the fields in which `value` differs from an earlier read. Each read can be saved once. Throws
      * `ConditionFailedError` if the document, or an object in which it writes, was removed since the read.
+     *
+     * A changed field that another writer has also changed since the read becomes a conflict. To save at each
+     * keystroke, use `edit` instead.
      */
     async save(document: Document<T>, value = document.value, options?: WriteOptions): Promise<void> {
         await this.#save((edit) => this.#commit(document, stringify(value), edit), document, value, options);
@@ -360,6 +398,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /**
      * Sets fields inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
      * Throws `RejectedError` if a field is in no remnant, or if a required field is still missing.
+     *
+     * One call must therefore set all missing fields of a remnant. To complete an array, set the whole array.
      */
     async completeRemnants(target: Data | Document<T>, members: Record<string, JsonInput>): Promise<void> {
         const fields = Object.entries(members).map(([path, value]) => ({ path, value: stringify(value, path) }));

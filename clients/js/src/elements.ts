@@ -6,6 +6,8 @@ import { isObject, parse, pointer, stringify, unescaped } from './json.js';
 /**
  * The path of an element of the list at the JSON Pointer `array`, which is declared as `@list:` and `idMember`.
  * `elementPath('/items', 'id', 'a') + '/qty'` is the quantity of the item whose id is "a".
+ *
+ * An element of a `@set` is named by its value instead, as in `/tags/~[]"sale"`.
  */
 export function elementPath(array: string, idMember: string, id: string | number | bigint): string {
     if (!['string', 'number', 'bigint'].includes(typeof id)) {

@@ -11,7 +11,7 @@ export class NoEffectError extends PolyarchError {
     override name = 'NoEffectError';
 }
 
-/** A node rejected the request. */
+/** A node rejected the request. A guard and a missing grant both have the code `forbidden`. */
 export class RejectedError extends NoEffectError {
     override name = 'RejectedError';
     /** The stable name of the error, such as `unknown-keyspace`. */
@@ -55,7 +55,11 @@ export class UnavailableError extends NoEffectError {
     }
 }
 
-/** The reachable nodes are missing writes of the session. `Client.resetSession` continues without them. */
+/**
+ * The reachable nodes are missing writes of the session. `Client.resetSession` continues without them.
+ *
+ * This error ends a live view. After the reset, start another with the last view as `stored`.
+ */
 export class SessionBehindError extends UnavailableError {
     override name = 'SessionBehindError';
 }
@@ -99,12 +103,21 @@ export class OutcomeUnknownError extends PolyarchError {
         this.#repeat = repeat;
     }
 
-    /** Whether the write has an idempotency key that is still valid. */
+    /**
+     * Whether the write has an idempotency key that is still valid.
+     *
+     * It is false for resolutions, for changes of keyspaces, rules or links, and if the node has rejected the key. Read
+     * the current state before you repeat such a write.
+     */
     get canRetry(): boolean {
         return this.#repeat !== undefined;
     }
 
-    /** Sends the same write again, so that it takes effect once. Rejects with this error unless `canRetry`. */
+    /**
+     * Sends the same write again, so that it takes effect once. Rejects with this error unless `canRetry`.
+     *
+     * While the node that decides the outcome is down, it throws again.
+     */
     retry(): Promise<void> {
         return this.#repeat?.() ?? Promise.reject(this);
     }

@@ -31,7 +31,7 @@ export interface ScanOptions {
 }
 
 export interface WriteOptions {
-    /** Seconds until the key expires. */
+    /** Seconds until the key expires. It must be an integer. */
     ttl?: number;
 }
 
@@ -45,7 +45,7 @@ export interface Hold {
     write(edit: EditInput): Promise<void>;
 }
 
-/** A keyspace whose reads return `R`. */
+/** A keyspace whose reads return `R`. A key is returned as a string if it is UTF-8. */
 export abstract class Handle<R> {
     constructor(
         protected readonly transport: Transport,
@@ -96,7 +96,12 @@ export abstract class Handle<R> {
         }
     }
 
-    /** Yields a map of all matching keys, in no order, and a new one after changes. It can skip versions. */
+    /**
+     * Yields a map of all matching keys, in no order, and a new one after changes. It can skip versions.
+     *
+     * Views share their unchanged values. To change a document of a view, pass a copy, as in
+     * `jobs.save(job, { ...job.value, stage })`.
+     */
     live(options: LiveOptions = {}): AsyncGenerator<View<R>> {
         checkOptions(options, OPTIONS.live);
         return live(this.transport, this.keyspace, options, this.form, (item) => this.decodeViewed(item));
@@ -259,6 +264,8 @@ export abstract class Register<T, R> extends Handle<R> {
     /**
      * Puts any number of keys, in as many batches as the node's limits need. It is not atomic: if it fails after some
      * keys, it throws `PartialWriteError`. Of repeated keys, the last value is written.
+     *
+     * All values are checked before the first write. For siblings, each write is like a `put` without options.
      */
     async putMany(entries: Iterable<readonly [Data, T]>, options?: WriteOptions): Promise<void> {
         const puts = [...entries].map((entry) => {

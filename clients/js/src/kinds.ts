@@ -43,7 +43,11 @@ export interface SiblingsOptions {
  * await carts.resolve(read, [...read.values.flat(), 'tea']);
  */
 export class Siblings<T, R extends T = T> extends Register<T, R[]> {
-    /** Like `get`, with the context of the read. An absent key has no values, but it has a context. */
+    /**
+     * Like `get`, with the context of the read. Equal siblings are each returned.
+     *
+     * A context belongs to one key. An absent key has no values, but it has a context, which replaces nothing.
+     */
     async siblings(key: Data): Promise<SiblingsRead<R>> {
         checkSurplus(arguments[1], OPTIONS.read);
         const record = await this.read(key);
@@ -61,7 +65,10 @@ export class Siblings<T, R extends T = T> extends Register<T, R[]> {
         await this.write(this.superseding(key, value, options));
     }
 
-    /** Throws `RejectedError` for an existing key of a strict keyspace, and deletes all values in any other. */
+    /**
+     * For an existing key of a strict keyspace, throws `RejectedError` with the code `context`. In any other keyspace,
+     * deletes all values.
+     */
     override delete(key: Data): Promise<void>;
     /** Deletes the siblings that the options select. */
     override delete(key: Data, options?: SiblingsOptions): Promise<void>;
@@ -109,7 +116,10 @@ export class Sets<T> extends Handle<Set<T>> {
         this.#codec = codec;
     }
 
-    /** Reads a set of any size. One read is atomic, so only a set that is too large for it is read in pages. */
+    /**
+     * Reads a set of any size. One read is atomic, so only a set that is too large for it is read in pages, which are
+     * not a snapshot.
+     */
     override get(key: Data): Promise<Set<T>> {
         return super.get(key);
     }

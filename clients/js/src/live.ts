@@ -14,7 +14,13 @@ import type { ListedKey, StateObject } from './wire.js';
 const CATCH_UP_MS_MAX = 100;
 
 export interface LiveOptions extends StreamOptions {
-    /** An earlier view, or its JSON. It is yielded first, and the node sends only the differences. */
+    /**
+     * An earlier view, or its JSON. It is yielded first, and the node sends only the differences.
+     *
+     * To keep a view in `localStorage` or a file, store `JSON.stringify(view)`. Replace a file by a rename, so that a
+     * crash cannot leave half of it. If the text is damaged, or belongs to another keyspace, prefix or `where`, the
+     * loop throws a `TypeError`.
+     */
     stored?: StoredView | View<unknown> | string | null;
     /** Updates one map between the iterations, instead of yielding a copy each time. */
     inPlace?: boolean;

@@ -1,5 +1,4 @@
 // Hooks for the offline store. They update synchronously, so a controlled input keeps its text and its caret.
-// On a server, and without a store or a handle, they return the state of an empty store that is loading.
 
 import { useEffect, useMemo, useState, useSyncExternalStore } from 'react';
 import type { JsonObject } from './json.js';
@@ -11,7 +10,12 @@ const NONE = Object.freeze([]);
 const LOADING: Status = Object.freeze({ pending: 0, held: 0, isLoading: true });
 const neverChanges = () => () => {};
 
-/** The handle of a selection, which stays open while a component uses it. It is `undefined` until the effects run. */
+/**
+ * The handle of a selection, which is closed when the last component stops using it. It is `undefined` in the first
+ * render.
+ *
+ * On a server, and without a store or a handle, the hooks return an empty state with `isLoading`.
+ */
 export function useDocuments<T = JsonObject>(
     store: Optional<Store>,
     keyspace: string,

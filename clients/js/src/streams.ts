@@ -26,14 +26,23 @@ const IDLE_MS_MAX = 32_000;
 /** A connection that lasted this long is replaced without a growing delay. */
 const STABLE_MS = 1_000;
 
+/**
+ * The options of a watch or a live view. Both end with their loop, by `return()`, or when `signal` is aborted.
+ *
+ * A running loop can throw `SessionBehindError`, and `RejectedError`, as for a dropped keyspace or a revoked token.
+ */
 export interface StreamOptions {
     /** Only keys that begin with this. */
     prefix?: Data;
     /** Ends the loop, without an error. */
     signal?: AbortSignal;
-    /** Receives each failure after which the stream tries again. */
+    /** Receives each failure after which the stream tries again. The next view shows that the outage is over. */
     onRetry?: (error: PolyarchError) => void;
-    /** In a browser, gives up the connection while the page is hidden, and resumes when it is shown. */
+    /**
+     * In a browser, gives up the connection while the page is hidden, and resumes when it is shown.
+     *
+     * A page in the back/forward cache always does that, also without this option.
+     */
     pauseWhenHidden?: boolean;
 }
 

@@ -50,6 +50,9 @@ interface Status {
 /**
  * Nodes with the server ids 1, 2 and so on, in a temporary directory and on free ports.
  *
+ * The cluster is a new `polyarch dev`, with its keyspaces and its anonymous access on loopback. The server is the
+ * binary that `POLYARCH_BINARY` names, or else that of the package `polyarch-server`, or else `polyarch` on `PATH`.
+ *
  * @example
  * const cluster = await TestCluster.start(2);
  * await cluster.cut(2);
@@ -164,7 +167,12 @@ export class TestCluster {
         return (await running).stdout;
     }
 
-    /** Stops the nodes, and removes their files. The end of this process does both without waiting. */
+    /**
+     * Stops the nodes, and removes their files.
+     *
+     * If the test process ends without `stop`, even by SIGKILL, a supervising shell does both. Files remain only if
+     * that shell is killed too. If you have restarted a node with `polyarch start`, stop that process yourself.
+     */
     async stop(): Promise<void> {
         this.#supervisor?.ref();
         this.#supervisor?.stdin?.destroy();

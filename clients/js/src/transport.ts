@@ -37,7 +37,11 @@ const PROBE_DELAY_MS_MAX = 250;
 export interface CallOptions {
     /** How long a request is retried. Default: 15,000. */
     timeoutMs?: number;
-    /** The members that must have a write on disk before it is acknowledged. Default: 1. */
+    /**
+     * The members that must have a write on disk before it is acknowledged. Default: 1.
+     *
+     * It also applies to schema changes and conflict resolutions.
+     */
     writeConcern?: number | 'majority' | 'all';
     /** Reads certified keyspaces without a quorum. */
     stale?: boolean;

@@ -56,7 +56,7 @@ def test_the_copy_follows_changes_and_resumes_at_another_node_after_a_kill(dev, 
     orders.put_many({"c": {"shop": "rome", "total": 3}, "d": {"shop": "köln", "total": 4}})
     resumed = subprocess.run([*command, dev.urls[1], "--once"], capture_output=True, text=True, check=True)
     assert resumed.stdout == "the copy is current\n"
-    print_report = [sys.executable, "tests/manual/page.py", "docs/clients/python.md", "sql"]
+    print_report = [sys.executable, "tests/manual/page.py", "examples/sqlite_copy/README.md", "sql"]
     report = subprocess.check_output(print_report, cwd=ROOT, text=True)
     assert select(file, report) == [("rome", 2, 8), ("köln", 1, 4)]
 

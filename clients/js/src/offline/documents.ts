@@ -7,14 +7,39 @@ import { checkSurplus, OPTIONS } from '../options.js';
 import { LocalBatch } from './batch.js';
 import type { Copy } from './copy.js';
 
-/** The documents that the device keeps. */
+/**
+ * The documents that the device keeps.
+ *
+ * Until its first download is complete, a new selection shows the matching documents of the device's other copies.
+ * `due: atLeast(today)` therefore works offline on the next day. That estimate reads dates in UTC.
+ */
 export interface Selection {
     prefix?: string;
-    /** Nodes evaluate it, so a document that an edit makes stop matching leaves after its upload. */
+    /**
+     * Nodes evaluate it, so a document that an edit makes stop matching leaves after its upload.
+     *
+     * Suppose that Ada's device selects the open jobs. A closed job leaves her list, but still exists.
+     *
+     * If Ada closes the job herself, her device keeps her last version. Her next edit, such as an Undo, starts from
+     * that version, even with a `default`. The edit is held if the job was deleted since.
+     *
+     * If Bob closes the job, Ada's device no longer has it. The same is true of any document before the first download
+     * is complete.
+     *
+     * - Ada can still save a form that is open.
+     * - An `edit` with a `default` applies its difference from that default. The sums of an object or element that the
+     *   edit puts there count as additions.
+     * - Her `update`, her `delete` and an `edit` without a `default` are held. So is an `edit` that assigns a total to
+     *   a sum of the `default`.
+     */
     where?: Where | Filter;
 }
 
-/** A document with the page's own edits. It is frozen: all readers share the object until the document changes. */
+/**
+ * A document with the page's own edits. It is frozen: all readers share the object until the document changes.
+ *
+ * Two reads of an unchanged document are therefore the same object.
+ */
 export interface LocalDocument<T> {
     readonly key: string;
     readonly value: T;
@@ -42,7 +67,11 @@ export class LocalDocuments<T = JsonObject> {
         return this.copy.mirror.listeners.add(listener);
     };
 
-    /** The existing documents in the order of their keys. It is the same array until one of them changes. */
+    /**
+     * The existing documents in the order of their keys. It is the same array until one of them changes.
+     *
+     * The array and the documents are frozen, so sort a copy.
+     */
     readonly snapshot = (): readonly LocalDocument<T>[] => this.copy.mirror.list() as LocalDocument<T>[];
 
     /** A document as the page shows it now. While `Status.isLoading`, an existing one can still be absent. */
@@ -61,6 +90,16 @@ export class LocalDocuments<T = JsonObject> {
     /**
      * Passes the document to the synchronous function `change`, which modifies it. The result is shown immediately, and
      * the promise resolves when it is stored on the device. If another tab comes first, `change` runs again.
+     *
+     * Until the result is stored, the browser asks before it leaves the page. If two devices create the same key, both
+     * add their sums, so pass the initial numbers as the `default`, which counts once.
+     *
+     * In these cases, the edit throws and stores nothing:
+     *
+     * - `RejectedError`: a type, a required field or a size limit forbids the edit. The store uses the schema that it
+     *   last downloaded. An empty input has the value `""`, so store `null` in a `time` or a `number` instead.
+     * - `OpenConflictError`: the edit changes a field whose conflict is not resolved.
+     * - `StoreError`: IndexedDB fails, or the keyspace of the documents or its grant is missing or unsuitable.
      */
     async edit(key: string, change: (draft: T) => unknown, options: { default?: T } = {}): Promise<void> {
         await this.#batch().edit(this, key, change, options).commit();
@@ -71,7 +110,11 @@ export class LocalDocuments<T = JsonObject> {
         await this.#batch().update(this, key, change, options).commit();
     }
 
-    /** Stores the fields in which `value` differs from an earlier read, and keeps later changes. A read counts once. */
+    /**
+     * Stores the fields in which `value` differs from an earlier read, and keeps later changes.
+     *
+     * Pass the read itself, not a clone or a proxy. Each read is accepted once.
+     */
     async save(document: LocalDocument<T | undefined>, value: T): Promise<void> {
         checkSurplus(arguments[2], OPTIONS.localEdit);
         await this.#batch().save(this, document, value).commit();

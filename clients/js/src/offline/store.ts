@@ -35,7 +35,7 @@ export interface StoreOptions {
     user: string;
     /** An `lww` keyspace in which the user may write the keys below `USER/`. Default: `marks`. */
     marks?: string;
-    /** Separates the stores of one user and origin, as for two clusters. */
+    /** Separates the stores of one user and origin. Give each cluster or placement its own name. */
     name?: string;
     /** The selections that keep a connection; further ones poll. Raise it only with HTTP/2. Default: 4. */
     streamsMax?: number;
@@ -47,10 +47,15 @@ export interface Status {
     readonly held: number;
     /** Whether a handle is still reading its copy, or has never downloaded it. */
     readonly isLoading: boolean;
-    /** When the oldest copy of the open handles was last complete and current, as `Date.now()` of the device. */
+    /**
+     * When the oldest copy of the open handles was last complete and current, as `Date.now()` of the device.
+     *
+     * With a connection, it advances at least every 10 s.
+     */
     readonly syncedAt?: number;
     /** Why an upload or a download is waiting. It is the code of `error`. */
     readonly waitingFor?: WaitingFor;
+    /** The failure, with its `cause`. */
     readonly error?: StoreError;
 }
 
@@ -63,6 +68,17 @@ export interface HeldChange {
     readonly path: string;
     readonly before: Json | undefined;
     readonly after: Json | undefined;
+    /**
+     * Why the change is held.
+     *
+     * - `deleted`: the edited document or list element was deleted, or has expired.
+     * - `contested`: the change deletes what another writer has changed. The device's earlier edits are still applied.
+     *   Or both writers have created the same key or element, with different values in a field.
+     * - `rejected`: a new type, a new required field, a guard or a missing grant forbids the write. Or the change
+     *   builds on a held batch, as a further value of the same plain field does. Or it meets a conflict of a sum, or
+     *   one under the rule `review`, which needs the online client's `resolve`.
+     * - `unknown`: the write was under way at a `reset`, and may have been applied.
+     */
     readonly reason: 'deleted' | 'contested' | 'rejected' | 'unknown';
     readonly message: string;
     /** The guard that has rejected the upload with this change. */
@@ -72,8 +88,19 @@ export interface HeldChange {
     /** Equal for the changes of one batch, which are retried or dismissed together. */
     readonly batch?: number;
     /**
-     * Makes the change pending again. If it was `deleted` or `contested`, it overrules the device's version. Throws
-     * `NoEffectError` if the result would be a guess, as before the retry of an earlier change that it builds on.
+     * Makes the change pending again. If it was `deleted` or `contested`, it overrules the device's version.
+     *
+     * If the result would be a guess, it throws `NoEffectError`, and the change stays held:
+     *
+     * - An earlier change of the same field, or of the object to restore, is held. Retry or dismiss that change first.
+     *   Additions to an existing sum need no order.
+     * - Edits that follow a held change of the document are still pending. Wait for `flushed`.
+     * - The device does not have the document around the field, or the schema, as after `reset`. Download a selection
+     *   with the document.
+     * - The creation of the edited object was dismissed. Or a creation has met an existing document with another total
+     *   in a sum. Make a new edit from `after`, and dismiss the change.
+     *
+     * It also throws for an `unknown` change of a sum. Check the document, edit it, and dismiss the change.
      */
     retry(): Promise<void>;
     dismiss(): Promise<void>;
@@ -219,6 +246,8 @@ export class Store {
     /**
      * Waits until no tab has pending edits, and returns the held changes. The client then reads the uploaded edits.
      * Throws `StoreError` if uploads wait for `setup` or `reset`.
+     *
+     * For `setup`, the cause is the keyspace of the marks or its grant.
      */
     async flushed(): Promise<readonly HeldChange[]> {
         const { signal } = this.#closing;

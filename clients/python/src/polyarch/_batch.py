@@ -35,7 +35,10 @@ class Changes(Generic[F]):
 
 
 class Batch(Changes[F]):
-    """Changes of different keys, which take effect together or not at all. The methods are those of the handles."""
+    """Changes of different keys, which take effect together or not at all. The methods are those of the handles.
+
+    If the batch has a condition on a key, its `put` or `delete` of that key replaces all siblings.
+    """
 
     def __init__(self, driver: F, scope: Scope) -> None:
         super().__init__(driver, scope)

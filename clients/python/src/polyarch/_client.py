@@ -39,16 +39,25 @@ class CallOptions(TypedDict, total=False):
     timeout: float
     """Seconds for which a request is retried. Default: 15."""
     write_concern: int | Literal["majority", "all"] | None
-    """The members that must have a write before it is acknowledged. Default: one."""
+    """The members that must have a write before it is acknowledged. Default: one.
+
+    It also applies to schema changes and conflict resolutions.
+    """
     stale: bool
     """Whether certified keyspaces are read without a quorum. Default: false."""
 
 
 class Options(CallOptions, total=False):
     token: str | TokenFunction | None
-    """A user's token or a JWT, or a function that returns one. It is called again after a node rejects its token."""
+    """A user's token or a JWT, or a function that returns one. It is called again after a node rejects its token.
+
+    For `connect_async`, the function can be `async`.
+    """
     tls: str | os.PathLike[str] | ssl.SSLContext | None
-    """The certificate file of a private CA, or complete settings. Default: the system's CAs."""
+    """The certificate file of a private CA, or complete settings. Default: the system's CAs.
+
+    For a client certificate, pass an `ssl.SSLContext` that has it.
+    """
     placement: str | None
     """Default: the placement of the token, or else the root."""
     session: str | None
@@ -74,7 +83,13 @@ class Index:
 
 
 class Client(Bound[F]):
-    """A session with a cluster. Threads can share a blocking client, and tasks an asynchronous one."""
+    """A session with a cluster. Threads can share a blocking client, and tasks an asynchronous one.
+
+    After a fork, as with `multiprocessing`, Celery or Gunicorn, each child has new connections and a copy of the
+    session. To read a child's writes on any node, pass the child's `session_token` to `new_session`.
+
+    Documents, views and exceptions can be pickled. Clients and handles cannot.
+    """
 
     @property
     def session_token(self) -> str:
@@ -94,7 +109,32 @@ class Client(Bound[F]):
         return Client(self._driver, replace(self._scope, **options))
 
     def documents(self, keyspace: str, model: type[DocumentType] | None = None) -> Documents[F, DocumentType]:
-        """A `doc` keyspace. `model` can be a dataclass or a Pydantic model; by default, documents are plain JSON."""
+        """A `doc` keyspace. `model` can be a dataclass or a Pydantic model; by default, documents are plain JSON.
+
+        After a write with a model, a read returns the value that the program had. If a read would return another value,
+        the write raises `InvalidValue`, and sends nothing. Typical causes are a field with `exclude=True`, a validator
+        that changes the new value, and a date in a field of type `Any`. Private attributes are not part of the value.
+
+        A new document is stored with all its defaults, which yield to the values of a concurrent writer. In an existing
+        document, an edit stores a default in two cases: the default comes from a `default_factory` and is not empty,
+        such as an id, or the program has assigned it to a Pydantic model.
+
+        Stored fields that the model does not have are kept. They stay with an object that you change or move, also in
+        an array, and with a copy that you have not changed. A new object that you assign to a field gets those of the
+        old object. If one edit removes an element with such fields from an array and adds another object, the client
+        cannot know whether that object is a changed copy, and raises `InvalidValue`. Change the element in place, or
+        use two edits.
+
+        If a stored document does not match the model, `get` and `edit` raise `InvalidValue`. To repair the document,
+        read it with `scan` or `get_many`, and assign a value:
+
+            for key, job in jobs.scan():
+                try:
+                    print(job.value)
+                except polyarch.InvalidValue:
+                    job.value = Job(item=job.json["name"])
+                    jobs.save(job)
+        """
         return Documents(self._driver, self._scope, keyspace, model)
 
     def values(self, keyspace: str, model: type[ValueType] | None = None) -> Values[F, ValueType]:
@@ -114,7 +154,10 @@ class Client(Bound[F]):
         return Counters(self._driver, self._scope, keyspace, int)
 
     def batch(self, *, local: bool = False) -> Block[F, Batch[F]]:
-        """A `with` block whose changes are atomic. `local` allows conditions that hold only on one node."""
+        """A `with` block whose changes are atomic. Its handles must come from the same `connect` as this client.
+
+        A condition on a key that is neither certified nor owned holds only on one node, and needs `local`.
+        """
 
         def begin() -> Steps[Opened[Batch[F]]]:
             yield from ()
@@ -133,6 +176,8 @@ class Client(Bound[F]):
         """Runs `function` until the certified keys that it read are unchanged at its commit, and returns its result.
 
         Raises `ConditionFailed` if other transactions come first until the timeout.
+
+        The handles must come from the same `connect` as this client.
         """
 
         def attempt() -> Steps[Any]:
@@ -179,6 +224,8 @@ class Client(Bound[F]):
         In a `strict` keyspace of the kind `mv`, a write replaces siblings only with a context or `replace`.
         `exist_ok` accepts an existing one that has the same kind and certification, requires these members, and is
         strict if `strict` is set.
+
+        `strict` needs nodes of release 0.9.
         """
         path = f"/v1/keyspaces/{wire.segment(name)}"
         members = patterns_of(required)
@@ -209,7 +256,10 @@ class Client(Bound[F]):
 
     @operation
     def set_required_members(self, keyspace: str, members: Iterable[str], *, force: bool = False) -> Steps[None]:
-        """Replaces the required fields. Without `force`, raises `Rejected` if stored documents would lose parts."""
+        """Replaces the list of required fields.
+
+        If stored documents would lose parts, it needs `force`, or raises `Rejected` with the code `documents-affected`.
+        """
         body = {"members": patterns_of(members), "force": force}
         return self._administer("PUT", f"/v1/keyspaces/{wire.segment(keyspace)}/required", body)
 
@@ -251,7 +301,7 @@ class Client(Bound[F]):
 
     @operation
     def remove_rule(self, keyspace: str, fields: str) -> Steps[None]:
-        """Removes the merge rule of a pattern, or else its declaration."""
+        """Removes the merge rule of a pattern. If it has none, removes its declaration, such as `@whole`."""
         path = f"/v1/keyspaces/{wire.segment(keyspace)}/rules"
         call = Call(self._scope, "write", "DELETE", path, query={"fields": fields})
         yield from with_concern(self._scope, call.send())
@@ -324,7 +374,10 @@ class Client(Bound[F]):
     @overload
     def close(self: "Client[Async]") -> Coroutine[Any, Any, None]: ...
     def close(self) -> Any:
-        """Closes the connections, which the clients of `new_session` and `with_options` share."""
+        """Closes the connections, which the clients of `new_session` and `with_options` share.
+
+        The end of a `with` block does the same. Waiting views and later calls then raise `ClientClosed`.
+        """
         return self._driver.close()
 
     def __enter__(self: "Client[Blocking]") -> "Client[Blocking]":
@@ -345,13 +398,24 @@ class Client(Bound[F]):
 
 
 def connect(urls: str | Iterable[str], **options: Unpack[Options]) -> Client[Blocking]:
-    """Creates a blocking client of the nodes with these HTTP addresses. It connects at its first call."""
+    """Creates a blocking client of the nodes with these HTTP addresses. It connects at its first call.
+
+    The client ignores proxy settings in the environment.
+    """
     scope = scope_of(urls, options)
     return Client(Blocking(tls_of(options)), scope)
 
 
 def connect_async(urls: str | Iterable[str], **options: Unpack[Options]) -> Client[Async]:
-    """Like `connect`, for asyncio."""
+    """Like `connect`, for asyncio.
+
+    The function of a transaction is `async`. Resolvers and the functions of `update` are not.
+
+    If the task of a write is cancelled after the write has left its queue, the outcome of the write is unknown.
+
+    The client has connections for each event loop, which close with their loop. It therefore works across calls of
+    `asyncio.run`, and in several threads.
+    """
     scope = scope_of(urls, options)
     return Client(Async(tls_of(options)), scope)
 

@@ -64,7 +64,11 @@ class Remnant:
 
 
 Resolvers: TypeAlias = Mapping[str, Callable[[list[Candidate]], object]]
-"""Functions by the path of a field, in which `*` can stand for every element of a list."""
+"""Functions by the path of a field, in which `*` can stand for every element of a list.
+
+Each function returns one of the candidates, a new JSON value, or `REMOVE`. A function for `/items/*/note` applies to
+every element.
+"""
 
 
 @dataclass
@@ -92,7 +96,10 @@ class Document(Generic[T]):
     _follows_resolution: bool = field(default=False, compare=False, repr=False)
     _types: Types = field(default=(), compare=False, repr=False)
     remnants: tuple[Remnant, ...] = field(default=(), kw_only=True)
-    """The incomplete parts that `value` omits. An absent key can have one. Scans and live views do not have them."""
+    """The incomplete parts that `value` omits. An absent key can have one.
+
+    Only `get` returns remnants. They are not in `conflicts`, and block no edit.
+    """
 
     @property
     def json(self) -> Any:
@@ -100,7 +107,10 @@ class Document(Generic[T]):
         return None if self._stored is ABSENT else json.loads(dump(self._stored))
 
     def to_json(self) -> str:
-        """This read as text, without later changes of `value`. `Documents.restore` returns a `Document` for it."""
+        """This read as text, without later changes of `value`. `Documents.restore` returns a `Document` for it.
+
+        The text has the whole document. To keep the changes of `value` too, pickle the `Document` instead.
+        """
         if self._is_saved:
             raise ValueError(ALREADY_SAVED)
         if self._context is None:
@@ -166,6 +176,13 @@ class Documents(Queries[F, T, Document[T]]):
         An absent key starts as a copy of `default`, or as an empty document. `resolve` is applied before the block.
         Without `ttl`, the key keeps its deadline. Raises `OpenConflict` if a changed field has an open conflict,
         and `ConditionFailed` if the document, or an object in which the block writes, was removed during the block.
+
+        If the block raises an exception, its changes are not written. The resolvers have then already run, as a
+        separate write. A conflict inside an element of a list blocks only edits that change its field or remove the
+        element.
+
+        An empty dictionary is written only if the block changes it, whereas an edit with a model always creates the
+        key. None is stored as `null`; only in `patch` does it remove a field.
         """
 
         def begin() -> Steps[Opened[T]]:
@@ -218,6 +235,8 @@ class Documents(Queries[F, T, Document[T]]):
         """Writes the changes of `document.value` since its read. Each read can be saved once.
 
         Raises `ConditionFailed` if the document, or an object in which it writes, was removed since the read.
+
+        A changed field that another writer has also changed since the read becomes a conflict.
         """
         return self._save(document, ttl)
 
@@ -225,6 +244,14 @@ class Documents(Queries[F, T, Document[T]]):
         """The read that `Document.to_json` has stored, which can be changed and saved. This sends no request.
 
         If one text is saved twice, equal changes count once, and others raise `Rejected` with the code `already-saved`.
+
+        The same applies to a pickled `Document`. A web form can keep the text in its session, for any process:
+
+            kept = jobs.get("job/2").to_json()
+
+            form = jobs.restore(kept)
+            form.value["price"] = 20
+            jobs.save(form)
         """
         stored = wire.from_stored(self.keyspace, text)
         try:
@@ -257,7 +284,10 @@ class Documents(Queries[F, T, Document[T]]):
 
     @operation
     def resolve(self, target: Key | Document[T], resolvers: Resolvers) -> Steps[None]:
-        """Resolves the open conflicts of the named fields, as they are now or in a `Document` that was read earlier."""
+        """Resolves the open conflicts of the named fields, as they are now or in a `Document` that was read earlier.
+
+        If a person decides, pass the `Document` that the person saw, so that values written since then are kept.
+        """
 
         def resolve(document: Document[T], turn: Turn) -> Steps[None]:
             if fields := self._resolutions(document, resolvers, turn):
@@ -294,6 +324,8 @@ class Documents(Queries[F, T, Document[T]]):
         """Sets fields inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
 
         Raises `Rejected` if a field is in no remnant, or if a required field is still missing.
+
+        One call must therefore set all missing fields of a remnant. To complete an array, set the whole array.
         """
         fields = [field_edit(path, value) for path, value in members.items()]
 

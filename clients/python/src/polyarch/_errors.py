@@ -43,6 +43,8 @@ class Rejected(NoEffect):
 
     If a guard forbids a write, `guard` is its name, and `keyspace`, `key` and `path` locate the forbidden change.
     The path of the whole document is empty.
+
+    A missing grant has the same code as a guard, `forbidden`, but no `guard`.
     """
 
     guard: str | None = None
@@ -56,7 +58,10 @@ class ConditionFailed(Rejected):
 
 
 class Unavailable(NoEffect):
-    """No node could serve the request in time. The call can be made again."""
+    """No node could serve the request in time. The call can be made again.
+
+    `code` is a node's reason, such as `no-quorum`, or else `unreachable`.
+    """
 
 
 class SessionBehind(Unavailable):
@@ -64,11 +69,14 @@ class SessionBehind(Unavailable):
 
 
 class OpenConflict(NoEffect):
-    """The call would discard one of several concurrent values."""
+    """The call would discard one of several concurrent values.
+
+    An edit changes a field with an open conflict, or a handle of `values` has read a key with several siblings.
+    """
 
 
 class InvalidValue(NoEffect, ValueError):
-    """A value does not match the type of its handle, or is not JSON."""
+    """A value does not match the type of its handle or is not JSON, or a read would not return the written value."""
 
 
 class Unreplicated(Error):
@@ -98,7 +106,11 @@ class OutcomeUnknown(Error):
 
     @property
     def can_retry(self) -> bool:
-        """Whether the write has an idempotency key, which `retry` needs."""
+        """Whether the write has an idempotency key, which `retry` needs.
+
+        It is false for resolutions, for changes of keyspaces, rules or links, if the node has rejected the idempotency
+        key, and for an unpickled exception. Read the current state before you repeat such a write.
+        """
         return self._steps is not None
 
     def retry(self) -> None:

@@ -22,7 +22,10 @@ V = TypeVar("V")
 
 
 class Handle(Bound[F], ABC, Generic[F, T, V]):
-    """A keyspace that stores values of type `T`, and returns `V` for each key."""
+    """A keyspace that stores values of type `T`, and returns `V` for each key.
+
+    Keys are returned as `str`, with `surrogateescape` for bytes that are not UTF-8.
+    """
 
     # These handles can also read a `doc` keyspace, for which they need its `siblings`.
     _form = Form.FULL
@@ -39,7 +42,7 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
 
     @operation
     def get_many(self, keys: Iterable[Key]) -> Steps[dict[str, V]]:
-        """Reads any number of keys, and returns those that exist. Keys of different requests are not a snapshot."""
+        """Reads any number of keys, and returns those that exist, in the given order. It is not a snapshot."""
         if isinstance(keys, str | bytes):
             raise TypeError("`keys` must be a collection of keys, not one key")
         distinct = list(dict.fromkeys(map(wire.key_text, keys)))
@@ -97,7 +100,10 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
 
     @iteration
     def watch(self, prefix: Key = "", *, after: str | None = None) -> Items[Event]:
-        """Yields a `ready` event, and then each write after the cursor `after`, by default from now on."""
+        """Yields a `ready` event, and then each write after the cursor `after`, by default from now on.
+
+        To resume a watch in another process, pass the `cursor` of an event as `after`.
+        """
         return Items(Watch(self._scope, self.keyspace, prefix, after).follow())
 
     @abstractmethod
@@ -159,7 +165,11 @@ class Register(Handle[F, T, V]):
     def put_many(
         self, items: Mapping[str, T] | Mapping[bytes, T] | Iterable[tuple[Key, T]], *, ttl: float | None = None
     ) -> Steps[None]:
-        """Puts any number of keys in order, in batches. This is not atomic: `PartialWrite` lists the written keys."""
+        """Puts any number of keys in order, in batches. This is not atomic: `PartialWrite` lists the written keys.
+
+        All values are checked before the first write, and a batch that is too large is halved. Of repeated keys, the
+        last value is written. For siblings, each write is like a `put` without options.
+        """
         pairs = items.items() if isinstance(items, Mapping) else items
         lifetime = wire.lifetime(ttl)
         edits = {
@@ -216,7 +226,10 @@ class Siblings(Register[F, T, list[T]]):
 
     @operation
     def siblings(self, key: Key) -> Steps[SiblingsRead[T]]:
-        """Like `get`, with the context of the read. An absent key has no values, but it has a context."""
+        """Like `get`, with the context of the read. Equal siblings are returned once.
+
+        A context belongs to one key. An absent key has no values, but it has a context, which replaces nothing.
+        """
         item = yield from self._read(key)
         return SiblingsRead(wire.key_of(item), self._decode(item), item["context"])
 
@@ -233,6 +246,8 @@ class Siblings(Register[F, T, list[T]]):
 
         Without either, it adds a sibling in a strict keyspace, and replaces all in any other.
         The value expires after `ttl` seconds, rounded up, or else never.
+
+        `replace` needs nodes of release 0.9.
         """
         return self._write(key, self._put(value) | wire.lifetime(ttl) | self._superseding(context, replace))
 
@@ -241,6 +256,8 @@ class Siblings(Register[F, T, list[T]]):
         """Removes the siblings of the read that returned `context`, or with `replace` all that the node has.
 
         Without either, it raises `Rejected` for an existing key of a strict keyspace, and removes all in any other.
+
+        The code of that `Rejected` is `context`.
         """
         return self._write(key, {"delete": True} | self._superseding(context, replace))
 
@@ -271,7 +288,10 @@ class Siblings(Register[F, T, list[T]]):
 
 
 class Sets(Handle[F, T, set[T]]):
-    """A `set` keyspace, in which an addition wins over a concurrent removal."""
+    """A `set` keyspace, in which an addition wins over a concurrent removal.
+
+    `get` reads a set that is too large for one response in pages, which are not a snapshot.
+    """
 
     @operation
     def add(self, key: Key, *elements: T) -> Steps[None]:

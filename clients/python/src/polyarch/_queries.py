@@ -65,7 +65,7 @@ class Queries(Register[F, T, V]):
         """Yields the keys with this prefix, from `start` and before `end`, in byte order and with their documents.
 
         `reverse` yields the same keys in descending order, and `limit` only the first ones of that order.
-        `context=False` is faster, but its documents cannot be saved.
+        `context=False` is faster, but its documents cannot be saved, resolved or stored.
         """
         form = form_of(context)
         listing = Listing(self._scope, self.keyspace, prefix, start, end, limit=limit, reverse=reverse, form=form)
@@ -91,7 +91,14 @@ class Queries(Register[F, T, V]):
 
             for key, order in orders.find({"customer": "ada", "/items/*/price": at_least(100)}, sort="created"):
 
-        A field is a top-level member or a JSON Pointer, and a plain value means equality.
+        A field is a JSON Pointer, or a top-level name without a leading `/`. With a model, such a name can also be an
+        attribute that has an alias. Pointers and indexes always have the stored names.
+
+        A plain value means equality, also if it is a `dict` or a `list`. A date, a `UUID` or an enum is compared as a
+        model stores it, so give times and decimals a type. `&` combines operators, and `any_of` has alternatives:
+
+            {"total": at_least(100) & less_than(200)} & any_of({"customer": contains("ad")}, {"shop": "paris"})
+
         `sort` can be a list, such as `["stage", "-created"]`. `skip` leaves out the first results.
         With `fields`, each value is a `dict` with only those, even with a model, and cannot be saved.
         `after` is as for `find_page`, and the other options are as for `scan`.
@@ -117,7 +124,10 @@ class Queries(Register[F, T, V]):
         fields: Sequence[str] | None = None,
         context: bool = True,
     ) -> Steps[Page[V]]:
-        """The next `limit` results of `find`. `after` is the `next` of a page of the same query, from any client."""
+        """The next `limit` results of `find`. `after` is the `next` of a page of the same query, from any client.
+
+        That cursor can be too long for a URL.
+        """
         if not isinstance(limit, int) or limit < 1:
             raise ValueError("`limit` must be a positive number of documents")
         query = (
@@ -142,7 +152,10 @@ class Queries(Register[F, T, V]):
         skip: int = 0,
         limit: int | None = None,
     ) -> Steps[Plan]:
-        """Runs a `find`, and returns its cost instead of its documents."""
+        """Runs a `find`, and returns its cost instead of its documents.
+
+        Without an index, a query reads every document.
+        """
         query = self._filter(where, prefix, start, end) | self._order(sort, reverse, skip) | {"context": False}
         results = Search(self._scope, self.keyspace, query, limit)
         returned = 0

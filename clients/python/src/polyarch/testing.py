@@ -45,7 +45,13 @@ class TestCluster:
     """Starts nodes with the server ids 1, 2 and so on, in a temporary directory and on free ports.
 
     `schema` is the path of a schema file. Raises `FileNotFoundError` if the server is not installed, and
-    `RuntimeError` with its output if it does not start.
+    `RuntimeError` with its output if it does not start, as with an invalid schema.
+
+    The cluster is a new `polyarch dev`, with its keyspaces and its anonymous access on loopback. The server is the
+    binary that `POLYARCH_BINARY` names, or else that of the package `polyarch-server`, or else `polyarch` on `PATH`.
+    A virtual environment does not need to be activated.
+
+    The methods block. For asyncio, use `polyarch.connect_async(cluster.urls[0], token=cluster.token)`.
 
         with TestCluster(2) as cluster:
             cluster.cut(2)
@@ -120,7 +126,10 @@ class TestCluster:
                 status = self._status(node)
 
     def run(self, server_id: int, *arguments: str) -> str:
-        """Runs a `polyarch` command at a node, and returns its output. Raises `RuntimeError` if it fails."""
+        """Runs a `polyarch` command at a node, and returns its output. Raises `RuntimeError` if it fails.
+
+        For example, `run(1, "keyspace", "list")` lists the keyspaces at node 1.
+        """
         self._check(server_id)
         address = self._addresses[server_id - 1]
         command = [self._binary, f"--profile={self._directory}/client.toml", f"--node={address}", *arguments]
@@ -130,7 +139,11 @@ class TestCluster:
         return result.stdout
 
     def stop(self) -> None:
-        """Stops the nodes, and removes their files. The end of this process does both without waiting."""
+        """Stops the nodes, and removes their files.
+
+        If the test process ends without `stop`, even by SIGKILL, a supervising shell does both. Files remain only if
+        that shell is killed too. If you have restarted a node with `polyarch start`, stop that process yourself.
+        """
         while self._clients:
             self._clients.pop().close()
         if self._supervisor:

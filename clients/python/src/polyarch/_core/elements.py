@@ -13,6 +13,8 @@ def element_path(array: str, id_member: str, element_id: str | int) -> str:
     """The path of an element of the list at the JSON Pointer `array`, which is declared as `@list:` and `id_member`.
 
     `element_path("/items", "id", "a") + "/qty"` is the quantity of the item whose id is "a".
+
+    An element of a `@set` is named by its value instead, as in `/tags/~[]"sale"`.
     """
     if isinstance(element_id, bool) or not isinstance(element_id, str | int):
         raise TypeError(f"an id must be str or int, not {type(element_id).__name__}")

@@ -51,6 +51,22 @@ Client commands use ./polyarch-dev/client.toml unless --profile or $POLYARCH_PRO
 With --json, one line when the cluster is ready: {\"directory\", \"profile\", \"base_port\", \"nodes\": [{\"server_id\", \
 \"address\", \"pid\", \"log\", \"config\", \"redis_url\", \"http_url\"}]}
 
+To start a cluster from a test, pass --base-port 0, --json and a directory that is missing or empty. The line appears \
+when the cluster has its schema, and you can close standard output after it. If the start fails, the command prints \
+no line, reports the cause on standard error, and exits with a nonzero status. After the test, send SIGTERM, wait for \
+the process, and delete the directory.
+
+To cut a node off, use `polyarch link cut`, `polyarch link heal` and `polyarch diff --wait`. To restart a node, send a \
+signal to its `pid`, and run `polyarch start --config CONFIG` with its `config`. You must stop that new process \
+yourself. `polyarch dev` exits when the last of its own nodes has stopped.
+
+With --base-port 0, the command picks blocks of 16 free ports between 20480 and 31999, and the start fails if a \
+gateway cannot listen. With a fixed port, a new node runs without that gateway instead, and its URL is null.
+
+While the directory exists, your other clusters avoid its ports, unless no others are free. Symbolic links in \
+/tmp/polyarch-ports-UID record this reservation. It ends when /tmp is cleared or the directory moves, and it does not \
+bind other users or programs.
+
 Examples:
   polyarch dev
   polyarch dev --certify 0
