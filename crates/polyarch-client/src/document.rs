@@ -258,6 +258,9 @@ impl Record {
     ///
     /// Each sibling is parsed as JSON, or treated as a string if it is not JSON. Nothing is written: to resolve the
     /// conflict, pass the result to [`Client::put_with`] with [`Record::shown`].
+    ///
+    /// For a built-in rule, use `MergeRules::default().rule("union")`, or `find("prefer:3,1")` for a rule with
+    /// arguments.
     pub fn merged(&self, rule: &dyn FieldMerge) -> Option<Value> {
         let candidate = |s: &SiblingView| Candidate { value: document::read(&s.value), dot: s.dot, hlc: s.hlc };
         let candidates: Vec<Candidate> = self.siblings().iter().map(candidate).collect();

@@ -53,6 +53,9 @@ fn streams_beyond_the_limit_of_connections_fail_alone() {
     bed.postgres.wait_for("SELECT count(*) FROM polyarch_streams WHERE state = 'current'", "12");
 }
 
+/// An unoptimized mirror loaded a million orders of 130 bytes from an optimized node in 54 seconds and 65 MiB, on two
+/// cores that were busy with other work. To measure your build, run
+/// `cargo test-all --test it -- --ignored --nocapture a_million_orders_load`.
 #[test]
 #[ignore = "needs PostgreSQL, and needs all cores; .ci/long runs it"]
 fn a_million_orders_load_in_bounded_memory() {

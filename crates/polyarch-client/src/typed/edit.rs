@@ -79,6 +79,10 @@ impl<T> Documents<T> {
     /// keyspace, `change` runs again instead, so only there can two clients not both sell the last lamp. It also runs
     /// again if an object that it changes was deleted after the read. A lost response never makes it count twice.
     ///
+    /// An edit keeps the variants that `#[serde(other)]` hides, and the stored name of a field with an `alias`. It
+    /// stores a sum of 0 that `T` omits. If it cannot tell which unknown value was removed, it fails with
+    /// `Error::UnknownMembers`.
+    ///
     /// # Errors
     /// As [`update`](Self::update). [`Error::NotFound`] if the key is absent and the edit has no default.
     /// [`Refusal::Changed`](crate::Refusal::Changed) if other writes came first for the client's timeout. That

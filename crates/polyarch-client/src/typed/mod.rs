@@ -81,6 +81,9 @@ pub struct Documents<T> {
 /// # Typed documents
 impl Client {
     /// Returns a typed handle for a keyspace of JSON documents. Like [`Client::keyspace`], it sends no request.
+    ///
+    /// Unlike `Client::ensure`, this declares nothing. The handle logs a warning if it writes an enum whose fields
+    /// could mix with those of a concurrent variant.
     pub fn documents<T>(&self, keyspace: &str) -> Documents<T> {
         Documents { keyspace: self.keyspace(keyspace), document: PhantomData }
     }
@@ -100,6 +103,8 @@ impl<T> Documents<T> {
     /// Applies a JSON merge patch (RFC 7396): each member sets a field, and `null` removes a field. Creates the document
     /// if it does not exist. The result is not checked against `T`.
     ///
+    /// For a sum, a patch is a stocktake: it sets the total instead of adding to it.
+    ///
     /// # Errors
     /// As [`Client::put`]. [`Error::Encode`] if the patch cannot be serialized as JSON.
     pub async fn patch(&self, key: impl AsRef<[u8]>, patch: &impl Serialize) -> Result<Written, Error> {
@@ -108,6 +113,8 @@ impl<T> Documents<T> {
     }
 
     /// Adds to a field that is declared as `@sum`; see [`Client::add_to_field`].
+    ///
+    /// For example, `add(key, "stock", -3)` sells three without reading the document.
     ///
     /// # Errors
     /// As [`Client::add_to_field`].

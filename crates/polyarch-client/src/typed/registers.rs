@@ -70,6 +70,9 @@ impl<T> Registers<T> {
     /// Reads and merges the siblings, passes the value to `change`, and replaces them with the result. Stored fields
     /// that `T` does not have are kept. If the node accepts another write of the key meanwhile, `change` runs again.
     ///
+    /// If several siblings have such a field, the merge of `merge_with` keeps the value of the latest. The key keeps
+    /// its remaining lifetime.
+    ///
     /// # Errors
     /// As [`get`](Self::get) and [`Documents::edit`].
     pub fn edit<'a, O: EditOutcome>(

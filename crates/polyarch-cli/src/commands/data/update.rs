@@ -23,19 +23,33 @@ use crate::terminal::{counted, note, printable_line, shell_word, warn};
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("operation").required(true).multiple(true))]
 #[command(after_help = "\
-Conditions, paths and values are those of `polyarch find`, so * is any element or member. Each operation can be \
-repeated for other paths. The command prints a count and asks; --dry-run lists the keys. \
-A document is written only if it still matches.
+Conditions, paths and values are those of `polyarch find`, so * is any element or field. Each operation can be \
+repeated for other paths. The paths of one run must not overlap, because a repeated swap would swap back. Without \
+=TYPE, --convert converts only the values that do not fit the declared type. --zone applies only to --convert; a \
+condition names its own zone, as in '/paid=2026-03[Europe/Paris]'.
 
-A run is not atomic, and can be repeated. It prints the `polyarch undo --run` that reverts it. If it skips a document, \
-as for an open conflict in a changed or tested field, it names the cause and the exit status is 6.
+The command prints a count and asks. --dry-run lists the keys, and does not check guards, write permission, or \
+whether an owner or the deciding member responds.
+
+--yes does not confirm a != or none-of that causes a warning, because such a condition can select every document: \
+/id!=1 also matches \"1\". The warning that no document has the path yet does not stop `update`, but it stops `delete \
+--where`.
+
+A run is not atomic, and can be repeated. It prints the `polyarch undo --run` that reverts it. A document is written \
+only if it still matches. A run covers only the keys that you can read. A key that you cannot write stops the run, so \
+pass the --prefix of your grant.
+
+A document is skipped if a changed or tested field has an open conflict, a value cannot be converted, or the node \
+rejects the result, as for a guard. The command names the key and the cause, continues, and exits with status 6.
+
+The rules for confirming, repeating and skipping also apply to `polyarch delete --where`, which changes every field.
 
 A repeated --set overwrites later writes, such as the sales after a stocktake. To prevent that, mark the finished \
 documents: '/counted none-of 2027' --set /stock=10 --set /counted=2027
 
 --rename gives the new path the declared forms of the old one. Repeat it when cut-off sites are back: it then adds \
 their changes of sums and their new elements. The rename of a sum needs the member with the lowest server id, and that \
-of a set or list every member.
+of a set or list every member. Each run ends with the number of documents that still have the old path.
 
 With --json: {\"changed\", \"unchanged\", \"skipped\", \"skipped_keys\": [{\"key\", \"reason\"}], \"remaining\", \"run\", \"dry_run\"}
   skipped_keys  the first 1,000

@@ -18,9 +18,15 @@ use crate::terminal::{Output, counted, note, warn};
 /// Move the documents that match conditions to the table KEYSPACE_archive
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Deletes each document after PostgreSQL has committed its row, and only if it is unchanged. The keyspace must have a required \
-field, be certified, or be a history. The command can be interrupted and repeated. The exit status is 6 if documents or placements \
-were left out.
+Counts the matching documents and asks. It also moves documents that begin to match after the count. The keyspace \
+must have a required field, be certified, or be a history. The command can be interrupted and repeated.
+
+Each document is deleted after PostgreSQL has committed its row, and only if it is unchanged. A changed document \
+stays in the keyspace. So does a document with a remnant, until you resolve the remnant. The exit status is 6 if \
+documents or placements were left out.
+
+If a guard rejects a delete, the command stops in that placement and names the guard. The document stays in the \
+keyspace, and gets no row. If a trigger skips a row, the command stops, and the document stays.
 
 With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\", \"with_remnants\"}
 

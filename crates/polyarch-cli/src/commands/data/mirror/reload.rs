@@ -11,8 +11,11 @@ use crate::terminal::{counted, note};
 /// Make the mirror compare all rows once, even if that discards writes which the nodes have lost
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Needs only PostgreSQL, and does not wait. A running mirror begins within seconds, and a stopped one at its next start. \
-Without --placement, it selects the root.
+Needs only PostgreSQL, and does not wait. A running mirror begins within seconds, and a stopped one at its next \
+start. The reload is complete when `polyarch mirror status` shows `current`.
+
+Name only the affected placements. Without --placement, the command selects the root. A reload applies once, so the \
+stream fails again at a later loss.
 
 Example:
   polyarch mirror reload orders --placement shop-07")]

@@ -17,8 +17,31 @@ use crate::signals::StopSignals;
 /// Keep a table equal to each keyspace, until the command is stopped
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Creates the table KEYSPACE with a row for each document, and the view KEYSPACE_view with a column for each declared type. \
-The mirror finds new placements, reconnects, and continues where it stopped. A second mirror of a table waits as a standby.
+Creates the table KEYSPACE with a row for each document, and the view KEYSPACE_view with a column for each declared \
+type. Without --placement, it follows the root. The mirror finds a new placement within 10 seconds, and a new type \
+within a minute. It refuses a table or view that it has not created; --schema keeps its tables apart from yours.
+
+A wrong password, certificate or keyspace ends the command at its start. The mirror waits for a server that is down, \
+and for a named placement that no reachable node holds. After every later error, it reconnects and continues where it \
+stopped.
+
+A second mirror of a table waits as a standby, whatever its placements. It takes over immediately if the first mirror \
+ends, and after 30 seconds if the first mirror hangs or its machine vanishes. A transaction of a hanging mirror can \
+keep its rows locked for five minutes.
+
+The connection uses libpq's variables, ~/.pgpass and --database. Passwords and client certificates are supported. \
+Service files, revocation lists and Kerberos are not, and $PGSERVICE, $PGSSLCRL, $PGSSLCRLDIR and $PGREQUIREAUTH are \
+rejected. The role must be able to create tables, including temporary ones. A pooler must be in session mode.
+
+By default, the connection uses TLS if the server has it, and verifies nothing. The server's certificate must be \
+X.509 version 3, and `sslmode=verify-full` needs the host among the certificate's alternative names.
+
+--metrics serves these metrics. A node that stops responding is noticed after about 20 seconds.
+  polyarch_mirror_active          1 if this process maintains the table
+  polyarch_mirror_lag_seconds     for how long the stream has been loading, failing or stopped
+  polyarch_mirror_failing         1 while the stream fails
+  polyarch_mirror_keys_total      the keys that the stream has received
+  polyarch_mirror_listings_total  the listings of all documents
 
 Example:
   PGHOST=reports PGDATABASE=retail polyarch mirror run orders stock --placement 'shop-*'")]

@@ -13,8 +13,18 @@ use crate::terminal::{Output, counted, printable_line, warn};
 /// Show whether each table is current in each placement
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Reads only PostgreSQL. The states are current, behind, failing, stopped and unselected. The exit status is 1 if a stream is \
-behind, failing or stopped, or a table has a warning.
+Reads only PostgreSQL, and prints the state of each stream, which is one keyspace in one placement:
+  current     the stream has stored all writes of the node that it follows
+  behind      the stream is starting, or has been loading for more than 5 seconds
+  failing     the stream keeps its rows and retries; the line has the cause
+  stopped     no mirror of the table runs
+  unselected  the mirror's --placement no longer selects the placement; its rows stay
+
+The exit status is 1 if a stream is behind, failing or stopped, or a table has a warning. The node of a current \
+stream can itself be missing the writes of some sites, which `polyarch site list` shows.
+
+To run the command as another role than the mirror's, grant that role access:
+  GRANT SELECT ON polyarch_relations, polyarch_streams, orders TO monitor
 
 With --json, for each stream: {\"keyspace\", \"placement\", \"state\", \"lag_seconds\", \"raw_rows\", \"error\", \"warning\"}
 

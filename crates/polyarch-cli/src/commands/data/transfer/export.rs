@@ -45,7 +45,7 @@ Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_bas
 returns it, without the concurrent values of its fields and without its remnants. A note counts the \
 documents with remnants. A set has one line per element. Expired values are \
 omitted, and only a value that expires has a \"deadline_ms\", in Unix milliseconds. From a node, concurrent values \
-all get the latest of their deadlines.
+all get the latest of their deadlines. A document gets the deadline of its last field to expire.
 
 A keyspace of kind redis has these lines, where \"more\" means that the next line continues the key:
   {\"key\", \"redis_type\": \"string\", \"deadline_ms\", \"value\"}
@@ -55,12 +55,27 @@ A keyspace of kind redis has these lines, where \"more\" means that the next lin
   {\"key\", \"redis_type\": \"zset\", \"deadline_ms\", \"elements\": [{\"name\", \"score\"}], \"more\"}
   {\"key\", \"redis_type\": \"stream\", \"deadline_ms\", \"items\", \"more\"}
 
---csv writes the column `key` and one column for each field, without contexts and deadlines. `polyarch import` reads it.
+These lines have what a Redis client reads, so a counter is a string, and values that lost a conflict are omitted.
 
-A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly.
+--csv writes the column `key` and one column for each field, without contexts and deadlines. `polyarch import` reads \
+it. The file is UTF-8 with a byte order mark; select that encoding if your spreadsheet asks. An empty cell is an \
+absent field, and arrays and null are JSON. Binary data and the siblings of an mv keyspace are errors. The rows pass \
+through $TMPDIR.
+  /home/zip    the field at this path
+  /price~text  the numbers in this column are stored as strings
+  /born~time   dates and times; any other cell in this column needs an apostrophe
+  ~value       the values that are not objects
+
+In CSV, an apostrophe precedes text that a spreadsheet could turn into a formula, a number or a date, as in '007 and \
+'=Ada. That includes dates in keys and in mixed columns, and text after a comma, semicolon, tab or line break inside \
+a cell. The spreadsheet shows the apostrophe, and an import removes it.
+
+A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly. An \
+export never overwrites a backup.
 
 An export from a node may or may not include concurrent writes. For a consistent snapshot, make a backup and use \
---from-backup, which unpacks the backup into $TMPDIR and does not change it. --placement selects a placement in it.
+--from-backup, which unpacks the backup into $TMPDIR and does not change it. --placement selects a placement in it. \
+Reading a backup needs no node, profile or certificate.
 
 --until and --before stop within the backup's increments. No write is kept without the writes that it depends on, and \
 no batch or transaction is split. The export has the values that had not expired at that point, with their deadlines. \

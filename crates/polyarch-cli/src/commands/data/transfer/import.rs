@@ -71,6 +71,11 @@ are recognized; use --encoding for other encodings.
 For other tables and objects, use --key-field or --generate-keys.
 --null, --decimal-mark, --date-format and --zone apply only to tables.
 
+In a key of several parts, a / inside a part becomes ~1, and ~ becomes ~0. --generate-keys numbers the records, so a \
+repeated import adds nothing. It cannot be combined with --prune, which would delete the keys of your other files. If \
+the file has two different records with one key, the import stops at the second record; --repeated chooses one \
+instead.
+
 A document is a JSON object, a counter is an integer, and a set is an array or one element per record.
 
 A record is written if its key does not exist. If the key has another value, the record is skipped and reported, \
@@ -79,18 +84,27 @@ added to a set. A record from `polyarch export` has a context. Without --replace
 after the export. It keeps its deadline, and is omitted if the deadline has passed. A document that is missing a required field is \
 rejected and left out. With the role admin, an exported value is restored even if it does not fit its type or form.
 
---merge undoes a delete while applications keep writing. It adds missing keys, fields and members, and changes no \
+--merge undoes a delete while applications keep writing. It adds missing keys, fields and elements, and changes no \
 value. It names every key that keeps another value than the file has, and counts it as skipped and left out. If it \
 is repeated, it also brings back what applications have deleted or popped since the first run.
 
---prune deletes the keys that the file omits, after it has imported a complete file that is not empty. It prints their \
-count and asks. A pipe looks complete even if its writer fails, so it needs --expect-records. \
-Use --prune with --replace, for keyspaces that only this import writes. With --json, \"pruned\" has the \
-object of `polyarch update`, or null if the deletion did not finish.
+--prune deletes the keys of a doc, lww or mv keyspace that the file omits. It runs after the import, prints the count \
+and asks. It deletes nothing if the file has no records, a dump of etcd or CouchDB is partial, or the import fails. \
+Keys that are created or changed during the import stay. Use --prune with --replace, for keyspaces that only this \
+import writes. With --json, \"pruned\" has the object of `polyarch update`, or null if the deletion did not finish.
 
-An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat. If it \
-leaves out a key, the exit status is 6, unless you use --allow-partial. Without --replace or --merge, a skipped record of a file \
-does not count as left out.
+Input that is cut off in or after the last cell of a row looks complete. With a pipe or standard input, --prune \
+therefore needs --expect-records, which can also check a file. If the input has another number of records, the \
+command imports them, deletes nothing, and exits with status 2.
+
+An import is not atomic. It stops at the first error, reports the line and the number of imported records, and is \
+safe to repeat. --dry-run cannot check contexts, guards, key ranges, write permission or a node's configured limits.
+
+If an import leaves out a key, it writes all other keys and exits with status 6, unless you use --allow-partial. A \
+dry run has the same status. These keys count as left out:
+  documents without a required field, or with an exported value that your role cannot restore
+  skipped keys, but only with --replace, --merge, --generate-keys or --from-redis
+  Redis keys of module types, over the limits, or in databases above 15
 
 With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"replaced\", \"invalid_contexts\", \"repeated\", \
 \"dropped\", \"expired\", \"dry_run\"}
@@ -106,10 +120,14 @@ With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"rep
   dropped           siblings that the keyspace cannot store
   expired           values whose deadline has passed
 
---from-redis copies the keys and deadlines of database N to the keyspace redis-N. It reads the \
-database in the URL, or else all databases. Missing fields and members are added to existing keys, and --replace \
-replaces whole keys. A key that cannot be imported completely replaces nothing; if it exists, the exit status is 3. \
-The password can be in $REDISCLI_AUTH, and the CA certificate for rediss:// in $SSL_CERT_FILE.
+--from-redis copies the keys and deadlines of database N to the keyspace redis-N. It reads the database in the URL, \
+or else all databases. Missing fields and elements are added to existing keys, and --replace replaces whole keys. A \
+key that cannot be imported completely replaces nothing. If its old value therefore stays, the exit status is 3, even \
+with --allow-partial. --write-concern waits once, at the end.
+
+The password can be in $REDISCLI_AUTH, and the CA certificate for rediss:// in $SSL_CERT_FILE. Client certificates \
+are not supported. A Redis replica is accepted without a warning only if it is synchronized and the user has `+info`. \
+Any other replica causes a warning, or an error if it is empty.
 
 With --from-redis and --json: {\"records\", \"put\", \"unchanged\", \"skipped\", \"unsupported\", \"too_large\", \
 \"not_replaced\", \"other_databases\", \"left_out\": [{\"database\", \"key\", \"reason\"}], \"dry_run\"}
@@ -177,7 +195,7 @@ pub(crate) struct Import {
     /// Overwrite keys that have another value
     #[arg(long)]
     replace: bool,
-    /// Add the missing fields and members to existing keys, and name every key that keeps another value
+    /// Add the missing fields and elements to existing keys, and name every key that keeps another value
     #[arg(long, conflicts_with = "replace")]
     merge: bool,
     /// Afterwards, delete the keys that the file omits
