@@ -52,6 +52,12 @@ impl Node {
     /// listens on 127.0.0.1, and moves to another port if its own is taken. `client.toml` is a profile for the command
     /// line.
     ///
+    /// The directory has the data in `data/`, and the certificates in `certs/`. The certificates are valid from 1970 to
+    /// 2169, so they need no renewal and no correct date. Only the first node has the CA's key and `client.toml`.
+    ///
+    /// You can edit `node.toml`. `polyarch start --config` also runs the node from that file, and only that command
+    /// starts the Redis and HTTP gateways.
+    ///
     /// # Errors
     /// If the directory is in use or has other files, and as [`Node::start`].
     pub async fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
@@ -61,6 +67,11 @@ impl Node {
     /// Like [`Node::open`], but a new directory becomes the member that an [invitation](Node::invite) names. The first
     /// call waits until the node has the cluster's data, and is an active member. Later calls need no other member,
     /// and neither does `open`. A cancelled call can be repeated.
+    ///
+    /// Later starts also need no network. They keep the node's address, and use it whenever the host has that address.
+    /// For a host name or a wildcard address, add `.advertise("office.example:7401")` to the builder.
+    ///
+    /// The invitation can also be the file that `polyarch site add` writes.
     ///
     /// # Errors
     /// As [`Node::open`]. Also if no member of the invitation responds, if the invitation was used, was revoked or has

@@ -107,6 +107,9 @@ impl NodeBuilder {
 
     /// As [`Node::start`], with the tables that [`NodeConfig`] has no field for.
     ///
+    /// To embed a member of a cluster that has its own certificates, initialize its data directory as usual, and call
+    /// `Node::builder().start_with(&NodeSettings::load(path)?)`.
+    ///
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(mut self, settings: &NodeSettings) -> Result<Node, StartError> {
@@ -120,6 +123,9 @@ impl NodeBuilder {
 ///
 /// [`Node::open`] needs only a directory, and [`Node::client`] reads and writes the data. [`Node::start`] runs a member
 /// of a cluster that has its own certificates and configuration.
+///
+/// The client of `Node::client` appears as `node:embedded` in the audit trail. It uses no network, so it does not fetch
+/// the values of old conflicts that only other nodes have. `Client::connect` with a profile does.
 pub struct Node {
     pub(crate) process: Arc<Process>,
     address: SocketAddr,
