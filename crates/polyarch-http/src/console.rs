@@ -1,4 +1,10 @@
 //! The files of the browser console, embedded in the binary.
+//!
+//! The source is in `crates/polyarch-http/console/`: ES modules with JSDoc types and no build step. List each new file
+//! here. `.ci/console` tests the console.
+//!
+//! `crates/polyarch-http/console/vendor/uplot/` has unchanged files of the chart library `uPlot` 1.6.32 and its MIT
+//! licence. Only `uPlot.d.ts` is renamed, to match the module.
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 

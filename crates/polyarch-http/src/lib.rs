@@ -1,4 +1,5 @@
-//! Polyarch's HTTP API and browser console. `docs/clients/http.md` is the manual.
+//! Polyarch's HTTP API and browser console. `docs/clients/http.md` is the guide, and `docs/reference/http.md` has the
+//! exact rules.
 //!
 //! **Architecture Invariant:** routes reach the node only through its request pipeline, which authorizes every request.
 

@@ -48,6 +48,9 @@ pub(super) fn router() -> OpenApiRouter {
 /// the stream. Every `id` is a cursor that is valid on all nodes. The status is 410 if the node's log no longer has all
 /// changes after the cursor. When the caller's JWT expires, the problem has the `reason` `expired`: resume with a new one.
 ///
+/// To resume, pass the last `id` as `Last-Event-ID`. An idle stream sends an `id` every 10 s. After a 410, try another
+/// node, or start a new stream and then scan.
+///
 /// With `state`, the stream is live state instead. After an event `reset`, discard your copy and its cursor: a listing
 /// follows. The data of each unnamed event is a `StateObject`. The event `synced`, whose data has the `cursor`, ends a
 /// listing or the differences after a cursor. From then on, a key is sent again when a read of it has changed, and the keys

@@ -75,6 +75,8 @@ struct Conflicts {
 /// List conflicts
 ///
 /// A list omits values that are large or slow to find.
+///
+/// The routes under `/v1/conflicts` show and restore only the values that this node still has.
 #[utoipa::path(
     get, path = "/v1/conflicts", tag = "conflicts",
     params(

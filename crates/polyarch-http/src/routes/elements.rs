@@ -107,6 +107,9 @@ impl From<Row> for CollectionElement {
 ///
 /// For the hashes, sets, lists, sorted sets and streams of a Redis database, and for the keys of a `set` keyspace. Lists
 /// and sorted sets are paged by rank, so a concurrent write can shift the following pages.
+///
+/// A page of large elements can be shorter than `limit`. A page of a list, sorted set or stream waits for the
+/// collection's index.
 #[utoipa::path(
     post, path = "/v1/elements", tag = "keys",
     request_body(content = ElementsInput, example = json!({"keyspace": "redis-0", "key": "jobs", "limit": 50})),

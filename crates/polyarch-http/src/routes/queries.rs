@@ -339,6 +339,8 @@ struct TotalsPage {
 /// Count documents, and add up a field
 ///
 /// The node works on a request for about a second at most. `next` then carries the totals so far.
+///
+/// `next` has all groups so far, so it can be several MiB long.
 #[utoipa::path(
     post, path = "/v1/keyspaces/{keyspace}/totals", tag = "queries",
     request_body(content = TotalsInput, example = json!({"where": [{"path": "/stage", "value": "sent"}], "sum": "/total", "by": "/shop"})),
@@ -364,7 +366,7 @@ struct ReportPage {
 /// Compute sums, averages, least and greatest values for groups of documents
 ///
 /// Under a `*`, only the elements that meet the conditions are grouped and measured. The node works on a request for about
-/// a second. `next` then carries the rows so far.
+/// a second. `next` then carries the rows so far, so it can be several MiB long.
 #[utoipa::path(
     post, path = "/v1/keyspaces/{keyspace}/report", tag = "queries",
     request_body(content = ReportInput, example = json!({"by": ["/paid:day"], "zone": "Europe/Paris", "sum": ["/total"]})),

@@ -85,6 +85,9 @@ struct StreamFieldInput {
 ///
 /// Only the action `expire` changes the deadline. If the key has another type, or the element another value, nothing is
 /// written and the status is 412.
+///
+/// The check and the write are one step. Deleting a collection takes a second step, unless its `expected` length is at
+/// most 1,000.
 #[utoipa::path(
     post, path = "/v1/redis/edit", tag = "redis",
     request_body(content = RedisEditInput, example = json!({
