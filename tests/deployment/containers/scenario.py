@@ -32,6 +32,8 @@ from page import read_blocks
 
 CLONE = Path("/run/clone")
 VERSION = tomllib.loads((CLONE / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+# A heading selects commands from any of these pages. Release 0.4.0 has only the first.
+PAGES = ("docs/deployment/kubernetes.md", "deploy/helm/README.md", "deploy/helm/UPGRADE.md")
 # The origin that the manual allows, and another one.
 ALLOWED_PORT, FOREIGN_PORT = 5173, 5174
 PAGE = """<body><script>
@@ -99,7 +101,8 @@ class Scenario(unittest.TestCase):
         return ended.stdout
 
     def commands(self, heading: str, root: Path = CLONE) -> str:
-        blocks = read_blocks(root / "docs/deployment/kubernetes.md")
+        pages = PAGES if root == CLONE else PAGES[:1]
+        blocks = [block for page in pages for block in read_blocks(root / page)]
         commands = "".join(block.text for block in blocks if block.section == heading and block.language == "sh")
         self.assertTrue(commands, heading)
         return commands

@@ -1,4 +1,4 @@
-"""Follows docs/deployment/kubernetes.md."""
+"""Follows docs/deployment/kubernetes.md and deploy/helm/README.md."""
 
 import secrets
 import shutil

@@ -1,4 +1,4 @@
-"""Installs a cluster with the chart, the manual and the binary of 0.4.0, and upgrades it as today's manual says."""
+"""Installs a cluster with the chart, the manual and the binary of 0.4.0, and follows deploy/helm/UPGRADE.md."""
 
 from sandbox import RELEASE, RELEASE_LAYER, eventually
 from scenario import CLONE, Scenario, prefixes

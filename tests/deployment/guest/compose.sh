@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2016
-# Runs the commands of docs/deployment/compose.md as typed, in zsh and on the guest's Docker engine.
+# Runs the commands of docs/deployment/compose.md and deploy/compose/README.md as typed, in zsh and on the guest's
+# Docker engine.
 . tests/deployment/guest/docker.sh
 
 start() {
@@ -56,7 +57,7 @@ has_name() {
 # must keep the placement by itself. The new disks then need it in the certificates.
 renew_certificates() {
     local host
-    blocks "$page" ini > .env
+    blocks "$(page_of 'Accept other machines')" ini > .env
     ! has_name db.example.com || fail 'the old certificate has the new name'
     follow 'Renew certificates'
     for host in db.example.com 192.0.2.10 node-2; do

@@ -4,6 +4,7 @@
 . tests/deployment/guest/checks.sh
 
 page=docs/deployment/debian.md
+unit_page=deploy/debian/README.md
 workstation=10
 nodes=(1 2 3)
 machines=("${nodes[@]}" "$workstation")
@@ -122,10 +123,10 @@ has_logged() {
     on "$1" "sudo journalctl --identifier polyarch --output cat --priority $2..$2" | grep "$3"
 }
 
-# edit_unit ID NUMBER: adds this `ini` block of the page to the unit, and restarts the node.
+# edit_unit ID NUMBER: adds this `ini` block of $unit_page to the unit, and restarts the node.
 edit_unit() {
     local block
-    block=$(blocks "$page" ini --number "$2")
+    block=$(blocks "$unit_page" ini --number "$2")
     on "$1" "sudo systemctl edit --stdin polyarch <<< ${block@Q}; sudo systemctl restart polyarch"
 }
 

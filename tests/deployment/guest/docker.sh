@@ -3,8 +3,14 @@
 . tests/deployment/guest/checks.sh
 
 page=$PWD/docs/deployment/compose.md
+pages=("$page" "$PWD"/deploy/compose/{README,UPGRADE}.md)
 nodes=(1 2 3)
 shell=zsh
+
+# page_of HEADING
+page_of() {
+    grep --files-with-matches -xF "## $1" "${pages[@]}"
+}
 
 # run_section PAGE HEADING [COMMAND]: runs the section and then the command, and copies the output to /run/output.
 run_section() {
@@ -16,7 +22,7 @@ run_section() {
 
 # follow HEADING [COMMAND]
 follow() {
-    run_section "$page" "$@"
+    run_section "$(page_of "$1")" "$@"
     ! grep -e level=warning -e 'WARN\[' /run/output || fail 'Compose has printed warnings'
 }
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2016
-# Installs a cluster with the Compose file, the page and the binary of 0.4.0, and upgrades it as the current page says.
+# Installs a cluster with the Compose file, the page and the binary of 0.4.0, and follows deploy/compose/UPGRADE.md.
 . tests/deployment/guest/docker.sh
 
 shell=bash
