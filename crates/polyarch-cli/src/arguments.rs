@@ -106,7 +106,27 @@ enum Command {
     Certs(Certs),
     User(User),
     /// Write and check a node's configuration file
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "\
+A configuration file or a profile can be UTF-8 or UTF-16. An unknown setting is an error. No setting holds a secret: \
+keys and the first password are files, whose contents are never logged.
+
+Every setting has an environment variable, whose name is `POLYARCH_`, the table if there is one, and the key, in upper \
+case. For `config check` and every command with --config, a variable overrides the file, and the file is optional. The \
+nodes of `dev`, `demo` and `bench` do not inherit these variables, except those for JWTs.
+
+The value of a variable has no quotes, and commas separate the elements of a list. An empty value is an empty list, \
+and leaves any other setting unset. A relative path starts at the working directory. A node expands neither `~` nor \
+`$HOME`, and rejects such a path unless it exists.
+
+An unknown `POLYARCH_` variable is an error, which names the variable and the nearest setting. With a file it is only \
+a warning, except in `start`. `POLYARCH_PROFILE`, `POLYARCH_TOKEN` and the service links of Kubernetes, such as \
+`POLYARCH_SERVICE_HOST`, are ignored.
+
+Example:
+  polyarch config check node.toml"
+    )]
     Config(Config),
     /// Replaced by `start`. Initialize a data directory as the first node of a new cluster
     #[command(hide = true)]
@@ -129,11 +149,26 @@ Every node of a cluster can run this command, in any order and any number of tim
 its `peers` has the cluster. The node that `bootstrap.founder` names creates the cluster, with its first administrator and \
 voters, but only when every peer responds and is empty too.
 
-Each setting has an environment variable, such as POLYARCH_DATA_DIR or POLYARCH_HTTP_LISTEN. Values can contain \
-{hostname}, {ordinal} and {server_id}. An invalid configuration has exit status 78.
+An empty node waits for its peers without a timeout, resolves their names again for each attempt, and logs the state \
+of each peer. Meanwhile it rejects clients, which use their next node. It also locks the data directory, so stop the \
+node before you restore a backup.
+
+An empty node does not join while its peer reaches a running member with the same server id. In case that member has \
+just failed, the node waits for `gossip.idle_timeout_ms` and 10 s more, and then exits with status 78. Peers of \
+release 0.8.0 and earlier do not report such a member.
+
+The status is also 78 if a setting or a certificate is invalid, or if the data directory has contents that the node \
+cannot use. If a new node's certificate has expired or its peers reject it, the cause can be a wrong clock. The node \
+then exits with another status, so that systemd restarts it. A node with data starts anyway.
+
+Each setting has an environment variable, such as POLYARCH_DATA_DIR: see `polyarch config --help`. Values can contain \
+{hostname}, {ordinal} and {server_id}.
 
 Prints `listening on ADDRESS` when the node accepts connections. SIGTERM or SIGINT stops the node gracefully; a second \
-signal stops it immediately. SIGHUP reloads certificates and roles.
+signal stops it immediately.
+
+SIGHUP reloads certificates and roles, and new roles also apply to open connections. An invalid file changes nothing, \
+and raises the alarm reload-failed.
 
 Examples:
   polyarch start node-1.invitation
@@ -210,7 +245,7 @@ Examples:
     /// Create, list and erase placements: keyspaces that only some members store
     #[command(subcommand)]
     Placement(Placement),
-    /// Add, list and revoke the sites of a chain
+    /// Add, list and revoke sites, such as shops
     #[command(subcommand, after_help = "Example:\n  polyarch site add shop-07")]
     Site(Site),
     Events(Events),

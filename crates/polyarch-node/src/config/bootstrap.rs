@@ -14,12 +14,26 @@ use serde::{Deserialize, Deserializer};
 /// `[bootstrap]`: how [`bootstrap`](crate::bootstrap) creates a cluster.
 ///
 /// `polyarch start` initializes an empty data directory by this table: see
-/// `docs/deployment/configuration.md#bootstrap`. It has no effect on an existing cluster.
+/// `docs/deployment/configuration.md#bootstrap`. All nodes can share the table.
+///
+/// The administrator and the topology are created together with the cluster, and the founder sets the voters once they
+/// have joined. After that, these settings have no effect, so a restart never undoes `user password` or
+/// `certify voters`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BootstrapConfig {
     /// The server id of the only node that may create the cluster. Default: none, so every node joins.
+    ///
+    /// The founder creates the cluster only when every other address in `peers` responds as a different node that is
+    /// empty too, and all `voters` are among those nodes. A founder that has lost its disk therefore rejoins, and waits
+    /// if the members are down. In the founder's `peers`, write its own entry exactly as in `advertise`, or omit it.
+    ///
+    /// All nodes in the founder's `peers` must run `start` at the same time once. To create the cluster without some
+    /// nodes, add those to `peers` later.
+    ///
+    /// If the founder loses its disk before it has set the voters, run `polyarch certify voters`. If the founder loses
+    /// its disk before any node has received the data, empty all data directories.
     pub founder: Option<u32>,
     /// The server ids of the first voters. Default `[]`.
     pub voters: Vec<u32>,
@@ -30,6 +44,9 @@ pub struct BootstrapConfig {
     pub admin_user: String,
     /// The file whose only line is the password of the first administrator, with no spaces around it. Default: none, so
     /// no user is created.
+    ///
+    /// The file is read only when the cluster is created, and you can delete it afterwards. An invalid file therefore
+    /// ends `start` only at that moment, and `config check` only warns about it.
     pub admin_password_file: Option<PathBuf>,
     /// The backend of a new data directory, also for `init`, `join` and `restore`, unless `storage.state_backend` is
     /// set. An existing directory keeps its backend. The image and the Debian unit set it to `"fjall"`. Default

@@ -11,8 +11,12 @@ use crate::host::memory::{self, MemoryUse};
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct HostConfig {
-    /// The memory that the process may use, in MiB, if that is less than the host reports: see
-    /// `docs/deployment/configuration.md#memory-and-disk`. Default: the memory of the machine or control group.
+    /// The memory that the process may use, in MiB: see `docs/deployment/configuration.md#memory-and-disk`. Default:
+    /// the memory of the machine or control group.
+    ///
+    /// Set it if the host hides its limit, or if the node shares the memory with other programs. The node plans its
+    /// caches, its indexes and its conversion to fjall with this number, but does not enforce it. A number above what
+    /// the host reports has no effect.
     pub memory_mib: Option<NonZeroU32>,
 }
 

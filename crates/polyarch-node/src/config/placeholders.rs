@@ -8,6 +8,11 @@ use toml::Value;
 /// `[replica]`
 ///
 /// These settings determine the values of placeholders: see `docs/deployment/configuration.md#placeholders`.
+/// `{hostname}` is the host name without its domain, `{ordinal}` is `replica.ordinal`, and `{server_id}` is
+/// `replica.first_server_id` plus the ordinal.
+///
+/// Placeholders work in every text value of the file and of the variables, except in `bootstrap.founder` and in the
+/// templates of claims under `[http.jwt]`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ReplicaConfig {

@@ -40,6 +40,9 @@ pub(super) const OWN_TABLES: &[&str] = &[
 
 /// All settings of a configuration file. Start a node with [`NodeBuilder::start_with`](crate::NodeBuilder::start_with).
 ///
+/// `NodeSettings::load` reads only a file, and `ConfigSource` also reads the environment variables. A `NodeConfig`
+/// alone has neither `log_hours_min` nor `[replica]`, nor the tables that are fields here.
+///
 /// ```no_run
 /// # fn run() -> Result<(), Box<dyn std::error::Error>> {
 /// let settings = polyarch_node::NodeSettings::load("node.toml".as_ref())?;
@@ -72,9 +75,16 @@ pub struct NodeSettings {
     pub bootstrap: BootstrapConfig,
     /// `[placement_storage]`
     pub placement_storage: PlacementStorageConfig,
-    /// For how many hours of running time the log is kept although every member has it, within `storage.log_mib_max`
-    /// and the free disk space. 0 keeps no history. See `docs/deployment/configuration.md#the-logs-history`. Default
-    /// 24.
+    /// For how many hours a full segment of the log is kept although every member has it: see
+    /// `docs/deployment/configuration.md#log-retention`. 0 keeps no such segments. Default 24.
+    ///
+    /// Only the time in which the node runs counts. A restart does not reset that time, and a wrong clock does not
+    /// shorten it.
+    ///
+    /// The oldest segments are deleted earlier if the log exceeds `storage.log_mib_max`, or if they are older than
+    /// `storage.log_hours_max`. They are also deleted if writes, a snapshot or a rebuild need their disk space.
+    /// `polyarch status` then shows how far the log reaches back, in a line `HISTORY`, or with `--json` in
+    /// `disk.short_history`. Add `--placement` for the log of a placement.
     ///
     /// In a file, this is a key of `[storage]`, like the fields of [`NodeConfig::storage`].
     pub log_hours_min: u32,

@@ -24,8 +24,12 @@ pub struct StorageConfig {
     pub sync_interval_ms: u64,
     /// The size of a log segment, in MiB. Its last write set can exceed this size. Default 64.
     pub segment_mib: u64,
-    /// The memtable size that triggers a checkpoint, in MiB. Conflict ledger entries can use another 50 %. If unset,
-    /// it is at most 1/16 of the host's memory. Default 64.
+    /// The memtable size that triggers a checkpoint, in MiB. Conflict ledger entries can use another 50 %. If unset, it
+    /// is at most 1/16 of the host's memory. Default 64.
+    ///
+    /// The memtable normally uses up to twice this size. At four times this size, writes block until the running
+    /// checkpoint finishes. If the checkpoint fails because the disk is full, writes resume after the next successful
+    /// checkpoint. After any other failure, the node raises `state-failed`, and you must restart it.
     pub memtable_mib: u64,
     /// The log growth since the last checkpoint that triggers a checkpoint, in MiB. Default 256.
     pub checkpoint_log_mib: u64,
@@ -38,20 +42,36 @@ pub struct StorageConfig {
     /// `"members"` deletes the segments that every member has, except the last `storage.log_hours_min` and the newest
     /// `watch.log_mib_min`. It also deletes the oldest segments beyond `storage.log_mib_max` and
     /// `storage.log_hours_max`, and a member that still needs them receives a snapshot. `"all"` keeps every segment.
+    ///
+    /// A member that is offline makes the others keep their logs, until it is removed or the alarm `left-behind` is
+    /// raised.
     pub log_retention: LogRetention,
     /// The log size above which the oldest segments are deleted even if a member still needs them, in MiB. Applies with
     /// `log_retention = "members"`. 0 means no limit. Default 4,096.
     pub log_mib_max: u64,
-    /// The time after its last write at which a segment is deleted even if a member still needs it, in hours. Applies
-    /// with `log_retention = "members"`. 0 means no limit. Default 0.
+    /// The time after its last write at which a segment is deleted even if a member still needs it, in hours. This also
+    /// happens without further writes. Applies with `log_retention = "members"`. 0 means no limit. Default 0.
     pub log_hours_max: u64,
     /// The state store backend: see `docs/deployment/configuration.md#the-state-in-fjall`. The node does not start if
-    /// this is set and its data directory uses another backend. If unset, a node leaves sled when its data outgrows its
-    /// memory. Default: the backend of the data directory, and for a new directory `bootstrap.state_backend`.
+    /// this is set and its data directory uses another backend. Guarantees, backups and snapshots are the same with
+    /// both backends, and members can use different ones. Default: the backend of the data directory, and for a new
+    /// directory `bootstrap.state_backend`.
     ///
-    /// [`NodeConfig::load`](super::NodeConfig::load) determines that default, and [`convert`](crate::convert) changes a
-    /// directory's backend. `"fjall"` requires the cargo feature `fjall`. A node that starts from a `NodeConfig` keeps
-    /// its backend. With [`NodeSettings::load`](crate::NodeSettings::load), only the file can keep it with sled.
+    /// If this is unset, a node with sled converts itself to fjall, and logs an event. The conversion begins when the
+    /// records would take a third of the available memory, or when the process uses half of it. Reads continue, and
+    /// writes wait only if they outpace the copy. The copy can take 1.5 times sled's disk space. If it does not fit,
+    /// the node raises `conversion-failed`.
+    ///
+    /// With `"sled"`, the node keeps sled, and `memory-low` warns in time.
+    ///
+    /// fjall needs free disk space for compaction: twice the size of the state store, up to about 2.8 GB. The cargo
+    /// feature `fjall` is enabled by default. A binary that is built without it rejects `"fjall"` and fjall's data
+    /// directories.
+    ///
+    /// [`NodeConfig::load`](super::NodeConfig::load) determines the default, and [`convert`](crate::convert) changes a
+    /// directory's backend. An embedded node converts itself if it starts from `Node::open`, a `ConfigSource` or
+    /// [`NodeSettings::load`](crate::NodeSettings::load), and then only the file or the variable can keep it with sled.
+    /// A node that starts from a `NodeConfig` keeps its backend.
     pub state_backend: StateBackend,
     /// The state store's read cache, in MiB. sled also keeps written data in memory, and a filter of its keys can use
     /// another 1/16 of this size, up to 256 MiB. If unset, it is at most 1/8 of the host's memory. Default 128.
