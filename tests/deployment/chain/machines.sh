@@ -1,7 +1,8 @@
 # shellcheck shell=bash
-# The machines of docs/deployment/chain.md, each with a directory and a network namespace. The desk is the caller's own.
+# The machines of docs/deployment/sites.md, each with a directory and a network namespace. The desk is the caller's own.
 
-page=(python3 "$PWD/tests/manual/page.py" "$PWD/docs/deployment/chain.md")
+page=(python3 "$PWD/tests/manual/page.py")
+pages=("$PWD/docs/deployment/sites.md" "$PWD/deploy/sites/README.md")
 work=$(mktemp -d)
 declare -A process_of
 
@@ -20,9 +21,14 @@ fail() {
     exit 1
 }
 
-# block HEADING NUMBER [SHOP]: prints commands of the page.
+# blocks HEADING LANGUAGE [OPTION...]: prints blocks of the page that has this heading.
+blocks() {
+    "${page[@]}" "$(grep --files-with-matches -xF "## $1" "${pages[@]}")" "$2" --section "$1" "${@:3}"
+}
+
+# block HEADING NUMBER [SHOP]: prints commands of the pages.
 block() {
-    { "${page[@]}" sh --section "$1" --number "$2" || echo false; } | sed "s/shop-07/${3:-shop-07}/g"
+    { blocks "$1" sh --number "$2" || echo false; } | sed "s/shop-07/${3:-shop-07}/g"
 }
 
 at_desk() {
@@ -33,7 +39,7 @@ at_desk() {
 # prints_transcript HEADING STATUS: the command of that transcript prints its output, except for the numbers.
 prints_transcript() {
     local transcript output status=0 numbers='s/[0-9][0-9.]*/N/g'
-    transcript=$("${page[@]}" console --section "$1") || return
+    transcript=$(blocks "$1" console) || return
     output=$(eval "$(sed -n 's/^\$ //p' <<< "$transcript")" 2>&1) || status=$?
     diff <(sed "1d; $numbers" <<< "$transcript") <(sed "$numbers" <<< "$output") && [ "$status" -eq "$2" ]
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/deployment/chain.md with two hubs and five shops, through bad days to exact takings. .ci/chain runs it.
+# Follows docs/deployment/sites.md with two hubs and five shops, through bad days to exact takings. .ci/chain runs it.
 set -euo pipefail
 # shellcheck source=tests/deployment/chain/machines.sh
 . tests/deployment/chain/machines.sh
@@ -143,7 +143,7 @@ replace_box() {
     stop "$1"
     rm -r "$work/$1/polyarch-site"
     eventually site_has "$1" '.reachable | not'
-    at_desk 'Replace a box' 1 "$1"
+    at_desk 'Replace a machine' 1 "$1"
     start_shop "$1"
 }
 
@@ -153,13 +153,13 @@ lose_boxes() {
     sell shop-1
     stop shop-1
     eventually site_has shop-1 '.reachable | not'
-    at_desk 'Replace a box' 1 shop-1
+    at_desk 'Replace a machine' 1 shop-1
     ip link set router-1 up
     start_shop shop-1
     replace_box shop-3
     sell shop-3
     eventually is_converged
-    at_desk 'A stolen box' 1 shop-4
+    at_desk 'Revoke a stolen machine' 1 shop-4
     eventually site_has shop-4 '.reachable | not'
     replace_box shop-4
     mv shop-4.orders.token stolen.token

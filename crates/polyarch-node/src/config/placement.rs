@@ -13,7 +13,7 @@ pub(crate) const PLACEMENTS_DIRECTORY: &str = "placements";
 /// `[placement_storage]`: the keys of [`StorageConfig`], for each placement.
 ///
 /// This table has the keys of `[storage]`, and applies to each placement separately: see
-/// `docs/deployment/placements.md`.
+/// `docs/reference/deployment.md#placements`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]

@@ -23,8 +23,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Renew the certificates of all nodes and gateways, and deliver them through the cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Signs node-*.pem and gateway*.pem of the directory again, and the certificate of the profile if it is there. The keys stay \
-the same, and revoked ones are skipped. Each node verifies its certificates, and uses them without a restart.
+Signs node-*.pem and gateway*.pem of the directory again, and the certificate of the profile if it is there. The keys \
+stay the same, and revoked ones are skipped. Each node verifies its certificates, stores them in its data directory, \
+and uses them without a restart. A certificate cannot outlive its CA, and the command reports when you must replace \
+the CA.
 
 The command names each member that does not use its new certificate yet, and then exits with status 6. A member that is \
 away receives it with its next link. If its old certificate has expired by then, copy its .pem file to it.

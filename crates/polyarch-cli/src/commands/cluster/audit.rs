@@ -14,11 +14,45 @@ use crate::times::Period;
 /// Show who flushed, dropped or changed what, and which logins failed
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each node records the requests that it receives. The command merges the entries of all members by their times, newest \
-last; --node selects one. A placement has its own audit trail. It needs the role `operate` or `admin`.
+Each node records the requests that it receives, also if an owner or the leader runs them. The command merges the \
+entries of all members by their clocks, newest last, and exits with status 4 if a member is missing. --node selects \
+one member, and --placement the trail of a placement. The command needs the role `operate` or `admin`.
 
-Actions are flush, backup, restore, admin-login, login (a failed one), keyspace-*, user-*, member-*, rule-*, ranges-* and others. The outcome is ok, unknown, or the \
-code of an error. In a flood, one entry stands for several requests, and has their number.
+Actions:
+  flush                  FLUSHALL and FLUSHDB
+  write                  a Rust batch with Batch::audited(note), which needs the role admin;
+                         a delete of the entries of a document's history
+  undo                   the start of an undo, with its selection and its number of keys
+  keyspace-*             creation, drop, truncation, rename, change of kind, certification,
+                         strictness, size limit, required fields, history, skipped ids
+  schema-ensure          the declarations that a program has added
+  user-*                 changes of users, grants, groups, passwords and tokens
+  invitation-claim       a used invitation
+  certificates-renew     delivered certificates
+  certificate-revoke     a revoked certificate
+  member-*               drain, removal, rejoin, voters, reset of timestamps,
+                         confirmation without a member
+  placement-*            creation and erasure of placements
+  rule-*, guard-*        merge rules and guards
+  ranges-*               key owners
+  backup                 each request for a full or incremental backup, also by an undo
+                         that reads the log; ok means permitted, not completed
+  restore                a restore of the node's data directory, without a user
+  storage-purge          a purge of the node's data directory, without a user
+  admin-login            a successful login with the role admin, once an hour for each
+                         user, address and protocol
+  login                  a rejected password or token; a revoked certificate at a gateway
+
+The actions `index-*`, `topology-set`, `link-*`, `quarantine-retry`, `quiesce*` and `upgrade-finish` record the \
+commands of these names.
+
+The outcome is ok, the code of an error such as forbidden, or unknown if the connection ended before the response. \
+FROM is the address of the connection, so behind a proxy it is the proxy's. A request of an application that embeds \
+the node is `local`. In a flood, one entry stands for several requests, and has their number.
+
+Passwords, tokens, values and the source of rules are never recorded. A failed login has the user's name only if that \
+user exists, because any other name could be a password. For the same reason, a rejected change of a user has no \
+arguments.
 
 With --json, one line each:
   {\"server_id\", \"time_ms\", \"action\", \"detail\", \"outcome\", \"user\", \"address\", \"via\", \"gtid\", \"count\"}

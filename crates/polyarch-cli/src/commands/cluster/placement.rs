@@ -16,8 +16,12 @@ pub(crate) enum Placement {
     /// Create a placement; every member whose certificate permits it then joins it
     #[command(after_help = "\
 A placement has its own keyspaces, users, Redis databases and voters. Other commands select it with --placement. The \
-command runs on the first node whose certificate permits the name, and changes nothing if the placement exists. Never \
-reuse the name of an earlier placement.
+command runs on the first node whose certificate permits the name, and changes nothing if the placement exists. Each \
+member that joins serves the placement when it has caught up.
+
+Never reuse the name of an earlier placement, because an old copy would merge into the new one. If both sides of a \
+partition create the same name, the two placements merge when the sides meet. Until then, conditions and voters hold \
+on each side separately.
 
 With --json: {\"name\", \"created\"}
 
@@ -47,7 +51,15 @@ Example:
     },
     /// Delete one node's copy of a placement
     #[command(after_help = "\
-The node is that of --node. Its installed certificate must no longer permit the placement, unless all other holders are removed. The other holders keep their copies.
+The node is that of --node. Its installed certificate must no longer permit the placement, unless all other holders \
+are removed. The other holders keep their copies.
+
+To remove a holder, run the commands of the example, and install the new certificate before the last one. If the node \
+keeps other placements, name them with --placement instead of --no-placements. The old certificate still permits the \
+placement until it expires or is revoked.
+
+To delete a placement, remove all holders but one. Then run this command with --force on that holder, and afterwards \
+on the removed ones. Their certificates need no change.
 
 Example:
   polyarch node drain 3 --placement eu && polyarch node remove 3 --placement eu

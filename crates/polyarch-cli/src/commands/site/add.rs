@@ -21,8 +21,14 @@ use crate::terminal::{Output, counted, note, shell_word};
 /// Create a site's placement and certificates, and write the file with which it starts
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The site runs `polyarch start NAME.invitation`. The invitation admits one machine once, and expires. Keep it secret until \
-then. The directory of the CA keeps the site's server id and certificates, but not its keys.
+The site runs `polyarch start NAME.invitation`. The invitation admits one machine once, through any hub, and expires. \
+Keep it secret until then. Hubs that cannot reach each other can each admit one machine, which raises the alarm twin.
+
+The hubs' certificates must permit the site's placements. The directory of the CA keeps the site's server id and \
+certificates, but not its keys.
+
+--replace also replaces an invitation that has expired. Repeat any --peer with it. If the old machine recovers first, \
+it can use the new invitation instead, and keeps its writes.
 
 With --json: {\"name\", \"server_id\", \"invitation\"}
 

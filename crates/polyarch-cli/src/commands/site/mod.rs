@@ -1,4 +1,4 @@
-//! `polyarch site`: add, list and revoke the sites of a chain.
+//! `polyarch site`: add, list and revoke sites, such as shops.
 
 mod add;
 mod list;

@@ -17,8 +17,10 @@ use crate::terminal::{Output, note, warn};
 The site's users are all users of its own placement, and the root's user of its name. They keep their grants, and the data \
 stays. Writes that only the machine has are lost. `polyarch site add --replace` invites a new machine.
 
-The command waits for the other members. If a hub is away, it exits with status 5, and that member receives the revocation \
-with its next link.
+The command waits for the other members. If a hub is away, it exits with status 5, and that member receives the \
+revocation with its next link.
+
+Clients do not learn of revocations, so tills accept the certificate of the site's gateway until it expires.
 
 With --json, one line per user: {\"user\", \"placement\"}
 

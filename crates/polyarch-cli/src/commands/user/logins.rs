@@ -13,8 +13,9 @@ use crate::terminal::{Output, note, printable_line};
 /// Show the logins that have used a node the most since its start
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each node counts by itself, and separately for each placement. STREAMS are the open watches and live views, and RESPONSES \
-are those over HTTP. REJECTED counts requests beyond the login's share.
+Each node counts by itself, and separately for each placement. STREAMS are the open watches and live views, and \
+RESPONSES are those over HTTP. REJECTED counts requests beyond the login's share. A node that has seen more than \
+10,000 subjects of JWTs drops the counts of idle ones.
 
 With --json, one line per login: {\"name\", \"streams\", \"scan_ms\", \"written_bytes\", \"response_bytes\", \"rejections\"}
 

@@ -22,8 +22,9 @@ use permissions::Permissions;
 Users are replicated to all members, and have no access until it is granted. A user logs in to the Redis and HTTP gateways \
 with a token or password, or connects with a client certificate of its name.
 
-A change waits until every member has it, and also applies to open connections. If a member is unreachable, the command \
-exits with status 5, and that member receives the change when it reconnects.
+A change waits until every member has it, and also applies to open connections and watches. If a member is \
+unreachable, the command exits with status 5. The change stands, and that member enforces it after it reconnects. \
+`polyarch events` lists the changes.
 
 With --json, a change prints {\"gtid\", \"hlc\", \"token\"}, where \"token\" is a session token.
 
@@ -68,7 +69,8 @@ Example:
     },
     /// Remove grants, groups or the role from a user
     #[command(group = any_permission(), after_help = "\
-Name each grant exactly as it was granted. To revoke a token, use `polyarch user token --revoke`.
+Name each grant exactly as it was granted. The command cannot exclude keys from a broader grant. To revoke a token, \
+use `polyarch user token --revoke`.
 
 Example:
   polyarch user revoke shop --read orders:eu/")]
@@ -81,6 +83,9 @@ Example:
     /// Create or revoke a token
     #[command(after_help = "\
 Prints the new token, which cannot be retrieved later. With --json: {\"user\", \"id\", \"secret\"}
+
+A token does not expire. Redis's AUTH without a name accepts the token of any user. With a pattern or a list in \
+--placement, the command skips a user who already has a token with that --label.
 
 Examples:
   polyarch user token shop --label web
@@ -97,7 +102,13 @@ Examples:
     },
     /// Set or remove a password
     #[command(after_help = "\
-Prompts for the password on a terminal, and otherwise reads the first line of standard input. A password has 8 to 1024 bytes.
+Prompts for the password on a terminal, and otherwise reads the first line of standard input. A password has 8 to 1024 \
+bytes. Changing it ends the access of connections that logged in with the old one. Redis's AUTH without a name accepts \
+the password of a user named `default`.
+
+After 10 wrong passwords for one user from one address, a node allows one attempt every 6 seconds, and rejects even \
+the right password in between. Clients behind one proxy share an address. The limit reveals which names have a \
+password. Logins with tokens are not limited.
 
 Example:
   polyarch user password ops")]
