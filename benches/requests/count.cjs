@@ -1,4 +1,4 @@
-// Counts the instructions that a node spends on Redis requests and on documents. See docs/internals/profiling.md.
+// Counts the instructions that a node spends on Redis requests and on documents. See benches/profiling.md.
 
 const fs = require('node:fs');
 const path = require('node:path');
@@ -18,7 +18,7 @@ Prints the instructions per operation of each polyarch binary, and their change 
   --commands NUMBER   the commands that are counted (default: 10240)
   --jobs NUMBER       the jobs that are counted (default: 200)
   --documents NUMBER  the documents that are counted (default: 600)
-  --check             fails if a count exceeds that in docs/internals/profiling.md by a tenth
+  --check             fails if a count exceeds that in benches/profiling.md by a tenth
   --profiles DIR      keeps callgrind's profiles in DIR, as CASE.N.out for the Nth binary`;
 
 const CONNECTIONS = 16;
@@ -95,7 +95,7 @@ function positive(option, text) {
  * @returns {void}
  */
 function check(name, count) {
-    const page = fs.readFileSync(path.join(__dirname, '../../docs/internals/profiling.md'), 'utf8');
+    const page = fs.readFileSync(path.join(__dirname, '../profiling.md'), 'utf8');
     const row = page.split('\n').find((line) => line.startsWith(`| \`${name}\` |`));
     const saved = Number(row?.split('|').at(-2).replaceAll(',', ''));
     if (count < 1.1 * saved) return;
