@@ -44,7 +44,7 @@ use tempfile::TempDir;
 
 /// The longest retention, 100 years. With the default, the ledger would prune the fixtures' conflicts after 30 days.
 const KEEP_CONFLICTS: &str = "[conflicts]\nledger_days_max = 36500";
-/// The key prefix of SSTable blocks in the keyspace of resolved conflicts (`docs/internals/disk-format.md`).
+/// The key prefix of SSTable blocks in the keyspace of resolved conflicts, as in `ledger/sstable.rs` of the store.
 const SSTABLE_BLOCKS: [u8; 2] = [0, 0];
 const PLACEMENT: &str = "eu";
 const CHECKPOINT_MAX: Duration = Duration::from_secs(60);

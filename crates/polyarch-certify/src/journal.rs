@@ -51,12 +51,15 @@ pub(crate) struct Header {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Record {
     Header(Header),
+    /// An entry of the Raft log. It replaces any entries from its index on.
     Entry(#[serde(with = "format")] Entry),
     /// Removes the entries from this index on.
     Truncate(u64),
-    /// Removes all entries and replaces the header, atomically.
+    /// Removes all entries and the evidence, and replaces the header, atomically.
     Reset(Header),
-    /// Replaces the evidence. Every header is followed by one, so its segment need not be kept.
+    /// Replaces the evidence. Every header is followed by one, so its segment need not be kept. The evidence has, for
+    /// each server id, the greatest term and the optional entry index that were seen of that voter. Since data
+    /// format 3.
     Evidence(Seen),
 }
 

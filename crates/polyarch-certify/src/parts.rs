@@ -3,6 +3,9 @@
 //! In one entry, a large write set would delay the heartbeats and syncs behind it, and a lost message would repeat all of
 //! it. The [`Batch`] of a part has two items: a [`Header`], and the next bytes of the write set. It takes effect with its
 //! last part.
+//!
+//! Since data format 4, a write set above 1 MiB takes one entry for each 256 KiB. A header is the byte `L`, the version
+//! 1, and the GTID, the offset and the length of the write set. No Raft snapshot ends between the parts of a write set.
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;

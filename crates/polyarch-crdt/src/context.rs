@@ -1,3 +1,21 @@
+//! Contexts, and the form in which clients receive them.
+//!
+//! ```text
+//! version (1) | id of the cluster key (4, little-endian) | body, in postcard | MAC (16)
+//! ```
+//!
+//! The MAC is the first 16 bytes of BLAKE3, keyed with the cluster key, over the cluster id, the keyspace id, the key
+//! and the preceding bytes. Each of these inputs follows its length (8 bytes, little-endian). The body depends on the
+//! version:
+//!
+//! - **Version 1** has the dots of each field.
+//! - **Version 2** is for documents. The dots are followed by the first 8 bytes of the BLAKE3 hash of each returned
+//!   field's JSON text. From upgrade level 5, that text has integers instead of floats with the same decimal value.
+//! - **Version 3** has both, and then the *renewals*: the sorted dots of the key's deadlines that are not also dots of
+//!   its values. Nodes issue it from level 4, and only for a key with renewals.
+//! - **Version 4** is for documents with declared forms or remnants, from level 6. `context/compact.rs` has its types,
+//!   and its entries are in the order of their paths.
+
 mod compact;
 mod printed;
 pub(crate) mod structure;

@@ -8,6 +8,8 @@
 //! A reset records a *mark* with the total that it saw for each origin, and the sum subtracts that. Of two marks for
 //! one origin, the one with the later write counts. Two concurrent resets therefore subtract once, and increments that
 //! neither had seen remain.
+//!
+//! A sibling of the field `totals` is a decimal number. A sibling of `marks` is a sequence of `Mark` in postcard.
 
 use std::collections::BTreeMap;
 

@@ -11,6 +11,17 @@
 //!
 //! The total of a [sum](crate::document::sums) carries its earlier changes, so it cannot expire by its dot. An expiry lists
 //! the totals that it has seen instead, and when it has passed, those entries act as marks. Marks never expire.
+//!
+//! A record of kind `lww`, `mv` or `doc` can have the field `expires`, which is the path of no document. Its siblings
+//! are not conflicts, and a sibling with an unknown version covers nothing. Each sibling has these parts:
+//!
+//! ```text
+//! version (1 byte: 1), then in postcard:
+//! Expiry                     always
+//! Details                    from level 4; a patch has no `at_ms`
+//! sequence of ListedTotal    if the document has sums; also an empty one, if the next part follows
+//! sequence of Dot            from level 9, optionally: the passed expiries that the write leaves, and does not extend
+//! ```
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -46,7 +46,8 @@ pub struct History {
 struct Statement {
     /// By the writer's wall clock, as deadlines are.
     at_ms: u64,
-    /// Distinguishes the statements of one millisecond.
+    /// Distinguishes the statements of one millisecond. It is the server id times 256, plus the lowest byte of the
+    /// write's seq.
     tag: u32,
 }
 

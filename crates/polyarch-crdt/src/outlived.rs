@@ -3,6 +3,9 @@
 //! Such a value stays in its record for a renewal that may still arrive. Until then it is no sibling of the later values, so
 //! the conflict ledger and watches must ignore it. They follow from the write sets alone, and have no clock. A marker is a
 //! delete of a nonexistent field, `^` and the path, that lists the dots.
+//!
+//! Nodes write markers from upgrade level 9. The marker `^ttl` names the passed deadlines that the sweeper removes from
+//! a live Redis key.
 
 use crate::document::{FIELD_BYTES_MAX, FieldWrite};
 use crate::{Dot, FieldPath};

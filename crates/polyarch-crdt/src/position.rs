@@ -2,6 +2,8 @@
 //!
 //! A position is a sequence of components, each a number and the dot of the write that chose it. The dot makes concurrent
 //! pushes distinct records. A push takes its number from the clock, so those of different sites interleave by time.
+//!
+//! A component is the number (8 bytes), the server id (4), the epoch (4) and the seq (8), all big-endian.
 
 use bytes::Bytes;
 

@@ -10,6 +10,9 @@ const TOKEN_BYTES: usize = 48;
 ///
 /// Opaque to clients. It is an applied-set and carries no MAC: a forged one can only make its own sender wait. A
 /// write's token is the write's own GTID, because a node that has applied it has also applied its dependencies.
+///
+/// Its bytes are a version (1 byte) and the set in postcard. Like the dependencies of an epoch's first write set, the
+/// set omits the contents of the issuing node's base.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionToken {
     /// The write sets that a response must include.

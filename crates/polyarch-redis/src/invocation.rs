@@ -8,6 +8,8 @@ use crate::spec::TWO;
 use crate::{Arguments, ErrorReply, Flag, KeySpec, Spec, command_named, echoed};
 
 /// A Redis command on one database, with its arguments.
+///
+/// It is encoded as its argument list, which begins with the name, and its `Context`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "(Vec<Bytes>, Context)")]
 #[non_exhaustive]
@@ -25,13 +27,14 @@ pub struct Invocation {
 pub(crate) struct Context {
     /// The key prefixes that a listing covers. `None` is all keys.
     pub(crate) prefixes: Option<Vec<Bytes>>,
-    /// The last key or element that the previous page examined, or that the previous batch deleted.
+    /// The last key or element that the previous page examined, or that the previous batch deleted. A script has its
+    /// connection's id (8 bytes) and its user's name here.
     pub(crate) position: Option<Bytes>,
     /// What determines the choices of a [`Flag::Random`] command.
     pub(crate) seed: u64,
     /// Whether the caller handles [`Value::Blocked`](crate::Value::Blocked).
     pub(crate) can_block: bool,
-    /// The text and the grants of a script.
+    /// The text and the grants of a script. A node replaces what a client sends here.
     pub(crate) script: Option<Box<Prepared>>,
 }
 

@@ -65,7 +65,8 @@ pub enum Value {
         /// The messages that the command published.
         messages: Vec<ChannelMessage>,
     },
-    /// The reply of a script that flushed its database, on its way to the client's node, which audits the flush.
+    /// The reply of a script that flushed its database, on its way to the client's node, which audits the flush. It is
+    /// sent from upgrade level 5 on.
     Flushed {
         /// The reply without this report.
         reply: Box<Value>,

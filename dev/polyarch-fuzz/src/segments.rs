@@ -1,4 +1,4 @@
-//! Log segments, written from the specification in `docs/internals/disk-format.md` without the log's own code.
+//! Log segments, written from the specification in `docs/internals/formats.md` without the log's own code.
 //!
 //! Almost no random input passes a checksum. Here the numbers in headers and frames are choices, and the checksums are
 //! still valid unless a choice selects otherwise.

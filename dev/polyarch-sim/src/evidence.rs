@@ -10,7 +10,7 @@ use polyarch_protocol::LogPosition;
 
 use crate::registers::Written;
 
-/// The size of a frame header and the alignment of frames. See `docs/internals/disk-format.md`.
+/// The size of a frame header and the alignment of frames. See `docs/internals/formats.md`.
 const FRAME_HEADER_BYTES: u64 = 40;
 const ALIGNMENT: u64 = 8;
 

@@ -31,7 +31,7 @@ pub enum Operator {
     Exists,
     /// The field does not exist.
     Absent,
-    /// The field has a value that does not fit its declared type.
+    /// The field has a value that does not fit its declared type. This and all later operators need client protocol 5.
     Mistyped,
     /// The opposite of `OneOf`, so it also holds if the field is absent.
     NoneOf,
@@ -51,7 +51,8 @@ pub struct Condition {
     pub path: String,
     /// The comparison.
     pub operator: Operator,
-    /// JSON text. [`Operator::Exists`] and [`Operator::Absent`] have none.
+    /// JSON text. [`Operator::Exists`] and [`Operator::Absent`] have none. The values of `AnyOf` and `Element` are
+    /// conditions in the JSON of the HTTP API.
     pub value: Option<Bytes>,
 }
 

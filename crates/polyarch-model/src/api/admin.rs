@@ -14,6 +14,18 @@ use crate::model::range::{KeyRange, RoutingPolicy};
 use crate::model::sequence::Sequence;
 
 /// An administrator's command. A keyspace is given by its name, or by its id as text.
+///
+/// Variants are appended only, and each row has the first variant that a release added:
+///
+/// | from | client protocol | release |
+/// |---|---|---|
+/// | `FinishUpgrade` | 2 | 0.3.0 |
+/// | `SetSizeLimit` | 2 | 0.4.0 |
+/// | `DefineRule` | 3 | 0.5.0 |
+/// | `Require` | 4 | 0.6.0 |
+/// | `SetBlocked` | 5 | 0.7.0 |
+/// | `ResetTimestamps` | 6 | 0.8.0 |
+/// | `SetStrict` | 7 | 0.9.0 |
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {

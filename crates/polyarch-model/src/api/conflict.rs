@@ -23,6 +23,9 @@ pub struct ConflictQuery {
     /// Only this key of the keyspace.
     pub key: Option<Bytes>,
     /// Only conflicts in one of these states; empty means all but [`ConflictState::Benign`].
+    ///
+    /// A `Settled` conflict with omitted values can turn out to be `Benign`, so a request for benign conflicts also
+    /// returns such a conflict.
     #[serde(deserialize_with = "codec::conflict_states")]
     pub states: Vec<ConflictState>,
     /// Only conflicts whose latest write is at or after this time, in Unix milliseconds.
@@ -52,6 +55,9 @@ impl ConflictQuery {
 }
 
 /// The order of a conflict listing. In either order, one response covers only part of the ledger.
+///
+/// A node examines at most 10,000 ledger entries for one response. To find the newest conflicts of the whole ledger, a
+/// client reads all pages and keeps the newest results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConflictOrder {
     /// The newest conflicts of that part, newest first.

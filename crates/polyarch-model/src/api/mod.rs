@@ -68,6 +68,8 @@ pub use refusal::{Refusal, RefusalKind, RefusalOutcome, RetryAdvice};
 pub use status::{AlarmView, CountersView, EventView, FeedView, PeerView, StatusView};
 
 /// One request, numbered by the client. `R` is [`Request`] or [`RequestV3`](v3::RequestV3).
+///
+/// A node responds to a request that it does not know with `Refusal::Malformed`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientRequest<R = Request> {
     /// The request id, which the response repeats.
@@ -276,6 +278,8 @@ pub enum Supersede {
     Nothing,
     /// The values returned by the read that issued this context. In an `lww` keyspace, also every sibling that the node
     /// has.
+    ///
+    /// Since client protocol 7, the context `*` has the meaning of `Held`, without the exception for strict keyspaces.
     Shown(SealedContext),
 }
 
@@ -311,13 +315,13 @@ pub struct ScanRequest {
 /// A request for a page of record summaries from some digest buckets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketScan {
-    /// The buckets; empty means all.
+    /// The buckets, at most 4,096; empty means all.
     #[serde(deserialize_with = "codec::buckets")]
     pub buckets: Vec<u16>,
     /// The page starts at this [`RecordKey`] or the next existing key; empty for the first page.
     pub from: Bytes,
     /// The maximum number of records to examine, in any bucket: 1 to [`wire::OUTLINES_MAX`]. A node can examine fewer,
-    /// and returns the position of the next page.
+    /// and returns the position of the next page. A page also ends after 4 MiB of records.
     pub limit: u32,
 }
 
@@ -333,16 +337,19 @@ pub struct ClientResponse<R = Response> {
 /// A response of client protocols 1 and 2. The variants are frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// To [`Request::Get`]. A record without siblings means that the key does not exist on this node.
+    /// To [`Request::Get`]. A record without siblings means that the key does not exist on this node. It is also the
+    /// response to `StaleGet`.
     Record {
         /// The record, rendered according to the keyspace's kind.
         record: RecordView,
         /// The session token that covers this response.
         token: Bytes,
     },
-    /// To [`Request::Write`] and [`Request::CreateKeyspace`].
+    /// To the requests that write: `Write`, `CreateKeyspace`, `SetTopology`, `ChangeMember`, `Edit`, `SetFieldRules`,
+    /// `Review` and `Commit`. It is also the response to most commands of `Administer`, and to a `ChangeUser` that
+    /// creates no token.
     Written(Written),
-    /// To [`Request::Scan`].
+    /// To [`Request::Scan`]. It is also the response to `StaleScan`.
     Page {
         /// Keys with live values, in order.
         #[serde(deserialize_with = "codec::large_items")]
@@ -356,7 +363,7 @@ pub enum Response {
     Keyspaces(#[serde(deserialize_with = "codec::large_items")] Vec<KeyspaceView>),
     /// To [`Request::Status`].
     Status(Box<StatusView>),
-    /// Success, without a result.
+    /// Success, without a result. It is the response to `CutLink`, `HealLink`, `CheckMergeRule` and `Command::Confirm`.
     Done,
     /// To [`Request::Events`].
     Events(#[serde(deserialize_with = "codec::large_items")] Vec<EventView>),
@@ -389,7 +396,7 @@ pub enum Response {
         /// The session token that covers this response.
         token: Bytes,
     },
-    /// To [`Command::Barrier`].
+    /// To [`Command::Barrier`]. This and all later responses need client protocol 2.
     Barrier(Box<BarrierView>),
     /// To [`Request::Coordination`].
     Coordination(Box<CoordinationView>),

@@ -38,7 +38,8 @@ pub enum WarningCause {
     NestedOperand,
     /// The values do not fit their declared type.
     Mistyped,
-    /// A period without a zone was read in UTC, and the stored offsets would give another result.
+    /// A period without a zone was read in UTC, and the stored offsets would give another result. This and all later
+    /// causes need client protocol 6.
     TimeZone,
     /// A sum includes all elements of an array, although a condition is about some of them.
     AllElements,

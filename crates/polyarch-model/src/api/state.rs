@@ -238,7 +238,7 @@ pub struct PassPosition {
 }
 
 impl StatePosition {
-    /// The position as opaque bytes.
+    /// The position as opaque bytes: version (3), the position in postcard, and the checksum of a cursor (4).
     pub fn to_bytes(&self) -> Vec<u8> {
         encode_cursor(POSITION_VERSION, self)
     }

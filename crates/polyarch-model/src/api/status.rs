@@ -27,7 +27,7 @@ pub struct StatusView {
     pub topology: Topology,
     /// The durable applied-set: the last GTID of each origin.
     pub applied: Vec<Dot>,
-    /// The digest at that applied-set.
+    /// The digest at that applied-set. It is empty while the digest is unknown.
     pub digest: String,
     /// All other members in order, including removed members.
     #[serde(deserialize_with = "crate::codec::large_items")]

@@ -1,6 +1,8 @@
 //! The messages of client protocol 3 and later. Unlike [`Request`] and [`Response`], they can gain variants.
 //!
-//! A frozen message that needs no disguise keeps its frame. The others have frames of their own kinds.
+//! A frozen message that needs no disguise keeps its frame, and so does every error. The others have frames of their
+//! own kinds. A frame `q` has the id, the wait and the token of a `ClientRequest`, and then an `EncodedRequest`. A
+//! frame `a` has the id and an `EncodedResponse`.
 
 use std::borrow::Cow;
 use std::mem::take;
@@ -152,11 +154,13 @@ pub enum ResponseV3 {
 enum EncodedRequest<'a> {
     Placements,
     SizeLimit(Cow<'a, str>),
+    /// Redis argument lists, each with its database. The response is `Values`, or `Replies` if no command ran.
     Invocations(Mode, #[serde(deserialize_with = "invocations")] Cow<'a, [(DatabaseId, Invocation)]>),
     Rules(Cow<'a, RuleQuery>),
     State(Box<StateRequest>),
     FindWrites(Box<LogQuery>),
     Audit(Box<AuditQuery>),
+    /// From here on, client protocol 4. The flag is `is_stale`.
     ReverseScan(Cow<'a, ScanRequest>, bool),
     AuditedCommit(Cow<'a, AuditedCommit>),
     LogStart,
@@ -165,15 +169,21 @@ enum EncodedRequest<'a> {
     Survey(Box<Survey>),
     Query(Cow<'a, Query>),
     Indexes(Option<String>),
+    /// A `State` with conditions.
     FilteredState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>),
+    /// From here on, client protocol 5.
     Sequence(String),
+    /// A `Query` with options.
     ExtendedQuery(Box<Query>, QueryOptions),
+    /// A `FilteredState` with options.
     ExtendedState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>, StateOptions),
     ShortHistory,
     Logins,
+    /// From here on, client protocol 6. A `Request::NextIds` that allows random ids.
     IdsOrRandom(IdRequest),
     Schema(String),
     Sites(SiteRequest),
+    /// An `ExtendedState` for a copy that may be incomplete.
     StateInParts {
         state: Box<StateRequest>,
         #[serde(deserialize_with = "codec::changes")]
@@ -182,6 +192,7 @@ enum EncodedRequest<'a> {
         position: Option<Box<StatePosition>>,
         is_in_parts: bool,
     },
+    /// An `ExtendedQuery` with a report. The response is `Report`, or that of a query if there are no rows.
     Report(Box<Query>, QueryOptions, Box<ReportRequest>),
 }
 
@@ -190,18 +201,22 @@ enum EncodedRequest<'a> {
 enum EncodedResponse {
     Placements(#[serde(deserialize_with = "codec::large_items")] Vec<PlacementView>),
     SizeLimit(Option<u64>),
+    /// The replies to `Invocations`, each an encoded `Value`.
     Values {
         #[serde(deserialize_with = "codec::changes")]
         values: Vec<Bytes>,
         is_aborted: bool,
         written: Written,
     },
+    /// Replaces `Response::Coordination`, and adds the size limits and evictions.
     Coordination(Box<CoordinationView>, EvictionView),
+    /// Replaces a `Response::Record` or a `Response::Page` if a document has open conflicts.
     Documents(Response, #[serde(deserialize_with = "codec::changes")] Vec<Vec<OpenConflict>>),
     Rules(RuleReport),
     State(Box<StatePage>),
     FoundWrites(Box<LogPage>),
     Audit(AuditPage),
+    /// From here on, client protocol 4.
     LogStart(Box<ChainHeads>),
     Remnants(
         Response,
@@ -212,24 +227,31 @@ enum EncodedResponse {
     Survey(Box<SurveyPage>),
     Query(Box<QueryPage>),
     Indexes(IndexReport),
+    /// From here on, client protocol 5.
     Sequence(Sequence),
+    /// Replaces a `Query` that has warnings.
     WarnedQuery(Box<QueryPage>, #[serde(deserialize_with = "codec::changes")] Vec<QueryWarning>),
+    /// Replaces a `State`, and adds all keys in their order.
     OrderedState(Box<StatePage>, #[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
     ShortHistory(Option<ShortHistory>),
     Logins(LoginReport),
-    /// To [`RequestV3::Schema`]: `None` if there is no such keyspace.
+    /// To [`RequestV3::Schema`]: `None` if there is no such keyspace. From here on, client protocol 6.
     Schema(Option<Box<KeyspaceSchema>>),
     /// To [`RequestV3::Sites`].
     Sites(Box<SiteResponse>),
+    /// Replaces the `State` of an incomplete copy.
     PartialState(Box<StatePage>, Box<StatePosition>),
-    /// The whole frame of another response.
+    /// The whole frame of a page of changes or of live state: its length (4 bytes, little-endian) and one LZ4 block.
     Compressed(Bytes),
+    /// Replaces a `WarnedQuery` that has rows.
     Report(
         Box<QueryPage>,
         #[serde(deserialize_with = "codec::changes")] Vec<QueryWarning>,
         #[serde(deserialize_with = "codec::large_items")] Vec<ReportRow>,
     ),
+    /// Replaces `Response::Users`, and adds the groups of each user.
     UsersWithGroups(#[serde(deserialize_with = "codec::large_items")] Vec<(UserView, Vec<String>)>),
+    /// Client protocol 7. Replaces the `Schema` of a strict keyspace.
     StrictSchema(Box<KeyspaceSchema>),
 }
 

@@ -111,7 +111,8 @@ impl Cursor {
         seen
     }
 
-    /// The cursor as opaque bytes: version (1), the cursor in postcard, and a checksum (4).
+    /// The cursor as opaque bytes: version (1), the cursor in postcard, and a checksum (4). The checksum is the low 4
+    /// bytes, little-endian, of the XXH3-64 hash of the preceding bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         encode_cursor(CURSOR_VERSION, self)
     }

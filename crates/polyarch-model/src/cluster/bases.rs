@@ -8,6 +8,10 @@
 //! base's write set has too, and a set that contains the write set *implies* the entire base. A write set that breaks
 //! this rule is rejected. Bases need no agreement and no waiting: a member that was offline receives the epochs, then
 //! the base, and until then is sent sets in full.
+//!
+//! A base contains the epochs of its parent and its own closed epochs. If an epoch is in both, the greater seq applies.
+//! A base is invalid if it is empty, contains its own write set, has an epoch with seq 0, or has an unknown parent. If
+//! a write set is due and its base contains unapplied write sets, the receiver quarantines its origin.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +75,7 @@ impl Bases {
 pub struct BasedSet {
     /// The write set that published the base; `None` if the set is given in full.
     pub base: Option<Dot>,
-    /// The write sets beyond the base.
+    /// The write sets beyond the base. The set is the union of both, so this can extend an epoch of the base.
     pub rest: AppliedSet,
 }
 

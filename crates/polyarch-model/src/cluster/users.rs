@@ -3,6 +3,9 @@
 //! The account, the password, each token and each group are separate records, so changes to different ones do not conflict. All carry
 //! the user's *generation*, which increases when a removed name is added again. A credential that was created concurrently
 //! with a removal therefore never becomes valid again.
+//!
+//! Only the siblings of a record's highest generation are merged, and a credential is valid only with the generation of
+//! its account.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +37,9 @@ pub enum UserPart {
     Password(Option<PasswordHash>),
     /// A token. Revoking it deletes the record, which no other write creates again.
     Token(Token),
-    /// The user's permissions with their withdrawals. It has the key of [`UserPart::Account`].
+    /// The user's permissions with their withdrawals. It has the key of [`UserPart::Account`]. From level 4, it is
+    /// written instead of an `Account` that is present. Such an `Account` counts as a withdrawal of everything by its
+    /// own write set.
     History(AccountHistory),
 }
 

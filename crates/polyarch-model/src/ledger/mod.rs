@@ -25,6 +25,24 @@
 //! a quota (`replica/conflicts/quota.rs`). A value that a third write superseded before the resolution is looked up
 //! among the recently overwritten values (`recent_values.rs`), and is otherwise recorded by its GTID only. A reader of
 //! the ledger then finds the value in another entry of the record, in the log, or on another member.
+//!
+//! Readers and snapshots see the entries under these keys. Sizes are in bytes, and numbers are big-endian. Timestamps
+//! are inverted, so that the newest sorts first.
+//!
+//! ```text
+//! open entry       17 bytes FF | FE | the record's keyspace id (18) | the record's key
+//! resolved entry   prefix | the write's timestamp (8) | its server id (4), epoch (4) and seq (8)
+//! prefix           18 bytes FF | the record's keyspace id and key, each zero byte as 00 FF | 00 01
+//! ```
+//!
+//! The record of an open entry has one unnamed field with an empty value, and the state store holds it in this form. A
+//! snapshot merge recomputes the open entries. So does a start with a checkpoint of version 1, which has no ledger.
+//!
+//! The record of a resolved entry has the fields that the write changed, each with the values that the write
+//! superseded. A sibling with the entry's own dot is a value that is recorded under its own GTID. The key then has the
+//! GTID of the value, and the timestamp of the write that replaced or isolated the value. If a snapshot merge did so,
+//! the key has the merge's greatest timestamp. The field `reviewer` holds the name of the client that resolved the
+//! conflict, under the write's own dot.
 
 pub mod outlived;
 pub(crate) mod pending;

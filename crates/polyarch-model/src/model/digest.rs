@@ -1,4 +1,8 @@
 //! Digests of a node's records, in total and per bucket.
+//!
+//! The hash of a sibling is XXH3-128 over the record key, the field and the value, each after its length (8 bytes).
+//! They are followed by the dot's server id (4), epoch (4) and seq (8), and the timestamp's milliseconds (8) and
+//! counter (2). All numbers are little-endian. The bucket of a record is the XXH3-64 of its record key, modulo 4,096.
 
 use std::fmt;
 

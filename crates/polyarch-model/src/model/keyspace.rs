@@ -17,6 +17,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 ///
 /// It is derived from the name and kind, so that concurrent creations yield one keyspace, and is printed as
 /// `0-00000000:HASH.0`. Before a cluster's upgrade is finished it is the GTID of the creation: `3-9f2c01ab:42.0`.
+///
+/// An id that is the GTID of the creation has the index 0. In a derived id, the server id and the epoch are 0. Its seq
+/// is the first 8 bytes, little-endian, of the BLAKE3 hash of `NAME/KIND/GENERATION`, or 1 if those bytes are 0:
+///
+/// - `KIND` is `lww`, `mv`, `doc`, `set`, `counter` or `redis`. If the sequence settings are not the default,
+///   `,INCREMENT,SPAN` follows. In a certified keyspace, `certified,` comes first.
+/// - `GENERATION` is the smallest decimal number, from 0, whose id is neither defined nor dropped.
+///
+/// The index of a derived id is 0, except that a `redis` keyspace has 1. The definition of that keyspace has the kind
+/// `lww`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyspaceId {
     /// The write set that created it, or a hash under server id 0.

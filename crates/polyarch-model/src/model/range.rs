@@ -97,6 +97,9 @@ impl RoutingPolicy {
 ///
 /// Its text is `FIRST-LAST` or `FIRST..LAST`, and either bound may be empty. Both bounds are inclusive. In byte order the
 /// range also includes every key that begins with `LAST`, so `a-m` includes `mango`.
+///
+/// In integer order, a bound or a key is compared as 8 big-endian bytes, and a key that is not a number as the empty
+/// string.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
     pub(crate) order: KeyOrder,

@@ -48,7 +48,8 @@ pub enum Dependencies {
     Whole {
         /// The last write set of the server's previous epoch, if there was one.
         predecessor: Option<Dot>,
-        /// The whole applied-set.
+        /// The whole applied-set, without the contents of the origin's base. It includes the write set of that base, or
+        /// a later write set of the same origin, and so implies the base.
         applied: AppliedSet,
     },
     /// The changes of the applied-set since the origin's previous write set; often empty.

@@ -2,6 +2,12 @@
 //!
 //! An increment is a snapshot without records. Its V is the end of the earlier backup, and its W is the union of V and
 //! the donor's frontier. Both are chain heads and not log positions, so any member can be the donor.
+//!
+//! The donor responds with `GivenUp` in three cases:
+//!
+//! - The donor's log is missing a write set after V.
+//! - The donor's running hash at one of its heads differs from that of W.
+//! - V has a write set whose own server has lost it. The cluster may then have been restored to an earlier state.
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;

@@ -24,10 +24,11 @@ pub const NAME_BYTES_MAX: usize = 4 << 20;
 pub struct Packet {
     /// The sender's server id.
     pub from: u32,
-    /// The recipients that this copy serves. Each hop divides them among its links.
+    /// The recipients that this copy serves. Each hop divides them among its links. Each node first removes itself.
     #[serde(deserialize_with = "codec::changes")]
     pub to: Vec<u32>,
-    /// How many more times the packet may be relayed.
+    /// How many more times the packet may be relayed. It starts at the number of other reachable members. A relay
+    /// decrements it, or relays nothing if it is 0.
     pub hops_left: u16,
     /// The content.
     pub body: PacketBody,
@@ -51,9 +52,10 @@ pub enum PacketBody {
 pub struct Publication {
     /// The random id of the process that sent it.
     pub process: u64,
-    /// Increases with each message of that process, from 1.
+    /// Increases with each message of that process, from 1. A recipient drops a publication whose number is not above
+    /// the last one of that process.
     pub number: u64,
-    /// The last write of the publisher's connection.
+    /// The last write of the publisher's connection. A recipient waits for that write before it delivers the message.
     pub after: Option<Dot>,
     /// The message.
     pub message: ChannelMessage,

@@ -85,6 +85,9 @@ pub enum SnapshotPart {
     /// The scan that the receiver asked to resume continues.
     Resumed(SnapshotId),
     /// Records in key order, after those of the previous part. A key that is not listed has no record.
+    ///
+    /// A part has 1 to 4,096 records, each encoded as on disk without the version byte, and none with an empty field. A
+    /// record that is longer than about 256 KiB is sent in pieces.
     Records {
         /// Records, or pieces of a record, which repeat its key. The record is the union of its pieces.
         #[serde(deserialize_with = "codec::snapshot_records")]
@@ -92,7 +95,7 @@ pub enum SnapshotPart {
         /// Whether the last record continues in the next part.
         cut: bool,
     },
-    /// The donor's write sets after V, in log order. After a resume, some are repeated.
+    /// The donor's write sets after V, in log order. After a resume, some are repeated. The list is never empty.
     Log(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
     /// W: the chain heads of the complete snapshot.
     End(ChainHeads),

@@ -3,6 +3,9 @@
 //! The member's keys are encrypted, and the cluster gives the secret only to the first machine that asks. That machine
 //! logs in with a short-lived client certificate, so an invitation that was used or has expired admits nobody. The
 //! invitations of a new cluster have plain keys, because no member exists yet that could give the secret.
+//!
+//! The line is `polyarch-invitation-`, the version, `:`, and the `Contents` as a JSON object in URL-safe base64 without
+//! padding. An invitation has the lowest version that has all of its fields.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -31,8 +34,11 @@ pub struct Invitation(pub(super) Contents);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Contents {
+    /// The invited member.
     pub(super) server_id: u32,
+    /// The addresses that it dials.
     pub(super) peers: Vec<String>,
+    /// The CA in PEM, as `cert` and `key` are.
     pub(super) ca: String,
     /// The client certificate of the invitation. Without `sealed`, the member's own.
     pub(super) cert: String,
@@ -40,10 +46,11 @@ pub(super) struct Contents {
     /// Since version 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sealed: Option<Sealed>,
-    /// Since version 3. A site has no address.
+    /// The address that the member advertises, since version 3. A site has no address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) address: Option<String>,
-    /// Since version 3.
+    /// The settings of `[bootstrap]`, since version 3. Only `polyarch cluster new` writes them, and never together with
+    /// `sealed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) founding: Option<Founding>,
 }

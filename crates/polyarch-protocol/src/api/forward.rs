@@ -68,7 +68,7 @@ pub enum Work {
         /// How long the node may wait for other members, in milliseconds.
         timeout_ms: u32,
     },
-    /// A request for ids. It is never forwarded.
+    /// A request for ids. A request for Snowflake ids is never forwarded.
     Ids(IdRequest),
     /// A request to the leader for a token that includes every committed transaction.
     ReadBarrier {
@@ -82,9 +82,13 @@ pub enum Work {
         /// How long the node may wait for the leader, in milliseconds.
         timeout_ms: u32,
     },
-    /// Redis commands.
+    /// Redis commands. Commands that use a watch are forwarded only in a batch.
     Commands(#[serde(deserialize_with = "crate::api::adapter::forwarded_commands")] Commands),
-    /// Redis commands for certified databases, which the client's node has sent to the leader.
+    /// Redis commands for certified databases, which the client's node has sent to the leader. They are forwarded from
+    /// level 4 on.
+    ///
+    /// The replies are one `Reply::Value(Some(outcome))` for each request that ran. From level 6 on, the sender's
+    /// server id can follow the batch, and requests key events in its receipts.
     Batch(Batch),
 }
 
@@ -135,7 +139,8 @@ pub(crate) struct ForwardedGroup<R = Bytes> {
     /// What the recipient applies first: the client's session, and the boundaries that make it the owner.
     pub(crate) after: AppliedSet,
     /// Each is an encoded `(client name, timeout in milliseconds, wait for a quorum in milliseconds, Work)`. From level
-    /// 8, the groups of its login and whether that is an administrator can follow a write.
+    /// 8, the groups of its login and whether that is an administrator can follow a write. A group has at most 4,096
+    /// requests, and a name at most 255 bytes.
     #[serde(deserialize_with = "codec::link_states")]
     pub(crate) requests: Vec<R>,
 }

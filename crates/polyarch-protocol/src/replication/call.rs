@@ -31,7 +31,8 @@ pub struct Call {
     pub caller: u128,
     /// Unique among the calls of that process. A response repeats it.
     pub id: u64,
-    /// How many more times the message may be relayed.
+    /// How many more times the message may be relayed. It starts at the number of members. A relay decrements it, or
+    /// drops the call if it is 0.
     pub hops_left: u16,
     /// The content.
     pub body: CallBody,
@@ -57,18 +58,23 @@ pub enum CallBody {
     Raft {
         /// The Raft group.
         group: Dot,
-        /// The message.
+        /// The message: the version 1, and a `Message` of `polyarch-certify` in postcard.
         bytes: Bytes,
     },
-    /// The sender's driver has stalled for this many milliseconds, and is not stuck. It has no response.
+    /// The sender's driver has stalled for this many milliseconds, and is not stuck. It has no response. Since peer
+    /// protocol 5.
     Stalled(u32),
-    /// The response to [`CallBody::Forward`] if the recipient is missing the text of a script. No request has run.
+    /// The response to [`CallBody::Forward`] if the recipient is missing the text of a script. No request has run. The
+    /// sender repeats the requests with their texts. Since peer protocol 5.
     ScriptMissing,
-    /// The sender has a Sentinel port. It repeats this call, which has no response.
+    /// The sender has a Sentinel port. It repeats this call every 500 ms, with the id 0 and without a response. Since
+    /// peer protocol 6.
     Sentinel(SentinelNotice),
-    /// A message about a running Redis script. It bypasses the driver, which that script occupies.
+    /// A message about a running Redis script. It bypasses the driver, which that script occupies. Its id is 0. Since
+    /// peer protocol 6.
     Script(ScriptCall),
-    /// A client's request for a report of the receiver, as a frame of the client protocol. The number is random.
+    /// A client's request for a report of the receiver, as a frame of the client protocol. The number is random. The
+    /// frame is of client protocol 6. Since peer protocol 8.
     Inquiry(u64, Bytes),
     /// The response to the inquiry with this number.
     Inquired(u64, Bytes),

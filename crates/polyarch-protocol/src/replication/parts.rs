@@ -2,6 +2,9 @@
 //!
 //! Frame of a part: kind (1), version (1), whether it is [compressed](crate::compression) (1), the bytes that remain of the
 //! message including this part (4, little endian), then the next bytes of the message.
+//!
+//! The receiver reserves address space for the message at its first part. Whole calls can come between the parts. A
+//! message has at most 641 MiB, and exceeds 17 MiB only from upgrade level 5 on.
 
 use std::borrow::Cow;
 

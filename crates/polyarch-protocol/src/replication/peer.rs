@@ -85,28 +85,35 @@ pub enum PeerMessage {
     /// The receiver was removed from the cluster, and the link is closed. The set has the sender's write sets of the
     /// removal. If the receiver has applied those and has another status, the report is outdated.
     Removed(AppliedSet),
-    /// The progress of members: all that the sender knows when a link comes up, and then the changes.
+    /// The progress of members: all that the sender knows when a link comes up, and then the changes. Since version 2.
     Progress(#[serde(deserialize_with = "codec::progress")] Vec<MemberProgress>),
-    /// The sender's digest of each bucket, sent if the two totals differ at an equal applied-set.
+    /// The sender's digest of each bucket, sent if the two totals differ at an equal applied-set. Since version 2.
     Digest(Box<PeerDigest>),
-    /// The sender's keys in the buckets that differ.
+    /// The sender's keys in the buckets that differ. The list ends after 1 MiB. Since version 2.
     BucketKeys(Box<BucketKeys>),
     /// The newest base that the sender uses for its sets; messages to the sender may name it. It precedes the hello, so
     /// that the first heartbeat can use it. Since version 2.
     Base(Dot),
     /// Replaces [`PeerMessage::Heartbeat`] for a peer that is known to have the base. Since version 2.
+    ///
+    /// A node sends it if it knows the receiver's `Base`, or if the receiver's heartbeat includes the write set of the
+    /// base. An unknown base closes the link.
     BasedHeartbeat(BasedHeartbeat),
     /// The response to an outdated [`PeerMessage::Removed`], sent before the hello. The sender has applied these write
     /// sets of its removal, and was readmitted since. The receiver can learn of the readmission on this link. Since
     /// version 2.
     Returned(AppliedSet),
     /// A request for the receiver's wall clock, with a number that the reply returns unchanged. Since version 3.
+    ///
+    /// A node sends a probe after the first heartbeat of a link, and then every 30 s. While the clock in the heartbeats
+    /// disagrees with its estimate, the node sends one at most every 500 ms.
     ClockProbe(u64),
     /// The response to a [`PeerMessage::ClockProbe`]. Since version 3.
     ClockReply(ClockReply),
     /// A routed call. It is sent on a stream of its own, so that a large one never delays a heartbeat. Since version 3.
     Call(Box<Call>),
-    /// Replaces a heartbeat that follows another one on its link. Since version 4.
+    /// Replaces a heartbeat that follows another one on its link. Since version 4. A change of the quarantined origins
+    /// needs a whole heartbeat.
     HeartbeatDelta(HeartbeatDelta),
     /// Origins that the sender adds to its newest subscription, from their first write sets. Since version 7.
     SubscribeMore(Vec<Origin>),

@@ -2,6 +2,10 @@
 //!
 //! The first blocks have the entries in the order of their keys, each after its length. The others have the numbers of
 //! those entries in the order of their values. Both trees are therefore loaded from sorted input.
+//!
+//! An entry is its length (4 bytes), a header (2 bytes), the order keys of its values, and the document's key. The
+//! header is twice the length of the order keys, plus 1 if the document has a deadline. The number of an entry has 8
+//! bytes, and counts from 0. All numbers are little-endian.
 
 use std::ops::Bound;
 

@@ -50,7 +50,8 @@ pub(crate) enum Prepared {
         is_read_only: bool,
         grants: ScriptGrants,
     },
-    /// A run on its way to a member that has got its text before.
+    /// A run on its way to a member that has got its text before. It has the BLAKE3 hash of the text that an earlier
+    /// `Run` has brought, and the first argument of `EVAL` is empty. Members send it from upgrade level 5 on.
     Hashed {
         hash: [u8; 32],
         is_read_only: bool,

@@ -13,6 +13,14 @@
 //! together with everything that refers to them. It does not repeat origins or the high digits of timestamps either.
 //!
 //! The hash distinguishes two runs with the same timestamps, so a run is written without reading existing ones.
+//!
+//! A run holds, in any order, the parts of one record whose timestamps have the same quotient of milliseconds / 1,024.
+//! A part has the values of one field, and an entry is the union of all parts with its key. If two parts have the same
+//! GTID, a known value takes precedence.
+//!
+//! The milliseconds after the base are signed. A distance is never 0: the earlier item starts, after its leading 0,
+//! that many bytes before the distance. The hash in the key is the unseeded XXH3-64. A run is stored as a record with
+//! one unnamed field and one sibling, whose dot and timestamp are zero.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -299,7 +307,7 @@ mod tests {
         std::iter::from_fn(|| writer.write(&mut left).map(|run| (run.span, run.bytes.to_vec()))).collect()
     }
 
-    /// As specified in docs/internals/disk-format.md.
+    /// As specified at the top of this file.
     #[test]
     fn a_repeated_value_is_encoded_as_its_distance() {
         let values = || vec![SiblingRef { dot: dot(2), hlc: Hlc::new(0, 3), value: b"v" }];

@@ -12,6 +12,13 @@
 //! Individually stored runs of many records interleave with all existing runs, so the state store would rewrite the
 //! entire ledger at every checkpoint. The blocks of an SSTable are adjacent instead. The cost is that a reader looks
 //! into each SSTable, so there are no small ones. SSTables are never merged, because the oldest are pruned anyway.
+//!
+//! A checkpoint or a spill writes an SSTable if it has 2 MiB of runs that are each shorter than 8 KiB, and whose newest
+//! timestamps fall in the same hour. The runs are sorted by record, and newest first within a record. A block has 8 KiB
+//! plus at most one run, and blocks are numbered from 0. A block is stored like a run, in the same keyspace, and is
+//! pruned when its newest run expires.
+//!
+//! Readers skip a key of that keyspace that belongs to neither a run nor a block, and such a key is pruned first.
 
 use std::ops::Range;
 

@@ -40,12 +40,13 @@ const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// Bytes that are hashed at a time.
 const HASH_BYTES: usize = 1 << 20;
 
-/// `manifest.toml` of a backup.
+/// `manifest.toml` of a backup. A manifest with an unknown key or an unknown `format` is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BackupManifest {
-    /// Version of the directory's layout: 1.
+    /// The data format, which follows from the system record `Level` in the backup. All formats have the same layout,
+    /// and a restore copies the number to `identity.toml`.
     pub format: u32,
     /// The cluster's name, as in its certificates.
     pub cluster: String,

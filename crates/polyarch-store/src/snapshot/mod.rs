@@ -24,6 +24,10 @@
 //! MiB and at the end.
 //!
 //! A backup's file has the same format and the name `backup.snapshot`. It is not removed after a merge.
+//!
+//! A part has at most 641 MiB. A `Resumed` part marks a resumed transfer, and cancels the pieces of an incomplete
+//! record directly before it. An incoming snapshot is deleted after its merge or, if the node crashes first, at the
+//! next start.
 
 mod donor;
 pub(crate) mod merge;

@@ -6,6 +6,10 @@
 //! ```
 //!
 //! The backends compress too, but cache values uncompressed.
+//!
+//! fjall limits keys to 65,535 bytes. Records whose key has at least that length, including the prefix `r`, are stored
+//! together under the first 65,535 bytes. A bundle of at least 1,024 bytes is compressed if that saves an eighth. Its
+//! length is little-endian.
 
 use std::borrow::Cow;
 

@@ -22,7 +22,8 @@ const VERSION_1: u8 = 1;
 pub struct Checkpoint {
     /// The position at which replay continues. The records contain all earlier write sets.
     pub position: LogPosition,
-    /// The frontier there: applied-set, chain heads, digest, greatest timestamp.
+    /// The frontier there: the applied-set, the heads, the digest, the greatest timestamp, the newest epochs, and the
+    /// greatest timestamp of each server.
     pub frontier: Frontier,
     /// The records that hold absorb entries. Without this index the entries of a record that is never written again
     /// would stay forever.
@@ -31,6 +32,10 @@ pub struct Checkpoint {
     pub provenance: Provenance,
     /// The write sets whose resolved conflicts the state store has, although some are after the position. Replay does
     /// not record them again. Empty unless the ledger was spilled since the checkpoint.
+    ///
+    /// A *spill* is a batch that contains only resolved conflicts, followed by a flush. Its metadata is the previous
+    /// checkpoint plus the current applied-set. A repair drops this set, and so does the first checkpoint that includes
+    /// it. If write sets are lost from the log, the conflicts that they resolved stay in the ledger.
     pub spilled: AppliedSet,
 }
 

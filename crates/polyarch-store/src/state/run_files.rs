@@ -14,6 +14,9 @@
 //! order, and a run with a timestamp far in the future stays long. When the files hold more pruned than live data, the
 //! live runs of the *sparse* files are therefore moved. A run whose file is missing counts as pruned. After a damaged
 //! state store rolls back, such a run was either pruned or moved, and a moved run is lost on this node.
+//!
+//! The files are `runs/NUMBER.runs` in the directory of the state store, and `NUMBER` has 16 hexadecimal digits. They
+//! hold the values of the keyspace of resolved conflicts that have at least 1,024 bytes, including the version byte.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};

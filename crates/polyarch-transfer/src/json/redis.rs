@@ -78,6 +78,8 @@ pub struct RedisLine {
     elements: Option<List<ElementObject>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     items: Option<List<StreamItem>>,
+    /// All lines of a large collection but the last have it. If the last line is missing, `import` stops without
+    /// changing the key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     more: bool,
 }

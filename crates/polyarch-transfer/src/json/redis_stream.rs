@@ -1,4 +1,6 @@
 //! The items of a Redis stream in an export.
+//!
+//! A stream has its items in the order of the variants of `StreamItem`, whose names and fields are those of the JSON.
 
 use std::fmt;
 use std::str::FromStr;

@@ -2,6 +2,21 @@
 //!
 //! A substitute makes the client conclude the same about the request's effect and about a retry. Where it can, it also
 //! carries the text of the original.
+//!
+//! A node sends the errors that the protocol of the connection has. On protocol 2, it also sends the errors 82 to 90 if
+//! the client is of release 0.4.0. The node knows that on `polyarch-placement-client/2`, and on a stream that has
+//! carried argument lists or a command from `SetSizeLimit` on.
+//!
+//! A few errors have a substitute of their own, which their documentation names. The node replaces any other error
+//! according to its meaning:
+//!
+//! | meaning | on protocol 1 | on later protocols |
+//! |---|---|---|
+//! | It may have had an effect. | `StorageFailed` | `VoterChange` if a repetition finishes it, else `StorageFailed` |
+//! | A retry would fail again. | `Context` | `Topology`, or `DeleteTooLarge` for `CertifiedDeleteTooLarge` |
+//! | A later retry can succeed. | `Context` | `OwnerUnavailable`, with the node as the owner |
+//! | Any node can accept a retry. | `NotJoined` | `NotJoined` |
+//! | Another node can accept a retry. | `Behind` | `Behind` |
 
 use crate::api::admin::Command;
 use crate::api::{Refusal, RefusalOutcome, Request, RetryAdvice};

@@ -1,4 +1,14 @@
 //! Redis argument lists and their values, disguised as typed commands and replies. Members forward them in this form too.
+//!
+//! A client's request has at most 65,535 commands, each with the number of its database (1 byte). A request is encoded
+//! in one of three forms:
+//!
+//! - **Typed:** a mode from 0 to 4, and a sequence of typed commands.
+//! - **Argument lists,** on client protocol 2 and between members: the number 5, a mode, and a sequence of invocations.
+//!   Each reply is then `Reply::Value(Some(bytes))`, and the bytes are an encoded `Value`. Release 0.3 rejects this
+//!   form as malformed, so members forward it only from upgrade level 4 on.
+//! - **Large argument lists,** between members from level 5 on: the same with the number 6. Such a request can have
+//!   1,048,576 commands, and replies of 256 MiB instead of 15 MiB.
 
 use std::borrow::Cow;
 

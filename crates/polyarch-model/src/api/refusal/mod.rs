@@ -20,6 +20,18 @@ pub(crate) use text::{listed, unconfirmed};
 
 /// The reason that a node rejected a request. Nothing was written, unless [`Refusal::outcome`] states otherwise.
 /// Variants are appended only.
+///
+/// Each row has the first variant that a client protocol added. An older client receives a substitute.
+///
+/// | from | variant number | client protocol |
+/// |---|---|---|
+/// | `UnknownKeyspace` | 0 | 1 |
+/// | `UpgradeNotFinished` | 37 | 2 |
+/// | `ScriptStopped` | 82 | 3, and release 0.4.0, although it speaks protocol 2 |
+/// | `Outdated` | 91 | 4 |
+/// | `AlreadySaved` | 93 | 5 |
+/// | `Report` | 94 | 6 |
+/// | `ClockBehind` | 98 | 7 |
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -635,7 +647,8 @@ pub enum Refusal {
         /// The explanation.
         cause: String,
     },
-    /// A node does not know the time, so it rejects lifetimes and other requests that depend on it. Retryable.
+    /// A node does not know the time, so it rejects lifetimes and other requests that depend on it. Retryable. Before
+    /// upgrade level 9, the node sends `Malformed` instead.
     #[error(
         "the clock of member {server_id} is {} s behind its own last write, so it cannot set a deadline; nothing was \
          written. Set the clock. If it is correct, run `polyarch node reset-timestamps {server_id} --force`",

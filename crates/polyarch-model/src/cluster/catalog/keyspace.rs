@@ -10,7 +10,7 @@ pub enum KeyspaceKind {
     Lww,
     /// Multi-value: reads return all siblings.
     Mv,
-    /// JSON documents, merged field by field.
+    /// JSON documents, merged field by field. This and the later kinds exist since 0.2.0.
     Doc,
     /// Add-wins sets: an element that is added and removed concurrently is kept.
     Set,

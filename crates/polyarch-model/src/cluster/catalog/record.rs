@@ -1,4 +1,53 @@
 //! The values of the system keyspace, and their keys.
+//!
+//! `ID` is the id of a keyspace as text, `SERVER` is a server id in 10 digits, and `GTID` is that of the write set that
+//! holds the record. Hashes are in hexadecimal digits. The last column has the upgrade level from which a node writes
+//! the record. An older release would store a record that it does not know, and ignore it.
+//!
+//! | record | key | level |
+//! |---|---|---|
+//! | `Member` | `member/SERVER` | any |
+//! | `Keyspace` | `keyspace/ID` | any |
+//! | `ClusterKey` | `cluster-key/` and the key's id in 10 digits | any |
+//! | `Topology` | `topology` | any |
+//! | `Base` | `base/GTID` | any, since 0.2.0 |
+//! | `FieldRules` | `field-rules/ID` | any, since 0.2.0 |
+//! | `MemberRules` | `member-rules/SERVER` | any, since 0.2.0 |
+//! | `Level` | `level` | any, since 0.3.0 |
+//! | `Redefined`, `CertifiedKeyspace` | `keyspace/ID` | 3 |
+//! | `Dropped` | `dropped/ID` | 3 |
+//! | `Expiring` | `expiring/ID` | 3 |
+//! | `Quiesce` | `quiesce/GTID` | 3 |
+//! | `Boundary` | `range/ID/`, then `b` or `i` for the order, and the start in hexadecimal digits | 3 |
+//! | `RangeOrder` | `range-order/ID` | 3 |
+//! | `Routing` | `routing/ID` | 3 |
+//! | `Sequence` | `sequence/ID` | 3 |
+//! | `Certifier` | `certifier` | 3 |
+//! | `Leader` | `leader` | 3 |
+//! | `Revocation` | `revoked/` and the SHA-256 of the key | 3 |
+//! | `User` | `user/NAME`, `user/NAME/password`, or `user/NAME/token/` and the token's id | 3 |
+//! | `Assignment` | `range-assignment/ID` | 4 |
+//! | `SizeLimit` | `size-limit/ID` | 4 |
+//! | `CertifiedDatabase` | `certified-database/` and the keyspace's name | 4 |
+//! | `Holder` | `placement/NAME/SERVER` | 4 |
+//! | `StoredRule` | `merge-rule/NAME` | 5 |
+//! | `Restore` | `restore` | any |
+//! | `Required` | `required/ID` | 6 |
+//! | `Index` | `query-index/ID/` and the XXH3-128 of the encoded paths, in 32 digits | 6 |
+//! | `SuspectClock` | `clock-suspect/SERVER` | any |
+//! | `ClockReset` | `clock-reset/SERVER` | 8 |
+//! | `FieldChange` | `field-setting/ID/` and the XXH3-128 of the encoded pattern and aspect | 8 |
+//! | `Model` | `model/ID` | 8 |
+//! | `Claim` | `claimed/` and the name in the invitation's certificate | any |
+//! | `Renewal` | `renewed/` and the SHA-256 of the key | any |
+//! | `Guard` | `write-guard/ID/NAME` | 8 |
+//! | `History` | `write-history/ID` | 8 |
+//! | `HistoryOf` | `write-history-of/` and the id of the history keyspace | 8 |
+//! | `Group` | `user/NAME/group/GROUP` | 8 |
+//! | `Strict` | `strict/ID` | 9 |
+//! | a blocked login, with an empty value | `blocked/LOGIN` | 7 |
+//!
+//! Release 0.1.0 replicates bases and reviews without interpreting them.
 
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, Hlc, Origin};
@@ -25,7 +74,8 @@ use crate::model::sequence::Sequence;
 /// A value of the system keyspace. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SystemRecord {
-    /// A member of the cluster.
+    /// A member of the cluster. If the record has siblings, the status comes from the newest sibling that another node
+    /// wrote. The name and the addresses come from the newest sibling that the member wrote.
     Member(Member),
     /// A keyspace.
     Keyspace(KeyspaceDefinition),
@@ -35,21 +85,22 @@ pub enum SystemRecord {
     Topology(Topology),
     /// Closed epochs, named by the write set that holds this record. Never changed and never deleted.
     Base(BaseDefinition),
-    /// The merge rules of a document keyspace.
+    /// The merge rules of a document keyspace. From level 6, a rule that begins with `@` is a declaration.
     FieldRules(FieldRules),
     /// The custom merge rules of a member's binary.
     MemberRules(MemberRules),
-    /// The cluster's feature level.
+    /// The cluster's feature level. It is the peer protocol of the release whose upgrade was finished, from 3 on. Of
+    /// concurrent values, the greatest applies.
     Level(u32),
     /// A keyspace with a derived id, after a rename or an alter. It outranks a concurrent [`SystemRecord::Keyspace`].
     Redefined(KeyspaceDefinition),
-    /// The drop of a keyspace, with the name that it had.
+    /// The drop of a keyspace, with the name that it had. It is never deleted, and voids the keyspace's other records.
     Dropped(String),
     /// A keyspace has keys with deadlines, marks or positions, so the sweeper scans it.
     Expiring,
     /// A pause of client writes.
     Quiesce(Quiesce),
-    /// The start and the owner of a key range.
+    /// The start and the owner of a key range. It is ignored if its order is not the keyspace's.
     Boundary(Boundary),
     /// The order of a keyspace's ranges.
     RangeOrder(KeyOrder),
@@ -63,7 +114,7 @@ pub enum SystemRecord {
     Leader(Leader),
     /// A certified keyspace.
     CertifiedKeyspace(KeyspaceDefinition),
-    /// A revoked key.
+    /// A revoked key. A handshake with this key fails with TLS alert 44.
     Revocation(Revocation),
     /// A user's permissions, password or token.
     User(UserRecord),
@@ -73,15 +124,17 @@ pub enum SystemRecord {
     SizeLimit(u64),
     /// Only a certified Redis database may have the name in the record's key.
     CertifiedDatabase,
-    /// The server in the record's key holds the placement in that key, and has this status in it.
+    /// The server in the record's key holds the placement in that key, and has this status in it. Only the root has
+    /// these records.
     Holder(MemberStatus),
     /// The merge rule with the name in the record's key.
     StoredRule(RuleDefinition),
-    /// The node that wrote this record was restored from a backup. Older releases ignore it, so it needs no level.
+    /// The node that wrote this record was restored from a backup. Older releases ignore it, so it needs no level. Each
+    /// sibling is the mark of one restore.
     Restore,
-    /// The required fields of a document keyspace.
+    /// The required fields of a document keyspace. Siblings are united.
     Required(#[serde(deserialize_with = "codec::changes")] Vec<String>),
-    /// The paths of an index of a document keyspace.
+    /// The paths of an index of a document keyspace. The entries of the index are never sent.
     Index(#[serde(deserialize_with = "codec::changes")] Vec<String>),
     /// The clock of the server in the record's key may be behind. Older releases ignore it, so it needs no level.
     SuspectClock(SuspectClock),
@@ -91,7 +144,8 @@ pub enum SystemRecord {
     FieldChange(FieldChange),
     /// The required fields that programs have declared for a document keyspace.
     Model(ModelFields),
-    /// A machine has claimed the invitation in the record's key. Older releases ignore it, so it needs no level.
+    /// A machine has claimed the invitation in the record's key. Older releases ignore it, so it needs no level. The
+    /// bytes are random.
     Claim([u8; 16]),
     /// A new certificate. Older releases ignore it, so it needs no level.
     Renewal(Renewal),

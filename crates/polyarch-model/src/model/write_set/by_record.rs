@@ -1,4 +1,11 @@
 //! Layout 2 of a write set, which names the keyspace and the key once for the adjacent changes of a record.
+//!
+//! ```text
+//! 'W' 2 | dot | timestamp | number of changes | dependencies | records, until that number is reached
+//! record  keyspace | key | a non-empty sequence of: field | supersedes | effect
+//! ```
+//!
+//! All parts are in postcard. The layout has at most 65,535 changes, and 16 MiB of keys if each change counts its own.
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, append_encoded};

@@ -2,6 +2,9 @@
 //!
 //! Releases up to 0.8.0 did not check their own write sets, and could log long field paths, long Redis keys and repeated
 //! deletes. A GTID never names two payloads, so such a write set cannot be corrected. Readers accept it instead.
+//!
+//! A writer allows keys of 64 KiB and fields of 4 KiB, and exceeds these lengths only to delete a longer value. A
+//! reader accepts fields of up to 16 KiB, Redis keys of any length, and several deletes of one field.
 
 use polyarch_crdt::Origin;
 use polyarch_crdt::document::STORED_FIELD_BYTES_MAX;

@@ -5,6 +5,17 @@
 //!
 //! Clocks that were ahead leave the floor in the future, where it would reject every key. The clocks then decide which
 //! keys are too old. That repeats no write whose key is valid, because receipts are also aged by the monotonic clock.
+//!
+//! A receipt is the last change of its write set, in the keyspace `KeyspaceId::RECEIPTS`. Numbers are big-endian, and
+//! of sibling floors the greatest applies.
+//!
+//! ```text
+//!          key                        value
+//! receipt  UUID (16) | client name    hash of the request (16) | 1 if the write had an effect, or 0
+//! floor    one zero byte              the newest time of a deleted receipt, in Unix milliseconds (8)
+//! ```
+//!
+//! The hash is the first 16 bytes of BLAKE3 over the encoded edits, conditions and expiries.
 
 use std::collections::BTreeSet;
 

@@ -17,6 +17,21 @@
 //! The new files are built in the directory `repair`. `repair/ready.toml` marks them as complete, and every later step
 //! can be repeated. A repair that is interrupted before that marker has changed nothing. After the marker, the
 //! directory does not open until another repair completes the work.
+//!
+//! # Files
+//!
+//! - `repair/log/` is a new log that starts at the position of the retained state store, and has the heads of its
+//!   frontier.
+//! - `repair/salvage/` is a log of the intact frames that the state store does not contain. Its segment headers have no
+//!   heads, and a `checkpoint.toml` in its directory records its end.
+//! - `repair/ready.toml` is written last, with `version = 1`. If a state store is retained, the file also has the
+//!   `segment` and the `offset` of its position.
+//!
+//! A retained state store then writes its checkpoint twice more, and any other is renamed to `state.damaged-N`. The log
+//! is renamed to `log.damaged-N`, and the new directories are moved into place. Finally, `log.toml` and
+//! `checkpoint.toml` are rewritten or deleted, and `repair/` is deleted.
+//!
+//! When all of the salvage is durable in the log, its directory is renamed to `salvage.removed` and deleted.
 
 mod rebuild;
 

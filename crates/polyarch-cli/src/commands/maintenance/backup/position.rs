@@ -1,4 +1,8 @@
 //! The position of a backup: all that a later increment needs of it.
+//!
+//! A position file is TOML with `format = 1` and the table `heads`, which maps the id of the root and of each placement
+//! to the `End` part of its backup, in Base64. Since 0.9, that file and the `placements.toml` of an increment can have
+//! the table `omitted`, which has the same form.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

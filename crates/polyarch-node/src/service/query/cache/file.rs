@@ -2,6 +2,14 @@
 //!
 //! A frame is the length of a block, a hash, and the block. Each hash is keyed with the previous one, so the frames of
 //! two files cannot be mixed.
+//!
+//! The file begins with the magic `polyaidx` and the format version 1 (4 bytes). In a frame, the length has 4 bytes and
+//! the hash 32. The hash is the block's BLAKE3, and the first one is keyed with zeros. Numbers are little-endian. The
+//! first block is the `Header` in postcard, and `polyarch_query::IndexImage` writes the others.
+//!
+//! `index-cache/ID.idx` has the indexes of one keyspace. `ID` is the keyspace's id, with `-` for `:`. The file is
+//! written as `unfinished`, synced and renamed. A start deletes every file in that directory that it does not use.
+//! Backups and snapshots contain no such file.
 
 use std::io;
 

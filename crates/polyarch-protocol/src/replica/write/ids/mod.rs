@@ -10,6 +10,19 @@
 //! In a keyspace with integer ranges, sequence ids [follow the ranges](ranged).
 //!
 //! Rejected: a local file of reservations, which would be restored with the image.
+//!
+//! The marks are records of the keyspace `KeyspaceId::IDS`. Numbers are big-endian, and of siblings the greatest
+//! applies.
+//!
+//! ```text
+//!            key                                                value
+//! sequence   keyspace id (18) | server id (4)                   the first index that is not reserved (8)
+//! Snowflake  18 zeros | server id (4)                           the same
+//! range      keyspace id (18) | first id of the boundary (8)    how many ids from there on are reserved (8)
+//! ```
+//!
+//! The index of a Snowflake id is the milliseconds since 2020, times 4,096, plus the counter. Marks of ranges are
+//! written from upgrade level 9.
 
 mod ranged;
 

@@ -6,6 +6,11 @@
 //!
 //! If the client's node has subscribers, its server id and the key events of the write set follow the receipt in
 //! the same value.
+//!
+//! ```text
+//! key     session (16) | FF | slot (4) | position among the batch's write sets (2)      big-endian
+//! value   a `Receipt` | from level 6, optionally: server id | sequence of `KeyEvent`    in postcard
+//! ```
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Record};
