@@ -2,6 +2,9 @@
 # Usage: deploy/build-server.sh DIRECTORY VERSION BINARY...
 # Writes an archive, a wheel and an npm package for each binary, and the npm package that selects one of them. It runs
 # no binary, so one Linux machine packages all platforms. Needs file, readelf, jq, npm and Python with venv.
+#
+# It reads the platform and the glibc version from each binary, and takes the launchers from deploy/server. The wheel
+# for macOS declares version 11, which is Rust's default.
 set -euo pipefail
 export LC_ALL=C
 

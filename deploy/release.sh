@@ -21,8 +21,15 @@ differ.
                     version unreleased, all changes must be committed, and the binary optimized
   --check           only run these checks, and print the version
 
+An added binary gets no Debian package or image.
+
+--repository is the only setting of the repository's address, and the workflow passes its own. The
+script writes the address into the packages, not into the checkout. For https://github.com/OWNER/NAME,
+the image is ghcr.io/owner/name:VERSION, and the packaged chart uses it by default.
+
 Needs git, cargo and jq. A build also needs cargo-deb, dpkg-dev, file, helm, npm and Python with
-venv.
+venv, and downloads build tools with npm and pip. Get cargo-deb with
+`cargo install --locked cargo-deb`.
 END
 }
 

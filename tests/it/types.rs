@@ -1,4 +1,7 @@
 //! Types together with merge rules, the ways of writing, and exports.
+//!
+//! Random values of every type are written in six ways at three cut-off sites, under every built-in rule. Each read is
+//! compared with the type's order.
 
 use polyarch::TestCluster;
 use polyarch_client::{Client, Error, FieldRule, KeyspaceKind, Refusal};

@@ -1,4 +1,4 @@
-//! The binary from which the rolling upgrades start. `docs/internals/testing.md` explains how to build one.
+//! The binary from which the rolling upgrades start. `tests/released/README.md` explains how to use one.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

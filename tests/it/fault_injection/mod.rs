@@ -11,6 +11,14 @@
 //! `POLYARCH_FAULT_TRACE=1` prints each fault. With `--ignored`, as root, it creates namespaces, veth pairs and disks,
 //! which disappear with its process. That form needs iproute2, e2fsprogs and util-linux, and adds more faults if
 //! strace, nftables and libfaketime are installed.
+//!
+//! A cluster has three to five nodes, and a round lasts 6 to 14 s. After each round, every node must accept writes
+//! within 90 s, and all must converge within 60 s once the writes stop. The test then checks durability, sessions,
+//! causal order, atomic batches and digests. A failed run keeps its directories.
+//!
+//! The loopback form, without `--ignored`, kills and pauses processes, disturbs datagrams in a relay, changes the
+//! membership and replaces data directories. The root form adds power failures, failing system calls (strace), full
+//! disks, clock offsets (libfaketime) and packet filters (nftables).
 
 mod batches;
 mod checks;

@@ -1,4 +1,8 @@
 //! `polyarch mirror` with a real PostgreSQL.
+//!
+//! Each test starts its own PostgreSQL, from Debian's package or the `PATH`. A test holds a lock in PostgreSQL, so that
+//! a kill or an edit meets the mirror inside a transaction. `cargo test-all --test it -- --ignored mirror::` runs all
+//! tests, including the long ones.
 
 mod archive;
 mod faults;

@@ -6,6 +6,8 @@
 //!
 //! `POLYARCH_SECURITY_SECONDS` sets the duration of each attack (default 3). The tests compare latencies, so they run
 //! one at a time.
+//!
+//! `.ci/long` makes that comparison. It uses the median of the p99 latencies, and always allows 24 ms.
 
 mod certificates;
 mod clients;

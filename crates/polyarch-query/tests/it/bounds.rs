@@ -1,4 +1,6 @@
 //! The memory and the steps that one document can cost, with the limits at their maxima.
+//!
+//! The tests combine the limits of queries and of documents, and count the steps and the allocated bytes.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -7,6 +7,12 @@
 //! `POLYARCH_CERTIFIED_SECONDS` is the least duration (default 20); each kind of fault occurs at least once.
 //! `POLYARCH_CERTIFIED_DISKS=1` puts each node on an ext4 image and adds power cuts, which needs root, loop devices and
 //! e2fsprogs. `POLYARCH_SEED` repeats the choice of faults.
+//!
+//! Four nodes run the transactions under partitions, pauses, kills and one restored voter. Further tests show that the
+//! checker catches a seeded lost update, stale read and lost commit.
+//!
+//! Run the form with disks as root and alone, because the mount namespace of another test can keep a loop device
+//! mounted.
 
 pub(crate) mod faults;
 mod seeded;
