@@ -45,7 +45,7 @@ pub const GUIDES: &[AlarmGuide] = &[
             longer log.",
         action: "Take an increment now, or a full backup if that fails. Then take increments more often, or raise \
             `log_hours_min` and `log_mib_max`.",
-        notes: "",
+        notes: "If its last backup was a full one, the node reports the gap with an event instead.",
     },
     AlarmGuide {
         name: "behind",
@@ -91,7 +91,10 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Replication. The node still serves HTTP and Redis clients, and no data is lost.",
         action: "Set the node's clock, and check its battery. The links return within seconds. If the clock is \
             correct, check the clock of the machine that issued the certificate.",
-        notes: "See [A site's bad day](../operations/bad-days.md).",
+        notes: "Peers and clients always verify certificates, so `polyarch` commands fail, and so does `polyarch \
+            dev`, which is itself a client. HTTP and Redis clients work without TLS, or if the gateway's \
+            certificate is valid by their own clocks. The same holds for an expired certificate. See [A site has \
+            no links](../operations/troubleshooting.md#a-site-has-no-links).",
     },
     AlarmGuide {
         name: "certificate-revoked",
@@ -137,7 +140,15 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Without a link, the node rejects lifetimes. No node deletes expired keys meanwhile.",
         action: "Set the node's clock, and check its battery. If the clock is correct, it was ahead earlier: \
             follow `polyarch alarms --explain own-stamps-ahead`.",
-        notes: "See [A site's bad day](../operations/bad-days.md#a-clock-is-behind).",
+        notes: "If the linked members agree on a time that is not behind the node's last write, the node uses \
+            their time. Without such a time, it accepts every write except one with a lifetime: `HSET` succeeds, \
+            and `EXPIRE` returns an error. Until you set the clock:\n\n\
+            - No key expires at that site, and expired keys that are not yet deleted reappear.\n\
+            - What the site writes has no deadline, even in a key that has one, until a client sets the next \
+            deadline.\n\
+            - The site's writes lose against concurrent `lww` writes. The conflict ledger keeps them.\n\n\
+            A clock that continues from the time of a shutdown looks correct. Its [deadlines are \
+            early](../data/expiry.md#clocks), also when it renews the key of another site.",
     },
     AlarmGuide {
         name: "clock-offset",
@@ -209,7 +220,10 @@ pub const GUIDES: &[AlarmGuide] = &[
             the faulty node. Stop that node, copy its data directory for a bug report, run `polyarch repair --config \
             FILE`, and start it. If the repair finds nothing, stop the node, move its data directory away, and run \
             `polyarch start --config FILE` with a running member in its `peers`.",
-        notes: "See [Two nodes differ](../operations/troubleshooting.md#two-nodes-differ).",
+        notes: "If the alarm names a placement, add `--placement NAME` to `diff`. After a background scan, which \
+            continuous writes can delay, `keys-differ` names up to eight keys. The faulty node may raise \
+            `records-altered`, and `polyarch verify` checks its state store against a complete log. See [Two nodes \
+            differ](../operations/troubleshooting.md#two-nodes-differ).",
     },
     AlarmGuide {
         name: "disk-full",
@@ -218,7 +232,30 @@ pub const GUIDES: &[AlarmGuide] = &[
         action: "Delete keys or enlarge the file system, but delete no files in the data directory. If something \
             keeps the node from freeing space, the alarm's text names it and the action. The node resumes by itself, \
             unless state-failed is also active.",
-        notes: "See [The disk is full](../operations/troubleshooting.md#the-disk-is-full).",
+        notes: "See [The disk is full](../operations/troubleshooting.md#the-disk-is-full). If the node cannot free \
+            space, the alarm's text names one of these causes:\n\n\
+            - The log is kept for members that are missing it. Let them catch up or remove them, or lower \
+            `log_mib_max` and restart.\n\
+            - `log_retention` is `\"all\"`. Set it to `\"members\"` and restart.\n\
+            - The remaining records do not fit into the free space. Delete more data, or free disk space.\n\
+            - The node has stopped replicating. Send your `DEL`, `FLUSHALL` or `delete` to this node too.\n\n\
+            As a disk fills, the writes of clients stop first, then replication, and deletes last. A delete inside \
+            a script counts as a write. `storage.disk_reserve_mib` determines the \
+            [thresholds](../internals/storage.md#thresholds). On a disk of a few hundred MiB, a burst of writes \
+            can fill the log before a checkpoint releases it. The alarm then ends within seconds, and a retry \
+            succeeds.\n\n\
+            The node keeps the file `ballast` in case another process takes the free space:\n\n\
+            - If another process fills the disk, the node still starts and accepts deletes. Space returns once the \
+            remaining records fit into what is left, so you may have to delete nearly everything. If the node does \
+            not start, free space and try again.\n\
+            - If the disk fills during a checkpoint, the node raises `state-failed`, and needs a restart. If that \
+            checkpoint had released the ballast, the node can also reject deletes until you free space.\n\
+            - If root fills an ext4 file system, the ballast does not help a node of another user, because its \
+            space returns to the 5 % that ext4 reserves for root. Free space until `df` shows some as available. \
+            To prevent this, give the node its own file system, or remove the reservation with `tune2fs -m 0`.\n\
+            - On a copy-on-write file system such as btrfs or ZFS, allocation does not guarantee space, so an \
+            fsync can fail. The node then raises `storage-failed`. Free space and restart the node. The ballast \
+            returns no space if the file system deduplicates it or has it in a snapshot.",
     },
     AlarmGuide {
         name: "disk-low",
@@ -226,8 +263,10 @@ pub const GUIDES: &[AlarmGuide] = &[
             filled it. The node accepts writes and replicates while its checkpoints fit.",
         risk: "No acknowledged write. If the disk fills up, deletes may not free it, and the node may not start.",
         action: "Enlarge the file system until at least as much is free as the alarm's text states.",
-        notes: "See [A disk without space for a \
-            copy](../operations/troubleshooting.md#a-disk-without-space-for-a-copy).",
+        notes: "Overwrites alone can fill such a disk, because the space of old values may return only with a \
+            copy. Deletes free space only once the remaining records fit into the free space, so even deleting 80 \
+            % of the keys may free nothing. With sled, a checkpoint can also run out of space. See [A disk without \
+            space for a copy](../operations/troubleshooting.md#a-disk-without-space-for-a-copy).",
     },
     AlarmGuide {
         name: "epoch-closed",
@@ -258,7 +297,24 @@ pub const GUIDES: &[AlarmGuide] = &[
             the branches with `polyarch fork show`, and choose one. Stop all members that have the other branch, run \
             `polyarch fork keep` for each, and start them. Then run `polyarch quarantine retry` on the remaining \
             members.",
-        notes: "See [A fork](../operations/troubleshooting.md#a-fork).",
+        notes: "A clone can fork the root and each of its placements, and `polyarch alarms` lists every fork. For \
+            a placement, add `--placement NAME` to the commands. In this example, node 3 has the branch to \
+            discard:\n\n\
+            1. Stop the clone permanently.\n\
+            2. Find where the branches diverge. `polyarch fork show 3-9f2c01ab 1 --node 127.0.0.1:7403` compares \
+            node 3 with member 1.\n\
+            3. Choose the branch to keep. `polyarch log dump` prints the write sets of a stopped node.\n\
+            4. Stop **all** members on the other branch. A running member would replicate that branch again.\n\
+            5. On each stopped member, run `polyarch fork keep 3-9f2c01ab --config node-3.toml --left-out \
+            lost.jsonl --node 127.0.0.1:7401`, and start the member. `--node` names a running member on the branch \
+            to keep.\n\
+            6. Check the result with `fork show`. Then run `polyarch quarantine retry 3-9f2c01ab` on the members \
+            of the kept branch.\n\n\
+            `lost.jsonl` receives the discarded write sets, and those that depend on them. Write the values that \
+            you need again, by hand or with `jq` and `polyarch import --replace`.\n\n\
+            If a node has unreplicated writes that are no longer in its log, [`fork \
+            keep`](commands.md#polyarch-fork-keep) changes nothing. Run the node until the other members have \
+            those writes, and try again.",
     },
     AlarmGuide {
         name: "history-stopped",
@@ -373,8 +429,8 @@ pub const GUIDES: &[AlarmGuide] = &[
             dead one and its own disk was not restored, run `polyarch confirm --without ID --node ADDRESS`. If the \
             majority is lost for good or was restored from backups, remove the lost members and run `polyarch certify \
             voters IDS --new-group`.",
-        notes: "See [Restart a voter](../operations/voters.md#restart-a-voter), [Recover from the permanent loss of the \
-            quorum](../operations/voters.md#recover-from-the-permanent-loss-of-the-quorum).",
+        notes: "See [The restart check](operations.md#the-restart-check), and [how to start a new \
+            group](../data/certified.md#recover-from-the-permanent-loss-of-the-quorum).",
     },
     AlarmGuide {
         name: "not-joined",
@@ -401,8 +457,9 @@ pub const GUIDES: &[AlarmGuide] = &[
             while the clock was ahead, or the clock is now behind.",
         risk: "The node's writes win against later concurrent writes to lww keys. The conflicts are recorded.",
         action: "Correct the node's clock. If the alarm stays, run `polyarch node reset-timestamps SERVER_ID`.",
-        notes: "The alarm also ends when the clock reaches the timestamps. See [A site's bad \
-            day](../operations/bad-days.md#a-clock-was-ahead).",
+        notes: "The alarm also ends when the clock reaches the timestamps. Until then, a node that starts without \
+            a link treats its corrected clock as [behind](#clock-behind). See [A clock is \
+            wrong](../operations/troubleshooting.md#a-clock-is-wrong).",
     },
     AlarmGuide {
         name: "own-writes-lost",
@@ -431,7 +488,10 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing. Later writes of that origin are missing here until the feed resumes; none is skipped.",
         action: "`polyarch quarantine list --node ADDRESS` shows the cause and the remedy, usually an upgrade of this \
             node. Then run `polyarch quarantine retry --node ADDRESS`.",
-        notes: "See [A feed is quarantined](../operations/troubleshooting.md#a-feed-is-quarantined).",
+        notes: "An unreadable write set comes from a newer version, is corrupt, or was [written beyond a limit by \
+            0.8.0](../../CHANGELOG.md#upgrade-from-080). A quarantine also ends when its cause disappears, for \
+            example when another peer sends an intact copy. See [A feed is \
+            quarantined](../operations/troubleshooting.md#a-feed-is-quarantined).",
     },
     AlarmGuide {
         name: "ranges-lost",
@@ -515,7 +575,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "The recovered write sets. They are kept, and the node serves no data while they wait.",
         action: "Start any offline member, which may have the dependencies. Otherwise stop the node, save the write \
             sets with `polyarch repair --config FILE --abandon discarded.jsonl`, and start it.",
-        notes: "",
+        notes: "The node raises the alarm after it has waited for 10 s.",
     },
     AlarmGuide {
         name: "salvage-unreadable",
@@ -568,7 +628,23 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing if its log or an intact member has the data. Otherwise the damaged records, and the next start.",
         action: "None if the alarm's text says that the node fetches, restarts or has set the state store aside. \
             Afterwards, check the disk and delete `state.damaged-N` and `log.damaged-N`. Otherwise follow that text.",
-        notes: "See [A state store is damaged](../operations/troubleshooting.md#a-state-store-is-damaged).",
+        notes: "See [A state store is damaged](../operations/troubleshooting.md#a-state-store-is-damaged). The \
+            node does not rebuild in these cases:\n\n\
+            - The log is incomplete or damaged, and no other member has the missing writes, as on a single node. \
+            Run `polyarch backup` before any restart, and [restore](../operations/backup.md) that backup. This \
+            works if sled still has the damaged records in memory. If it fails, restore an older backup.\n\
+            - The disk has no space for a copy of the state store and the log. Free disk space.\n\
+            - The node stopped at a damaged record before it had a link. If another member is intact, stop the \
+            node and run `polyarch repair`.\n\
+            - Three directories `state.damaged-N` exist. Replace the disk, or delete them.\n\
+            - `cluster.auto_rebuild` is `false`. Stop the node and run `polyarch repair`.\n\n\
+            If all nodes with the data have [stopped writing](#storage-failed) at a damaged record, restore a \
+            backup.\n\n\
+            Until a rebuilt node has caught up, it can raise `own-writes-lost` and `voter-restored` for a moment. \
+            As a voter, it then waits for all other voters. If the member with the missing writes is lost during \
+            the rebuild, the node stays without data. `salvage-stuck` or the text of this alarm then explains how \
+            to start it without those writes.\n\n\
+            An application that embeds a `Node` has to restart itself when `Node::restart_needed` completes.",
     },
     AlarmGuide {
         name: "state-failed",
@@ -645,7 +721,7 @@ pub const GUIDES: &[AlarmGuide] = &[
             one slow follower.",
         action: "Check the disk of the node's data directory. To replace the voter, run `polyarch certify voters` \
             with another member.",
-        notes: "See [Replace a voter](../operations/voters.md#replace-a-voter).",
+        notes: "See [Replace a voter](../data/certified.md#replace-a-voter).",
     },
     AlarmGuide {
         name: "voter-failed",
@@ -662,7 +738,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing, and commits do not wait for it. The group survives one failure less.",
         action: "Check the voter's process, disk and links. To replace it, run `polyarch certify voters` with \
             another member.",
-        notes: "See [Replace a voter](../operations/voters.md#replace-a-voter).",
+        notes: "See [Replace a voter](../data/certified.md#replace-a-voter).",
     },
     AlarmGuide {
         name: "voter-restored",
@@ -680,8 +756,9 @@ pub const GUIDES: &[AlarmGuide] = &[
             histories wrote have conflicting values.",
         action: "Start all members, and remove those that are lost. Run `polyarch certify voters IDS --new-group` \
             with the voters from the alarm's text. Then check the data as for `certified-branch`.",
-        notes: "A restart does not end this alarm. See [After an unnoticed \
-            restore](../operations/voters.md#after-an-unnoticed-restore).",
+        notes: "A restart does not end this alarm. After the new group has started, `polyarch conflicts list \
+            --keyspace NAME` prints the keys that both branches wrote. See [After an unnoticed \
+            restore](operations.md#after-an-unnoticed-restore).",
     },
     AlarmGuide {
         name: "write-malformed",

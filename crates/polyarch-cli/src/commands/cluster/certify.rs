@@ -25,8 +25,12 @@ pub(crate) enum Certify {
 Certified keyspaces work while a majority of the voters can reach each other. Choose 3 voters to survive the loss of one, or \
 5 for two. Other members still accept transactions, and forward them.
 
-The first run needs every member. A later run needs a majority of the old and of the new voters. If a run fails, repeat it.
-A server that is not an active member yet gets the time of --timeout to become one.
+The first run needs every member. A later run needs a majority of the old and of the new voters. If a run fails, \
+repeat it. A server that is not an active member yet gets the time of --timeout to become one. A new voter is a \
+learner until it has caught up, and transactions continue meanwhile.
+
+If a lost member rejoins with its disk after --new-group, the transactions that only the lost members had return, \
+and raise the alarm certified-branch.
 
 With --json: {\"voters\"}
 

@@ -43,8 +43,8 @@ nodes have applied the same write sets, compares their digests, and then compare
 that differ. Each node scans all its records, at about 500,000 per second, and sends only the records in those \
 buckets.
 
-A digest is updated with each write, so it does not detect corruption on disk. --all compares all records instead, \
-and does not wait for equal applied-sets.
+A digest is updated with each write, so it misses corruption on disk until the record is written again. --all \
+compares all records instead. It does not wait for equal applied-sets, so it works while the nodes are replicating.
 
 Prints one line per key: the keyspace, the key, and the GTIDs of the values on each node. With --json:
   {\"keyspace\", \"keyspace_id\", \"key\",

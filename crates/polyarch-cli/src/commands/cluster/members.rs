@@ -40,6 +40,13 @@ Member statuses:
   down       another member has all its write sets; safe to stop
   removed    no longer a member; has no links and serves no data
 
+A joining member accepts writes if it has data. It becomes active by itself when it has caught up with an active \
+member that knows it. `node drain` makes a member draining. It then becomes down by itself, and still rejects \
+writes. `node remove` makes it removed. `node rejoin` makes a draining member active, and a down or removed member \
+joining.
+
+An operator's command overrides a concurrent automatic transition. Of two concurrent commands, the later wins.
+
 Each line has the server id, name, status, reachability from the responding node, addresses, and the key ranges \
 that the member owns. With --json:
   {\"server_id\", \"name\", \"status\", \"reachable\", \"linked\", \"addresses\": [ADDR..],
@@ -62,7 +69,11 @@ Example:
     /// Make a member reject writes, and wait until another member has all its write sets
     #[command(after_help = "\
 After exit status 0, the member can be stopped and removed without data loss. `polyarch node rejoin` undoes a drain. \
-If the member owns key ranges, move them first.
+An unreachable member drains when it returns; run the command again to continue waiting.
+
+If the member owns key ranges, move them first. A voter cannot be drained, so replace it first with \
+`polyarch certify voters`. If the member holds placements, add --all-placements, also to `node remove` and \
+`node rejoin`. The last member that accepts writes cannot be drained or removed.
 
 Example:
   polyarch node drain 3")]
@@ -75,8 +86,12 @@ Example:
     },
     /// Remove a drained member from the cluster
     #[command(after_help = "\
-The member's replicated writes are kept. The other members close their links to it, and it serves no data once it \
-learns of the removal.
+The member's replicated writes are kept. The other members close their links to it. A running member learns of the \
+removal when it next dials. It then serves no data, and checks once a minute whether it has been readmitted.
+
+With --force, the writes that only this member had are lost unless it rejoins. To rescue them without a rejoin, back \
+up the removed node with `polyarch backup DIRECTORY --node ADDRESS --allow-partial`, and use `export --from-backup`. \
+Only --force removes a voter.
 
 --force also removes the member from its placements. If it is the last holder of one, or one cannot be changed, the \
 member stays in the root and the exit status is 6.
@@ -95,6 +110,9 @@ Example:
     #[command(after_help = "\
 A removed member has no links, so the request must go to another member. The command uses one if the profile lists \
 one.
+
+The member catches up and replicates its own writes, including those that it accepted before it learned of the \
+removal. If its disk was lost, start it with an empty data directory and the same server id.
 
 Example:
   polyarch node rejoin 3")]

@@ -64,6 +64,10 @@ With --json, one line per node:
 \"regained\" lists the node's own epochs from which it had lost write sets. \"conflict_rates\" covers the last minute. \
 Nodes of older releases omit the later keys.
 
+\"received\" counts the write sets that the node has applied from peers, and \"returned\" is normally 0. A feed that \
+changes its source causes a few duplicates. If \"skipped\" grows with the write rate while the links are stable, \
+report a bug.
+
 A node knows the progress of linked members only. For other members, \"behind\" and \"ahead\" are 0 and \"equal\" is null.
 
 If a node does not respond, --all prints {\"node\", \"member\", \"error\"} for it. The exit status is 4 if the \

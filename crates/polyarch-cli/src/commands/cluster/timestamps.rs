@@ -16,6 +16,10 @@ use crate::terminal::note;
 Correct the member's clock first. The command covers the root and the member's placements, changes no data, and ends the \
 alarm own-stamps-ahead.
 
+Every member must be reachable. If a member has not received a write with a wrong timestamp, its own later writes \
+would lose against that write, and no alarm would remain. --force accepts that risk, and is also needed if no member \
+confirms the clock. Existing values keep their timestamps and deadlines.
+
 With --json: {\"gtid\", \"hlc\", \"token\"} of the root; \"gtid\" and \"hlc\" are null if its timestamps were not ahead.
 
 Example:

@@ -18,6 +18,10 @@ pub(crate) enum TopologyCommand {
 Any node accepts the change, and the other nodes apply it when it reaches them. New links come up first, \
 replication moves to them, and unused links close a few seconds later. `polyarch topology show` shows the progress.
 
+The command returns when the setting is durable on one node. It rejects a topology that names an unknown member, or \
+that leaves a member disconnected. A member that joins a custom topology uses an unplanned link until you set a \
+topology that includes it.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:

@@ -41,15 +41,25 @@ the write sets that the node applied while they were read. Writes are not blocke
 --placement backs up only that placement.
 
 If a placement cannot be backed up, for example because no node of the profile holds it, the rest is backed up and \
-the exit status is 6. --except-placement leaves one out on purpose.
+the exit status is 6. --except-placement leaves one out on purpose. To keep one region's data out of another \
+region's backups, leave it out there, and back it up separately with --placement.
 
-The backup comes from the node of the profile that has the writes of all. The exit status is also 6 if there is no such \
-node, if that node is a minute behind, or if more than half of the members are unreachable. Fewer unreachable \
-members cause only a note. --node backs up one node as it is.
+The backup comes from the node of the profile that has the writes of all the others, and the command waits up to 5 \
+seconds for such a node. --node selects the node instead.
+
+The exit status is also 6 if no node has all writes, if the backup's node is a minute behind, or if more than half \
+of the members are unreachable. This applies with --node too. The backup is then intact, but may be missing writes, \
+and --allow-partial makes the status 0. If fewer members are unreachable, such as one of three, the backup succeeds \
+without their latest writes, and prints a note.
 
 With --since, the backup is an increment: it has only the write sets that the earlier backup is missing. Any member \
-whose log reaches back far enough can send it. A placement that the earlier backup omits continues from its last \
-backup in the chain. It is backed up in full if there is none, or if no log reaches back to it.
+whose log reaches back far enough can send it. If there is none, the exit status is 3. Increments may overlap, so \
+all of them can continue from the same full backup. A backup chain is rejected if it has a gap, or an increment from \
+another cluster or from a branch that a restore has discarded.
+
+A placement that the earlier backup omits, for example because its holder was down, continues from its last backup \
+in the chain. You can then restore the placement to any time in that gap. It is backed up in full if the chain has \
+no backup of it, or if no log reaches back that far.
 
 The command creates the directory, and writes manifest.toml when the backup is complete. Run the same command again \
 to resume an interrupted backup. It starts over if it is an increment, the node has restarted, or more than 10 \
@@ -57,6 +67,10 @@ minutes have passed.
 
 With `-`, the backup goes to standard output as a tar archive, which `restore`, `verify` and `export` read. It is first \
 completed and verified in a temporary directory under $TMPDIR, so a failed transfer prints nothing. It cannot be resumed.
+
+`tar -x` turns an archive into a backup directory, and the archives of a chain can be concatenated. `verify` and \
+`restore` reject an empty or truncated archive. Use the file of --write-position only if its backup was stored, or \
+the chain has a gap.
 
 The backup contains the cluster key, which can be used to forge contexts. Its files are readable only by their \
 owner. Protect it like a node's data directory.
@@ -70,7 +84,8 @@ Examples:
   polyarch backup monday
   polyarch backup tuesday --since monday
   polyarch verify monday tuesday && polyarch restore monday tuesday --config certs/node-1.toml
-  polyarch backup - --write-position monday.position | zstd > monday.tar.zst")]
+  polyarch backup - --write-position monday.position | zstd > monday.tar.zst
+  polyarch backup monday-other --except-placement 'eu-*' && polyarch backup monday-eu --placement eu-1")]
 pub(crate) struct Backup {
     /// The directory to create, or - for standard output
     directory: PathBuf,

@@ -31,7 +31,8 @@ once its dependencies are applied. `polyarch status` shows how many are waiting.
 and had not been replicated are lost.
 
 The node serves no data until no recovered write set is waiting and it has caught up with a member, if there is \
-another. To serve older values instead, stop the node and delete the file `loading` in its data directory.
+another. If a node without links must serve its clients nevertheless, stop it and delete the file `loading` in its \
+data directory. The node keeps the recovered write sets, but can return older values than it had acknowledged.
 
 A recovered write set that depends on a lost one waits indefinitely, and the node raises an alarm. --abandon FILE \
 removes the waiting write sets and writes them to FILE as JSON lines for review:

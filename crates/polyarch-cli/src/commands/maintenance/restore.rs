@@ -36,6 +36,12 @@ The root and the placements are restored together. If the backup has a placement
 permit, or omits one that it permits, the rest is restored and the exit status is 6. A placement that the data \
 directory already has is kept. --placement restores only that placement, into a node that has the root.
 
+To restore one placement, stop the node first. If the node has begun to join the placement, delete placements/NAME \
+in its data directory. The backup can be one of that placement or one of all placements.
+
+If the last backup of a chain omits a placement, `restore` and `export --from-backup` use the placement's older \
+data, name it, and exit with status 6. An earlier stop point or --allow-partial avoids that status.
+
 If other members are running, the restored node fetches all missing write sets from them, including its own later \
 writes, so nothing is lost. If all nodes are restored, writes made after the backups are lost; \
 docs/operations/backup.md describes the effect on clients. Sequence ids of that time are then issued again, unless you \

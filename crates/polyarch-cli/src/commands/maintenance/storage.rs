@@ -33,8 +33,8 @@ pub(crate) enum Storage {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The command copies all records and the conflict ledger to a new state store, verifies the copy, and replaces the old \
-state store in one step. It needs disk space for the copy. The log and all other files stay as they are. Run it as \
-the user that runs the node.
+state store in one step. It needs disk space for a copy of the node's largest state store. The log and all other \
+files stay as they are. Run it as the user that runs the node.
 
 If the command is interrupted or killed, the node has either the old or the new state store. Run it again to finish.
 

@@ -22,12 +22,18 @@ const WARNING: &str = "a purge deletes this node's log and its resolved conflict
 /// Remove all deleted and replaced values from a stopped node's files
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The command deletes the log, the resolved conflicts and the applied part of the Raft log, and copies the current \
-records to a new state store. It needs disk space for the copy. Run it as the user that runs the node.
+A deleted value stays in the log, the conflict ledger, the Raft log, the index cache and unused parts of the state \
+store. The command deletes the log, the resolved conflicts, the applied part of the Raft log and the index cache. It \
+copies the current values, including those of open conflicts, to a new state store, and needs disk space for that \
+copy. Run it as the user that runs the node.
 
-Afterwards the node cannot continue an older backup, a watch with an older cursor gets a reset, and a member that is \
-behind needs a snapshot. To erase a record from a cluster, delete it, wait until all members are equal, and purge one \
-node after another: see docs/operations/erasure.md.
+The purge affects all keys. Afterwards `conflicts list` has no resolved conflicts, `log find` has no earlier writes, \
+and `undo` cannot revert those writes. The node cannot continue an older backup, a watch with an older cursor gets a \
+reset, and a member that is behind needs a snapshot. A damaged state store can be rebuilt only from another member \
+or a backup. The next start builds the indexes again.
+
+To erase a record from a cluster, delete it, wait until all members are equal, and purge one node after another: see \
+docs/operations/backup.md.
 
 The command purges the root and every placement, or with --placement one placement. It keeps what a repair has set \
 aside, names it, and exits with status 6. If it is interrupted, the node can start. Run it again to finish.

@@ -48,15 +48,39 @@ use survey::Survey;
 /// Revert selected writes in a running cluster, and keep the later ones
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A value is reverted only while a selected write still determines it. Selected increments and changes of sums are subtracted, and a dropped \
-or truncated keyspace gets its data and settings back. A certified transaction is reverted \
-completely or not at all, unless it only deletes Redis data. The command prints its plan and asks. It can be interrupted and \
-repeated, and needs the role admin.
+The command keeps values that were overwritten later. Selected increments and changes of sums are subtracted, and a \
+dropped or truncated keyspace gets its data and settings back. A certified transaction is reverted completely or not \
+at all, unless it only deletes Redis data. The command prints its plan and asks. It needs the role admin, and covers \
+the root, or the one placement of --placement.
 
 At the end it lists the keys that are not simply reverted:
   merged      it has the old data and later writes
   kept        a later write or delete stays
   unresolved  a revert could be wrong; the old value is written to a file, and the exit status is 6
+
+In the JSON Pointer of --field, `*` stands for any field, or for any element of a declared list or set. To bring \
+back removed elements, select the whole list. If no selected write changes one of several fields, the command names \
+that field, reverts the others, and exits with status 6.
+
+--by selects each write of the login with all keys of its batch. --from-node includes the writes that other sites \
+forwarded to that member as an owner, and no certified writes.
+
+After a clock was ahead, its node's timestamps stay ahead until `polyarch node reset-timestamps`. While the log has \
+timestamps in the future, an undo of a period reports that and exits with status 6. Once that time has passed, the \
+command cannot detect the wrong timestamps.
+
+The old values come from one node's log, and the command reports a key whose old value is older than that log. \
+--from-backup adds a backup chain whose full backup precedes the mistake, and which the log continues. The chain \
+needs no increment after the mistake.
+
+The command copies the log into $TMPDIR. Without a backup, it also reads all records of the node once, unless the \
+log reaches back to the creation of the keyspaces. It keeps the selected keys in memory: their values, about 1 KiB \
+for each key or element, and about 200 bytes for each short field of a document. Divide a very large undo with \
+--prefix.
+
+After Ctrl-C, the command finishes the keys that it has begun. To continue, also after a crash, repeat it with the \
+same absolute times. It recognizes its own writes in the log, and adds nothing twice. For that purpose, each revert \
+of a Redis key also writes the key `KEY\\0polyarch-undo`, which expires after a millisecond and appears in watches.
 
 With --json, one line for each key, also for those that are \"reverted\":
   {\"keyspace\", \"key\", \"outcome\", \"reason\"}
