@@ -4,6 +4,13 @@
 //! hook then costs more than the script. The hook therefore runs rarely, until a thread shortens its interval at the
 //! deadline or at an [`Interrupt`]. Only the hook stops a script. (Rejected: a timer signal, whose handler would belong to
 //! the whole process.)
+//!
+//! Normally the hook runs every 10,000 instructions, and library functions that can run for long check the time
+//! themselves. At the deadline or an interrupt, the thread `script-watchdog` makes the hook run at every instruction.
+//! `build.rs` patches Lua so that its functions that build strings then call the hook too.
+//!
+//! The thread cannot reach a coroutine, so a script that creates one checks every 4 instructions from then on. Merge
+//! rules count steps in a hook of their own, and have no watchdog.
 #![expect(unsafe_code, reason = "the safe interface cannot change the hook of a running script")]
 
 use std::ffi::c_int;

@@ -1,4 +1,9 @@
 //! A row of the command table.
+//!
+//! A transaction asserts that a command without the flag `Write` has written nothing. `with_flags` derives the flags
+//! from the options, as for `SET NX`.
+//!
+//! The gateway has its own rows for connection commands, and for `FLUSHALL`, which is a `FLUSHDB` in each database.
 
 use std::fmt;
 

@@ -2,6 +2,18 @@
 //!
 //! The client's node sends copies of a batch until one is answered. The leader runs some of its first requests in one step,
 //! and responds with one *outcome* for each of those: an encoded `Result<Replies, Refusal>`.
+//!
+//! # Sessions
+//!
+//! A batch has a *session*, a *slot* and a number. Receipts are stored by session and slot, so the next batch of the
+//! slot replaces them, and a copy with a lower number is rejected. A session's id begins with a time, and a node renews
+//! the session every minute. The sweeper and the floor of idempotency keys therefore also delete these receipts and
+//! reject late copies.
+//!
+//! Safety needs only the floor, so a session's time can be any time above it. If the leader rejects the session of a
+//! batch that cannot have run, the node repeats the batch in a new session above the floor. A session that is ahead of
+//! the clock lasts until the clock has passed it. (Rejected: registering each process through Raft, which needs a
+//! second mechanism for the same purpose.)
 
 use serde::{Deserialize, Serialize};
 

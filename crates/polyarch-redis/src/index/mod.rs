@@ -6,6 +6,21 @@
 //! A transaction changes an index as it runs, and marks each record that it has changed as *stale*. So does a committed
 //! write set. [`Indexes::refresh`] reads those records again, which also undoes a discarded transaction. After a
 //! committed one, [`Indexes::confirm`] saves the reads.
+//!
+//! Records are also read again after a certified transaction, and for a collection with a horizon. An index is valid
+//! for one horizon, and is built again for another.
+//!
+//! # Construction
+//!
+//! An index covers the elements up to the last one that was read. The first scan reads at least 128. Beyond 512
+//! records, all requests share 32,768 records per tick. A request that needs more is discarded and runs again, and the
+//! index keeps its progress. Those repeats end once the request has read 65,536 records, or has run eight times in a
+//! certified database.
+//!
+//! # Reads
+//!
+//! A read of the published state moves to the driver if it needs a length, a rank or the type of a collection, or if it
+//! passes over many deleted counters. The read moves back if it exceeds the driver's limit.
 
 mod collection;
 mod key;

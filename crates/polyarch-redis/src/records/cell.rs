@@ -2,6 +2,23 @@
 //!
 //! A cell's value is its latest string plus its *increments*: the integer and float [totals](super::totals) of all
 //! origins, or the registers of concurrent HyperLogLogs.
+//!
+//! # Floats
+//!
+//! Floats have totals and marks of their own, under the same rules as integers. With a float total, the string can be
+//! any finite number. A command computes and rounds its result, and adds the exact decimal difference between that
+//! result and the cell's value. The writer therefore reads what it returned, the sum does not depend on the order, and
+//! no sum is NaN. An infinite result is written as a string. (Rejected: `f64` totals. Subtracting a large mark would
+//! lose a small concurrent increment.)
+//!
+//! A sorted set's score is the `f64` nearest to its cell's value. The index sorts by eight order-preserving bytes of
+//! that score, followed by the element's name.
+//!
+//! # Registers
+//!
+//! `PFADD` and `PFMERGE` replace the siblings of the field `registers` with one complete `HyperLogLog`. A read returns
+//! the maximum of each register among the siblings and the string. Deadlines, watches and the ledger treat these
+//! siblings as totals. A string that is not a `HyperLogLog` hides them, and without a string they hide numeric totals.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! Increments cannot be added to a collection, or to a string of another kind. The ledger then treats each as one more
 //! sibling of the string field, so it needs no rules of its own for them.
+//!
+//! A write that resets a hidden total also lists the total's dot in the change of the string, so every node records the
+//! same resolution.
 
 use std::borrow::Cow;
 

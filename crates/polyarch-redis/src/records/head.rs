@@ -6,7 +6,7 @@
 //! never expires.
 //!
 //! Deadlines in the format of 0.3 have no history, and keep the rules of that release. A string has the latest of those
-//! that name it, and other values have the latest that names no live string.
+//! that name it, and other values have the latest that names no live string, or else their kept deadline.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,23 @@
 //! A deadline is a wall-clock time, but a value has only an HLC timestamp. That timestamp is never behind its writer's wall
 //! clock, so an earlier one proves that the value precedes the deadline. A later one proves nothing, because timestamps
 //! stay ahead after any member's clock was. Neither does an undated one. The head therefore stores [`Bound`]s. A value without a proof is kept.
+//!
+//! A deadline covers a value in three cases:
+//!
+//! - The value's timestamp is before the deadline, and is not undated.
+//! - The field `kept` has a wall-clock time before the deadline, from the value's write or from a later write of the
+//!   same server. A write stores that time if the key has a deadline, or if its timestamp is more than 500 ms ahead.
+//! - The writer of this deadline or of an earlier one had the value. For that, a statement stores the latest timestamp
+//!   of each server in the head.
+//!
+//! After a reset of its timestamps, a server marks its `kept`, so that no bound from before the reset covers its later
+//! values. A write leaves the markers that its own marker cannot stand for: expired and undated markers, and later
+//! markers of other servers.
+//!
+//! (Rejected: one timestamp as the cutoff for all servers. While timestamps are ahead, those of two servers are not in
+//! the order of time.) Release 0.4 stores such a cutoff, and copies passed deadlines to the field `passed`. Both are
+//! still read. Release 0.4 ignores what 0.5 appends to a deadline and to `kept`, so these additions need no upgrade
+//! level.
 
 use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Hlc, Sibling};

@@ -12,6 +12,20 @@
 //!
 //! `group` and `consumer` are names after their length. An entry is a value, so equal ids conflict. All else is
 //! [state](super::state). The metadata keeps an empty stream alive, and is the last element that a large delete removes.
+//!
+//! The metadata stores the last id and a count when entries are removed, so a plain `XADD` writes only the entry and
+//! the marker.
+//!
+//! # Groups
+//!
+//! A group has a *floor*, and one *cursor* for each origin. A cursor is the `seq` of an entry's write set and then the
+//! entry's id, because an origin can use lower ids again after `DEL` or `XSETID`. The index sorts the entries in that
+//! way, and a read merges the origins by id. Origins without entries are dropped from the cursors.
+//!
+//! Only commands that create or move a group write its *start*, which has the floor. Reads write its *progress*, which
+//! names the start. Progress counts only while that start is live and has the least floor. A concurrent read therefore
+//! undoes neither `XGROUP DESTROY` nor `XGROUP SETID`. Such a read can leave consumers and pending entries without a
+//! group, until `XGROUP CREATE` or `DEL` removes them.
 
 use std::collections::BTreeMap;
 

@@ -6,6 +6,26 @@
 //! A write replaces only deadlines that have not passed. The others stay as they are, because an older write can still
 //! arrive, and so can a renewal of the [values that they hide](super::expired). (Rejected: a copy of such a deadline. A site
 //! that had replaced the original in time would not remove the copy.)
+//!
+//! # Rules
+//!
+//! 1. Each `SET`, `EXPIRE` and `PERSIST` is a *statement*. It replaces the deadlines that its node has, and stores the
+//!    times of up to seven of their statements as its `History`. A string without a deadline is a statement of an
+//!    unlimited lifetime, and stores nothing.
+//! 2. A lifetime *extends* a shorter one if it has a statement from before the shorter deadline, and that statement is
+//!    not in the shorter one's `History`. (Rejected: storing only the start of each lifetime. A renewal would then
+//!    revive a key that another site had shortened, because both lifetimes start with the same `SET`.)
+//! 3. A deadline *covers* the values that are known to precede it. The first deadline that covers all strings, totals
+//!    and markers of the head is the key's deadline. The *horizon* is the latest passed deadline that covers only some.
+//!    Reads hide the strings, totals and elements that the horizon covers.
+//! 4. A statement or the creation of the key supersedes the deadlines that have not passed. Passed deadlines keep their
+//!    dots, so a site that replaced one in time removes it at all sites.
+//! 5. Without a stated lifetime, totals and markers have their latest *kept* deadline: each of their writes copies the
+//!    key's deadline into the field `kept`. If a write replaces a value that has a later deadline, and no statement has
+//!    seen that value, the write keeps the later deadline instead.
+//!
+//! Until the cluster has level 4, deadlines are written without a `History`. If all deadlines of a head have that form,
+//! the rules of 0.3 apply, which `head.rs` describes.
 
 use polyarch_crdt::expiry::{EARLY_MS_MAX, NEVER};
 use polyarch_crdt::lifetime::{History, Lifetime, dropped_lifetimes};

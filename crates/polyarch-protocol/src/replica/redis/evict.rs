@@ -1,4 +1,8 @@
 //! The deletes with which a `redis` keyspace returns to its size limit.
+//!
+//! The deletes are computed from the staged records. A key stays if its head has a dot that the node had not applied
+//! when it set the cutoff. A collection that exceeds a batch is always finished, without its new elements. At most
+//! eight batches wait for linked members.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,10 @@
 //! The limits of Redis requests in the replica, and the alarm for a request that exceeds one.
+//!
+//! The replica reads a clock after every 1,024 records, and stops a request at its time limit. The request's own
+//! changes and pattern matches count as records too, and a large record counts once for each 4 KiB.
+//!
+//! A request also stops as soon as it holds more changed records than a write set can have. The replies of a script's
+//! commands count only until the script has received them.
 
 use std::borrow::Cow;
 use std::fmt;

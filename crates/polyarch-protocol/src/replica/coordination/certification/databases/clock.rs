@@ -5,6 +5,27 @@
 //! member can push an hour ahead.)
 //!
 //! Every clock and time here is an offset from this process's monotonic clock, in milliseconds.
+//!
+//! # Readings
+//!
+//! Each voter probes the other clocks once a second, with the routed call of a barrier. A reading counts for an hour,
+//! so a lost voter still decides between two others. A clock that differs from its last reading outdates all older
+//! readings, because this machine may have been paused instead.
+//!
+//! # The time
+//!
+//! Every majority includes a correct clock. The true time is therefore between two bounds: the time that a majority has
+//! reached, and the time that a majority has not passed. The voter uses the first of these times that is available:
+//!
+//! 1. Its previous time, advanced by the monotonic clock, if a majority shows it.
+//! 2. Its wall clock, if a majority shows the same.
+//! 3. The lower bound, if the bounds are close or a majority shows it. With all clocks known, that is the median.
+//!
+//! Otherwise the time is *disputed*. Requests wait for 2 s, and then run at the lower bound unless
+//! `Invocation::is_timed` holds. A deadline that was computed from the lower bound could be too early, and one from the
+//! upper bound could hold a lock for a year. While fewer than a majority of the clocks are known, all requests wait.
+//!
+//! (Rejected: a handover by a leader whose clock is wrong, which needs the same readings and an election.)
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

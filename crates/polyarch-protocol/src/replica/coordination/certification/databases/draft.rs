@@ -2,6 +2,11 @@
 //!
 //! **Architecture Invariant:** no request runs while the draft has changes of its keys. No request therefore needs to see
 //! the draft, and change streams have every value that was written.
+//!
+//! Consecutive writes share one write set, and so one receipt, if their keys are disjoint. The leader proposes the
+//! draft before any request that names one of its keys. A script, a watched transaction, a flush and a write of more
+//! than 32 KiB each have a write set of their own. The replies of a shared write set name the same GTID, which only
+//! native clients see.
 
 use std::collections::BTreeSet;
 
