@@ -1,4 +1,4 @@
-"""Celery with the settings of docs/clients/failover.md. run.py describes the arguments."""
+"""Celery with the settings of docs/redis/queues.md. run.py describes the arguments."""
 
 import os
 import sys

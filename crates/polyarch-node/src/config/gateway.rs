@@ -85,23 +85,50 @@ pub struct GatewayConfig {
     /// without `listen`.
     pub cache_databases: Vec<DatabaseId>,
     /// `[redis]` only: the memory for the indexes of collections, in MiB. It applies even without `listen`.
+    ///
+    /// An element takes about 70 bytes and its name, or 200 bytes and its name in a sorted set or stream. An index
+    /// keeps at most 32 KiB of a name. Beyond this setting, the least recently used indexes are dropped.
+    ///
+    /// The index of a list, sorted set or stream stays while it is in use, however large it is. The alarm `memory-low`
+    /// then applies on both backends. A hash or set that alone exceeds this setting is scanned instead, except for
+    /// random picks.
     pub index_mib: u32,
-    /// `[redis]` only: the time for the scripts and commands of one request, in milliseconds: see
-    /// `docs/redis/scripts.md#limits`. It applies even without `listen`. Default 30,000.
+    /// `[redis]` only: the time for the scripts and commands of one request, in milliseconds. It applies even without
+    /// `listen`. Default 30,000.
+    ///
+    /// Outside `MULTI` and scripts, a single write has no time limit. On a paused or overloaded host, a script gets at
+    /// least 2 % of this time as CPU time. See `docs/reference/redis.md#long-scripts`.
     pub script_ms_max: Option<NonZeroU16>,
     /// `[redis]` only: the maximum value size, in bytes. It applies even without `listen`. Default: the maximum, or
     /// `limits.value_bytes_max` if that is below its own default.
+    ///
+    /// A value is one string, field or element.
     pub value_bytes_max: Option<usize>,
     /// `[redis]` only: the maximum number of values that one command, transaction or script writes. It applies even
     /// without `listen`. Default: the maximum, or `limits.changes_max` if that is below its own default.
+    ///
+    /// Each key and element that is written counts. Deleted keys and elements count only towards the maximum of
+    /// 2,000,000, and not towards a lower setting.
     pub changes_max: Option<usize>,
     /// `[redis]` only: the maximum size of the changes of one command, transaction or script, in bytes. It applies even
     /// without `listen`. Default: the maximum, or `limits.write_set_bytes_max` if that is below its own default.
+    ///
+    /// The size is that of the keys and values of the changes, and about 60 bytes more for each change.
     pub write_set_bytes_max: Option<usize>,
     /// `[redis]` only: the `HOST:PORT` that Sentinel clients are sent to. Default: the address that the client used.
+    ///
+    /// Without this setting, a node names the IP address and the port on which the request arrived. A TLS client that
+    /// has sent a host name (SNI) gets that name instead, so the certificate in `cert` must cover the name of each
+    /// node. In Kubernetes, give clients the names of the pods, and not that of a Service.
+    ///
+    /// Set it behind NAT or a port mapping. It can have placeholders, such as `{hostname}`.
     pub announce: Option<String>,
-    /// `[redis]` only: the TCP address of the Sentinel port (`docs/clients/failover.md#the-sentinel-port`), with the IP
+    /// `[redis]` only: the TCP address of the Sentinel port (`docs/reference/redis.md#the-sentinel-port`), with the IP
     /// address of `listen`. Default: none.
+    ///
+    /// The port shares the gateway's users, TLS settings and connection limit. A node that listens on all addresses
+    /// also needs `announce`. The other nodes list its Sentinel port under the announced host, so a port mapping must
+    /// keep that port's number.
     pub sentinel_listen: Option<SocketAddr>,
     /// `[redis]` only: the keyspace notifications that subscribers receive, as Redis's letters, such as `"KEA"`.
     /// `CONFIG SET` changes them until the next restart. Default: none.

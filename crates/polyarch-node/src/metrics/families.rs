@@ -270,7 +270,7 @@ impl Measured<'_> {
 
     /// Redis databases.
     ///
-    /// `docs/redis/cache.md` describes their size limits.
+    /// `docs/redis/README.md#use-a-database-as-a-cache` describes their size limits.
     fn redis_databases(&self, text: &mut Exposition) {
         let view = &self.coordination.eviction;
         text.gauge("polyarch_database_limit_bytes", "The size limit of a Redis database.")

@@ -7,7 +7,7 @@ use crate::telemetry::gateway_stats::{AllGatewayStats, GatewayStats};
 /// Gateways.
 ///
 /// These metrics exist once per process. The label `gateway` is `redis` or `http`. Redis tools can also query the
-/// gateway: see `docs/redis/monitoring.md`.
+/// gateway: see `docs/redis/README.md#monitor-the-gateway`.
 pub(super) fn register(all: &AllGatewayStats, text: &mut Exposition) {
     let gateways = || Gateway::ALL.iter().map(|gateway| (gateway.as_str(), all.of(*gateway)));
     let each = |value: fn(&GatewayStats) -> u64| gateways().map(move |(name, stats)| (name, value(stats)));

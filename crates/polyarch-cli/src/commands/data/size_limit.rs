@@ -28,6 +28,13 @@ Above its limit, a database loses its least recently written keys on all nodes, 
 limit only for a cache. The size is that of the records, as MEMORY USAGE reports it, not the space on disk. A certified \
 database cannot have a limit.
 
+Setting a limit needs the role admin. The limit applies to the whole cluster, and FLUSHDB and `keyspace truncate` keep \
+it. A node needs more disk space than the limit, for its log and for deleted data that is not compacted yet.
+
+The node that deletes expired keys measures the database with a scan. It scans again when writes of a tenth of the \
+limit may have exceeded the limit. After fewer writes, it pauses for 20 times the duration of the scan, and at least \
+2 s. A database without writes is not scanned.
+
 With --json: {\"keyspace\", \"limit_bytes\"}; \"limit_bytes\" is null without a limit.
 With SIZE or --remove, and --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
