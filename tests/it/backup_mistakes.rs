@@ -116,7 +116,10 @@ fn a_backup_avoids_a_node_that_is_cut_off_or_fails() {
     let alone = "server 1 cannot reach these members: 2, 3";
     run(&cluster, "backup alone").exits(6).says(alone);
     run(&cluster, "backup accepted --allow-partial").ok().says(alone);
-    run(&cluster, &format!("backup picked --node {}", cluster.address(1))).ok().says(alone);
+    let node = cluster.address(1);
+    run(&cluster, &format!("backup picked --node {node}")).exits(6).says(alone);
+    run(&cluster, "verify picked").ok();
+    run(&cluster, &format!("backup picked-accepted --node {node} --allow-partial")).ok().says(alone);
 }
 
 #[test]

@@ -24,8 +24,6 @@ const BEHIND_MS_MAX: u64 = 60_000;
 pub(super) struct Donors {
     /// At least one. The best donor is the first.
     pub(super) nodes: Vec<(NodeAddress, StatusView)>,
-    /// Whether the user has asked for the data of one node.
-    is_picked: bool,
 }
 
 /// The reasons why a backup may be missing writes.
@@ -58,7 +56,7 @@ impl Donors {
         if nodes.iter().any(is_present) {
             nodes.retain(is_present);
         }
-        let mut donors = Self { nodes, is_picked: connection.is_picked };
+        let mut donors = Self { nodes };
         match timeout(CATCH_UP_MAX, donors.complete_node(connection)).await {
             Ok(index) => donors.nodes[..=index].rotate_right(1),
             Err(_) => donors.nodes.sort_by_key(|(_, status)| Reverse(applied(status).write_sets())),
@@ -104,9 +102,6 @@ impl Donors {
             gaps.failures.push(format!("server {server_id} is {} behind", counted(behind, "write set")));
         }
         self.add_unreachable(donor, &mut gaps);
-        if self.is_picked {
-            gaps.notes.append(&mut gaps.failures);
-        }
         gaps
     }
 
