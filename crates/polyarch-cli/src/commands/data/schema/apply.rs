@@ -232,7 +232,7 @@ impl Applying<'_> {
                 note_misfits(name, path, &self.client.misfits(name, path).await?);
             }
         } else if added.iter().any(|new| new.aspect() == Aspect::Form) {
-            note(&format!("the documents of `{name}` would be converted to the new forms, which pauses writes"));
+            note(&format!("the documents of `{name}` would be converted to the new forms"));
         }
         Ok(())
     }
