@@ -94,15 +94,17 @@ class Reader:
     def adapt(self, text: str) -> str:
         for pattern, replacement in self.page.replace.items():
             text = re.sub(pattern, replacement, text)
-        text = PAGE_PORT.sub(lambda port: str(int(port[0]) - PAGE_BASE_PORT + self.cluster["base_port"]), text)
-        return re.sub(r"\bPID\b", str(self.cluster["nodes"][0]["pid"]), text)
+        return re.sub(r"\bPID\b", str(self.cluster["nodes"][0]["pid"]), self.adapt_ports(text))
+
+    def adapt_ports(self, text: str) -> str:
+        return PAGE_PORT.sub(lambda port: str(int(port[0]) - PAGE_BASE_PORT + self.cluster["base_port"]), text)
 
     def check_step(self, step: str) -> None:
         if not (match := STEP.fullmatch(step)):
             raise Failure(f"output without a command: {step}")
         prompt, command, expected = match.groups()
         for start, script in self.page.before.items():
-            if command.startswith(start):
+            if command.startswith(self.adapt_ports(start)):
                 self.terminal.run_script(self.adapt(script))
         if prompt == "redis>":
             (self.directory / "input").write_text(command)

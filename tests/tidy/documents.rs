@@ -8,13 +8,27 @@ use crate::{assert_clean, assert_objects};
 /// The entry points for users and for developers. One of them must link to each page in `docs/`.
 const INDEXES: &[&str] = &["README.md", "docs/SUMMARY.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
 
-/// Paths that a released binary or deployment file prints. They must exist, and need no link.
+/// Paths that a released message, alarm or deployment file names. They must exist, and need no link.
 const RELEASED_PATHS: &[&str] = &[
     "docs/benchmarks.md",
+    "docs/data/conflicts.md",
+    "docs/data/expiry.md",
+    "docs/data/postgresql.md",
+    "docs/data/schema-changes.md",
     "docs/deployment/compose.md",
+    "docs/deployment/configuration.md",
+    "docs/deployment/jwt.md",
     "docs/deployment/kubernetes.md",
+    "docs/deployment/placements.md",
+    "docs/deployment/topologies.md",
     "docs/operations/alarms.md",
     "docs/operations/backup.md",
+    "docs/operations/bad-days.md",
+    "docs/operations/erasure.md",
+    "docs/operations/glossary.md",
+    "docs/operations/troubleshooting.md",
+    "docs/operations/voters.md",
+    "docs/redis/cache.md",
 ];
 
 /// A relative link of a document.

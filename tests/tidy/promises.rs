@@ -7,9 +7,9 @@ use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
 /// The page with the numbered promises.
-const PROMISES: &str = "docs/consistency.md";
+const PROMISES: &str = "docs/reference/promises.md";
 /// The page with the table.
-const TESTS: &str = "docs/internals/testing.md";
+const TESTS: &str = "tests/README.md";
 /// The heading of the table.
 const HEADING: &str = "## Promises and their tests";
 /// The columns after the first, with the folders of their tests.

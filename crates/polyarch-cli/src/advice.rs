@@ -20,7 +20,7 @@ pub(crate) fn quarantine_remedy(paused: &PausedView) -> String {
     match &paused.cause {
         PauseCause::Fork { .. } => {
             "one GTID has two payloads, because a machine was cloned while its node was running. `polyarch fork show` \
-            shows where the histories diverged. Choose the branch to keep, and run `polyarch fork keep` for each member \
+            shows where the branches diverged. Choose the branch to keep, and run `polyarch fork keep` for each member \
             that has the other branch"
                 .to_owned()
         }

@@ -110,7 +110,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         name: "certified-branch",
         meaning: "Certified transactions have arrived that the current voters did not know: a disk of an earlier \
             group returned, or voters were restored from old images.",
-        risk: "Transactions since then may have read outdated values. Keys that both histories wrote have \
+        risk: "Transactions since then may have read outdated values. Keys that both branches wrote have \
             conflicting values.",
         action: "Run `polyarch conflicts list --keyspace NAME` for each certified keyspace, check the \
             application's invariants, and write the correct value of each key.",
@@ -167,7 +167,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         action: "Run `polyarch doctor` for the keys, the likely cause and the remedy. After a partition or an outage, \
             the alarm ends by itself within two minutes.",
         notes: "Conflicts that a merge rule decides are not counted. The alarm clears after a full minute below the \
-            threshold. See [Have fewer](../data/conflicts.md#have-fewer).",
+            threshold. See [Have fewer](../data/conflicts.md#have-fewer-conflicts).",
     },
     AlarmGuide {
         name: "control-lost",
@@ -192,7 +192,7 @@ pub const GUIDES: &[AlarmGuide] = &[
             were created concurrently with one name and kind are one keyspace, also after a rename.",
         risk: "The writes to the keyspace that the alarm names. They are deleted.",
         action: "Create the keyspace again, and repeat those writes or import them from a backup.",
-        notes: "See [Concurrent changes](../data/schema-changes.md#concurrent-changes).",
+        notes: "See [Concurrent changes](documents.md#concurrent-changes).",
     },
     AlarmGuide {
         name: "creation-renamed",
@@ -200,7 +200,7 @@ pub const GUIDES: &[AlarmGuide] = &[
             rename applies to both.",
         risk: "Nothing is lost, but the other member's writes are now under the new name.",
         action: "Move those writes with `polyarch export` and `polyarch import`, or use the new name.",
-        notes: "See [Renaming](../data/schema-changes.md#renaming).",
+        notes: "See [Renaming](documents.md#renaming).",
     },
     AlarmGuide {
         name: "database-over-limit",
@@ -209,7 +209,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "The disk can fill, which stops the writes to every keyspace.",
         action: "Write less to the database, end its quiesce, or raise the limit with `polyarch keyspace limit` if \
             the disks have space.",
-        notes: "See [Redis as a cache](../redis/cache.md).",
+        notes: "See [Redis as a cache](../redis/README.md#use-a-database-as-a-cache).",
     },
     AlarmGuide {
         name: "digest-mismatch",
@@ -342,7 +342,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Availability: if the issuer has a new key, every login fails as soon as its token is renewed.",
         action: "Download the issuer's keys to the file in `http.jwt.jwks`. If they are unchanged, the token is forged \
             or has a removed key, and `polyarch audit` shows its sender.",
-        notes: "See [Rotate keys](../deployment/jwt.md#rotate-keys).",
+        notes: "See [Rotate keys](settings.md#httpjwtjwks).",
     },
     AlarmGuide {
         name: "keys-differ",
@@ -386,7 +386,7 @@ pub const GUIDES: &[AlarmGuide] = &[
             lost.",
         action: "Run `polyarch user top`, with this node's address in `--node`. Repair the page, or raise the share. To \
             stop the login everywhere, block it in the root, without `--placement`: see `polyarch user block --help`.",
-        notes: "See [Shares](../deployment/jwt.md#shares).",
+        notes: "See [Shares](deployment.md#shares).",
     },
     AlarmGuide {
         name: "many-siblings",
@@ -479,7 +479,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Writes that only this node has are unavailable to the other holders until it opens the placement.",
         action: "The alarm's text has the cause. For damaged data, stop the node and run `polyarch repair --config \
             FILE --placement NAME`. If the node is to hold the placement no longer, run `polyarch placement erase`.",
-        notes: "See [Placements](../deployment/placements.md#change-the-holders).",
+        notes: "See [Placements](deployment.md#changing-the-holders).",
     },
     AlarmGuide {
         name: "poisoned",
@@ -689,7 +689,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         name: "twin",
         meaning: "Two running processes have this server id, because a machine was cloned or a node was started twice. \
             Both reject writes.",
-        risk: "No write that either process accepted. The other members receive both histories.",
+        risk: "No write that either process accepted. The other members receive both branches.",
         action: "Stop the unwanted process; the alarm's text has both addresses. The other accepts writes again within \
             15 seconds. To keep the second machine, give it its own certificate and an empty data directory, and run \
             `polyarch start` with a running member in its `peers`.",
@@ -704,7 +704,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing. Plain reads and writes continue.",
         action: "Start or reconnect the named members, or remove those that are gone for good. If those members have \
             no writes that this node needs, run `polyarch confirm --without ID --node ADDRESS`.",
-        notes: "See [Coordination](../operations/glossary.md#coordination).",
+        notes: "See [Coordination](keys.md#confirmation).",
     },
     AlarmGuide {
         name: "unreadable",
@@ -753,7 +753,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         meaning: "The voters have committed two histories, because a disk was restored from an image. Certified \
             requests fail until a new group starts.",
         risk: "Nothing more is lost. Transactions since the restore may have read outdated values, and keys that both \
-            histories wrote have conflicting values.",
+            branches wrote have conflicting values.",
         action: "Start all members, and remove those that are lost. Run `polyarch certify voters IDS --new-group` \
             with the voters from the alarm's text. Then check the data as for `certified-branch`.",
         notes: "A restart does not end this alarm. After the new group has started, `polyarch conflicts list \

@@ -258,7 +258,7 @@ Examples:
     /// List and resume quarantined replication feeds
     #[command(subcommand)]
     Quarantine(Quarantine),
-    /// Show where an origin's history diverged, and choose the branch to keep
+    /// Show where an origin's write sets diverged, and choose the branch to keep
     #[command(subcommand)]
     Fork(Fork),
     /// Cut or restore the link between two members

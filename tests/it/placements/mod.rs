@@ -1,4 +1,4 @@
-//! Placements with real processes. See `docs/deployment/placements.md`.
+//! Placements with real processes. See `docs/deployment/sites.md#placements`.
 
 mod capacity;
 mod desk;

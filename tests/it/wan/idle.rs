@@ -9,7 +9,7 @@ use crate::wan::links::{BRANCH, Link, SATELLITE};
 use crate::wan::relay::Site;
 use crate::wan::sites::{ARRIVES_WITHIN, Sites};
 
-/// The settings that `docs/deployment/slow-links.md` gives for metered links.
+/// The settings that `docs/deployment/topologies.md#use-slow-or-metered-links` gives for metered links.
 const METERED: &str = "[gossip]\ngossip_interval_ms = 20000\nidle_timeout_ms = 60000\n";
 const OBSERVED: Duration = Duration::from_secs(180);
 

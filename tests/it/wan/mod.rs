@@ -1,4 +1,4 @@
-//! Real nodes and clients across slow, long and lossy links. See `docs/deployment/slow-links.md`.
+//! Real nodes and clients across slow, long and lossy links. See `docs/deployment/topologies.md`.
 
 mod certified;
 mod coordination;

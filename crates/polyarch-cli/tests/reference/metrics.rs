@@ -10,8 +10,8 @@ const INTRODUCTION: &str = "\
 A node serves these metrics at [`/metrics`](../operations/metrics.md). Counters start at 0 in each process. A gauge \
 that states \"whether\" is 1 or 0. Unknown values are omitted.
 
-Each [placement](../deployment/placements.md) has its own series, with the label `placement`. Those of the root have no \
-such label.";
+Each [placement](../deployment/sites.md#placements) has its own series, with the label `placement`. Those \
+of the root have no such label.";
 
 const TYPES: [&str; 3] = ["counter", "gauge", "histogram"];
 

@@ -114,10 +114,10 @@ impl Default for CertificatesConfig {
 #[non_exhaustive]
 pub struct ClusterConfig {
     /// Whom a starting owner or voter waits for, to rule out that its disk is an old image: see
-    /// `docs/operations/voters.md#restart-a-voter`. Default `"majority"`.
+    /// `docs/reference/operations.md#the-restart-check`. Default `"majority"`.
     pub restart_check: RestartCheck,
-    /// How long an expired value is kept while a member is unreachable, in hours: see `docs/data/expiry.md#deletion`.
-    /// Default 24.
+    /// How long an expired value is kept while a member is unreachable, in hours: see
+    /// `docs/reference/keys.md#deletion-of-expired-values`. Default 24.
     pub expiry_grace_hours: u32,
     /// The time between the Raft leader's heartbeats, in milliseconds. It must exceed the round-trip time between
     /// voters, and should be equal on all of them. Default 500.
@@ -127,7 +127,7 @@ pub struct ClusterConfig {
     /// `docs/operations/troubleshooting.md#a-state-store-is-damaged`. Default `true`.
     pub auto_rebuild: bool,
     /// How long the thread that commits writes may be blocked before the node counts as stuck, in milliseconds. It may
-    /// work on one command for 10 times as long: see `docs/operations/voters.md#long-commands`. Default 30,000.
+    /// work on one command for 10 times as long: see `docs/reference/operations.md#long-commands`. Default 30,000.
     pub stall_timeout_ms: NonZeroU32,
     /// How long a starting voter stays unready while it cannot link to the other voters, in milliseconds. Keep it above
     /// the time for which host names are cached, commonly 30 s. Default 40,000.
@@ -200,7 +200,7 @@ impl IndexesConfig {
 #[non_exhaustive]
 pub struct NetworkConfig {
     /// The congestion controller for everything that this node sends: see
-    /// `docs/deployment/slow-links.md#congestion-control`. Default `"bbr"`.
+    /// `docs/reference/operations.md#congestion-control`. Default `"bbr"`.
     #[serde(deserialize_with = "congestion_control")]
     pub congestion_control: CongestionControl,
 }

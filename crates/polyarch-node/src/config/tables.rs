@@ -171,7 +171,7 @@ pub struct LimitsConfig {
 
 /// `[gossip]`
 ///
-/// Times are in milliseconds. Timeouts are extended on slow links: see `docs/deployment/slow-links.md#timeouts`. The
+/// Times are in milliseconds. Timeouts are extended on slow links: see `docs/reference/operations.md#timeouts`. The
 /// *size factor* is the number of members divided by eight, rounded up.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -196,8 +196,8 @@ pub struct GossipConfig {
     /// How long the nearest peer must keep up before a feed returns to it. Raise it if links flap. Default 3,000.
     pub feed_return_ms: u64,
     /// The offset between two members' wall clocks that raises `clock-offset`. Voters whose clocks are within it agree
-    /// on the time: see `docs/redis/certified.md#deadlines`. A timestamp that is more than twice as far ahead does not
-    /// advance this node's timestamps. Default 500.
+    /// on the time: see `docs/reference/redis.md#time-in-a-certified-database`. A timestamp that is more than twice
+    /// as far ahead does not advance this node's timestamps. Default 500.
     pub clock_offset_max_ms: u64,
     /// A write with an HLC timestamp further ahead is applied and raises `stamp-ahead`. A clock that jumps this far
     /// ahead of a majority raises `clock-ahead`. Default 3,600,000.
@@ -243,7 +243,7 @@ pub struct MetricsConfig {
 
 /// `[conflicts]`
 ///
-/// `docs/data/conflicts.md#retention` describes the pruning of the conflict ledger.
+/// `docs/reference/keys.md#retention-of-conflicts` describes the pruning of the conflict ledger.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConflictsConfig {

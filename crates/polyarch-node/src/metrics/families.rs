@@ -186,7 +186,7 @@ impl Measured<'_> {
 
     /// Certification.
     ///
-    /// The voters commit the transactions of certified keyspaces: see `docs/operations/voters.md`.
+    /// The voters commit the transactions of certified keyspaces: see `docs/data/certified.md#choose-the-voters`.
     fn certification(&self, text: &mut Exposition) {
         let CoordinationView { certification: view, counters, .. } = self.coordination;
         text.gauge("polyarch_voters", "Voters of the Raft group; 0 without a group.").value(view.voters.len());

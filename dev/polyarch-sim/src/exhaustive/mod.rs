@@ -2,7 +2,7 @@
 //! kills, restored disks, checkpoints, and the steps of snapshots, interleaved with the other events.
 //!
 //! The nodes run the production replica and store on simulated disks. Their expected state is derived from the text of
-//! `docs/consistency.md`. Only one of several equivalent orderings is run; `order.rs` explains why that omits nothing.
+//! `docs/guarantees.md`. Only one of several equivalent orderings is run; `order.rs` explains why that omits nothing.
 //! After each event, the affected nodes are checked. After each ordering, all nodes replicate to each other and must
 //! converge.
 //!

@@ -1,4 +1,4 @@
-//! The expected state of each node, derived only from the text of `docs/consistency.md`: a value is visible until a
+//! The expected state of each node, derived only from the text of `docs/guarantees.md`: a value is visible until a
 //! write that saw it replaces it.
 //!
 //! Sets of writes are bit sets, in the order in which the writes were created. An ordering has at most one write per

@@ -23,8 +23,8 @@ placements. With --json, one line per origin:
   {\"origin\", \"cause\": \"fork\"|\"poison\"|\"waits\", \"gtid\", \"reason\", \"on\",
    \"members\": [{\"server_id\", \"side\"}], \"since_ms\", \"applied\", \"behind\", \"to_do\",
    \"placement\" (unless it is the root)}
-\"gtid\" is where the feed stopped: the last write set whose history differs, or the write set that cannot be read. \
-\"on\" is the origin that the feed waits for. \"side\" is \"other\" for a member that has a different history from \
+\"gtid\" is where the feed stopped: the last write set whose running hash differs, or the write set that cannot be read. \
+\"on\" is the origin that the feed waits for. \"side\" is \"other\" for a member that has a different branch from \
 this node, and \"stopped\" for a member that has also quarantined the origin. Fields that do not apply are null or \
 empty.
 

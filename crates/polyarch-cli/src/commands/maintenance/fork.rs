@@ -1,4 +1,4 @@
-//! `polyarch fork`: show where an origin's history diverged, and choose the branch to keep.
+//! `polyarch fork`: show where an origin's write sets diverged, and choose the branch to keep.
 //!
 //! Each origin's write sets form a hash chain, so two nodes hold the same history up to a write set if and only if its
 //! hash is the same on both. A binary search finds where they diverge.
@@ -25,7 +25,7 @@ use crate::node_config::ConfigArguments;
 use crate::signals::stoppable;
 use crate::terminal::Output;
 
-/// Show where an origin's history diverged, and choose the branch to keep.
+/// Show where an origin's write sets diverged, and choose the branch to keep.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Fork {
     Show(Show),

@@ -21,7 +21,7 @@ const IDENTITY: &str = "identity.toml";
 /// Check a stopped node's data directory, or a backup, without changing it
 #[derive(Debug, Args)]
 #[command(after_help = "\
-For a data directory, checks the log's checksums, hash chains and positions, and compares the log with a copy of \
+For a data directory, checks the log's checksums, running hashes and positions, and compares the log with a copy of \
 the state store. The directory can be read-only. With --json:
   {\"clean\", \"segments\", \"write_sets\", \"log_end\", \"unsynced_bytes\", \"from_the_beginning\",
    \"state_position\", \"state_records\", \"applied\": [GTID..], \"digest\",
