@@ -5,8 +5,9 @@
 //! - **The limit.** A hot key would grow while a member holds back the sweep. A write therefore deletes all but the
 //!   first two and the last two ended lifetimes.
 //! - **Slower clocks.** The write stores which deadlines it has found passed. The values that it had are then hidden
-//!   for every reader and writer, but not for the sweeper. A Redis write whose clock is before such a deadline deletes
-//!   those values first, because it would fall under that deadline itself. An increment skips up to a second instead.
+//!   for every reader and writer within `expiry::EARLY_MS_MAX` of the deadline, but not for the sweeper. A Redis write
+//!   whose clock is that near deletes those values first, because it would fall under the deadline itself. An increment
+//!   skips up to a second instead.
 //! - **Markers.** An expired value is stored as a sibling of the new one. A write set that meets both names the expired
 //!   value in a marker (`outlived.rs` in `polyarch-crdt`), and the ledger and watches then ignore it. The ledger's
 //!   index of open conflicts still has the record, and its readers hide what has expired.
