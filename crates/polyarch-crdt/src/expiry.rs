@@ -372,7 +372,7 @@ struct Stored {
     is_renewal: bool,
     /// The totals that it has seen, by the path of their number and their origin.
     listed: BTreeMap<String, BTreeMap<Origin, Mark>>,
-    /// The expiries that its writer found to have passed, and left in the record. It extends none of them.
+    /// The expiries that its writer found to have passed, and left in the record. It and they do not extend each other.
     ended: Vec<Dot>,
     /// Its deadline, unless [`Deadlines::at`] has lowered that.
     passes_ms: u64,
@@ -412,7 +412,8 @@ impl Stored {
     /// Whether this expiry keeps a shorter one from passing, for a value that it `covers` or not.
     fn extends(&self, shorter: &Self, covers: bool) -> bool {
         let is_rewritten = self.is_rewrite && covers && self.expiry.deadline_ms > shorter.expiry.deadline_ms;
-        is_rewritten || (self.lifetime.extends(&shorter.lifetime) && !self.ended.contains(&shorter.dot))
+        let is_other_lifetime = self.ended.contains(&shorter.dot) || shorter.ended.contains(&self.dot);
+        is_rewritten || (self.lifetime.extends(&shorter.lifetime) && !is_other_lifetime)
     }
 
     fn covers(&self, dot: Dot) -> bool {
