@@ -38,6 +38,8 @@ struct Estimate {
     max_ms: i64,
     /// When it was made, in [`Now::mono_ms`].
     made_ms: u64,
+    /// This node's wall clock at that time.
+    made_wall_ms: u64,
 }
 
 impl Estimate {
@@ -45,7 +47,7 @@ impl Estimate {
     fn new(clock_ms: u64, age_ms: u64, age_ms_max: u64, now: Now) -> Self {
         let min_ms = difference(clock_ms, now);
         let (likely_ms, max_ms) = (min_ms.saturating_add_unsigned(age_ms), min_ms.saturating_add_unsigned(age_ms_max));
-        Self { min_ms, likely_ms, max_ms, made_ms: now.mono_ms }
+        Self { min_ms, likely_ms, max_ms, made_ms: now.mono_ms, made_wall_ms: now.wall_ms }
     }
 
     fn width_ms(&self, now: Now) -> u64 {
@@ -70,8 +72,13 @@ impl ClockOffset {
     }
 
     /// [`Self::proven_ms`], if all of its measurement was made since this monotonic time.
-    pub(in crate::replica) fn proven_since(&self, mono_ms: u64) -> Option<i64> {
-        let Estimate { min_ms, max_ms, made_ms, .. } = self.estimate?;
+    pub(in crate::replica) fn proven_since(&self, mono_ms: u64, now: Now) -> Option<i64> {
+        let Estimate { min_ms, max_ms, made_ms, made_wall_ms, .. } = self.estimate?;
+        // Within one millisecond, only the wall clock shows whether the measurement preceded a step.
+        let continued_ms = made_wall_ms.saturating_add(now.mono_ms.saturating_sub(made_ms));
+        if made_ms == mono_ms && difference(continued_ms, now).abs() > STEP_MS_MIN {
+            return None;
+        }
         self.proven_ms().filter(|_| made_ms.saturating_sub(max_ms.abs_diff(min_ms)) >= mono_ms)
     }
 

@@ -30,7 +30,7 @@ impl<S: Storage> Replica<S> {
         let members = self.catalog.present();
         let mut peers = Vec::new();
         for (_, session) in self.peers.established().filter(|(_, session)| members.contains(&session.server_id)) {
-            let offset_ms = session.clock.proven_since(self.writes.time().stepped_ms);
+            let offset_ms = session.clock.proven_since(self.writes.time().stepped_ms, now);
             let stamp = self.frontier.greatest_stamp(session.server_id);
             peers.extend(offset_ms.map(|offset_ms| PeerClock { offset_ms, stamp }));
         }
