@@ -309,7 +309,13 @@ impl Head {
         // The write of a clock that is far behind must not fall under a deadline that its client was not shown.
         let is_covered = |ended: &&Horizon| self.clock.is_covered(own.origin.server_id, ended);
         let passed = self.timeline.horizon().filter(|horizon| !is_covered(horizon));
-        self.timeline.remove_between(&mut self.draft, passed, self.timeline.ended().filter(is_covered));
+        let covering = self.timeline.ended().filter(is_covered);
+        // A deadline that an undated write has outlived may be a renewal, which must still extend concurrent deadlines.
+        let renewed = covering.filter(|_| self.timeline.has_undated()).map(|_| self.history());
+        self.timeline.remove_between(&mut self.draft, passed, covering);
+        if let Some(earlier) = renewed {
+            self.set_deadline(self.deadline_ms, earlier);
+        }
         let others: Vec<Dot> = self.draft.written().map(|one| one.dot).filter(|dot| *dot != own).collect();
         // The time of a replaced marker still matters to its server's elements if their timestamps are or were ahead.
         let is_needed = |one: &Sibling| {
@@ -369,14 +375,16 @@ impl Head {
 
     /// The statement's own `timestamp` bounds the values of this server, unless it has reset its timestamps.
     fn writers(&self, timestamp: Hlc) -> Writers {
-        let mut writers = BTreeMap::<u32, Hlc>::new();
+        let mut writers = BTreeMap::<(u32, bool), Hlc>::new();
         let own = self.draft.own;
         for one in self.draft.written().chain(self.draft.get(Part::Kept)).filter(|one| one.dot != own) {
-            let last = writers.entry(one.dot.origin.server_id).or_default();
+            let last = writers.entry((one.dot.origin.server_id, one.hlc.is_undated())).or_default();
             *last = one.hlc.max(*last);
         }
-        writers.retain(|server_id, last| *server_id != own.origin.server_id || *last > timestamp);
-        writers.into_iter().collect()
+        let writers = writers.into_iter().map(|((server_id, _), last)| (server_id, last));
+        writers
+            .filter(|(server_id, last)| *server_id != own.origin.server_id || *last > timestamp || last.is_undated())
+            .collect()
     }
 
     /// The deadline of a key whose timeline has none.

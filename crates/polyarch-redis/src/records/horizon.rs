@@ -10,7 +10,7 @@
 //! - The field `kept` has a wall-clock time before the deadline, from the value's write or from a later write of the
 //!   same server. A write stores that time if the key has a deadline, or if its timestamp is more than 500 ms ahead.
 //! - The writer of this deadline or of an earlier one had the value. For that, a statement stores the latest timestamp
-//!   of each server in the head.
+//!   of each server in the head, and separately its latest undated one.
 //!
 //! After a reset of its timestamps, a server marks its `kept`, so that no bound from before the reset covers its later
 //! values. A write leaves the markers that its own marker cannot stand for: expired and undated markers, and later
@@ -45,7 +45,10 @@ pub(crate) struct Horizon {
 
 impl Bound {
     pub(crate) fn includes(&self, server_id: u32, timestamp: Hlc) -> bool {
-        timestamp <= self.last
+        // A server that was restored and has lost the time writes below its earlier timestamps.
+        let is_comparable = self.last.is_undated() || !timestamp.is_undated();
+        is_comparable
+            && timestamp <= self.last
             && Some(timestamp) > self.after
             && self.server_id.is_none_or(|writer| writer == server_id)
     }

@@ -69,7 +69,7 @@ pub(crate) struct Details {
 }
 
 /// What follows the [`Details`] since 0.5: the latest timestamp that the writer's head had of each other server, and of its
-/// own if that is later than the statement.
+/// own if that is later than the statement. Since 0.9, a server's latest undated timestamp is a further item.
 pub(crate) type Writers = Vec<(u32, Hlc)>;
 
 /// An item of [`Part::Passed`], which only 0.4 writes.
@@ -274,6 +274,10 @@ impl Timeline {
         {
             Ended::store(draft, deadline, horizon, timestamp, writers);
         }
+    }
+
+    pub(crate) fn has_undated(&self) -> bool {
+        self.has_undated
     }
 
     pub(crate) fn early_ms(&self) -> Option<u64> {
