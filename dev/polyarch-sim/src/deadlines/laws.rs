@@ -40,6 +40,7 @@ pub(super) struct Operation {
     /// The earliest and the latest time that the request may be taken for.
     early_ms: u64,
     late_ms: u64,
+    true_ms: u64,
     was_behind: bool,
     before: Contents,
     after: Contents,
@@ -66,7 +67,8 @@ impl Operation {
             saw: site.applied().clone(),
             early_ms: site.true_ms.saturating_add_signed(least_ms.min(0)),
             late_ms: site.true_ms.saturating_add_signed(greatest_ms.max(0)),
-            was_behind: site.is_behind(),
+            true_ms: site.true_ms,
+            was_behind: site.has_gone_back(),
             before: key.form.read(site, &key.name),
             after: Contents::default(),
         }
@@ -117,7 +119,8 @@ impl Operation {
     /// Whether it states the lifetime of an atom.
     fn renews(&self, atom: usize) -> bool {
         let is_of_another = matches!(self.request, Request::Add { atom: own, .. } if own != atom);
-        self.after.atoms.contains(&atom) && !(is_of_another && self.form.has_own_lifetimes())
+        let is_in_time = self.before.deadline_ms.is_none_or(|deadline_ms| self.true_ms < deadline_ms);
+        is_in_time && self.after.atoms.contains(&atom) && !(is_of_another && self.form.has_own_lifetimes())
     }
 }
 

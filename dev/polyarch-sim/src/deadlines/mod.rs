@@ -178,6 +178,8 @@ impl History {
         self.note(&format!("the sites {restored:?} are restored while site {witness} is cut off"));
         self.sites.cut(witness, true)?;
         restored.iter().try_for_each(|at| self.sites.stop(*at))?;
+        // Within one millisecond, a stream would get the same id twice.
+        self.sites.pass(200)?;
         restored.iter().try_for_each(|at| self.sites.restore(*at, &self.backups[*at]))
     }
 

@@ -30,6 +30,8 @@ pub(super) struct Site {
     pub(super) is_confirmed: bool,
     /// The last write that a member's clock has shown to be ahead, in this process.
     pub(super) refuted_ms: u64,
+    /// The latest time that this process has used.
+    pub(super) greatest_ms: u64,
     /// The last monotonic time at which it had a link.
     pub(super) linked_ms: u64,
     /// What the process had applied when it stopped, and its wall clock.
@@ -48,6 +50,7 @@ impl Site {
             steady_since_ms: 0,
             is_confirmed: false,
             refuted_ms: 0,
+            greatest_ms: 0,
             linked_ms: 0,
             stopped: (AppliedSet::new(), EPOCH_MS),
         }
@@ -73,6 +76,7 @@ impl Site {
         store.log.allocate_bytes = 4 << 10;
         self.note_step();
         self.refuted_ms = 0;
+        self.greatest_ms = 0;
         let started = self.node.start(config, &store, self.now());
         started.map(drop).map_err(|error| node_always_starts::violation(server_id, &error.to_string()))
     }
@@ -115,7 +119,12 @@ impl Site {
         self.now().wall_ms + NOTICED_MS < self.last_write_ms()
     }
 
-    /// Whether that shows a wrong clock.
+    /// Whether the clock is behind that write, or behind a time that the process has used.
+    pub(super) fn has_gone_back(&self) -> bool {
+        self.is_behind() || self.now().wall_ms + NOTICED_MS < self.greatest_ms
+    }
+
+    /// Whether the last write shows a wrong clock.
     pub(super) fn can_tell(&self) -> bool {
         self.is_behind() && self.refuted_ms + NOTICED_MS < self.last_write_ms()
     }

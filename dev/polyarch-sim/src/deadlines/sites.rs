@@ -153,6 +153,9 @@ impl Sites {
     }
 
     fn observe_clocks(&mut self) {
+        for site in self.sites.iter_mut().filter(|site| site.is_running()) {
+            site.greatest_ms = site.greatest_ms.max(site.time_ms());
+        }
         let (mut least_ms, mut greatest_ms) = self.undetected_errors_ms;
         for site in self.running().filter(|site| !site.can_tell()) {
             least_ms = least_ms.min(site.error_ms);
@@ -165,7 +168,8 @@ impl Sites {
             let peer = &self.sites[end.peer];
             let since_ms = end.since_ms.max(site.steady_since_ms).max(peer.steady_since_ms);
             // Links and clocks must be steady for a whole interval of probes if no heartbeat has shown the step.
-            let wait_ms = if since_ms == end.since_ms { COMPARED_MS } else { 32_000 };
+            let is_new_link = end.since_ms > site.steady_since_ms.max(peer.steady_since_ms);
+            let wait_ms = if is_new_link { COMPARED_MS } else { 32_000 };
             let agrees = site.error_ms == peer.error_ms && !peer.is_behind();
             let site = &mut self.sites[at];
             site.is_confirmed |= agrees && site.mono_ms >= since_ms + wait_ms;

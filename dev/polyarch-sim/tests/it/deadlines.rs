@@ -4,11 +4,14 @@ use polyarch_sim::deadlines::run;
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
 const COUNT: u64 = 150;
+/// Seeds of rare cases: a short lifetime after one that a fast clock has ended, a step right after a probe, a renewal that
+/// an undated write outlives, and an undated write after a restore.
+const RARE: [u64; 4] = [668, 899, 1_933, 2_297];
 
 #[test]
 fn every_history_follows_the_laws() {
     let count = std::env::var("POLYARCH_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(COUNT);
-    let results: Vec<_> = (0..count).map(run).collect();
+    let results: Vec<_> = (0..count).chain(RARE).map(run).collect();
     let violations: Vec<_> = results.iter().filter_map(|result| result.as_ref().err()).collect();
     for violation in &violations {
         println!("{}, {}\n", violation.invariant, violation.what);
