@@ -1,7 +1,9 @@
 //! Redis commands, for keyspaces of kind `redis`. They need no gateway.
 //!
 //! [`Client::redis_call`] takes any data command as its argument list. [`Client::redis`] takes the typed form that the
-//! commands of release 0.3 have.
+//! commands of release 0.3 have. Within a node's process, `LocalConnection::redis_call` takes the same argument lists.
+//!
+//! Only the gateway has `FLUSHALL`. Send a `FLUSHDB` for each database instead.
 //!
 //! ```no_run
 //! use polyarch_client::redis::{Command, DatabaseId, Invocation, Operation};

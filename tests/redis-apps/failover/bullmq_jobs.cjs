@@ -1,4 +1,4 @@
-// BullMQ with the settings of docs/reference/redis.md. run.py describes the arguments.
+// BullMQ with the settings of docs/reference/redis-certified.md. run.py describes the arguments.
 
 const { existsSync, readFileSync } = require('node:fs');
 const { createInterface } = require('node:readline');

@@ -1,6 +1,6 @@
 # frozen_string_literal: true
 
-# Sidekiq with the settings of docs/reference/redis.md. run.py describes the arguments.
+# Sidekiq with the settings of docs/reference/redis-certified.md. run.py describes the arguments.
 # The worker process loads this file too.
 
 require 'sidekiq'

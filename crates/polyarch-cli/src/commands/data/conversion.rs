@@ -14,8 +14,19 @@ use crate::terminal::{Output, note};
 Every command in a certified database is linearizable at any node, and needs a majority of the voters \
 (`polyarch certify`). A finished conversion cannot be undone.
 
-The conversion needs every member. While it copies the keys, clients of the database wait, and after 5 s get LOADING. \
-If it is interrupted, repeat the command or use --cancel; neither loses data.
+The command copies the database, and then replaces it with the copy. The copy has what reads return, with the \
+deadlines. It omits hidden collections and the values that lost a conflict, so restore those first with \
+`polyarch conflicts restore`. The keyspace gets a new id, its watches end, and its key ranges are removed.
+
+The conversion needs the role admin, every member, and disk space for the copy. If a member does not respond within \
+10 s, nothing changes.
+
+During the copy, a Redis command for the database waits up to 5 s, and then gets LOADING. If a failure interrupts the \
+conversion, those errors continue. Repeat the command to start the copy again, or add --cancel to keep the \
+active-active database. Neither loses a write.
+
+To empty a certified database, use FLUSHDB. After `keyspace drop`, its commands and FLUSHALL fail with LOADING, until \
+this command creates it again, or --cancel makes it active-active.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; the token covers the result, and gtid and hlc are usually null.
 

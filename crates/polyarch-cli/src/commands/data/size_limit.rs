@@ -28,6 +28,9 @@ Above its limit, a database loses its least recently written keys on all nodes, 
 limit only for a cache. The size is that of the records, as MEMORY USAGE reports it, not the space on disk. A certified \
 database cannot have a limit.
 
+Expired keys that are not deleted yet are evicted first. Writing a value, an element or a deadline makes a key recent. \
+Reads and removals of elements do not. A key that is written after it was chosen for eviction stays.
+
 Setting a limit needs the role admin. The limit applies to the whole cluster, and FLUSHDB and `keyspace truncate` keep \
 it. A node needs more disk space than the limit, for its log and for deleted data that is not compacted yet.
 

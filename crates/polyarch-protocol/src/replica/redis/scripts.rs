@@ -2,6 +2,9 @@
 //!
 //! All other writes wait for a script. Once scripts have used a *turn* of that time, further ones wait in
 //! their streams until the driver has served its inbox, and then run in the order of their arrival.
+//!
+//! A turn ends after 20 ms of scripts. After a turn of 80 ms or more, scripts also pause for half of that time, at most
+//! 200 ms.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
