@@ -363,7 +363,8 @@ pub enum Response {
     Keyspaces(#[serde(deserialize_with = "codec::large_items")] Vec<KeyspaceView>),
     /// To [`Request::Status`].
     Status(Box<StatusView>),
-    /// Success, without a result. It is the response to `CutLink`, `HealLink`, `CheckMergeRule` and `Command::Confirm`.
+    /// Success, without a result. It is the response to `CutLink`, `HealLink`, `CheckMergeRule`, `AuditUndo` and
+    /// `Command::Confirm`, and to `Command::CreatePlacement` if the placement exists.
     Done,
     /// To [`Request::Events`].
     Events(#[serde(deserialize_with = "codec::large_items")] Vec<EventView>),

@@ -1,6 +1,6 @@
 //! The history checkers, one per file. They compare the responses to clients with the promises.
 //!
-//! A checker knows [docs/guarantees.md](../../../../docs/guarantees.md) and the clients' history, and inspects no
+//! A checker knows the promises of `docs/reference/promises.md` and the clients' history, and inspects no
 //! node. Its only other input is the GTIDs of the write sets that faults destroyed, because no promise covers data that
 //! only a lost disk had. The checkers run at the end of a run, after the nodes have had time to converge.
 //!

@@ -1,7 +1,7 @@
 //! If a read returned a value as part of a conflict or a remnant, and the write with its context removed that value,
 //! every ledger lists it. All nodes list the same conflicts, including each one that their reads return.
 //!
-//! Source: promise 29 of `docs/guarantees.md`.
+//! Source: promise 29 of `docs/reference/promises.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

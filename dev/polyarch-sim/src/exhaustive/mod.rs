@@ -2,9 +2,9 @@
 //! kills, restored disks, checkpoints, and the steps of snapshots, interleaved with the other events.
 //!
 //! The nodes run the production replica and store on simulated disks. Their expected state is derived from the text of
-//! `docs/guarantees.md`. Only one of several equivalent orderings is run; `order.rs` explains why that omits nothing.
-//! After each event, the affected nodes are checked. After each ordering, all nodes replicate to each other and must
-//! converge.
+//! `docs/reference/promises.md`. Only one of several equivalent orderings is run; `order.rs` explains why that omits
+//! nothing. After each event, the affected nodes are checked. After each ordering, all nodes replicate to each other
+//! and must converge.
 //!
 //! Random seeds reach deep states by chance, whereas this search omits no shallow one. It finds every violation that
 //! needs at most the given number of events, with the shortest ordering that causes it.

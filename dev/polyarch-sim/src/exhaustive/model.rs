@@ -1,5 +1,5 @@
-//! The expected state of each node, derived only from the text of `docs/guarantees.md`: a value is visible until a
-//! write that saw it replaces it.
+//! The expected state of each node, derived only from the text of `docs/reference/promises.md`: a value is visible
+//! until a write that saw it replaces it.
 //!
 //! Sets of writes are bit sets, in the order in which the writes were created. An ordering has at most one write per
 //! event. This module calls the code under test only to read a write set's dot and timestamp.

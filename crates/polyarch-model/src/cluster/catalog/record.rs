@@ -18,7 +18,7 @@
 //! | `Dropped` | `dropped/ID` | 3 |
 //! | `Expiring` | `expiring/ID` | 3 |
 //! | `Quiesce` | `quiesce/GTID` | 3 |
-//! | `Boundary` | `range/ID/`, then `b` or `i` for the order, and the start in hexadecimal digits | 3 |
+//! | `Boundary` | `range/ID/`, then `b` or `i` if it has an order, and the start in hexadecimal digits | 3 |
 //! | `RangeOrder` | `range-order/ID` | 3 |
 //! | `Routing` | `routing/ID` | 3 |
 //! | `Sequence` | `sequence/ID` | 3 |

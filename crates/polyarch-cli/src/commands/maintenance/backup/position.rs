@@ -2,7 +2,8 @@
 //!
 //! A position file is TOML with `format = 1` and the table `heads`, which maps the id of the root and of each placement
 //! to the `End` part of its backup, in Base64. Since 0.9, that file and the `placements.toml` of an increment can have
-//! the table `omitted`, which has the same form.
+//! the table `omitted`, which has the same form. It keeps the positions of earlier backups for the placements that this
+//! backup omits.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
