@@ -129,6 +129,9 @@ pub struct GatewayConfig {
     /// The port shares the gateway's users, TLS settings and connection limit. A node that listens on all addresses
     /// also needs `announce`. The other nodes list its Sentinel port under the announced host, so a port mapping must
     /// keep that port's number.
+    ///
+    /// Each node with a Sentinel port announces that port to all members. In a large cluster, give such a port to only
+    /// a few nodes.
     pub sentinel_listen: Option<SocketAddr>,
     /// `[redis]` only: the keyspace notifications that subscribers receive, as Redis's letters, such as `"KEA"`.
     /// `CONFIG SET` changes them until the next restart. Default: none.

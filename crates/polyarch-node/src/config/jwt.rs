@@ -15,6 +15,12 @@ const GRANTS_LIMIT: usize = 4_096;
 ///
 /// With this table, the HTTP API accepts JSON Web Tokens: see `docs/deployment/users.md#log-in-with-a-jwt`. A change of
 /// the table needs a restart, but a change of the key file does not.
+///
+/// A JWT never has a role, and Redis and native clients cannot use JWTs. Like any user, its holder can read the
+/// cluster's status, members and topology, and the key ranges of a granted keyspace.
+///
+/// A token expires at `exp` by the node's clock, without leeway. Until another member has agreed with that clock, the
+/// node uses the latest time that it knows: that of its own last write, or of a linked member.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]

@@ -115,12 +115,22 @@ impl Default for CertificatesConfig {
 pub struct ClusterConfig {
     /// Whom a starting owner or voter waits for, to rule out that its disk is an old image: see
     /// `docs/reference/operations.md#the-restart-check`. Default `"majority"`.
+    ///
+    /// Choose `"all-members"` if disk images or snapshots of virtual machines can be restored while other members are
+    /// down, and you prefer an outage to the risk of a lost transaction.
+    ///
+    /// With `"all-members"`, one dead voter and one restart stop all commits. If the disk of the restarted voter was
+    /// not restored, excuse the dead voter with `polyarch confirm --without ID --node ADDRESS`. `ID` is the server id
+    /// of the dead voter, and `ADDRESS` is the address of the restarted voter.
     pub restart_check: RestartCheck,
     /// How long an expired value is kept while a member is unreachable, in hours: see
     /// `docs/reference/keys.md#deletion-of-expired-values`. Default 24.
     pub expiry_grace_hours: u32,
     /// The time between the Raft leader's heartbeats, in milliseconds. It must exceed the round-trip time between
     /// voters, and should be equal on all of them. Default 500.
+    ///
+    /// If the leader fails, the voters elect a new leader after about three times this interval. On a LAN, set it to
+    /// 100.
     #[serde(deserialize_with = "voter_heartbeat_ms")]
     pub voter_heartbeat_ms: u64,
     /// Whether a node with a damaged state store prepares a rebuild and restarts: see
@@ -199,8 +209,10 @@ impl IndexesConfig {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NetworkConfig {
-    /// The congestion controller for everything that this node sends: see
-    /// `docs/reference/operations.md#congestion-control`. Default `"bbr"`.
+    /// The congestion controller for everything that this node sends. Default `"bbr"`.
+    ///
+    /// BBR keeps its rate under random packet loss. Cubic is slow on a long link that loses packets, but yields more
+    /// readily to other traffic. Nodes with different controllers work together.
     #[serde(deserialize_with = "congestion_control")]
     pub congestion_control: CongestionControl,
 }

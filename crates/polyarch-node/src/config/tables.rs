@@ -48,6 +48,9 @@ pub struct StorageConfig {
     pub log_retention: LogRetention,
     /// The log size above which the oldest segments are deleted even if a member still needs them, in MiB. Applies with
     /// `log_retention = "members"`. 0 means no limit. Default 4,096.
+    ///
+    /// A node that sends a snapshot keeps its log from the start of the snapshot until the transfer ends, also beyond
+    /// this size.
     pub log_mib_max: u64,
     /// The time after its last write at which a segment is deleted even if a member still needs it, in hours. This also
     /// happens without further writes. Applies with `log_retention = "members"`. 0 means no limit. Default 0.
@@ -173,6 +176,9 @@ pub struct LimitsConfig {
 ///
 /// Times are in milliseconds. Timeouts are extended on slow links: see `docs/reference/operations.md#timeouts`. The
 /// *size factor* is the number of members divided by eight, rounded up.
+///
+/// Beyond eight members, nodes therefore send fewer heartbeats, and dial unreachable members more slowly. Replication
+/// is as fast as before, but the lag in `polyarch status` can be a second old.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GossipConfig {
@@ -209,6 +215,9 @@ pub struct GossipConfig {
     /// A link closes after this time without a packet, and a keep-alive is sent after half of it. Each end applies its
     /// own value, and extends it on a long or flapping link. For client connections the minimum is 20,000. Default
     /// 2,000.
+    ///
+    /// A single write set must cross a link between two losses of that link. On a LAN that stalls for seconds, raise
+    /// this setting.
     pub idle_timeout_ms: u64,
     /// The interval at which one more unreachable member is dialled, multiplied by the size factor. Members to which
     /// the topology plans a link are dialled immediately. Default 250.
@@ -219,6 +228,8 @@ pub struct GossipConfig {
     pub link_hold_ms: u64,
     /// LZ4 compression of feeds, snapshots and backups. `"remote"` compresses except to loopback addresses. Default
     /// `"remote"`.
+    ///
+    /// For a tunnel that ends on loopback, set `"always"`.
     pub compression: CompressionConfig,
 }
 
@@ -237,6 +248,11 @@ pub struct RuntimeConfig {
 pub struct MetricsConfig {
     /// The TCP address for Prometheus scrapes and health checks, without TLS or authentication: see
     /// `docs/operations/metrics.md`. Port 0 is not allowed. Default: none, which disables the endpoint.
+    ///
+    /// The paths `/metrics`, `/healthz` and `/readyz` accept `GET` and `HEAD`. Their responses are cached for up to one
+    /// second. The port limits its connections: see `docs/reference/limits.md#diagnostics`.
+    ///
+    /// The port is closed while a node opens its data. While `polyarch start` waits for a peer, `/healthz` returns 200.
     #[serde(deserialize_with = "validate::metrics_listen")]
     pub listen: Option<SocketAddr>,
 }

@@ -93,8 +93,12 @@ With --force, the writes that only this member had are lost unless it rejoins. T
 up the removed node with `polyarch backup DIRECTORY --node ADDRESS --allow-partial`, and use `export --from-backup`. \
 Only --force removes a voter.
 
---force also removes the member from its placements. If it is the last holder of one, or one cannot be changed, the \
-member stays in the root and the exit status is 6.
+With --all-placements, `node drain` and `node remove` cover the member's placements and then the root, and you can \
+repeat them. --force always covers both. If a placement cannot be changed, the member stays in the root and the exit \
+status is 6.
+
+If the member is the last holder of a placement, these commands change nothing, and exit with status 6. With --force \
+--allow-partial, the member is removed anyway, and that placement then has no holder.
 
 Example:
   polyarch node remove 3")]

@@ -19,6 +19,9 @@ A placement has its own keyspaces, users, Redis databases and voters. Other comm
 command runs on the first node whose certificate permits the name, and changes nothing if the placement exists. Each \
 member that joins serves the placement when it has caught up.
 
+The holders must reach each other directly or through other holders, because no other member relays for them. One end \
+of each link may be behind NAT, with advertise = [\"none\"].
+
 Never reuse the name of an earlier placement, because an old copy would merge into the new one. If both sides of a \
 partition create the same name, the two placements merge when the sides meet. Until then, conditions and voters hold \
 on each side separately.

@@ -39,6 +39,9 @@ use crate::terminal::{Output, counted, moment, note};
 Queries the first reachable node of the profile, or the node given with --node. With --all, queries every member, \
 including those that the profile does not list. Nodes that have converged show the same \"applied\" and \"digest\".
 
+With more than 16 members, the command shows problems first, and prints one line for many members in the same state. \
+So do `topology show`, `node list` and the console.
+
 With --json, one line per node:
   {\"node\", \"cluster_id\", \"server_id\", \"version\", \"name\", \"status\", \"topology\",
    \"writes_refused\", \"applied\": [GTID..], \"digest\", \"peers\": [{\"server_id\", \"name\", \"status\",

@@ -31,6 +31,9 @@ collection. A large flush or prefix delete is several writes, and the first one 
 delete keys too. Only keys that you may read are listed and counted. A note on standard error shows how far back the \
 log reaches, and `polyarch audit` shows who flushed, dropped or truncated.
 
+A flush of a certified database is one write, which is shown as (truncate). The NODE of a certified write is `-` if an \
+earlier leader committed the write, and that leader's term began before the start of the log.
+
 With --json, one line each; \"op\" is write, drop, truncate or certify, and \"key\" is the first key:
   {\"time_ms\", \"hlc\", \"server_id\", \"gtid\", \"keyspace\", \"op\", \"keys\", \"deletes\", \"key\"}
 

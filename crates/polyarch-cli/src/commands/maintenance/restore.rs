@@ -49,7 +49,11 @@ run `polyarch id skip`.
 
 --until and --before stop within the increments. They take effect only if every node is restored to the same point or \
 emptied. No write is kept without the writes that it depends on, and no batch or transaction is split. A placement \
-that does not have the GTID stops at its time. An --until after the end of the backups is rejected.
+that does not have the GTID stops at its time.
+
+If the stop point precedes the end of the full backup, use an older chain. If only one placement is newer than the \
+stop point, leave it out with --except-placement. An --until after the end of the backups is rejected, and changes \
+nothing. Check for a missing increment or a wrong time zone.
 
 A backup records the fingerprint of its cluster's certificate authority (CA), so a backup of another cluster with \
 the same name is rejected. To restore a backup that was taken before the CA was replaced, use --other-ca.

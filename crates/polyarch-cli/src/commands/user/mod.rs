@@ -22,6 +22,15 @@ use permissions::Permissions;
 Users are replicated to all members, and have no access until it is granted. A user logs in to the Redis and HTTP gateways \
 with a token or password, or connects with a client certificate of its name.
 
+A grant belongs to a keyspace's name. The keyspace need not exist yet, and the grant does not follow a rename.
+
+The role `admin` permits everything. The role `operate` permits `status`, `alarms`, `events`, `audit` and other \
+diagnostics, which can name keys of any keyspace. It also permits cutting and healing links, setting the topology, \
+and `quarantine retry`. Values still need grants.
+
+For a user without a role, `status`, `keyspace list` and `doctor` note what they omit. `alarms`, `events`, `upgrade \
+status` and `certify status` need the role `operate`.
+
 A change waits until every member has it, and also applies to open connections and watches. If a member is \
 unreachable, the command exits with status 5. The change stands, and that member enforces it after it reconnects. \
 `polyarch events` lists the changes.
