@@ -188,7 +188,11 @@ export class Client {
         return new Client(new Transport(connection, session, { ...earlier, ...options }));
     }
 
-    /** Creates a `doc` keyspace or completes its declarations, from a zod schema or a JSON Schema. */
+    /**
+     * Creates a `doc` keyspace or completes its declarations, from a zod schema or a JSON Schema.
+     *
+     * The returned handle has the schema's input type, and does not run zod's checks or defaults.
+     */
     async ensure<T = JsonObject>(keyspace: string, model: Model<T> | object): Promise<Documents<T>> {
         checkSurplus(arguments[2]);
         await ensure(this.#transport, { keyspace, model: jsonSchemaOf(model) });

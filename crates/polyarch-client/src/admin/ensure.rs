@@ -42,6 +42,8 @@ impl Client {
     /// Adds the keyspaces and settings that are missing, and never removes or replaces one. It also works at a node that
     /// is cut off. If nothing is missing, it writes nothing and needs no role. Its warnings are also logged.
     ///
+    /// To get the schema of a schema file, call `read_schema("schema.toml")?`, or `text.parse()?` with its text.
+    ///
     /// # Errors
     /// As [`Client::get`]; the call can be repeated. [`Refusal::FieldRules`] if a stored setting contradicts the schema,
     /// or stored documents are missing a required field.

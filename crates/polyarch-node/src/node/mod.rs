@@ -41,8 +41,12 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// Adds a custom merge rule for document keyspaces. Until every member runs a binary with the same rule, reads
-    /// return all values of its fields.
+    /// Adds a custom merge rule for document keyspaces. The rule must pass the rule check (`check_rule`), because a
+    /// function in Rust may not be deterministic.
+    ///
+    /// The rule applies only while every member runs the same `FieldMerge::version` of it. Until then, its fields fall
+    /// back to `keep` on every node, so reads return all of their values. A field whose rule panics falls back too. A
+    /// rule that runs for more than 250 ms is disabled on all nodes.
     ///
     /// # Errors
     /// If the name is invalid, or the rule fails the rule check ([`polyarch_crdt::merge::law`]).
@@ -51,9 +55,10 @@ impl NodeBuilder {
         Ok(self)
     }
 
-    /// Adds a custom merge rule without the rule check, so members can differ if it is not deterministic. A
-    /// keyspace accepts the rule only with `polyarch merge set --accept-unlawful`, which `polyarch status` then
-    /// reports.
+    /// Adds a custom merge rule without the rule check, so members can differ if it is not deterministic.
+    ///
+    /// To assign the rule, write `accept_unlawful = true` in the schema file, or pass `--accept-unlawful` to `polyarch
+    /// merge add` or `merge set`. `polyarch status` and `merge list` then flag the rule.
     ///
     /// # Errors
     /// If the name is invalid.

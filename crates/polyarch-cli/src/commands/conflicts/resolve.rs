@@ -20,12 +20,18 @@ The ledger records who resolved the conflict. The command supersedes only the va
 write is kept and reopens the conflict; in an lww keyspace, reads return the later value and the ledger has the other.
 
 For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
-otherwise a string. For a Redis collection, --value needs --field, and both have the form that `conflicts show` \
-prints. An element of a declared set or list is named by its id, as in /items/~[id]\"a\"/qty. A sum is overwritten.
+otherwise a string. A sum is overwritten. For a Redis collection, --value needs --field, and both have the form that \
+`conflicts show` prints.
+
+An element of a declared set or list is named by its id, as in /items/~[id]\"a\"/qty. The id is JSON text, with ~1 \
+for / and ~0 for ~. An index, as in /items/0/qty, is rejected.
 
 A remnant is what concurrent edits leave of a deleted object in a keyspace with required fields. --discard removes all \
 remnants of the key, or the one that contains --field. Setting the missing field brings the object back with the \
 remnant's values. The ledger keeps those values in both cases.
+
+In a remnant, a sum has only the changes that were concurrent with the delete, also after you complete the remnant. \
+To apply such a change from the ledger, add it yourself, because `conflicts restore` would overwrite the sum with it.
 
 Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key.
 

@@ -19,6 +19,8 @@ Instead of a rule, `merge add` can declare how a value is stored. Programs still
   @list:ID  an array has objects with a distinct field ID, which are edited, moved and removed independently
 A path can have both a declaration and a rule. `merge convert` rewrites the documents that were written before.
 
+Trying, storing and assigning a rule need the role admin. The clients can do all three.
+
 Examples:
   polyarch merge add shop /stock=@sum
   polyarch merge add shop /items=@list:id

@@ -33,6 +33,13 @@ Each change has these fields:
   conflict              present if the path has several values afterwards
   old_large, new_large  the length and the hash of a value above 1 KiB
 
+`old` is what the writing node had, so two concurrent entries can replace the same value. A patch that repeats the \
+present values is a write, and its entry has no changes.
+
+An entry always sorts after the entries that its node had. If a shop starts with its clock in 1970 and patches an \
+order, the entry has a `time` in 1970. Its key takes the time and the counter of the order's last entry, and adds a \
+number: KEY@TIME-COUNTER~NUMBER-GTID.
+
 With --json, one line per entry: {\"by\", \"changes\": [{\"path\", \"old\", \"new\", \"added\"}], \"expires\", \"gtid\", \
 \"key\", \"kind\", \"node\", \"time\"}
 
@@ -56,6 +63,9 @@ keyspace, and waits until every member has the setting.
 
 Both keyspaces must be in one placement, and both or neither must be certified. A certified history cannot have \
 --keep. Before you drop or rename the history keyspace, end the history with --off.
+
+No login can write an entry, so you can import an export of entries only into an ordinary keyspace. An administrator \
+can delete entries, as the erasure of a record needs. Both rules remain after --off.
 
 With --json: {\"keyspace\", \"into\", \"keep_ms\", \"history_of\"}, or for a change {\"gtid\", \"hlc\", \"token\"}
 

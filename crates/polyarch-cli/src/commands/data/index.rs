@@ -20,9 +20,11 @@ use crate::waiting::wait_until;
 pub(crate) enum Index {
     /// Add an index to a keyspace of the kind doc, and wait until the node has built it
     #[command(after_help = "\
-An index serves equalities on its first paths, and then one range or the sort on the next path. It changes the cost of a \
-query, never its result. The definition replicates, and each node builds the index in memory and caches it on disk. \
-Adding an existing index changes nothing.
+An index serves equalities on its first paths, and then one range or the sort on the next path. It changes the cost \
+of a query, never its result.
+
+Adding or removing an index needs the role admin. The definition replicates, and survives a rename and a truncation. \
+Each node builds the index in memory and caches it on disk. Adding an existing index changes nothing.
 
 `one-of` and `absent` count as equalities, and `starts-with`, `exists` and periods as ranges. The paths of a sort \
 can have any directions. A query can combine several indexes, and can often count without reading documents. An `or` \
@@ -54,7 +56,7 @@ Examples:
     },
     /// List indexes, with their state and size on one node
     #[command(after_help = "\
-The state is building, ready, or dropped for lack of memory. Queries use only ready indexes.
+The state is building, ready, or dropped for lack of memory. Queries use only ready indexes, and otherwise scan.
 
 With --json, one line per index: {\"keyspace\", \"paths\", \"state\", \"entries\", \"bytes\"}
 The sizes are null for a user who may not read all keys.

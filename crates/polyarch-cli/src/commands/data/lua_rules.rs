@@ -42,6 +42,9 @@ return keys in sorted order. A rule can use these functions:
   table   concat, insert, remove, sort
   math    abs, ceil, floor, fmod, max, min, modf, sqrt
 
+A call is limited by its steps instead of its time, so the load of a node changes no result. A slow call delays only \
+the later requests of its connection, and other slow calls of its rule.
+
 Any valid source is stored. The command also runs `merge check`, and prints its finding as a warning. The check generates \
 only a few simple values, so give the values that the rule is for as samples. Without --sample, a replacement keeps the earlier samples.
 

@@ -33,10 +33,16 @@ pub(crate) enum Merge {
     Undefine(UndefineRule),
     /// Assign a rule or a declaration, such as @sum, to fields of a document keyspace, and keep the other assignments
     #[command(after_help = "\
-FIELDS is a JSON Pointer in which `*` matches any name and a final `**` matches all nested fields. The assignment replaces \
-one with the same FIELDS, and takes precedence over more general ones. `polyarch merge list KEYSPACE` shows the available \
-rules. With `prefer:first` the earliest concurrent write wins, and with `prefer:3,1` that of server 3, then that of \
-server 1, and otherwise the latest.
+FIELDS is a JSON Pointer in which `*` matches any name and a final `**` matches all nested fields. The first \
+assignment that matches a field applies. The new assignment replaces one with the same FIELDS, and is placed before \
+the more general ones. `polyarch merge list KEYSPACE` shows the available rules.
+
+With `prefer:3,1`, the concurrent write of server 3 wins, then that of server 1, and otherwise the latest. With \
+`prefer:first`, the earliest write that remains wins. If Paris books a seat, Rome books it too, and Paris then \
+changes its booking, Rome's booking wins.
+
+If the values have JSON types that a built-in rule does not expect, the rule returns one of them, the same on every \
+node.
 
 Repeating an assignment writes nothing.
 

@@ -13,9 +13,11 @@ use crate::terminal::{Output, counted, escaped, note, quoted};
 /// Show, add or remove the fields that the documents of a keyspace must have
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A write without a required field is rejected. If a delete is concurrent with an edit, the edited fields remain as a \
-remnant, which reads omit and `polyarch conflicts list` shows. The delete therefore wins. Require a field that never \
-changes, such as an id.
+No read returns a document, an object or an element without its required fields. A write that would create one is \
+rejected, and the error names the path. /items/*/id applies to each element that exists, and does not require /items.
+
+If a delete is concurrent with an edit, the edited fields remain as a remnant, which reads omit and `polyarch \
+conflicts list` shows. The delete therefore wins. Require a field that never changes, such as an id.
 
 The command first counts the node's documents that are missing a new field. If there are any, nothing changes and the \
 exit status is 3, unless you use --force. Reads return such documents again after --remove.

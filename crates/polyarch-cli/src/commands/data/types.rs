@@ -21,7 +21,12 @@ A type changes no stored value. Writes of other values are rejected, except for 
   time             RFC 3339 with an offset, or a date, as an instant
   text             a string, without case and accents
   string, boolean  that JSON type
-The command counts the stored documents that do not fit, and prints all types of the keyspace.
+
+Under time, a date sorts as midnight in UTC. Under text, Ærø equals aero, but letters such as й and и differ. No \
+language's own order applies.
+
+The command counts the stored documents that do not fit, and prints all types of the keyspace. You can also declare \
+types in a schema file, with `set_type` in the clients, and on the page \"Structure\" of the console.
 
 With --json: {\"types\": {PATH: TYPE}, \"misfits\": {PATH: {\"count\", \"keys\"}}}
 

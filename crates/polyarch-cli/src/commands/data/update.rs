@@ -35,9 +35,15 @@ whether an owner or the deciding member responds.
 /id!=1 also matches \"1\". The warning that no document has the path yet does not stop `update`, but it stops `delete \
 --where`.
 
-A run is not atomic, and can be repeated. It prints the `polyarch undo --run` that reverts it. A document is written \
-only if it still matches. A run covers only the keys that you can read. A key that you cannot write stops the run, so \
-pass the --prefix of your grant.
+A run is not atomic. You can repeat it, and a finished document is not written again. If a document changes on the \
+node between the read and the write, the command reads it and checks the conditions again.
+
+A run covers only the keys that you can read. A key that you cannot write stops the run, so pass the --prefix of your \
+grant.
+
+Each run prints the `polyarch undo --run` that reverts it. A repetition has its own id, so pass each id to the undo. \
+The undo warns you if the log may have only a part of a run. It does not restore the entries of a history, which only \
+an administrator can delete.
 
 A document is skipped if a changed or tested field has an open conflict, a value cannot be converted, or the node \
 rejects the result, as for a guard. The command names the key and the cause, continues, and exits with status 6.
@@ -48,8 +54,12 @@ A repeated --set overwrites later writes, such as the sales after a stocktake. T
 documents: '/counted none-of 2027' --set /stock=10 --set /counted=2027
 
 --rename gives the new path the declared forms of the old one. Repeat it when cut-off sites are back: it then adds \
-their changes of sums and their new elements. The rename of a sum needs the member with the lowest server id, and that \
-of a set or list every member. Each run ends with the number of documents that still have the old path.
+their changes of sums and their new elements. Each run ends with the number of documents that still have the old \
+path.
+
+One member runs all renames of sums, sets and lists: the owner of the key, or else the member with the lowest server \
+id. A site that cannot reach that member gets an error. The rename of a set or list first waits for every member, \
+because it would bring back elements that another site has removed. Avoid removals at other sites while it runs.
 
 With --json: {\"changed\", \"unchanged\", \"skipped\", \"skipped_keys\": [{\"key\", \"reason\"}], \"remaining\", \"run\", \"dry_run\"}
   skipped_keys  the first 1,000

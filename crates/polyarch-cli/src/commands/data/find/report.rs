@@ -25,9 +25,13 @@ use crate::terminal::{Output, printable_line, warn};
 Conditions and paths are those of `polyarch find`. Under a *, only the elements that meet the conditions are grouped and \
 measured. --by and the measures can be repeated, or take several paths between commas.
 
-Prints a header, and then one row per group, with tabs between its values: the group as JSON, the count of its documents, \
-and the sums, averages, minima and maxima. Documents without a value are in the group null. With --json, one line per \
-group: {\"group\": [..], \"count\", \"sum\": [..], \"avg\": [..], \"min\": [..], \"max\": [..]}
+Prints a header, and then one row per group, with tabs between its values: the group as JSON, the count of its \
+documents, and the sums, averages, minima and maxima. With --json, one line per group: {\"group\": [..], \"count\", \
+\"sum\": [..], \"avg\": [..], \"min\": [..], \"max\": [..]}
+
+The group null has absent values, null and empty lists. Measures skip absent values and null. Without any value, a \
+sum is 0, and the other measures are null. An average is rounded to 12 decimal places, or to the places of its sum if \
+that has more.
 
 A suffix of --by selects a period. Groups need no type, but a condition on a period needs the type time.
   :hour   2026-10-25T02:00:00+01:00; an hour that the clocks repeat is two groups
@@ -43,6 +47,12 @@ no row.
 
 --top ranks the groups by the first measure, in the order --sum, --avg, --min, --max. Ties keep the order of their \
 groups.
+
+A node checks the paths and the zone before it reads a document. A report fails at the first group or element past a \
+limit, with the code query-limit, and is never cut short silently.
+
+After each second of work, the groups so far travel to the client and back. Over a slow link, keep the number of \
+groups small.
 
 The CSV of a report has no keys, so `polyarch import` reads it as an ordinary table, and keeps its apostrophes.
 

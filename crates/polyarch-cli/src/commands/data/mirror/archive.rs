@@ -18,8 +18,12 @@ use crate::terminal::{Output, counted, note, warn};
 /// Move the documents that match conditions to the table KEYSPACE_archive
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Counts the matching documents and asks. It also moves documents that begin to match after the count. The keyspace \
-must have a required field, be certified, or be a history. The command can be interrupted and repeated.
+Counts the matching documents and asks. It also moves documents that begin to match after the count. The command can \
+be interrupted and repeated.
+
+The keyspace needs a required field at the top level that never changes. If a shop is cut off and edits an order that \
+you have archived, the edit then becomes a remnant instead of half an order. A certified keyspace needs no required \
+field, but your login needs the role operate. A history needs none either, but only an administrator can archive it.
 
 Each document is deleted after PostgreSQL has committed its row, and only if it is unchanged. A changed document \
 stays in the keyspace. So does a document with a remnant, until you resolve the remnant. The exit status is 6 if \
@@ -27,6 +31,10 @@ documents or placements were left out.
 
 If a guard rejects a delete, the command stops in that placement and names the guard. The document stays in the \
 keyspace, and gets no row. If a trigger skips a row, the command stops, and the document stays.
+
+If a document changes between the commit of its row and its delete, the archive keeps the earlier version too. Unless \
+you reuse keys, report on the latest versions:
+  SELECT DISTINCT ON (placement, key) * FROM orders_archive ORDER BY placement, key, archived_at DESC
 
 With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\", \"with_remnants\"}
 
