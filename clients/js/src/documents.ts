@@ -178,9 +178,12 @@ export class Document<T> {
  *
  * `null` is stored, and `undefined` or `delete` removes a field. Only in `patch` does `null` remove a field.
  *
- * A declared number that is stored as a string is read as a number. If it has more digits than a `number` can hold, it
- * stays a string, so compute it with a library for decimals. A save, a resolver or a transaction's `put` throws a
- * `TypeError` for two mistakes with such a decimal:
+ * A declared number that is stored as a string is read as a number, so `+=` adds. An unchanged number and a chosen
+ * candidate keep their stored spelling. Such a string in the `default` of an edit is converted too, which takes one
+ * more request.
+ *
+ * If the string has more digits than a `number` can hold, it stays a string, so compute it with a library for decimals.
+ * A save, a resolver or a transaction's `put` throws a `TypeError` for two mistakes with such a decimal:
  *
  * - A new string consists of the decimal and other numbers, as after `total += price`.
  * - A `number` of 16 or more digits, other than a safe integer, replaces the decimal, as after `price -= 1`.

@@ -117,6 +117,9 @@ impl Client {
 
     /// Puts a value under a [new key](Client::next_key), and returns its id.
     ///
+    /// This takes three requests with a sequence id, and two with a Snowflake id. For many inserts, fetch the ids with
+    /// one call of `next_ids`.
+    ///
     /// # Errors
     /// [`Refusal::Changed`] if a sequence id is the key of a record that was written in another way:
     /// [skip](Client::skip_ids) such ids. Otherwise as for [`Client::next_ids`] and [`Client::put`].

@@ -166,7 +166,13 @@ class UnreadableDocument(Document[T]):
 
 
 class Documents(Queries[F, T, Document[T]]):
-    """A `doc` keyspace, in which concurrent changes of different fields are merged."""
+    """A `doc` keyspace, in which concurrent changes of different fields are merged.
+
+    A sum, or a field of the type `number` or `integer`, can be stored as a string, such as "19.90". Without a model,
+    and in candidates and remnants, that value is read as a subclass of `str`. It raises `TypeError` for `*`, and for
+    `+` with another such number, so compute with `Decimal(value)`. Comparisons, and `+` with a plain string, treat the
+    value as text. If a library needs exactly `str`, use `str(value)` or `Document.json`.
+    """
 
     def edit(
         self, key: Key, *, default: T | None = None, resolve: Resolvers | None = None, ttl: float | None = None

@@ -13,6 +13,8 @@ use crate::error::Error;
 ///
 /// Owned key ranges. Only its owner writes a key, so its writes never conflict and conditions on it hold across the
 /// cluster. Any node accepts a write and forwards it. All changes need the `admin` role.
+///
+/// The client learns the ranges, and then sends writes directly to the owners in its profile.
 impl Client {
     /// Gives each range to the member with its server id, and leaves all other keys without an owner.
     ///

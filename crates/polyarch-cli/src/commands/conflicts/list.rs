@@ -29,8 +29,15 @@ write sets list the same unresolved conflicts, and a conflict has the same name 
   settled   a later write superseded all values; the ledger retains them for a limited time
   benign    settled, and the values were equal; listed only on request
 
+If several writes have replaced the same values, the conflict is listed as settled once for each write.
+
+A conflict is named KEYSPACE/KEY. Type control characters and backslashes in a name as they are printed, such as \
+`\\t`, `\\u{202e}` and `\\\\`.
+
 A remnant is what concurrent edits leave of a deleted object in a keyspace with required fields. Each of its fields is \
 listed as a conflict with the rule @required.
+
+Without --key, the command scans the whole ledger, and the keyspaces with required fields.
 
 With --json, one line per conflict:
   {\"keyspace\", \"key\", \"field\", \"state\", \"rule\", \"values\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}],

@@ -19,7 +19,7 @@ use crate::terminal::{PathOrStdio, quoted};
 /// Change several keys atomically
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The input is JSON Lines or a JSON array, with one object per change:
+The input is JSON Lines or a JSON array in UTF-8 or UTF-16, with one object per change:
   {\"op\": \"put\",       \"keyspace\": .., \"key\": .., \"value\": ..}
   {\"op\": \"delete\",    \"keyspace\": .., \"key\": ..}
   {\"op\": \"patch\",     \"keyspace\": .., \"key\": .., \"patch\": {..}}

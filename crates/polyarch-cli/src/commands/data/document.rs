@@ -80,6 +80,9 @@ pub(crate) struct Explain {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 If an element is added and removed concurrently, it stays in the set. `polyarch get` prints all elements.
+
+The cost of an add does not depend on the size of the set.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
 Examples:
@@ -100,6 +103,9 @@ pub(crate) struct Elements {
 #[command(after_help = "\
 Each increment counts once, on any node. `polyarch get` prints the total, and `polyarch delete` resets it. The command retries \
 safely if a response is lost. To repeat the command itself safely, pass the same --idempotency-key each time.
+
+Increments that are concurrent with a reset survive it. `polyarch put` on a counter is a reset and an increment, so \
+two concurrent puts add up.
 
 With --field, the amount can have decimals, and is added exactly. The field must be declared as @sum (`polyarch merge \
 --help`), and counts as 0 if it is absent. `polyarch patch` sets it. An element of a list is named by its id.

@@ -18,6 +18,8 @@ use crate::terminal::Output;
 #[command(after_help = "\
 For lww, mv and doc keyspaces. The new deadline replaces the current one. If the key does not exist, the exit status is 1.
 
+In an mv keyspace, each sibling has its own deadline, and the command changes all of them.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -35,7 +37,7 @@ pub(crate) struct Expire {
 /// Remove the deadline of a key
 #[derive(Debug, Args)]
 #[command(after_help = "\
-If the key does not exist, the exit status is 1.
+In an mv keyspace, the command removes the deadlines of all siblings. If the key does not exist, the exit status is 1.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if the key had no deadline.
 
@@ -53,6 +55,8 @@ pub(crate) struct Persist {
 #[command(after_help = "\
 Prints the seconds, rounded up, as in `30s`, or `none` if the key has no deadline. If the key does not exist, the exit \
 status is 1.
+
+In an mv keyspace, each sibling has its own deadline, and the command prints the latest.
 
 With --json: {\"key\", \"exists\", \"ttl_ms\", \"deadline_ms\", \"token\"}; the times are null without a deadline.
 

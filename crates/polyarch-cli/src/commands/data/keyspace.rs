@@ -24,16 +24,23 @@ use crate::terminal::{Output, counted, note};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Keyspace {
     /// Create a keyspace; it replicates to the other nodes like any write
-    #[command(
-        after_help = "With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if --if-not-exists \
-        found the keyspace.\n\n\
-        Examples:\n  polyarch keyspace create carts --kind mv --strict\n  \
-        polyarch keyspace create accounts --kind lww --certified\n  \
-        polyarch keyspace create redis-3 --kind redis --certified\n  \
-        polyarch keyspace create tickets --kind lww --id-increment 3\n  \
-        polyarch keyspace create orders --kind doc --id-span 1000000\n  \
-        polyarch keyspace create shop --kind doc --require /name"
-    )]
+    #[command(after_help = "\
+Each keyspace has its own sequence of ids, and this command fixes its division among the servers. By default, server 1 \
+issues 1, 17, 33 and server 2 issues 2, 18, 34.
+
+The servers form groups of --id-increment, and each group shares --id-span ids, so a new node needs no \
+reconfiguration. With an increment of 3, server 4 begins the second group, and counts from 2^40 + 1 in steps of 3. A \
+server that has used all its ids rejects requests for more.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if --if-not-exists found the keyspace.
+
+Examples:
+  polyarch keyspace create carts --kind mv --strict
+  polyarch keyspace create accounts --kind lww --certified
+  polyarch keyspace create redis-3 --kind redis --certified
+  polyarch keyspace create tickets --kind lww --id-increment 3
+  polyarch keyspace create orders --kind doc --id-span 1000000
+  polyarch keyspace create shop --kind doc --require /name")]
     Create {
         /// The name: 1 to 128 letters, digits, `_`, `-` and `.`, starting with a letter
         name: String,
@@ -96,8 +103,8 @@ Example:
     },
     /// Replace a keyspace with an empty one of the same name, kind, merge rules, required fields, indexes and ranges
     #[command(after_help = "\
-The keyspace gets a new id, its sequence ids restart, and its watches end. Writes that a member accepts before it learns of the truncation are \
-deleted too.
+The keyspace gets a new id, its sequence ids restart, and its watches of writes end. Live state is reset. Writes that \
+a member accepts before it learns of the truncation are deleted too.
 
 Without --yes, the command asks for confirmation on a terminal, and otherwise fails.
 

@@ -19,6 +19,9 @@ A byte range also includes the keys that begin with LAST, so `a-m` includes `man
 as 1,000,000, which implies --integer. Writes to keys in no range are rejected. With integer ranges, each owner takes its \
 sequence ids from its ranges.
 
+Pass --integer or --bytes, unless the bounds have letters or commas. Integer ranges allow only unsigned decimal \
+numbers of 64 bits as keys. The order can change only from bytes to integers, and only while the keyspace is empty.
+
 The command waits until every member has the change. If a member does not respond, the change stands and the exit status \
 is 5. To change the owner of a range that is being written, use `polyarch ranges move`.
 
@@ -60,8 +63,9 @@ Example:
 The present owner hands the range over, so writes continue and none is lost or conflicts. No data is copied, because \
 every member stores all keys.
 
-Use --force only if the owner is unreachable. Writes that the old owner has not replicated, or still accepts, can then \
-conflict. Conditional writes resume when the old owner responds, or after `polyarch confirm --without ID` on the new one.
+If the old or the new owner is unreachable, the move is rejected without --force. Use the flag only in that case. \
+Writes that the old owner has not replicated, or still accepts, can then conflict. Conditional writes resume when the \
+old owner responds, or after `polyarch confirm --without ID` on the new one.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
@@ -88,6 +92,13 @@ Examples:
     },
     /// Set what a node does with a write to another member's key
     #[command(after_help = "\
+Under `prefer`, a write with a condition or an idempotency key still needs the owner, and a plain batch with keys of \
+several owners is accepted. A write that another node than the owner accepts is misrouted, and `polyarch doctor` \
+reports its conflicts.
+
+If a node forwards a write before it has noticed the owner's failure, the outcome is unknown under every policy. An \
+idempotency key makes the retry safe.
+
 The command waits until every member has the change. If a member does not respond, the change stands and the exit status \
 is 5.
 

@@ -63,6 +63,8 @@ In an mv or doc keyspace, --context replaces only the values that an earlier rea
 siblings. A field of a document that equals that read is not written, so its conflict stays open. A changed sum (`polyarch \
 merge --help`) is added to with --context, and overwritten without it.
 
+In a strict mv keyspace, the context `*` means the same as --replace.
+
 Without --ttl, the new value does not expire. If a condition does not hold, nothing is written and the exit status is 3. \
 A condition holds across the cluster if the keyspace is certified or the key has an owner (`polyarch ranges`, `polyarch \
 keyspace pin`); otherwise it needs --local. In a certified keyspace, --context means --if-unchanged, and --nothing-seen \

@@ -21,8 +21,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Print the changes of a keyspace as they happen
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Starts at the present, or after a cursor, and runs until it is interrupted. A cursor is valid on every node. If a node \
-fails, the watch continues on another and prints each write once. A drop or truncation ends it with exit status 3.
+Starts at the present, or after a cursor, and runs until it is interrupted. A note on standard error shows that the \
+watch is ready. A drop ends it with exit status 3, and so does a truncation without --state.
+
+A cursor is valid on every node. If a node fails, the watch continues on another and prints each write once. While no \
+node is reachable, it keeps trying.
 
 Prints one line per change, separated by tabs: GTID, operation, key, and any document field and value.
 
