@@ -200,7 +200,7 @@ pub const GUIDES: &[AlarmGuide] = &[
             rename applies to both.",
         risk: "Nothing is lost, but the other member's writes are now under the new name.",
         action: "Move those writes with `polyarch export` and `polyarch import`, or use the new name.",
-        notes: "See [Renaming](documents.md#renaming).",
+        notes: "See [Concurrent changes](documents.md#concurrent-changes).",
     },
     AlarmGuide {
         name: "database-over-limit",

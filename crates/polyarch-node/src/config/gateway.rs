@@ -75,9 +75,17 @@ pub struct GatewayConfig {
     pub connections_max: usize,
     /// `[http]` only: additional host names, without ports, that requests may be addressed to. The names in `cert` are
     /// always allowed.
+    ///
+    /// A request's `Host` can also be an IP address or `localhost`. Any other request is rejected.
     pub allowed_hosts: Vec<String>,
     /// `[http]` only: the origins, such as `https://app.example.com`, whose pages may call the API: see
     /// `docs/clients/http.md#pages-of-other-sites`.
+    ///
+    /// A request's `Origin` must have the same host and port as its `Host`, or be in this list. The only wildcard is
+    /// the port of a loopback host, as in `http://localhost:*`.
+    ///
+    /// `polyarch dev` allows all pages on `localhost`, `127.0.0.1` and `[::1]`. To prevent that, set
+    /// `allowed_origins = []` in its nodes' files.
     pub allowed_origins: Vec<String>,
     /// `[http]` only: the issuer whose JSON Web Tokens are accepted. Default: none.
     pub jwt: Option<JwtConfig>,
@@ -97,7 +105,7 @@ pub struct GatewayConfig {
     /// `listen`. Default 30,000.
     ///
     /// Outside `MULTI` and scripts, a single write has no time limit. On a paused or overloaded host, a script gets at
-    /// least 2 % of this time as CPU time. See `docs/reference/redis.md#long-scripts`.
+    /// least 2 % of this time as CPU time. See `docs/reference/redis-scripts.md#long-scripts`.
     pub script_ms_max: Option<NonZeroU16>,
     /// `[redis]` only: the maximum value size, in bytes. It applies even without `listen`. Default: the maximum, or
     /// `limits.value_bytes_max` if that is below its own default.
@@ -123,8 +131,8 @@ pub struct GatewayConfig {
     ///
     /// Set it behind NAT or a port mapping. It can have placeholders, such as `{hostname}`.
     pub announce: Option<String>,
-    /// `[redis]` only: the TCP address of the Sentinel port (`docs/reference/redis.md#the-sentinel-port`), with the IP
-    /// address of `listen`. Default: none.
+    /// `[redis]` only: the TCP address of the Sentinel port (`docs/reference/redis-certified.md#the-sentinel-port`),
+    /// with the IP address of `listen`. Default: none.
     ///
     /// The port shares the gateway's users, TLS settings and connection limit. A node that listens on all addresses
     /// also needs `announce`. The other nodes list its Sentinel port under the announced host, so a port mapping must

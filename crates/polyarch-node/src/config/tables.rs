@@ -202,8 +202,8 @@ pub struct GossipConfig {
     /// How long the nearest peer must keep up before a feed returns to it. Raise it if links flap. Default 3,000.
     pub feed_return_ms: u64,
     /// The offset between two members' wall clocks that raises `clock-offset`. Voters whose clocks are within it agree
-    /// on the time: see `docs/reference/redis.md#time-in-a-certified-database`. A timestamp that is more than twice
-    /// as far ahead does not advance this node's timestamps. Default 500.
+    /// on the time: see `docs/reference/redis-certified.md#time-in-a-certified-database`. A timestamp that is more
+    /// than twice as far ahead does not advance this node's timestamps. Default 500.
     pub clock_offset_max_ms: u64,
     /// A write with an HLC timestamp further ahead is applied and raises `stamp-ahead`. A clock that jumps this far
     /// ahead of a majority raises `clock-ahead`. Default 3,600,000.
@@ -269,8 +269,12 @@ pub struct ConflictsConfig {
     /// Rates are tracked for up to 256 keyspaces. A keyspace without writes for a minute yields its place to another.
     pub rate_percent_max: f64,
     /// The uncompressed size of resolved conflicts above which the oldest are pruned, in MiB. Default 256.
+    ///
+    /// A ledger far above the default size is slow to read, and can take twice its limit on disk.
     pub ledger_mib_max: u64,
     /// How long a resolved conflict is kept, in days. Default 30.
+    ///
+    /// On a node without peers, a wrong clock can empty the ledger.
     pub ledger_days_max: u64,
 }
 
