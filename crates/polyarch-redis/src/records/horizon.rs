@@ -41,27 +41,33 @@ pub(crate) struct Bound {
 pub(crate) struct Horizon {
     deadline_ms: u64,
     bounds: Vec<Bound>,
+    /// Whether the head has an undated value that no undated bound includes. A dated bound then proves nothing about
+    /// undated values, because a restored server that has lost the time writes below its earlier timestamps.
+    spares_undated: bool,
 }
 
 impl Bound {
     pub(crate) fn includes(&self, server_id: u32, timestamp: Hlc) -> bool {
-        // A server that was restored and has lost the time writes below its earlier timestamps.
-        let is_comparable = self.last.is_undated() || !timestamp.is_undated();
-        is_comparable
-            && timestamp <= self.last
+        timestamp <= self.last
             && Some(timestamp) > self.after
             && self.server_id.is_none_or(|writer| writer == server_id)
     }
 }
 
 impl Horizon {
-    /// Keeps only the bounds that matter, because an index is built again when its horizon differs.
-    pub(crate) fn new(deadline_ms: u64, bounds: &[Bound], has_undated: bool) -> Self {
-        let matters =
-            |bound: &&Bound| bound.before_ms <= deadline_ms && (has_undated || bound.last.millis() >= deadline_ms);
+    /// `undated` has the server and the timestamp of each undated value of the head. Keeps only the bounds that matter,
+    /// because an index is built again when its horizon differs.
+    pub(crate) fn new(deadline_ms: u64, bounds: &[Bound], undated: &[(u32, Hlc)]) -> Self {
+        let matters = |bound: &&Bound| {
+            bound.before_ms <= deadline_ms && (!undated.is_empty() || latest_ms(bound.last) >= deadline_ms)
+        };
         let mut bounds: Vec<Bound> = bounds.iter().filter(matters).copied().collect();
         bounds.sort_unstable();
-        Self { deadline_ms, bounds }
+        let is_listed = |&(server_id, timestamp): &(u32, Hlc)| {
+            bounds.iter().any(|bound| bound.last.is_undated() && bound.includes(server_id, timestamp))
+        };
+        let spares_undated = !undated.iter().all(is_listed);
+        Self { deadline_ms, bounds, spares_undated }
     }
 
     pub(crate) fn widened(mut self, bounds: impl Iterator<Item = Bound>) -> Self {
@@ -78,7 +84,9 @@ impl Horizon {
     }
 
     pub(crate) fn covers_write(&self, server_id: u32, timestamp: Hlc) -> bool {
-        latest_ms(timestamp) < self.deadline_ms || self.bounds.iter().any(|bound| bound.includes(server_id, timestamp))
+        let is_spared = self.spares_undated && timestamp.is_undated();
+        let proves = |bound: &Bound| bound.includes(server_id, timestamp) && (!is_spared || bound.last.is_undated());
+        latest_ms(timestamp) < self.deadline_ms || self.bounds.iter().any(proves)
     }
 }
 

@@ -107,7 +107,8 @@ pub(crate) struct Timeline {
     stated: Vec<Bound>,
     /// All that is known of the times of the values.
     bounds: Vec<Bound>,
-    has_undated: bool,
+    /// The server and the timestamp of each undated value.
+    undated: Vec<(u32, Hlc)>,
     /// The strings that the deadlines name.
     strings: Vec<Dot>,
     /// That of the latest deadline that has ended and passed.
@@ -211,7 +212,8 @@ impl Timeline {
     fn classify(&mut self, draft: &Draft, now_ms: u64) {
         let bounds = draft.kept_bounds().chain(self.stated.iter().copied());
         self.bounds = bounds.map(|bound| draft.without_resets(bound)).collect();
-        self.has_undated = draft.written().any(|value| value.hlc.is_undated());
+        let undated = draft.written().filter(|value| value.hlc.is_undated());
+        self.undated = undated.map(|value| (value.dot.origin.server_id, value.hlc)).collect();
         let is_empty = draft.written().next().is_none();
         let latest_ms = draft.committed_writes().filter(|_| seeded_bug("timestamp-passes-deadline")).map(Hlc::millis);
         let now_ms = latest_ms.fold(now_ms, u64::max);
@@ -233,7 +235,7 @@ impl Timeline {
     }
 
     fn horizon_at(&self, deadline_ms: u64) -> Horizon {
-        Horizon::new(deadline_ms, &self.bounds, self.has_undated)
+        Horizon::new(deadline_ms, &self.bounds, &self.undated)
     }
 
     /// Whether a deadline was set for a string.
@@ -277,7 +279,7 @@ impl Timeline {
     }
 
     pub(crate) fn has_undated(&self) -> bool {
-        self.has_undated
+        !self.undated.is_empty()
     }
 
     pub(crate) fn early_ms(&self) -> Option<u64> {
@@ -363,12 +365,13 @@ impl Timeline {
     /// apply them to a new value with this `timestamp`.
     pub(crate) fn end(&self, draft: &mut Draft, now_ms: u64, timestamp: Hlc, is_level_5: bool) {
         let server_id = draft.own.origin.server_id;
+        let undated = timestamp.is_undated().then_some((server_id, timestamp));
         self.retain_last(draft, PASSED_MAX, |entry| {
             let deadline_ms = entry.lifetime.deadline_ms;
             entry.state != State::Extended
                 && deadline_ms <= now_ms
                 && entry.cutoff.is_some_and(|cutoff| is_level_5 || cutoff < timestamp)
-                && !Horizon::new(deadline_ms, &self.stated, timestamp.is_undated()).covers_write(server_id, timestamp)
+                && !Horizon::new(deadline_ms, &self.stated, undated.as_slice()).covers_write(server_id, timestamp)
         });
     }
 
