@@ -750,7 +750,7 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "voters-diverged",
-        meaning: "The voters have committed two histories, because a disk was restored from an image. Certified \
+        meaning: "The voters have committed two branches, because a disk was restored from an image. Certified \
             requests fail until a new group starts.",
         risk: "Nothing more is lost. Transactions since the restore may have read outdated values, and keys that both \
             branches wrote have conflicting values.",

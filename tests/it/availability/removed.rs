@@ -81,7 +81,7 @@ fn a_forced_removal_outlasts_a_restart_and_a_backup_rescues_the_nodes_writes() {
     assert_serves_no_data(&cluster, 2, &token, "this member is removed", "MASTERDOWN");
     let backup = cluster.directory().join("backup");
     cluster.polyarch(["backup", backup.to_str().unwrap(), "--timeout", "3s"]).exits(3).says("is removed");
-    cluster.at(2, &format!("backup {}", backup.display())).ok();
+    cluster.at(2, &format!("backup {} --allow-partial", backup.display())).ok();
     let exported = cluster.polyarch(["export", "k", "-", "--from-backup", backup.to_str().unwrap()]).ok().text();
     assert!(exported.contains("rescued"), "{exported}");
 }

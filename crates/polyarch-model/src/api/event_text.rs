@@ -40,7 +40,7 @@ impl fmt::Display for Event {
             ),
             Self::VotersDiverged { voters } => write!(
                 f,
-                "the voters have committed two histories, because a disk was restored from an image. Certified requests \
+                "the voters have committed two branches, because a disk was restored from an image. Certified requests \
                  fail until you start all members and run `polyarch certify voters {} --new-group`",
                 voters.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
             ),
@@ -165,7 +165,7 @@ impl fmt::Display for Event {
             Self::Fork { dot, server_id } => {
                 write!(
                     f,
-                    "fork: member {server_id} has a different history up to {dot}; the feed of that origin is \
+                    "fork: member {server_id} has a different branch up to {dot}; the feed of that origin is \
                      quarantined"
                 )
             }

@@ -158,7 +158,7 @@ pub(crate) fn described(paused: &PausedView) -> String {
 
 fn described_sides(members: &[ForkMember]) -> String {
     let side = |member: &ForkMember| match member.side {
-        ForkSide::Other => format!("member {} has a different history", member.server_id),
+        ForkSide::Other => format!("member {} has a different branch", member.server_id),
         ForkSide::Stopped => format!("member {} has also quarantined the feed", member.server_id),
     };
     let sides: Vec<String> = members.iter().map(side).collect();
@@ -198,7 +198,7 @@ mod tests {
         let fork = paused(PauseCause::Fork { dot: Dot::new(O, 41), members });
         assert_eq!(
             described(&fork),
-            "FORK at 3-9f2c01ab:41 (member 1 has a different history, member 2 has also quarantined the feed); \
+            "FORK at 3-9f2c01ab:41 (member 1 has a different branch, member 2 has also quarantined the feed); \
              since 2025-12-05T16:00:00Z, 7 write sets missing"
         );
         let waits = paused(PauseCause::Waits { on: Origin::new(1, 7) });

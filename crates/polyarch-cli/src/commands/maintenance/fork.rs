@@ -32,7 +32,7 @@ pub(crate) enum Fork {
     Keep(Keep),
 }
 
-/// Show where an origin's history diverges between two nodes
+/// Show where an origin's write sets diverge between two nodes
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Compares a node (any node of the profile, or --node) with PEER. Requires the admin role. With --json:
@@ -41,7 +41,7 @@ Compares a node (any node of the profile, or --node) with PEER. Requires the adm
 write sets between the two are no longer in both logs. `polyarch log dump` prints the write sets after the \
 divergence from each node's log.
 
-Exit status: 0 if the histories are equal as far as both go, 1 if they diverge.
+Exit status: 0 if the branches are equal as far as both go, 1 if they diverge.
 
 Examples:
   polyarch quarantine list --node 127.0.0.1:7401
@@ -188,15 +188,15 @@ fn described(object: &ForkObject, compared: Compared) -> String {
         applied_here = plural(applied_here, "write set")
     );
     match compared {
-        Compared::Equal => format!("{both}; the histories are equal as far as both go"),
+        Compared::Equal => format!("{both}; the branches are equal as far as both go"),
         Compared::Unknown => format!("{both}; the point of divergence is unknown"),
         Compared::Parted { common: Some(common), differs } if common + 1 == differs => format!(
-            "{both}; the histories diverge after {origin}:{common}: {} on node {here}, {} on node {there}",
+            "{both}; the branches diverge after {origin}:{common}: {} on node {here}, {} on node {there}",
             applied_here - common,
             applied_there - common
         ),
         Compared::Parted { common, differs } => format!(
-            "{both}; the histories are equal up to {} and differ at {origin}:{differs}",
+            "{both}; the branches are equal up to {} and differ at {origin}:{differs}",
             common.map_or_else(
                 || "a position that is no longer in both logs".to_owned(),
                 |seq| format!("{origin}:{seq}")
@@ -273,7 +273,7 @@ impl Keep {
         });
         match compared.await? {
             Compared::Equal => Err(Failure::refused(format_args!(
-                "this node and that member have the same history of {}",
+                "this node and that member have the same write sets of {}",
                 self.origin
             ))
             .hint("nothing was changed; `polyarch quarantine retry` resumes a quarantined feed")),
