@@ -146,6 +146,8 @@ async fn a_rule_is_checked_with_stored_values_and_a_failing_one_needs_an_overrid
     cluster.polyarch(set.into_iter().chain(["--accept-unlawful"])).ok();
     let taken = client.field_rules("d").await.expect("it is readable").rules.rules;
     assert_eq!(taken.iter().map(|rule| rule.is_unlawful).collect::<Vec<_>>(), [true, true, false], "{taken:?}");
+    // A node announces its rules at its first tick.
+    until_withdrawn(&client, &[]).await;
     let status = cluster.polyarch(["status"]).ok().text();
     assert!(status.contains("MERGING   rule `average` of keyspace d fails the rule check"), "{status}");
     let listed = cluster.polyarch(["merge", "list", "d"]).ok().text();
