@@ -58,8 +58,9 @@ async fn holders_change_under_load_and_kills_without_a_lost_write() {
     let history = writers.finish().await;
     cluster.wait_until_equal_in("eu", &[2, 3]);
     assert!(history.acked_len() > 100);
-    for client in &clients[1..] {
-        assert_eq!(history.violations(client, "k").await, [""; 0], "seed {seed}");
+    // Node 3 has a new key, so it cannot reset a connection from before its first restart.
+    for client in [2, 3].map(|id| cluster.client_in("eu", id)) {
+        assert_eq!(history.violations(&client, "k").await, [""; 0], "seed {seed}");
     }
     let alarms = cluster.polyarch(["alarms", "--json"]).json_lines();
     assert!(alarms.iter().all(|alarm| alarm["name"] == "conflict-rate" && alarm["placement"] == "eu"), "{alarms:#?}");
@@ -162,6 +163,9 @@ fn a_forced_removal_does_not_allow_the_erasure_of_unreplicated_writes() {
 fn a_placement_is_deleted_without_a_change_of_certificates() {
     let cluster = Cluster::start_holding(&["e*", "e*"], "");
     cluster.create_placement("eu", &[1, 2]);
+    // Node 1 learns of the other holder through the root.
+    wait_for_record(&cluster, 2, Some("active"));
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     cluster.at(1, "get k key").exits(3).says("pass --placement");
     cluster.at(1, "placement erase eu --force").exits(3).says("would join it again");
     cluster.at(2, "node remove 1 --force --placement eu").ok();
