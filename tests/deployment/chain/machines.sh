@@ -38,10 +38,11 @@ at_desk() {
 
 # prints_transcript HEADING STATUS: the command of that transcript prints its output, except for the numbers.
 prints_transcript() {
-    local transcript output status=0 numbers='s/[0-9][0-9.]*/N/g'
+    # A pipe gets tabs where a terminal gets aligned columns.
+    local transcript output status=0 varying='s/[0-9][0-9.]*/N/g; s/[[:blank:]]\+/ /g'
     transcript=$(blocks "$1" console) || return
     output=$(eval "$(sed -n 's/^\$ //p' <<< "$transcript")" 2>&1) || status=$?
-    diff <(sed "1d; $numbers" <<< "$transcript") <(sed "$numbers" <<< "$output") && [ "$status" -eq "$2" ]
+    diff <(sed "1d; $varying" <<< "$transcript") <(sed "$varying" <<< "$output") && [ "$status" -eq "$2" ]
 }
 
 # on MACHINE COMMAND...
