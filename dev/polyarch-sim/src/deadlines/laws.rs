@@ -116,11 +116,16 @@ impl Operation {
         self.dot == other.dot || other.dot.is_some_and(|dot| self.saw.includes(dot))
     }
 
-    /// Whether it states the lifetime of an atom.
+    /// Whether it states the lifetime of an atom. `PERSIST` returns 0 for a key without a deadline, and states nothing.
     fn renews(&self, atom: usize) -> bool {
         let is_of_another = matches!(self.request, Request::Add { atom: own, .. } if own != atom);
         let is_in_time = self.before.deadline_ms.is_none_or(|deadline_ms| self.true_ms < deadline_ms);
-        is_in_time && self.after.atoms.contains(&atom) && !(is_of_another && self.form.has_own_lifetimes())
+        let had_none = self.request == Request::Renew(None) && self.before.deadline_ms == Some(NEVER);
+        let is_ignored = had_none && matches!(self.form, Form::Redis(_));
+        is_in_time
+            && !is_ignored
+            && self.after.atoms.contains(&atom)
+            && !(is_of_another && self.form.has_own_lifetimes())
     }
 }
 
@@ -172,10 +177,7 @@ impl Key {
             }
             let law = if reached_ms(write) < first_deadline_ms(write, &known) {
                 NOTHING_VANISHES_EARLY
-            } else if known
-                .iter()
-                .any(|renewal| renewal.renews(atom) && reached_ms(renewal) < renewed_until_ms(renewal, &known))
-            {
+            } else if known.iter().any(|renewal| renewal.renews(atom) && holds(renewal, &known, reached_ms)) {
                 RENEWED_CONTENTS_SURVIVE
             } else {
                 continue;
@@ -207,15 +209,21 @@ fn first_deadline_ms(write: &Operation, known: &[&Operation]) -> u64 {
     removing.min().unwrap_or(NEVER)
 }
 
-/// How long a renewal holds. Only a later statement can shorten it, or a concurrent deadline for which it came too late.
-fn renewed_until_ms(renewal: &Operation, known: &[&Operation]) -> u64 {
-    let Some((until_ms, _)) = renewal.deadline_ms() else { return 0 };
-    let shortening = known.iter().filter_map(|other| {
-        let (early_ms, _) = other.deadline_ms()?;
-        let is_too_late = !renewal.follows(other) && early_ms <= renewal.late_ms;
-        (other.follows(renewal) || is_too_late).then_some(early_ms)
-    });
-    shortening.fold(until_ms, u64::min)
+/// Whether a renewal still holds. Only a later statement can shorten it, or a concurrent deadline for which it came too
+/// late. `reached_ms` is the time by which the lifetime of a request is judged.
+fn holds(renewal: &Operation, known: &[&Operation], reached_ms: impl Fn(&Operation) -> u64) -> bool {
+    let ends_it = |other: &&Operation| {
+        let Some((early_ms, _)) = other.deadline_ms() else { return false };
+        // A change of a sum gives the document's deadline to its site's whole total.
+        let inherits = |patch: &&Operation| {
+            let is_in_time = patch.ttl_ms().is_none() && patch.early_ms < early_ms;
+            patch.form == Form::Sum && is_in_time && patch.follows(other) && !renewal.follows(patch)
+        };
+        let is_concurrent = !renewal.follows(other) || known.iter().any(inherits);
+        let is_too_late = is_concurrent && early_ms <= renewal.late_ms;
+        (other.follows(renewal) || is_too_late) && reached_ms(renewal).max(reached_ms(other)) >= early_ms
+    };
+    renewal.ttl_ms().is_some() && !known.iter().any(ends_it)
 }
 
 /// Checks the times that a site uses.

@@ -160,6 +160,7 @@ impl History {
             _ => {}
         }
         self.note(&format!("site {at} starts"));
+        self.sites.pass_restart();
         self.sites.start(at)
     }
 

@@ -32,6 +32,8 @@ pub(super) struct Site {
     pub(super) refuted_ms: u64,
     /// The latest time that this process has used.
     pub(super) greatest_ms: u64,
+    /// The last monotonic time at which its clock was behind its last write.
+    pub(super) behind_ms: u64,
     /// The last monotonic time at which it had a link.
     pub(super) linked_ms: u64,
     /// What the process had applied when it stopped, and its wall clock.
@@ -51,6 +53,7 @@ impl Site {
             is_confirmed: false,
             refuted_ms: 0,
             greatest_ms: 0,
+            behind_ms: 0,
             linked_ms: 0,
             stopped: (AppliedSet::new(), EPOCH_MS),
         }

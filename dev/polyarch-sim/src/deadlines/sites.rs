@@ -86,6 +86,14 @@ impl Sites {
         self.settle()
     }
 
+    /// No process starts in the millisecond in which the last one wrote.
+    pub(super) fn pass_restart(&mut self) {
+        for site in &mut self.sites {
+            site.true_ms += 1;
+            site.mono_ms += 1;
+        }
+    }
+
     pub(super) fn stop(&mut self, at: usize) -> Checked {
         self.unlink(|one, other| at == one || at == other)?;
         self.sites[at].stop();
@@ -155,6 +163,9 @@ impl Sites {
     fn observe_clocks(&mut self) {
         for site in self.sites.iter_mut().filter(|site| site.is_running()) {
             site.greatest_ms = site.greatest_ms.max(site.time_ms());
+            if site.is_behind() {
+                site.behind_ms = site.mono_ms;
+            }
         }
         let (mut least_ms, mut greatest_ms) = self.undetected_errors_ms;
         for site in self.running().filter(|site| !site.can_tell()) {
@@ -171,8 +182,9 @@ impl Sites {
             let is_new_link = end.since_ms > site.steady_since_ms.max(peer.steady_since_ms);
             let wait_ms = if is_new_link { COMPARED_MS } else { 32_000 };
             let agrees = site.error_ms == peer.error_ms && !peer.is_behind();
+            let compared_ms = (since_ms + wait_ms).max(peer.behind_ms + COMPARED_MS);
             let site = &mut self.sites[at];
-            site.is_confirmed |= agrees && site.mono_ms >= since_ms + wait_ms;
+            site.is_confirmed |= agrees && site.mono_ms >= compared_ms;
             if agrees && site.is_behind() {
                 site.refuted_ms = site.last_write_ms();
             }
