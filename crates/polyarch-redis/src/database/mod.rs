@@ -295,6 +295,11 @@ impl Database<'_> {
         self.transaction.now_ms
     }
 
+    /// Whether the node does not know the time.
+    pub(crate) fn is_undated(&self) -> bool {
+        self.transaction.timestamp.is_some_and(Hlc::is_undated)
+    }
+
     pub(crate) fn dot(&self) -> Dot {
         self.transaction.dot
     }

@@ -9,7 +9,7 @@ use polyarch_crdt::{Dot, Hlc};
 use serde::{Deserialize, Serialize};
 
 use crate::records::draft::Draft;
-use crate::records::horizon::{Bound, Horizon};
+use crate::records::horizon::{Bound, Horizon, Undated};
 use crate::records::part::Part;
 
 /// The last timestamp of each server.
@@ -50,8 +50,14 @@ impl Ended {
     }
 
     /// A horizon that hides the values of the lifetime too.
-    pub(crate) fn widen(&self, horizon: Option<Horizon>) -> Horizon {
-        let bound = |&(server_id, last)| Bound { before_ms: 0, server_id: Some(server_id), last, after: None };
-        horizon.unwrap_or_default().widened(self.writers.iter().map(bound))
+    pub(crate) fn widen(&self, horizon: Horizon) -> Horizon {
+        let bound = |&(server_id, last)| Bound {
+            before_ms: 0,
+            server_id: Some(server_id),
+            last,
+            after: None,
+            undated: Undated::None,
+        };
+        horizon.widened(self.writers.iter().map(bound))
     }
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::lifetime::{CLOCK_OFFSET_MS_MAX, History};
-use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
+use polyarch_crdt::{Dot, Hlc, Origin, Sibling, lww, seeded_bug};
 
 use crate::records::draft::{DORMANT, Draft};
 use crate::records::ended::LastWrites;
@@ -22,7 +22,7 @@ use crate::records::horizon::{Horizon, hides};
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::kept::marks_reset;
 use crate::records::part::{Part, Parts};
-use crate::records::timeline::{Details, Subject, Timeline, Ttl, Writers};
+use crate::records::timeline::{Details, Subject, Timeline, Ttl, UndatedWriters, Writers};
 use crate::{CollectionType, KeyType};
 
 /// The time of a transaction.
@@ -54,10 +54,10 @@ impl Clock {
     }
 
     /// Whether a horizon would hide the values of the commit.
-    fn is_covered(self, server_id: u32, horizon: &Horizon) -> bool {
+    fn is_covered(self, origin: Origin, horizon: &Horizon) -> bool {
         match self.timestamp {
             Some(timestamp) if self.marks_reset() => timestamp.millis() < horizon.deadline_ms(),
-            timestamp => timestamp.is_some_and(|timestamp| horizon.covers_write(server_id, timestamp)),
+            timestamp => timestamp.is_some_and(|timestamp| horizon.covers_write(origin, timestamp)),
         }
     }
 
@@ -155,8 +155,8 @@ impl Head {
     /// or if its deadline would also hide the next write.
     pub(crate) fn keep_expired(&mut self) -> bool {
         let horizon = self.timeline.horizon_after_write(self.clock.now_ms);
-        let server_id = self.draft.own.origin.server_id;
-        let Some(horizon) = horizon.filter(|horizon| !self.clock.is_covered(server_id, horizon)) else { return false };
+        let origin = self.draft.own.origin;
+        let Some(horizon) = horizon.filter(|horizon| !self.clock.is_covered(origin, horizon)) else { return false };
         self.draft.hide(Some(&horizon));
         self.timeline.end_at(horizon);
         self.keeps_expired = true;
@@ -273,9 +273,9 @@ impl Head {
             other_strings: strings.filter(|dot| Some(*dot) != shown).collect(),
             seen: self.draft.committed_writes().max().filter(|seen| *seen > timestamp),
         };
-        let writers = self.writers(timestamp);
+        let (writers, undated_writers) = self.writers(timestamp);
         self.timeline.replace(&mut self.draft);
-        self.draft.put_encoded(Part::Ttl, &(ttl, details, writers));
+        self.draft.put_encoded(Part::Ttl, &(ttl, details, writers, undated_writers));
     }
 
     /// Records the write of an element.
@@ -307,7 +307,7 @@ impl Head {
         let Clock { now_ms, timestamp, .. } = self.clock;
         let own = self.draft.own;
         // The write of a clock that is far behind must not fall under a deadline that its client was not shown.
-        let is_covered = |ended: &&Horizon| self.clock.is_covered(own.origin.server_id, ended);
+        let is_covered = |ended: &&Horizon| self.clock.is_covered(own.origin, ended);
         let passed = self.timeline.horizon().filter(|horizon| !is_covered(horizon));
         let covering = self.timeline.ended().filter(is_covered);
         // A deadline that an undated write has outlived may be a renewal, which must still extend concurrent deadlines.
@@ -374,17 +374,20 @@ impl Head {
     }
 
     /// The statement's own `timestamp` bounds the values of this server, unless it has reset its timestamps.
-    fn writers(&self, timestamp: Hlc) -> Writers {
-        let mut writers = BTreeMap::<(u32, bool), Hlc>::new();
+    fn writers(&self, timestamp: Hlc) -> (Writers, UndatedWriters) {
+        let mut writers = BTreeMap::<u32, Hlc>::new();
+        let mut undated = BTreeMap::<Origin, Hlc>::new();
         let own = self.draft.own;
         for one in self.draft.written().chain(self.draft.get(Part::Kept)).filter(|one| one.dot != own) {
-            let last = writers.entry((one.dot.origin.server_id, one.hlc.is_undated())).or_default();
+            let last = writers.entry(one.dot.origin.server_id).or_default();
             *last = one.hlc.max(*last);
+            if one.hlc.is_undated() {
+                let last = undated.entry(one.dot.origin).or_default();
+                *last = one.hlc.max(*last);
+            }
         }
-        let writers = writers.into_iter().map(|((server_id, _), last)| (server_id, last));
-        writers
-            .filter(|(server_id, last)| *server_id != own.origin.server_id || *last > timestamp || last.is_undated())
-            .collect()
+        writers.retain(|server_id, last| *server_id != own.origin.server_id || *last > timestamp);
+        (writers.into_iter().collect(), undated.into_iter().collect())
     }
 
     /// The deadline of a key whose timeline has none.

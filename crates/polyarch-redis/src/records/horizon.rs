@@ -2,7 +2,8 @@
 //!
 //! A deadline is a wall-clock time, but a value has only an HLC timestamp. That timestamp is never behind its writer's wall
 //! clock, so an earlier one proves that the value precedes the deadline. A later one proves nothing, because timestamps
-//! stay ahead after any member's clock was. Neither does an undated one. The head therefore stores [`Bound`]s. A value without a proof is kept.
+//! stay ahead after any member's clock was. Neither does an undated one. The head therefore stores [`Bound`]s. A value
+//! without a proof is kept.
 //!
 //! A deadline covers a value in three cases:
 //!
@@ -10,7 +11,10 @@
 //! - The field `kept` has a wall-clock time before the deadline, from the value's write or from a later write of the
 //!   same server. A write stores that time if the key has a deadline, or if its timestamp is more than 500 ms ahead.
 //! - The writer of this deadline or of an earlier one had the value. For that, a statement stores the latest timestamp
-//!   of each server in the head, and separately its latest undated one.
+//!   of each server in the head.
+//!
+//! Undated timestamps are in order only within one process: a server that is restored while its clock is lost repeats
+//! them. A statement therefore also stores the latest undated timestamp of each origin.
 //!
 //! After a reset of its timestamps, a server marks its `kept`, so that no bound from before the reset covers its later
 //! values. A write leaves the markers that its own marker cannot stand for: expired and undated markers, and later
@@ -22,7 +26,7 @@
 //! level.
 
 use polyarch_crdt::expiry::NEVER;
-use polyarch_crdt::{Hlc, Sibling};
+use polyarch_crdt::{Hlc, Origin, Sibling};
 
 /// The fact that some values precede a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +38,17 @@ pub(crate) struct Bound {
     pub(crate) last: Hlc,
     /// Timestamps up to this one may be of later values, because the writer has reset its timestamps.
     pub(crate) after: Option<Hlc>,
+    pub(crate) undated: Undated,
+}
+
+/// The undated values for which a [`Bound`] holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Undated {
+    None,
+    /// Those of the process with this epoch.
+    OfEpoch(u32),
+    /// Releases before 0.9 have no undated timestamps, but their counters can reach that range.
+    All,
 }
 
 /// The values that precede one deadline.
@@ -41,8 +56,8 @@ pub(crate) struct Bound {
 pub(crate) struct Horizon {
     deadline_ms: u64,
     bounds: Vec<Bound>,
-    /// Whether the head has an undated value that no undated bound includes. A dated bound then proves nothing about
-    /// undated values, because a restored server that has lost the time writes below its earlier timestamps.
+    /// Whether the head has an undated value that no bound [lists](Bound::lists). Otherwise any bound holds for undated
+    /// elements, because the marker of a later process has replaced theirs.
     spares_undated: bool,
 }
 
@@ -52,20 +67,24 @@ impl Bound {
             && Some(timestamp) > self.after
             && self.server_id.is_none_or(|writer| writer == server_id)
     }
+
+    /// Whether it holds for an undated value.
+    fn lists(&self, origin: Origin, timestamp: Hlc) -> bool {
+        let holds = self.undated == Undated::All || self.undated == Undated::OfEpoch(origin.epoch);
+        holds && self.includes(origin.server_id, timestamp)
+    }
 }
 
 impl Horizon {
-    /// `undated` has the server and the timestamp of each undated value of the head. Keeps only the bounds that matter,
+    /// `undated` has the origin and the timestamp of each undated value of the head. Keeps only the bounds that matter,
     /// because an index is built again when its horizon differs.
-    pub(crate) fn new(deadline_ms: u64, bounds: &[Bound], undated: &[(u32, Hlc)]) -> Self {
+    pub(crate) fn new(deadline_ms: u64, bounds: &[Bound], undated: &[(Origin, Hlc)]) -> Self {
         let matters = |bound: &&Bound| {
             bound.before_ms <= deadline_ms && (!undated.is_empty() || latest_ms(bound.last) >= deadline_ms)
         };
         let mut bounds: Vec<Bound> = bounds.iter().filter(matters).copied().collect();
         bounds.sort_unstable();
-        let is_listed = |&(server_id, timestamp): &(u32, Hlc)| {
-            bounds.iter().any(|bound| bound.last.is_undated() && bound.includes(server_id, timestamp))
-        };
+        let is_listed = |&(origin, timestamp): &(Origin, Hlc)| bounds.iter().any(|one| one.lists(origin, timestamp));
         let spares_undated = !undated.iter().all(is_listed);
         Self { deadline_ms, bounds, spares_undated }
     }
@@ -80,13 +99,15 @@ impl Horizon {
     }
 
     pub(crate) fn covers(&self, value: &Sibling) -> bool {
-        self.covers_write(value.dot.origin.server_id, value.hlc)
+        self.covers_write(value.dot.origin, value.hlc)
     }
 
-    pub(crate) fn covers_write(&self, server_id: u32, timestamp: Hlc) -> bool {
-        let is_spared = self.spares_undated && timestamp.is_undated();
-        let proves = |bound: &Bound| bound.includes(server_id, timestamp) && (!is_spared || bound.last.is_undated());
-        latest_ms(timestamp) < self.deadline_ms || self.bounds.iter().any(proves)
+    pub(crate) fn covers_write(&self, origin: Origin, timestamp: Hlc) -> bool {
+        if self.spares_undated && timestamp.is_undated() {
+            return self.deadline_ms == NEVER || self.bounds.iter().any(|bound| bound.lists(origin, timestamp));
+        }
+        latest_ms(timestamp) < self.deadline_ms
+            || self.bounds.iter().any(|bound| bound.includes(origin.server_id, timestamp))
     }
 }
 

@@ -4,7 +4,7 @@ use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Dot, Sibling};
 
 use crate::records::draft::{Draft, decode};
-use crate::records::horizon::{Bound, latest_ms};
+use crate::records::horizon::{Bound, Undated, latest_ms};
 use crate::records::part::Part;
 
 /// A value of [`Part::Kept`]. It describes the string, total or marker with the same dot.
@@ -44,6 +44,7 @@ impl Draft {
                 after: None,
                 server_id: at_ms.map(|_| stored.dot.origin.server_id),
                 last: stored.hlc,
+                undated: Undated::OfEpoch(stored.dot.origin.epoch),
             })
         })
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use polyarch_crdt::seeded_bug;
+use polyarch_crdt::{Origin, seeded_bug};
 use serde::{Deserialize, Serialize};
 
 use crate::{ErrorReply, Value};
@@ -74,6 +74,15 @@ impl Id {
         least.number().checked_add(server_id.wrapping_sub(least.seq as u32).into()).map(Self::from_number)
     }
 
+    /// As [`Id::generate_next`], for a node whose time does not distinguish the id. A process that is restored from the
+    /// same backup would choose it too, so the next 16 bits are of the epoch.
+    pub(crate) fn generate_next_of(self, now_ms: u64, origin: Origin) -> Option<Self> {
+        const MASK: u64 = (1 << 48) - 1;
+        let least = self.next()?.max(Self { ms: now_ms, seq: 0 });
+        let writer = u64::from(origin.epoch) << 32 | u64::from(origin.server_id);
+        least.number().checked_add((writer.wrapping_sub(least.seq) & MASK).into()).map(Self::from_number)
+    }
+
     /// Bytes that sort as ids do.
     pub(crate) fn to_bytes(self) -> [u8; Self::BYTES] {
         self.number().to_be_bytes()
@@ -123,5 +132,16 @@ mod tests {
             let generated = Id::parse(last.as_bytes()).unwrap().generate_next(5, server_id);
             assert_eq!(generated.map(|id| id.to_string()).as_deref(), expected, "{last}");
         }
+    }
+
+    #[test]
+    fn two_processes_of_a_server_that_has_lost_the_time_generate_different_ids() {
+        let generate = |last: &str, epoch| {
+            Id::parse(last.as_bytes()).unwrap().generate_next_of(5, Origin::new(3, epoch)).unwrap().to_string()
+        };
+        assert_eq!(generate("9-3", 1), format!("9-{}", 1_u64 << 32 | 3));
+        assert_eq!(generate("9-3", 2), format!("9-{}", 2_u64 << 32 | 3));
+        assert_eq!(generate(&generate("9-3", 2), 2), format!("9-{}", 1_u64 << 48 | 2 << 32 | 3));
+        assert_eq!(generate("9-18446744073709551614", 0x7_0001), format!("10-{}", 1_u64 << 32 | 3));
     }
 }

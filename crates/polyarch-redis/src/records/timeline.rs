@@ -29,12 +29,12 @@
 
 use polyarch_crdt::expiry::{EARLY_MS_MAX, NEVER};
 use polyarch_crdt::lifetime::{History, Lifetime, dropped_lifetimes};
-use polyarch_crdt::{Dot, Hlc, Sibling, seeded_bug};
+use polyarch_crdt::{Dot, Hlc, Origin, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
 
 use crate::records::draft::{Draft, decode};
 use crate::records::ended::{Ended, LastWrites};
-use crate::records::horizon::{Bound, Horizon};
+use crate::records::horizon::{Bound, Horizon, Undated};
 use crate::records::part::Part;
 
 /// The most passed deadlines that a delete leaves. An older one matters only if all of these turn out to be extended.
@@ -69,8 +69,18 @@ pub(crate) struct Details {
 }
 
 /// What follows the [`Details`] since 0.5: the latest timestamp that the writer's head had of each other server, and of its
-/// own if that is later than the statement. Since 0.9, a server's latest undated timestamp is a further item.
+/// own if that is later than the statement.
 pub(crate) type Writers = Vec<(u32, Hlc)>;
+
+/// What follows the [`Writers`] since 0.9: the latest undated timestamp that the writer's head had of each origin.
+pub(crate) type UndatedWriters = Vec<(Origin, Hlc)>;
+
+/// What follows a [`Ttl`], as far as the writer's release stores it.
+struct Statement {
+    details: Details,
+    writers: Option<Writers>,
+    undated_writers: Option<UndatedWriters>,
+}
 
 /// An item of [`Part::Passed`], which only 0.4 writes.
 #[derive(Debug, Deserialize)]
@@ -107,8 +117,8 @@ pub(crate) struct Timeline {
     stated: Vec<Bound>,
     /// All that is known of the times of the values.
     bounds: Vec<Bound>,
-    /// The server and the timestamp of each undated value.
-    undated: Vec<(u32, Hlc)>,
+    /// The origin and the timestamp of each undated value.
+    undated: Vec<(Origin, Hlc)>,
     /// The strings that the deadlines name.
     strings: Vec<Dot>,
     /// That of the latest deadline that has ended and passed.
@@ -131,6 +141,19 @@ impl Ttl {
     }
 }
 
+impl Statement {
+    fn read(stored: &Sibling) -> Option<Self> {
+        if let Some((_, details, writers, undated)) = decode::<(Ttl, Details, Writers, UndatedWriters)>(stored) {
+            return Some(Self { details, writers: Some(writers), undated_writers: Some(undated) });
+        }
+        if let Some((_, details, writers)) = decode::<(Ttl, Details, Writers)>(stored) {
+            return Some(Self { details, writers: Some(writers), undated_writers: None });
+        }
+        let (_, details) = decode::<(Ttl, Details)>(stored)?;
+        Some(Self { details, writers: None, undated_writers: None })
+    }
+}
+
 impl Timeline {
     pub(crate) fn of(draft: &Draft, now_ms: u64) -> Self {
         let mut timeline = Self::by_clock(draft, now_ms);
@@ -143,7 +166,8 @@ impl Timeline {
             if counts_ms > now_ms {
                 timeline.next_early_ms = Some(counts_ms.min(timeline.next_early_ms.unwrap_or(NEVER)));
             } else {
-                timeline.horizon = Some(ended.widen(timeline.horizon.take()));
+                let passed = timeline.horizon.take().unwrap_or_else(|| timeline.horizon_at(0));
+                timeline.horizon = Some(ended.widen(passed));
                 timeline.early_ms = timeline.early_ms.max(Some(deadline_ms));
             }
         }
@@ -168,6 +192,7 @@ impl Timeline {
                     server_id: None,
                     last: cutoff,
                     after: None,
+                    undated: Undated::All,
                 });
                 timeline.add(lifetime, Some((Part::Passed, stored.dot)), Some(cutoff));
             }
@@ -187,19 +212,28 @@ impl Timeline {
     /// Returns the other strings that the statement names.
     fn add_statement(&mut self, stored: &Sibling, deadline_ms: u64) -> Vec<Dot> {
         let source = Some((Part::Ttl, stored.dot));
-        let bound = |server_id, last| Bound { before_ms: deadline_ms, server_id, last, after: None };
-        let current = decode::<(Ttl, Details, Writers)>(stored).map(|(_, details, writers)| (details, Some(writers)));
-        let Some((details, writers)) = current.or_else(|| Some((decode::<(Ttl, Details)>(stored)?.1, None))) else {
-            self.stated.push(bound(None, stored.hlc));
+        let bound = |server_id, last, undated| Bound { before_ms: deadline_ms, server_id, last, after: None, undated };
+        let Some(Statement { details, writers, undated_writers }) = Statement::read(stored) else {
+            self.stated.push(bound(None, stored.hlc, Undated::All));
             self.add(Lifetime::new(deadline_ms, History::unknown(stored)), source, None);
             return Vec::new();
         };
         let cutoff = stored.hlc.max(details.seen.unwrap_or_default());
-        if let Some(writers) = writers {
-            let all = writers.into_iter().chain([(stored.dot.origin.server_id, stored.hlc)]);
-            self.stated.extend(all.map(|(server_id, last)| bound(Some(server_id), last)));
-        } else {
-            self.stated.push(bound(None, cutoff));
+        let own = stored.dot.origin;
+        match (writers, undated_writers) {
+            (Some(writers), Some(undated_writers)) => {
+                let of_servers =
+                    writers.into_iter().map(|(server_id, last)| bound(Some(server_id), last, Undated::None));
+                let of_origin =
+                    |(origin, last): (Origin, Hlc)| bound(Some(origin.server_id), last, Undated::OfEpoch(origin.epoch));
+                let of_origins = undated_writers.into_iter().chain([(own, stored.hlc)]).map(of_origin);
+                self.stated.extend(of_servers.chain(of_origins));
+            }
+            (Some(writers), None) => {
+                let all = writers.into_iter().chain([(own.server_id, stored.hlc)]);
+                self.stated.extend(all.map(|(server_id, last)| bound(Some(server_id), last, Undated::All)));
+            }
+            (None, _) => self.stated.push(bound(None, cutoff, Undated::All)),
         }
         self.add(Lifetime::new(deadline_ms, details.earlier.with(details.at_ms, stored.dot)), source, Some(cutoff));
         details.other_strings
@@ -213,7 +247,7 @@ impl Timeline {
         let bounds = draft.kept_bounds().chain(self.stated.iter().copied());
         self.bounds = bounds.map(|bound| draft.without_resets(bound)).collect();
         let undated = draft.written().filter(|value| value.hlc.is_undated());
-        self.undated = undated.map(|value| (value.dot.origin.server_id, value.hlc)).collect();
+        self.undated = undated.map(|value| (value.dot.origin, value.hlc)).collect();
         let is_empty = draft.written().next().is_none();
         let latest_ms = draft.committed_writes().filter(|_| seeded_bug("timestamp-passes-deadline")).map(Hlc::millis);
         let now_ms = latest_ms.fold(now_ms, u64::max);
@@ -364,14 +398,14 @@ impl Timeline {
     /// Removes the deadlines of a key whose values are all deleted. Those that have passed stay, unless a member would
     /// apply them to a new value with this `timestamp`.
     pub(crate) fn end(&self, draft: &mut Draft, now_ms: u64, timestamp: Hlc, is_level_5: bool) {
-        let server_id = draft.own.origin.server_id;
-        let undated = timestamp.is_undated().then_some((server_id, timestamp));
+        let origin = draft.own.origin;
+        let undated = timestamp.is_undated().then_some((origin, timestamp));
         self.retain_last(draft, PASSED_MAX, |entry| {
             let deadline_ms = entry.lifetime.deadline_ms;
             entry.state != State::Extended
                 && deadline_ms <= now_ms
                 && entry.cutoff.is_some_and(|cutoff| is_level_5 || cutoff < timestamp)
-                && !Horizon::new(deadline_ms, &self.stated, undated.as_slice()).covers_write(server_id, timestamp)
+                && !Horizon::new(deadline_ms, &self.stated, undated.as_slice()).covers_write(origin, timestamp)
         });
     }
 

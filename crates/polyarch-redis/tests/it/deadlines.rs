@@ -206,10 +206,27 @@ fn deadlines_in_the_format_of_0_4_keep_their_times() {
 }
 
 #[test]
+fn a_deadline_of_release_0_8_removes_values_whose_counters_look_undated() {
+    let [source, _] = play([1, 2].map(Site::new), "A 0 HSET old 1");
+    let mut write_set = source.log[0].clone();
+    write_set.hlc = Hlc::new(START_MS + 1, 40_000);
+    let mut sites = [1, 2].map(Site::new);
+    sites[0].apply(&write_set, START_MS + 1);
+    sites[0].restart();
+    // The details are empty, and so are the other writers.
+    let mut ttl = vec![1];
+    append_encoded(&(START_MS + 10, 0_u8, START_MS + 2, [0_u8; 5]), &mut ttl);
+    let write = FieldWrite { path: "ttl".into(), supersedes: Vec::new(), put: Some(ttl.into()) };
+    sites[0].commit_changes(vec![(Place::head(KEY), write)], START_MS + 2);
+    assert_eq!(shown(sites.clone(), "A 5 pull"), "");
+    assert_eq!(shown(sites, "A 20 HSET new 1"), "new=1");
+}
+
+#[test]
 fn the_times_of_writes_have_frozen_bytes() {
     let [site, _] = play([1, 2].map(Site::new), "B 0 INCRBY 1; A 0 pull; A 1 PEXPIRE 9; A 2 INCRBY 1");
     let stored = |path: &str| site.records[&Place::head(KEY)].siblings(&path.into())[0].value.clone();
-    assert_eq!(stored("ttl"), &b"\x01\xca\x84\x3d\0\xc1\x84\x3d\0\0\0\0\x01\x02\x80\x80\x80\x92\xf4\x01"[..]);
+    assert_eq!(stored("ttl"), &b"\x01\xca\x84\x3d\0\xc1\x84\x3d\0\0\0\0\x01\x02\x80\x80\x80\x92\xf4\x01\0"[..]);
     assert_eq!(stored("kept"), &b"\x01\xca\x84\x3d\xc2\x84\x3d"[..]);
 }
 

@@ -13,6 +13,9 @@ const EXHAUSTED: ErrorReply =
 const NOT_LATER: ErrorReply =
     ErrorReply::fixed("ERR The ID specified in XADD is equal or smaller than the target stream top item");
 
+/// If a stream's last id is further ahead of the clock, the node can be restored before its clock reaches that id.
+const AHEAD_MS_MAX: u64 = 5_000;
+
 /// The id argument of `XADD`.
 #[derive(Clone, Copy, PartialEq)]
 enum NewId {
@@ -32,8 +35,13 @@ impl NewId {
 
     fn after(self, last: Id, db: &Database<'_>) -> Result<Id, ErrorReply> {
         let next = last.next().ok_or(EXHAUSTED)?;
-        let generate = |ms| last.generate_next(ms, db.dot().origin.server_id);
+        let origin = db.dot().origin;
+        let generate = |ms| last.generate_next(ms, origin.server_id);
+        let is_far_ahead = last.ms > db.now_ms().saturating_add(AHEAD_MS_MAX);
         match self {
+            Self::Generated if origin.server_id != 0 && (db.is_undated() || is_far_ahead) => {
+                last.generate_next_of(db.now_ms(), origin).ok_or(EXHAUSTED)
+            }
             Self::Generated => generate(db.now_ms()).ok_or(EXHAUSTED),
             Self::InMillisecond(ms) => generate(ms).filter(|id| id.ms == ms).ok_or(NOT_LATER),
             Self::Exact(id) if id >= next => Ok(id),
