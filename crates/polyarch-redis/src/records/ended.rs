@@ -49,8 +49,8 @@ impl Ended {
         }
     }
 
-    /// A horizon that hides the values of the lifetime too.
-    pub(crate) fn widen(&self, horizon: Horizon) -> Horizon {
+    /// A horizon that hides the values of the lifetime too. `own` is the horizon of its deadline.
+    pub(crate) fn widen(&self, horizon: Option<Horizon>, own: &Horizon) -> Horizon {
         let bound = |&(server_id, last)| Bound {
             before_ms: 0,
             server_id: Some(server_id),
@@ -58,6 +58,6 @@ impl Ended {
             after: None,
             undated: Undated::None,
         };
-        horizon.widened(self.writers.iter().map(bound))
+        horizon.unwrap_or_default().widened(own, self.writers.iter().map(bound))
     }
 }

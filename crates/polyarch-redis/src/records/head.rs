@@ -25,6 +25,9 @@ use crate::records::part::{Part, Parts};
 use crate::records::timeline::{Details, Subject, Timeline, Ttl, UndatedWriters, Writers};
 use crate::{CollectionType, KeyType};
 
+/// An undated write leaves this many undated markers of its server's earlier processes, so that deadlines list them.
+const UNDATED_MARKERS_MAX: usize = 4;
+
 /// The time of a transaction.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
@@ -282,10 +285,16 @@ impl Head {
     pub(crate) fn mark_as(&mut self, of: CollectionType) {
         // A marker stands for the time of its elements, so one stays if the new marker cannot stand for that.
         let own = self.draft.own;
+        let is_undated_here =
+            |marker: &&Sibling| marker.hlc.is_undated() && marker.dot.origin.server_id == own.origin.server_id;
+        let undated: Vec<Hlc> =
+            self.draft.get(Part::Marker(of)).iter().filter(is_undated_here).map(|one| one.hlc).collect();
         let stays = |marker: &Sibling| {
             let is_foreign = marker.dot.origin.server_id != own.origin.server_id;
             let is_later = self.clock.timestamp.is_some_and(|timestamp| is_foreign && marker.hlc > timestamp);
-            let is_undated = marker.hlc.is_undated() && (is_foreign || !self.clock.is_undated());
+            let is_recent = undated.iter().filter(|other| **other > marker.hlc).count() < UNDATED_MARKERS_MAX;
+            let is_of_other_process = marker.dot.origin != own.origin && is_recent;
+            let is_undated = marker.hlc.is_undated() && (is_foreign || is_of_other_process || !self.clock.is_undated());
             let is_dormant = marker.value.starts_with(DORMANT);
             let matters = is_later || (is_undated && self.clock.timestamp.is_some());
             marker.dot != own && (hides(self.timeline.horizon(), marker) || (matters && !is_dormant))

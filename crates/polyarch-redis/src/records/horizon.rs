@@ -47,8 +47,15 @@ pub(crate) enum Undated {
     None,
     /// Those of the process with this epoch.
     OfEpoch(u32),
-    /// Releases before 0.9 have no undated timestamps, but their counters can reach that range.
     All,
+}
+
+impl Undated {
+    /// For the bound of a release before 0.9, whose counters reach the undated range while its timestamps are ahead. Its
+    /// other values of that kind have their `kept` as a proof.
+    pub(crate) fn of_released(last: Hlc) -> Self {
+        if last.is_undated() { Self::All } else { Self::None }
+    }
 }
 
 /// The values that precede one deadline.
@@ -89,7 +96,9 @@ impl Horizon {
         Self { deadline_ms, bounds, spares_undated }
     }
 
-    pub(crate) fn widened(mut self, bounds: impl Iterator<Item = Bound>) -> Self {
+    /// Adds bounds for the values of a `later` horizon.
+    pub(crate) fn widened(mut self, later: &Self, bounds: impl Iterator<Item = Bound>) -> Self {
+        self.spares_undated = later.spares_undated;
         self.bounds.extend(bounds);
         self
     }

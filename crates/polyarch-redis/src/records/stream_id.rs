@@ -80,7 +80,12 @@ impl Id {
         const MASK: u64 = (1 << 48) - 1;
         let least = self.next()?.max(Self { ms: now_ms, seq: 0 });
         let writer = u64::from(origin.epoch) << 32 | u64::from(origin.server_id);
-        least.number().checked_add((writer.wrapping_sub(least.seq) & MASK).into()).map(Self::from_number)
+        let id = Self::from_number(least.number().checked_add((writer.wrapping_sub(least.seq) & MASK).into())?);
+        // Some clients read the sequence number as a signed integer.
+        if i64::try_from(id.seq).is_err() {
+            return Some(Self { ms: id.ms.checked_add(1)?, seq: writer & MASK });
+        }
+        Some(id)
     }
 
     /// Bytes that sort as ids do.
@@ -142,6 +147,6 @@ mod tests {
         assert_eq!(generate("9-3", 1), format!("9-{}", 1_u64 << 32 | 3));
         assert_eq!(generate("9-3", 2), format!("9-{}", 2_u64 << 32 | 3));
         assert_eq!(generate(&generate("9-3", 2), 2), format!("9-{}", 1_u64 << 48 | 2 << 32 | 3));
-        assert_eq!(generate("9-18446744073709551614", 0x7_0001), format!("10-{}", 1_u64 << 32 | 3));
+        assert_eq!(generate("9-9223372036854775806", 0x7_0001), format!("10-{}", 1_u64 << 32 | 3));
     }
 }

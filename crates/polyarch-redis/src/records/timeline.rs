@@ -166,8 +166,7 @@ impl Timeline {
             if counts_ms > now_ms {
                 timeline.next_early_ms = Some(counts_ms.min(timeline.next_early_ms.unwrap_or(NEVER)));
             } else {
-                let passed = timeline.horizon.take().unwrap_or_else(|| timeline.horizon_at(0));
-                timeline.horizon = Some(ended.widen(passed));
+                timeline.horizon = Some(ended.widen(timeline.horizon.take(), &timeline.horizon_at(deadline_ms)));
                 timeline.early_ms = timeline.early_ms.max(Some(deadline_ms));
             }
         }
@@ -192,7 +191,7 @@ impl Timeline {
                     server_id: None,
                     last: cutoff,
                     after: None,
-                    undated: Undated::All,
+                    undated: Undated::of_released(cutoff),
                 });
                 timeline.add(lifetime, Some((Part::Passed, stored.dot)), Some(cutoff));
             }
@@ -214,7 +213,7 @@ impl Timeline {
         let source = Some((Part::Ttl, stored.dot));
         let bound = |server_id, last, undated| Bound { before_ms: deadline_ms, server_id, last, after: None, undated };
         let Some(Statement { details, writers, undated_writers }) = Statement::read(stored) else {
-            self.stated.push(bound(None, stored.hlc, Undated::All));
+            self.stated.push(bound(None, stored.hlc, Undated::of_released(stored.hlc)));
             self.add(Lifetime::new(deadline_ms, History::unknown(stored)), source, None);
             return Vec::new();
         };
@@ -231,9 +230,10 @@ impl Timeline {
             }
             (Some(writers), None) => {
                 let all = writers.into_iter().chain([(own.server_id, stored.hlc)]);
-                self.stated.extend(all.map(|(server_id, last)| bound(Some(server_id), last, Undated::All)));
+                self.stated
+                    .extend(all.map(|(server_id, last)| bound(Some(server_id), last, Undated::of_released(last))));
             }
-            (None, _) => self.stated.push(bound(None, cutoff, Undated::All)),
+            (None, _) => self.stated.push(bound(None, cutoff, Undated::of_released(cutoff))),
         }
         self.add(Lifetime::new(deadline_ms, details.earlier.with(details.at_ms, stored.dot)), source, Some(cutoff));
         details.other_strings

@@ -24,6 +24,10 @@ fn play(mut sites: [Site; 2], script: &str) -> [Site; 2] {
             }
             "ahead" => sites[at].advance_timestamps(now_ms + DAY_MS),
             "reset" => sites[at].reset_timestamps(),
+            "lost" => {
+                sites[at].restart();
+                sites[at].is_lost = true;
+            }
             "sweep" => sites[at].sweep(now_ms, now_ms),
             _ => _ = sites[at].run(now_ms, commands.split(" + ").map(command).collect()),
         }
@@ -205,21 +209,44 @@ fn deadlines_in_the_format_of_0_4_keep_their_times() {
     }
 }
 
-#[test]
-fn a_deadline_of_release_0_8_removes_values_whose_counters_look_undated() {
-    let [source, _] = play([1, 2].map(Site::new), "A 0 HSET old 1");
-    let mut write_set = source.log[0].clone();
-    write_set.hlc = Hlc::new(START_MS + 1, 40_000);
-    let mut sites = [1, 2].map(Site::new);
-    sites[0].apply(&write_set, START_MS + 1);
-    sites[0].restart();
+/// Gives the key a deadline at the time 10, in the format of 0.8.
+fn expire_as_released(site: &mut Site) {
     // The details are empty, and so are the other writers.
     let mut ttl = vec![1];
     append_encoded(&(START_MS + 10, 0_u8, START_MS + 2, [0_u8; 5]), &mut ttl);
     let write = FieldWrite { path: "ttl".into(), supersedes: Vec::new(), put: Some(ttl.into()) };
-    sites[0].commit_changes(vec![(Place::head(KEY), write)], START_MS + 2);
+    site.commit_changes(vec![(Place::head(KEY), write)], START_MS + 2);
+}
+
+#[test]
+fn a_deadline_of_release_0_8_removes_values_whose_counters_look_undated() {
+    let [source, _] = play([1, 2].map(Site::new), "A 0 ahead; A 0 HSET old 1");
+    let mut write_set = source.log[0].clone();
+    write_set.hlc = Hlc::new(START_MS + DAY_MS, 40_000);
+    let mut sites = [1, 2].map(Site::new);
+    sites[0].apply(&write_set, START_MS + DAY_MS);
+    sites[0].restart();
+    expire_as_released(&mut sites[0]);
     assert_eq!(shown(sites.clone(), "A 5 pull"), "");
     assert_eq!(shown(sites, "A 20 HSET new 1"), "new=1");
+}
+
+#[test]
+fn a_deadline_of_release_0_8_keeps_the_undated_write_of_a_restored_site() {
+    let [mut before, _] = play([1, 2].map(Site::new), "A 1 HSET old 1");
+    expire_as_released(&mut before);
+    assert_eq!(shown([Site::new(1), before], "A 0 lost; A 0 HSET new 1; A 20 pull"), "new=1");
+}
+
+#[test]
+fn a_deadline_removes_the_undated_writes_of_several_processes_for_good() {
+    let written = "A 0 lost; A 0 HSET a 1; A 0 lost; A 0 HSET b 1; B 1 pull; B 1 PEXPIRE 10";
+    check(&format!("{written}; A 0 HSET c 1"), "c=1");
+}
+
+#[test]
+fn a_slower_clock_does_not_add_an_undated_total_to_the_next_lifetime() {
+    check("A 0 lost; A 0 INCRBY 100; B 1 pull; B 1 PEXPIRE 500; B 600 INCRBY 1", "=1");
 }
 
 #[test]

@@ -33,6 +33,8 @@ pub(crate) struct Site {
     pub(crate) log: Vec<WriteSet>,
     clock: HlcClock,
     has_reset: bool,
+    /// Whether its timestamps are undated.
+    pub(crate) is_lost: bool,
     pub(crate) indexes: Indexes,
     /// The number of records that commands have read.
     pub(crate) reads: usize,
@@ -92,7 +94,11 @@ impl Site {
         }
         let transaction = if self.has_reset { transaction.after_reset() } else { transaction };
         let transaction = if self.is_alone { transaction } else { transaction.keeping_expired() };
-        transaction.with_histories(self.clock.clone().tick(now_ms)).at_level_5()
+        transaction.with_histories(self.tick(&mut self.clock.clone(), now_ms)).at_level_5()
+    }
+
+    fn tick(&self, clock: &mut HlcClock, now_ms: u64) -> Hlc {
+        if self.is_lost { clock.tick_undated() } else { clock.tick(now_ms) }
     }
 
     /// Sweeps all records. The site must have every write that any site has made.
@@ -123,7 +129,9 @@ impl Site {
     }
 
     pub(crate) fn commit_changes(&mut self, changes: Vec<(Bytes, FieldWrite)>, now_ms: u64) {
-        let hlc = self.clock.tick(now_ms);
+        let mut clock = self.clock.clone();
+        let hlc = self.tick(&mut clock, now_ms);
+        self.clock = clock;
         self.apply(&WriteSet { dot: self.next_dot(), hlc, needs: self.applied.clone(), changes }, now_ms);
     }
 
