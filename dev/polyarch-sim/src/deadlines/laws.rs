@@ -175,7 +175,7 @@ impl Key {
             if atoms.contains(&atom) || known.iter().any(replaces) {
                 continue;
             }
-            let law = if reached_ms(write) < first_deadline_ms(write, &known) {
+            let law = if !can_have_expired(write, &known, reached_ms) {
                 NOTHING_VANISHES_EARLY
             } else if known.iter().any(|renewal| renewal.renews(atom) && holds(renewal, &known, reached_ms)) {
                 RENEWED_CONTENTS_SURVIVE
@@ -199,14 +199,14 @@ impl Key {
     }
 }
 
-/// The first deadline that can remove a write: one whose site had the write, or that is later than the write.
-fn first_deadline_ms(write: &Operation, known: &[&Operation]) -> u64 {
+/// Whether a deadline has passed that can remove a write: one whose site had the write, or that is later than the write.
+fn can_have_expired(write: &Operation, known: &[&Operation], reached_ms: impl Fn(&Operation) -> u64) -> bool {
     let written_ms = known.iter().filter(|other| other.follows(write)).map(|other| other.early_ms).min().unwrap_or(0);
-    let removing = known.iter().filter_map(|other| {
-        let (early_ms, late_ms) = other.deadline_ms()?;
-        (other.follows(write) || written_ms < late_ms).then_some(early_ms)
-    });
-    removing.min().unwrap_or(NEVER)
+    known.iter().any(|other| {
+        let Some((early_ms, late_ms)) = other.deadline_ms() else { return false };
+        let applies = other.follows(write) || written_ms < late_ms;
+        applies && reached_ms(write).max(reached_ms(other)) >= early_ms
+    })
 }
 
 /// Whether a renewal still holds. Only a later statement can shorten it, or a concurrent deadline for which it came too
