@@ -52,8 +52,8 @@ pub struct Transaction {
     is_after_reset: bool,
     /// See [`Transaction::keeping_expired`].
     keeps_expired: bool,
-    /// The name of the running command, if it may write.
-    writing: Option<&'static str>,
+    /// Whether the running command may write.
+    is_writing: bool,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// The size of `drafts` and `modified`.
@@ -93,7 +93,7 @@ impl Transaction {
             is_level_5: false,
             is_after_reset: false,
             keeps_expired: false,
-            writing: None,
+            is_writing: false,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
             held_bytes: 0,
@@ -270,9 +270,9 @@ impl Database<'_> {
     /// If the source fails.
     pub fn run(&mut self, invocation: &mut Invocation) -> Result<Value, Aborted> {
         self.transaction.has_stored = false;
-        self.transaction.writing = invocation.writes().then_some(invocation.spec().name);
+        self.transaction.is_writing = invocation.writes();
         let outcome = (invocation.spec().run)(self, invocation.arguments());
-        self.transaction.writing = None;
+        self.transaction.is_writing = false;
         assert!(
             invocation.writes() || !self.transaction.has_stored,
             "`{}` is a read but wrote",
@@ -405,11 +405,16 @@ impl Database<'_> {
     }
 
     pub(crate) fn head(&mut self, key: &[u8]) -> Result<Head, Aborted> {
+        self.head_until(key, NEVER)
+    }
+
+    /// The head of a key that is about to get this deadline, which the transaction's time must not reach.
+    pub(crate) fn head_until(&mut self, key: &[u8], until_ms: u64) -> Result<Head, Aborted> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
         let mut head = self.interpret(record_key, draft)?;
-        if let Some(deadline_ms) = head.timeline.early_ms().filter(|_| self.transaction.writing.is_some()) {
-            head = self.leave_ended(head, deadline_ms)?;
+        if let Some(deadline_ms) = head.timeline.early_ms().filter(|_| self.transaction.is_writing) {
+            head = self.leave_ended(head, deadline_ms, until_ms)?;
         }
         self.note_if_expired(&head);
         Ok(head)

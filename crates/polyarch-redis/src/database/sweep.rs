@@ -47,16 +47,15 @@ impl Database<'_> {
         Ok(())
     }
 
-    /// Prepares a key for a write whose clock has not reached a deadline that another has. The write would fall under
-    /// it, so the ended lifetime is deleted. An increment that is only a little early skips to the deadline instead,
-    /// because it would continue a total that the other writer has not seen.
-    pub(super) fn leave_ended(&mut self, mut head: Head, deadline_ms: u64) -> Result<Head, Aborted> {
+    /// Prepares a key for a write whose clock has not reached a deadline that another has. A write that is only a
+    /// little early skips to the deadline. An earlier one would fall under it, so the ended lifetime is deleted.
+    pub(super) fn leave_ended(&mut self, mut head: Head, deadline_ms: u64, until_ms: u64) -> Result<Head, Aborted> {
         let timestamp = self.transaction.timestamp.unwrap_or_default();
         if timestamp.is_undated() {
             return Ok(head);
         }
-        let is_increment = self.transaction.writing.is_some_and(|name| name.contains("incr") || name.contains("decr"));
-        if is_increment && timestamp.millis() >= deadline_ms && deadline_ms - self.now_ms() <= SKIP_MS_MAX {
+        let is_near = timestamp.millis() >= deadline_ms && deadline_ms - self.now_ms() <= SKIP_MS_MAX;
+        if is_near && deadline_ms < until_ms {
             self.transaction.now_ms = deadline_ms;
         } else {
             self.delete_hidden_elements(&head)?;

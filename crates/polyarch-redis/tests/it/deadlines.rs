@@ -250,6 +250,15 @@ fn a_slower_clock_does_not_add_an_undated_total_to_the_next_lifetime() {
 }
 
 #[test]
+fn a_renewal_survives_writes_at_two_sites_whose_clocks_differ_a_little() {
+    for write in ["HSET fast 1", "PEXPIRE 500"] {
+        let [first, renewing] = play([1, 3].map(Site::new), "A 0 HSET old 1 + PEXPIRE 50; B 1 pull; B 2 PEXPIRE 900");
+        let [first, _] = play([first, Site::new(2)], &format!("B 1 pull; B 55 HSET fast 1; A 45 pull; A 46 {write}"));
+        assert_eq!(shown([first, renewing], "A 99 pull"), "fast=1 old=1 until 902", "{write}");
+    }
+}
+
+#[test]
 fn the_times_of_writes_have_frozen_bytes() {
     let [site, _] = play([1, 2].map(Site::new), "B 0 INCRBY 1; A 0 pull; A 1 PEXPIRE 9; A 2 INCRBY 1");
     let stored = |path: &str| site.records[&Place::head(KEY)].siblings(&path.into())[0].value.clone();
