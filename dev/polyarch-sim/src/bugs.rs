@@ -102,7 +102,7 @@ impl Bug {
     /// generators can move that seed; `bugs` without `--near` prints the first one.
     pub fn first_seed(self) -> u64 {
         match self.name {
-            "twins-take-writes" => 550,
+            "twin-ignored" => 550,
             "lone-value-unnoted" => 190,
             "absorb-removed-at-once" => 392,
             "no-sync-at-recovery" => 53,
@@ -185,7 +185,7 @@ pub const BUGS: [Bug; 89] = [
     Bug { name: "refusals-stand", what: "a peer that once could not feed an origin is never asked for it again" },
     Bug { name: "increment-replaces-the-sum", what: "an increment reads the sum and writes it anew" },
     Bug { name: "field-replaces-document", what: "whoever writes a field removes the others" },
-    Bug { name: "twins-take-writes", what: "a process goes on writing though it was told of its twin" },
+    Bug { name: "twin-ignored", what: "a process ignores the report of its twin" },
     Bug {
         name: "early-settlement-unnoted",
         what: "a conflict is not noted that was settled before all its values had come",

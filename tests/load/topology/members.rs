@@ -131,7 +131,7 @@ async fn nodes_that_meet_each_other_before_any_member_still_find_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn two_processes_with_one_server_id_reject_writes_until_one_is_gone() {
+async fn two_processes_with_one_server_id_accept_only_plain_writes_until_one_is_gone() {
     let _turn = turn().await;
     let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Mv, "").await;
     cluster.client_of(2).put("k", "before", "the copy").await.expect("node 2 takes writes");
@@ -139,12 +139,12 @@ async fn two_processes_with_one_server_id_reject_writes_until_one_is_gone() {
     let names_both = |text: &str| addresses.iter().all(|address| text.contains(address));
     let twin = Twin::start(&mut cluster, 2, &addresses[1]);
     for address in &addresses {
-        let why = eventually(&format!("the process at {address} to take no writes"), SHAPED_WITHIN, || {
-            writes_refused(&cluster, address)?.filter(|why| names_both(why))
-        });
-        println!("{address}: {why}");
         let client = client_at(&cluster, address);
-        let refused = client.put("k", "twin", "no").await.expect_err("neither takes writes");
+        eventually(&format!("the process at {address} to name both"), SHAPED_WITHIN, || {
+            twin_alarm(&cluster, address)?.filter(|text| names_both(text))
+        });
+        client.put("k", address.clone(), "sold").await.expect("both accept plain writes");
+        let refused = client.create_keyspace("other", KeyspaceKind::Lww).await.expect_err("that needs one process");
         assert!(refused.is_refusal(), "{refused}");
         let told = alarms(&cluster, address);
         let is_told = told.contains("two running processes have server id 2") && names_both(&told);
@@ -152,10 +152,15 @@ async fn two_processes_with_one_server_id_reject_writes_until_one_is_gone() {
     }
     let others = [1, 3].map(|id| alarms(&cluster, &cluster.address(id)));
     assert!(others.iter().any(|alarms| names_both(alarms)), "no other member names both addresses: {others:#?}");
+    for address in &addresses {
+        eventually("the writes of both to arrive", Duration::from_secs(40), || {
+            (cluster.polyarch(["get", "k", address, "--node", &cluster.address(1)]).code == Some(0)).then_some(())
+        });
+    }
     drop(twin);
-    // A node rejects writes for 15 s after the last report of a duplicate.
-    eventually("node 2 to take writes again", Duration::from_secs(40), || {
-        writes_refused(&cluster, &addresses[0])?.is_none().then_some(())
+    // The alarm lasts for 15 s after the last report of a duplicate.
+    eventually("the alarm of node 2 to end", Duration::from_secs(40), || {
+        twin_alarm(&cluster, &addresses[0])?.is_none().then_some(())
     });
     cluster.client_of(2).put("k", "after", "alone again").await.expect("node 2 is alone again");
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
@@ -163,10 +168,10 @@ async fn two_processes_with_one_server_id_reject_writes_until_one_is_gone() {
     cluster.verify_equal_histories();
 }
 
-/// Why the process at this address rejects writes, if it does. `None` if it does not respond.
-fn writes_refused(cluster: &Cluster, address: &str) -> Option<Option<String>> {
-    let finished = cluster.polyarch(["status", "--json", "--timeout", "2s", "--node", address]);
-    (finished.code == Some(0)).then(|| finished.json()["writes_refused"].as_str().map(str::to_owned))
+/// The active alarms of the process at this address, if `twin` is among them. `None` if it does not respond.
+fn twin_alarm(cluster: &Cluster, address: &str) -> Option<Option<String>> {
+    let finished = cluster.polyarch(["alarms", "--json", "--timeout", "2s", "--node", address]);
+    matches!(finished.code, Some(0 | 1)).then(|| Some(finished.text()).filter(|text| text.contains("\"twin\"")))
 }
 
 /// The alarms that the process at this address has logged, as text.

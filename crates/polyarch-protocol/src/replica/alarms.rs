@@ -23,6 +23,7 @@ impl<S: Storage> Replica<S> {
         ];
         let several = [
             self.writes.clock_alarms(&self.config, now),
+            self.peers.twin_alarms(),
             self.peers.pause_alarms(),
             self.peers.differences.alarms(&self.catalog),
             self.member_alarms(now),
@@ -34,6 +35,11 @@ impl<S: Storage> Replica<S> {
             self.coordination.eviction.alarms(&self.catalog),
         ];
         own.into_iter().flatten().chain(several.into_iter().flatten()).collect()
+    }
+
+    /// Whether another running process is known to have this server id.
+    pub fn has_twin(&self) -> bool {
+        self.peers.own_twins().is_some()
     }
 
     fn twin_alarm(&self) -> Option<Event> {

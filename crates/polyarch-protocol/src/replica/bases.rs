@@ -151,7 +151,7 @@ impl<S: Storage> Replica<S> {
         let status = self.catalog.member(self.config.server_id).map(|member| member.status);
         self.is_first_of(reachable)
             && status == Some(MemberStatus::Active)
-            && self.writes_refused().is_none()
+            && self.admission().check_writable().is_ok()
             && self.newest_base_is_known(reachable)
             && self
                 .peers

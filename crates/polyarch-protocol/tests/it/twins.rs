@@ -1,5 +1,6 @@
 //! Two running processes with one server id, and restarts that resemble them.
 
+use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{Event, Input, LinkId};
@@ -21,14 +22,15 @@ fn alarms(node: &Node) -> usize {
 
 #[track_caller]
 fn addresses_of_twins(node: &mut Node) -> Vec<String> {
-    match node.put("k", "x") {
+    node.put("k", "x").expect("a plain write needs no single process");
+    match node.create_keyspace("other", KeyspaceKind::Lww) {
         Err(Refusal::Twin { addresses }) => addresses,
         other => panic!("{other:?} though it has a twin"),
     }
 }
 
 #[test]
-fn two_processes_at_one_neighbour_both_reject_writes_until_one_is_gone() {
+fn two_processes_at_one_neighbour_accept_only_plain_writes_until_one_is_gone() {
     let mut cluster = Cluster::of(2);
     let twin = twin_of(&cluster.nodes[1]);
     cluster.nodes.push(twin);
@@ -42,19 +44,25 @@ fn two_processes_at_one_neighbour_both_reject_writes_until_one_is_gone() {
         addresses_of_twins(&mut cluster.nodes[at]);
     }
     assert_eq!([0, 1, 2].map(|at| alarms(&cluster.nodes[at])), [1; 3], "each tells its operator once");
-    assert_eq!([0, 1, 2].map(|at| cluster.nodes[at].alarms().contains(&"twin")), [false, true, true]);
+    assert_eq!([0, 1, 2].map(|at| cluster.nodes[at].alarms().contains(&"twin")), [true; 3]);
+    for at in [1, 2] {
+        cluster.nodes[at].put(&format!("sale-{at}"), "sold").unwrap();
+    }
+    cluster.live_ms(25_000);
+    assert_eq!([cluster.nodes[0].shown("sale-1"), cluster.nodes[0].shown("sale-2")], [["sold"]; 2], "they take turns");
     cluster.nodes[0].put("k", "others go on").expect("it has no twin");
     // Either of the two processes is stopped.
     cluster.stop(2);
     cluster.live_ms(16_000);
-    cluster.nodes[1].put("k", "alone again").expect("its twin is gone");
+    assert!(!cluster.nodes[1].replica.has_twin() && !cluster.nodes[0].alarms().contains(&"twin"));
+    cluster.nodes[1].put("last", "alone again").unwrap();
     cluster.live_ms(1_000);
     assert_eq!(alarms(&cluster.nodes[0]), 1);
-    assert_eq!(cluster.nodes[0].shown("k"), ["alone again"]);
+    assert_eq!(cluster.nodes[0].shown("last"), ["alone again"]);
 }
 
 #[test]
-fn two_processes_at_different_neighbours_both_reject_writes_until_one_is_gone() {
+fn two_processes_at_different_neighbours_accept_only_plain_writes_until_one_is_gone() {
     let mut cluster = Cluster::of(3);
     let twin = twin_of(&cluster.nodes[1]);
     cluster.nodes.push(twin);
@@ -69,7 +77,7 @@ fn two_processes_at_different_neighbours_both_reject_writes_until_one_is_gone() 
     assert_eq!([1, 3].map(|at| alarms(&cluster.nodes[at])), [1; 2]);
     cluster.stop(1);
     cluster.run_ms(17_000);
-    cluster.nodes[3].put("k", "x").expect("its twin is gone");
+    assert!(!cluster.nodes[3].replica.has_twin());
 }
 
 /// What reaches a member when server 2 is killed and started again.
@@ -149,7 +157,7 @@ fn a_killed_node_that_starts_again_is_no_duplicate() {
             cluster.live_ms(300);
             old.into_iter().for_each(|link| cluster.unlink(link));
             cluster.live_ms(3_000);
-            cluster.nodes[1].put("k", "x").expect("it has no twin");
+            assert!(!cluster.nodes[1].replica.has_twin());
         }
         assert_eq!([0, 1, 2].map(|at| alarms(&cluster.nodes[at])), [0; 3]);
     }
@@ -164,5 +172,5 @@ fn a_members_report_of_duplicate_processes_is_truncated() {
     let addresses = addresses_of_twins(&mut node);
     assert!(addresses.iter().map(String::len).sum::<usize>() <= 1_024);
     node.run_ms(16_000);
-    node.put("k", "x").expect("nobody says it any more");
+    assert!(!node.replica.has_twin());
 }

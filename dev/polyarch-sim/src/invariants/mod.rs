@@ -43,7 +43,7 @@ pub mod sound_sites_keep_working;
 pub mod stamps_follow_causality;
 pub mod supersedes_what_was_shown;
 pub mod traffic_is_proportional;
-pub mod twins_take_no_writes;
+pub mod twins_are_detected;
 pub mod writes_wait_for_nobody;
 
 /// The result of a check.

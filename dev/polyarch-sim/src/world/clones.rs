@@ -7,7 +7,7 @@ use super::World;
 use super::faults::{Armed, End, Lasting};
 use super::images::Images;
 use crate::history::NodeHistory;
-use crate::invariants::{Checked, Violation, twins_take_no_writes};
+use crate::invariants::{Checked, Violation, twins_are_detected};
 use crate::scenario::Scenario;
 
 /// The state of clones in a run.
@@ -80,14 +80,15 @@ impl World {
     pub(super) fn check_twins(&self, at: usize) -> Checked {
         let is_twin = self.clones.of.is_some_and(|of| of == self.member_of(at));
         let since_us = self.clones.in_reach.values().map(|(_, since_us)| *since_us).min();
-        let Some(since_us) = since_us.filter(|_| is_twin) else { return Ok(()) };
+        let knows = self.nodes[at].process.as_ref().is_some_and(|process| process.replica.has_twin());
+        let Some(since_us) = since_us.filter(|_| is_twin && !knows) else { return Ok(()) };
         let scenario = &self.scenario;
         let slowest_us = match scenario.slow_permille {
             0 => scenario.delay_us.1,
             _ => scenario.delay_us.1.max(scenario.slow_delay_us.1),
         };
-        let within_ms = twins_take_no_writes::found_within_ms(slowest_us / 1_000, scenario.link_timeout_us / 1_000);
-        twins_take_no_writes::check(self.nodes[at].server_id, (self.now_us - since_us) / 1_000, within_ms)
+        let within_ms = twins_are_detected::found_within_ms(slowest_us / 1_000, scenario.link_timeout_us / 1_000);
+        twins_are_detected::check(self.nodes[at].server_id, (self.now_us - since_us) / 1_000, within_ms)
     }
 
     /// The machine that a connection to a member reaches: the original or its clone.

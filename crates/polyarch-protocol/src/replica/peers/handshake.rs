@@ -1,5 +1,7 @@
 //! The life of a link: its handshake, the choice between two links to one member, and its end.
 
+use polyarch_crdt::seeded_bug;
+
 use super::Linker;
 use super::delivery::shared;
 use super::sessions::PeerSession;
@@ -125,7 +127,7 @@ impl Linker<'_> {
     }
 
     /// Whether the process that sent a hello on `link` had lost its link to another process of the same server id that
-    /// is still linked. If so, both are notified, and the returning process is rejected.
+    /// is still linked. If so, both are notified, and the returning process is rejected until it is its turn.
     fn refuse_twin(&mut self, link: LinkId, server_id: u32, boot_id: u128, now: Now) -> bool {
         if !self.state.twins.has_returned(server_id, boot_id, link) {
             return false;
@@ -138,7 +140,7 @@ impl Linker<'_> {
             return false;
         };
         let addresses = vec![self.state.sessions[&other].address.clone(), self.state.sessions[&link].address.clone()];
-        if self.state.twins.take_alarm(server_id, now) {
+        if self.state.twins.take_alarm(server_id, &addresses, now) {
             self.outbox.event(Event::Twin { server_id, addresses: addresses.clone() });
         }
         let reason = format!("two running processes have server id {server_id}, at {}", addresses.join(" and "));
@@ -146,12 +148,18 @@ impl Linker<'_> {
             let twin = Twin { addresses: addresses.clone() };
             self.outbox.send(&self.state.sessions, link, PeerMessage::Twin(twin));
         }
+        if self.state.twins.take_turn(server_id, now) {
+            return false;
+        }
         self.close(link, &reason);
         true
     }
 
-    /// Rejects writes for a while, because another running process has this server id.
+    /// Rejects all but plain writes for a while, because another running process has this server id.
     pub(super) fn hold_as_twin(&mut self, addresses: &[String], now: Now) {
+        if seeded_bug("twin-ignored") {
+            return;
+        }
         if let Some(alarm) = self.state.twins.hold(self.config.server_id, addresses, now) {
             self.outbox.event(alarm);
         }

@@ -7,6 +7,9 @@
 //! - A process receives a link state that supersedes its own, and that states that its author had read an entry of this
 //!   process.
 //!
+//! Both processes keep accepting plain writes, because each has its own epoch. A member has one link to a server, so they
+//! take turns at it, and the writes of both arrive.
+//!
 //! (Rejected: counting how often a node's own entry is superseded. A dead process can leave several entries in parts of
 //! the cluster that become reachable one after another.)
 
@@ -17,9 +20,11 @@ use crate::api::event::Event;
 use crate::replica::Now;
 use crate::replication::LinkId;
 
-/// How long a node rejects writes after a member last reported a duplicate of its server id. A rejected process redials
-/// well within this time, and receives the report again.
+/// How long a duplicate counts after its last report. A rejected process redials well within this time, and receives the
+/// report again.
 const TWIN_HOLD_MS: u64 = 15_000;
+/// How long one of two processes keeps the link.
+const TURN_MS: u64 = 10_000;
 /// The most addresses of duplicate processes that are kept, and their maximum length. They come from a peer.
 const TWIN_ADDRESSES_MAX: usize = 4;
 const TWIN_ADDRESS_CHARS_MAX: usize = 256;
@@ -35,16 +40,31 @@ pub(super) struct Twins {
     /// link id at that time. If such a process returns on a later link while the newer process is still linked, both
     /// are running: a terminated process never returns.
     displaced: BTreeMap<u32, VecDeque<(u128, Option<LinkId>)>>,
-    /// Servers with duplicate processes, each with the time until which the alarm is not repeated.
-    logged: BTreeMap<u32, u64>,
-    /// The duplicates of this server: their addresses, and until when this node rejects writes.
+    /// The other servers that have duplicate processes.
+    others: BTreeMap<u32, Pair>,
+    /// The duplicates of this server: their addresses, and until when they count.
     own: Option<(Vec<String>, u64)>,
+}
+
+/// Two processes of another server.
+#[derive(Debug)]
+struct Pair {
+    addresses: Vec<String>,
+    until_ms: u64,
+    /// Until when the linked process keeps the link.
+    turn_until_ms: u64,
 }
 
 impl Peers {
     /// The addresses of the processes with this server id, if there is a duplicate.
     pub(in crate::replica) fn own_twins(&self) -> Option<&[String]> {
         self.twins.own_addresses()
+    }
+
+    /// The alarms for the duplicates of other servers.
+    pub(in crate::replica) fn twin_alarms(&self) -> Vec<Event> {
+        let alarm = |(&server_id, pair): (&u32, &Pair)| Event::Twin { server_id, addresses: pair.addresses.clone() };
+        self.twins.others.iter().map(alarm).collect()
     }
 }
 
@@ -75,8 +95,20 @@ impl Twins {
     }
 
     /// Records that another server has a duplicate. Returns whether to raise the alarm.
-    pub(super) fn take_alarm(&mut self, server_id: u32, now: Now) -> bool {
-        self.logged.insert(server_id, now.mono_ms.saturating_add(TWIN_HOLD_MS)).is_none()
+    pub(super) fn take_alarm(&mut self, server_id: u32, addresses: &[String], now: Now) -> bool {
+        let is_new = !self.others.contains_key(&server_id);
+        let new = || Pair { addresses: addresses.to_vec(), until_ms: 0, turn_until_ms: 0 };
+        self.others.entry(server_id).or_insert_with(new).until_ms = now.mono_ms.saturating_add(TWIN_HOLD_MS);
+        is_new
+    }
+
+    /// Whether the process that waits gets the link now.
+    pub(super) fn take_turn(&mut self, server_id: u32, now: Now) -> bool {
+        let Some(pair) = self.others.get_mut(&server_id).filter(|pair| pair.turn_until_ms <= now.mono_ms) else {
+            return false;
+        };
+        pair.turn_until_ms = now.mono_ms.saturating_add(TURN_MS);
+        true
     }
 
     /// Records that this server has a duplicate. Returns the alarm, unless it would tell nothing new.
@@ -95,7 +127,7 @@ impl Twins {
     /// Drops old reports, and the replaced processes of servers that are not `linked`.
     pub(super) fn expire(&mut self, linked: &BTreeSet<u32>, now: Now) {
         self.own.take_if(|(_, until_ms)| *until_ms <= now.mono_ms);
-        self.logged.retain(|_, until_ms| *until_ms > now.mono_ms);
+        self.others.retain(|_, pair| pair.until_ms > now.mono_ms);
         self.displaced.retain(|server_id, _| linked.contains(server_id));
     }
 

@@ -57,14 +57,26 @@ impl Admission<'_> {
 
     /// Checks a commit without keys. A draining member accepts no writes, but can wait for its own to replicate.
     pub(super) fn check_empty_commit(&self, commit: &Commit) -> Result<(), Refusal> {
-        if commit.concern.is_some() { self.check_administrable() } else { self.check_writable() }
+        if commit.concern.is_some() { self.check_present() } else { self.check_change(false) }
     }
 
+    /// Checks what needs a single process: everything but plain writes of keys without an owner.
+    pub(in crate::replica) fn check_sole_process(&self) -> Result<(), Refusal> {
+        self.twins.map_or(Ok(()), |addresses| Err(Refusal::Twin { addresses: addresses.to_vec() }))
+    }
+
+    /// Checks a write that is not plain, such as the creation of a keyspace.
     pub(in crate::replica) fn check_writable(&self) -> Result<(), Refusal> {
-        self.writes_refused().map_or(Ok(()), Err)
+        self.check_sole_process()?;
+        self.check_change(false)
     }
 
-    /// Like `check_writable`, but a request that only deletes may use the reserve of a full disk.
+    /// Whether this node may delete by itself, as the sweeper does.
+    pub(in crate::replica) fn may_clean_up(&self) -> bool {
+        self.check_sole_process().is_ok() && self.deletes_refused().is_none()
+    }
+
+    /// Checks a plain write. One that only deletes may use the reserve of a full disk.
     pub(in crate::replica) fn check_change(&self, only_deletes: bool) -> Result<(), Refusal> {
         let refusal = if only_deletes { self.deletes_refused() } else { self.writes_refused() };
         refusal.map_or(Ok(()), Err)
@@ -72,6 +84,7 @@ impl Admission<'_> {
 
     /// Like `check_change` for a certified keyspace, whose write sets arrive from the voter.
     pub(in crate::replica) fn check_certified_change(&self, only_deletes: bool) -> Result<(), Refusal> {
+        self.check_sole_process()?;
         self.check_change(only_deletes && !self.standing.is_too_full_to_certify)?;
         self.clock.refusal().map_or(Ok(()), Err)
     }
@@ -84,6 +97,11 @@ impl Admission<'_> {
     /// Whether this node may write to the system keyspace. A draining node may. A removed node may not, because no
     /// member would receive the write.
     pub(in crate::replica) fn check_administrable(&self) -> Result<(), Refusal> {
+        self.check_sole_process()?;
+        self.check_present()
+    }
+
+    fn check_present(&self) -> Result<(), Refusal> {
         let removed = self.standing.status.filter(|status| *status == MemberStatus::Removed);
         self.system_writes_refused().or(removed.map(Refusal::MemberIs)).map_or(Ok(()), Err)
     }
@@ -93,6 +111,7 @@ impl Admission<'_> {
     pub(in crate::replica) fn check_rejoinable(&self) -> Result<(), Refusal> {
         let is_alone = self.catalog.present().into_iter().all(|id| id == self.standing.server_id);
         if is_alone && !self.standing.is_reported_removed {
+            self.check_sole_process()?;
             self.system_writes_refused().map_or(Ok(()), Err)
         } else {
             self.check_administrable()
@@ -105,7 +124,7 @@ impl Admission<'_> {
     }
 
     /// The reason why even deletes are rejected, if they are.
-    pub(in crate::replica) fn deletes_refused(&self) -> Option<Refusal> {
+    fn deletes_refused(&self) -> Option<Refusal> {
         self.node_refusal().or_else(|| self.member_refusal()).or_else(|| self.reserve_refusal())
     }
 
@@ -133,9 +152,6 @@ impl Admission<'_> {
     fn node_refusal(&self) -> Option<Refusal> {
         if let Some(reason) = self.faults.failure() {
             return Some(Refusal::WritesStopped(reason.to_owned()));
-        }
-        if let Some(addresses) = self.twins.filter(|_| !seeded_bug("twins-take-writes")) {
-            return Some(Refusal::Twin { addresses: addresses.to_vec() });
         }
         self.catalog.cluster_keys().sealing().is_none().then_some(Refusal::NotJoined)
     }
@@ -182,9 +198,18 @@ mod tests {
         node.faults.open_reserve("no space".to_owned(), 1);
         node.standing.is_loading = true;
         assert_eq!(node.admission().writes_refused(), Some(Refusal::NotJoined));
+    }
+
+    #[test]
+    fn one_of_two_processes_accepts_only_plain_writes() {
+        let node = Node::new(&[]);
         let addresses = vec!["a:1".to_owned(), "b:1".to_owned()];
-        let refusal = Admission { twins: Some(&addresses), ..node.admission() }.writes_refused();
-        assert_eq!(refusal, Some(Refusal::Twin { addresses }));
+        let admission = Admission { twins: Some(&addresses), ..node.admission() };
+        assert_eq!(admission.check_change(false), Ok(()));
+        assert!(!admission.may_clean_up() && !admission.can_certify());
+        for result in [admission.check_writable(), admission.check_administrable()] {
+            assert_eq!(result, Err(Refusal::Twin { addresses: addresses.clone() }));
+        }
     }
 
     #[test]

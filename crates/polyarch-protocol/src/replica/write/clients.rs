@@ -203,7 +203,7 @@ impl<S: Storage> Replica<S> {
         request: ReviewRequest,
         now: Now,
     ) -> Result<Written, Refusal> {
-        self.admission().check_writable()?;
+        self.admission().check_change(false)?;
         self.check_conversion(&request.action)?;
         let (review, edit) = self.editor().accept_review(&reviewer.name, request, now)?;
         let is_conversion = edit.as_ref().is_some_and(|edit| edit.action.is_conversion());

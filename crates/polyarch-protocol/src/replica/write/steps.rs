@@ -145,7 +145,7 @@ impl<S: Storage> Replica<S> {
 
     pub(in crate::replica) fn check_id_request(&mut self, request: &IdRequest) -> Result<KeyspaceId, Refusal> {
         self.check_feature(Feature::Ids)?;
-        self.admission().check_writable()?;
+        self.admission().check_change(false)?;
         request.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
         self.id_issuer().check(request)
     }
@@ -179,6 +179,7 @@ impl<S: Storage> Replica<S> {
 
     /// Returns the ids, and the write set that reserved them.
     fn issue_ids(&mut self, request: &IdRequest, now: Now) -> Result<(Vec<u64>, Dot), Refusal> {
+        self.admission().check_sole_process()?;
         let keyspace = self.check_id_request(request)?;
         let Issue { ids, mark, rest } = self.id_issuer().issue(request, keyspace, now)?;
         let mark = match mark {

@@ -35,7 +35,7 @@ impl<S: Storage> Replica<S> {
 
     fn evict_batch(&mut self, now: Now) {
         let Some(keyspace) = self.coordination.eviction.evicting() else { return };
-        if self.admission().deletes_refused().is_some() || self.write_view().check_not_quiesced(keyspace).is_err() {
+        if !self.admission().may_clean_up() || self.write_view().check_not_quiesced(keyspace).is_err() {
             return self.coordination.eviction.cancel_job();
         }
         let is_applied = |dot| self.peers.heartbeats().all(|heartbeat| heartbeat.applied.includes(dot));

@@ -86,6 +86,11 @@ impl Needs {
         &self.owners.tenures
     }
 
+    /// Whether a second process with this server id would break a promise of the request.
+    pub(super) fn needs_sole_process(&self) -> bool {
+        self.confirmation || self.only_owner || !self.owners.servers.is_empty()
+    }
+
     /// Whether no form of the request can run without confirmation.
     pub(super) fn always_needs_confirmation(&self) -> bool {
         self.confirmation

@@ -51,7 +51,7 @@ impl<S: Storage> Replica<S> {
             let is_caretaker = self.is_caretaker();
             self.coordination.sweep.start_job(is_caretaker);
         }
-        let is_writable = self.admission().deletes_refused().is_none();
+        let is_writable = self.admission().may_clean_up();
         if let Some(scan) = self.sweeper().continue_job(is_writable, now) {
             self.output(Output::Scan(scan));
         }
@@ -66,7 +66,7 @@ impl<S: Storage> Replica<S> {
                     let ages = &self.coordination.sweep.ages;
                     page.keys.retain(|key| self.storage.record(key).is_ok_and(|record| ages.is_old(&record)));
                 }
-                let is_paused = self.admission().deletes_refused().is_some() || self.sweeper().is_quiesced(&page.job);
+                let is_paused = !self.admission().may_clean_up() || self.sweeper().is_quiesced(&page.job);
                 let is_swept = !is_paused && self.delete_records(&page, now);
                 if let Some(scan) = self.sweeper().finish_page(page, is_swept, now) {
                     self.output(Output::Scan(scan));

@@ -128,7 +128,7 @@ pub(in crate::replica::write) fn announcement(
     let server_id = config.server_id;
     let own = config.merge_rules.iter().map(|(name, version)| (name.as_str(), *version));
     let is_known = catalog.member_rules(server_id).eq(own);
-    let is_due = !is_known && admission.writes_refused().is_none() && catalog.member(server_id).is_some();
+    let is_due = !is_known && admission.check_writable().is_ok() && catalog.member(server_id).is_some();
     is_due.then(|| SystemRecord::MemberRules(MemberRules { server_id, rules: config.merge_rules.clone() }))
 }
 

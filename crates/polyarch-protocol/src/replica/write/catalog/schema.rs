@@ -112,6 +112,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
 
     pub(in crate::replica) fn drop_keyspace(&mut self, name: &str) -> Result<Decision, Refusal> {
         self.view.check_feature(Feature::Drop)?;
+        self.admission.check_sole_process()?;
         self.admission.check_change(true)?;
         // The barrier of a rename can miss a joining member.
         if !self.is_active() {
@@ -151,6 +152,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
     /// The changes that replace a keyspace with an empty one.
     pub(in crate::replica) fn truncation(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
         self.view.check_feature(Feature::Truncate)?;
+        self.admission.check_sole_process()?;
         self.admission.check_change(true)?;
         let (old, definition) = self.view.definition(name)?;
         let definition = definition.clone();

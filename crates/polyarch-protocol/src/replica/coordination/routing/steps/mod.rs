@@ -133,6 +133,12 @@ impl<S: Storage> Replica<S> {
             return Ok(route);
         }
         let Some(needs) = self.needs_of(queued)? else { return Ok(Route::Here) };
+        let has_random_ids = matches!(&queued.submission.work, Work::Ids(request) if self.allows_random_ids(request));
+        if needs.needs_sole_process() && !has_random_ids {
+            self.admission().check_sole_process()?;
+        } else if has_random_ids && self.admission().check_sole_process().is_err() {
+            return Ok(Route::Here);
+        }
         let route = self.router().choose(queued, &needs, now)?;
         if route != Route::Here
             || !self.router().needs_confirmation(&needs)
@@ -141,7 +147,7 @@ impl<S: Storage> Replica<S> {
             return Ok(route);
         }
         self.start_confirmation(now);
-        if matches!(&queued.submission.work, Work::Ids(request) if self.allows_random_ids(request)) {
+        if has_random_ids {
             let waits = now.mono_ms < queued.deadline_ms && self.expects_confirmation(now);
             return Ok(if waits { Route::Wait } else { Route::Here });
         }
@@ -150,6 +156,10 @@ impl<S: Storage> Replica<S> {
         }
         let is_prompt = self.coordination.confirmation.is_prompt(now);
         self.router().await_first_attempt(queued, &needs, is_prompt, now)
+    }
+
+    fn can_issue_sequence_ids(&self) -> bool {
+        self.coordination.confirmation.is_confirmed() && self.admission().check_sole_process().is_ok()
     }
 
     /// Checks a request as far as its route depends on it. Returns `None` if any member can run it.
@@ -165,7 +175,7 @@ impl<S: Storage> Replica<S> {
                 self.router().commit_needs(commit)?
             }
             Work::Review(ReviewRequest { keyspace, key, action: ReviewAction::Resolve { .. } }) => {
-                self.admission().check_writable()?;
+                self.admission().check_change(false)?;
                 self.router().key_needs(keyspace, key)?
             }
             Work::Review(_) | Work::ReadBarrier { .. } | Work::Certified { .. } | Work::Batch(_) => return Ok(None),
@@ -215,9 +225,7 @@ impl<S: Storage> Replica<S> {
                 let result = self.change_catalog(now, |editor| editor.move_range(&keyspace, range, to));
                 self.answer_when_durable(tag, result.map(Response::Written));
             }
-            Work::Ids(request)
-                if self.allows_random_ids(&request) && !self.coordination.confirmation.is_confirmed() =>
-            {
+            Work::Ids(request) if self.allows_random_ids(&request) && !self.can_issue_sequence_ids() => {
                 self.answer_random_ids(tag, request.count, now);
             }
             Work::Ids(request) => self.answer_ids(tag, &request, deadline_ms, now),
