@@ -53,7 +53,7 @@ pub enum StartError {
         wanted: String,
     },
     /// `init` and `join` require an empty directory.
-    #[error("{directory} already contains {holds}; use an empty directory")]
+    #[error("{directory} already contains {holds}; use another directory")]
     NotVacant {
         /// The directory.
         directory: PathBuf,

@@ -12,7 +12,7 @@ use polyarch_transport::certs::{CertificateOptions, create_ca, issue};
 use polyarch_transport::{ClusterName, Identity};
 use toml::de::DeTable;
 
-use super::invitation::Founding;
+use super::invitation::{Founding, Relation};
 use super::{Invitation, setup_error};
 use crate::config::NodeConfig;
 use crate::config::settings::{self, NodeSettings};
@@ -26,7 +26,7 @@ const CERTS: &str = "certs";
 const DATA: &str = "data";
 /// The random number with which this machine claims its invitation.
 const CLAIM: &str = "claim";
-/// The hash of the key of the last invitation that it has used.
+/// The mark of the last invitation that it has used.
 const REDEEMED: &str = "redeemed";
 /// One of these exists until the data is initialized. Otherwise missing data is an error, not a new cluster.
 const CREATING: &str = "creating";
@@ -109,8 +109,7 @@ impl NodeDirectory {
     pub(super) async fn redeem(&self, invitation: &Invitation) -> Result<(), StartError> {
         let certs = self.path.join(CERTS);
         let stem = format!("node-{}", invitation.server_id());
-        let key_sha256 = invitation.0.sealed.as_ref().map(|sealed| sealed.key_sha256.clone());
-        if key_sha256.is_some() && key_sha256 == fs::read_to_string(certs.join(REDEEMED)).ok() {
+        if self.has_redeemed(invitation) {
             return Ok(());
         }
         let claim = fs::read_to_string(certs.join(CLAIM)).ok().and_then(|text| text.parse().ok());
@@ -122,7 +121,22 @@ impl NodeDirectory {
             write(&certs, &format!("{stem}.key"), &key)?;
             write(&certs, &format!("{stem}.pem"), &cert)?;
         }
-        write(&certs, REDEEMED, &key_sha256.unwrap_or_default())
+        write(&certs, REDEEMED, &invitation.mark())
+    }
+
+    fn has_redeemed(&self, invitation: &Invitation) -> bool {
+        fs::read_to_string(self.path.join(CERTS).join(REDEEMED)).is_ok_and(|mark| mark == invitation.mark())
+    }
+
+    /// How this node is related to an invitation. Its certificates may have changed since it has used one.
+    pub(super) fn relation_to(&self, invitation: &Invitation, config: &NodeConfig) -> Result<Relation, StartError> {
+        if self.has_redeemed(invitation) { Ok(Relation::Invited) } else { invitation.relation(config) }
+    }
+
+    /// The error for an invitation of another node, which would start here and never replicate.
+    pub(super) fn not_invited(&self) -> StartError {
+        let holds = "another node than the invited one, which may have writes that no other member has".to_owned();
+        StartError::NotVacant { directory: self.path.clone(), holds }
     }
 
     /// Takes the key of a later invitation for the same member, and keeps the data. A site starts even if that fails.

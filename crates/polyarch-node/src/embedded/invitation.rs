@@ -16,6 +16,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use polyarch_client::Client;
 use polyarch_transport::{Credentials, CredentialsError};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use super::setup_error;
@@ -138,8 +139,16 @@ impl Invitation {
         Keys::open(&sealed.keys, &secret).ok_or_else(|| setup_error("the invitation is damaged, or of another cluster"))
     }
 
-    /// Checks that an existing node is the invited one. Another would start, and never replicate.
-    pub(super) fn check(&self, config: &NodeConfig) -> Result<(), StartError> {
+    /// The text by which a directory remembers that it has used the invitation.
+    pub(super) fn mark(&self) -> String {
+        match &self.0.sealed {
+            Some(sealed) => sealed.key_sha256.clone(),
+            None => BASE64.encode(digest(&SHA256, self.0.key.as_bytes())),
+        }
+    }
+
+    /// How an existing node is related to the invitation.
+    pub(super) fn relation(&self, config: &NodeConfig) -> Result<Relation, StartError> {
         let found = Credentials::load_ignoring_dates(&config.ca, &config.credential_files().certificate, &config.key)?;
         let authority = match (&self.0.sealed, &self.0.founding) {
             (Some(sealed), _) => sealed.authority_sha256.clone(),
@@ -147,13 +156,21 @@ impl Invitation {
             (_, Some(founding)) => founding.authority_sha256.clone(),
             _ => Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?.authority_sha256().to_owned(),
         };
-        let is_trusted = found.authority_sha256() == authority || found.trusted_sha256().contains(&authority);
-        if is_trusted && found.identity().server_id() == Some(self.0.server_id) {
-            return Ok(());
+        if found.identity().server_id() != Some(self.0.server_id) {
+            return Ok(Relation::OtherMember);
         }
-        let holds = "another node than the invited one".to_owned();
-        Err(StartError::NotVacant { directory: config.data_dir.clone(), holds })
+        let is_trusted = found.authority_sha256() == authority || found.trusted_sha256().contains(&authority);
+        Ok(if is_trusted { Relation::Invited } else { Relation::OtherAuthority })
     }
+}
+
+/// What an existing node is to an invitation that it has not used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Relation {
+    Invited,
+    /// It is of another cluster, or the CA has been replaced.
+    OtherAuthority,
+    OtherMember,
 }
 
 impl Keys {

@@ -14,6 +14,7 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::directory::NodeDirectory;
+use super::invitation::Relation;
 use super::{Invitation, setup_error};
 use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
@@ -151,7 +152,9 @@ impl NodeBuilder {
         let mut settings = directory.settings()?;
         let config = &mut settings.config;
         if let Some(invitation) = invitation {
-            invitation.check(config)?;
+            if directory.relation_to(invitation, config)? != Relation::Invited {
+                return Err(directory.not_invited());
+            }
             // The inviting node may have moved.
             config.peers.retain(|peer| !invitation.0.peers.contains(peer));
             config.peers.extend_from_slice(&invitation.0.peers);

@@ -3,8 +3,11 @@
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use tracing::warn;
+
 use super::Invitation;
 use super::directory::{CONFIG, NodeDirectory};
+use super::invitation::Relation;
 use crate::config::NO_ADDRESS;
 use crate::error::StartError;
 
@@ -29,7 +32,15 @@ impl Invitation {
         } else {
             directory.redeem_again(self).await;
         }
-        self.check(&directory.settings()?.config)?;
+        match directory.relation_to(self, &directory.settings()?.config)? {
+            Relation::Invited => {}
+            Relation::OtherAuthority if self.0.sealed.is_some() => warn!(
+                "the invitation is of another CA, so this node starts from its own files. If that CA has replaced the \
+                 node's, install it as certs/ca.pem in {}, and start again",
+                path.display()
+            ),
+            Relation::OtherAuthority | Relation::OtherMember => return Err(directory.not_invited()),
+        }
         Ok(path.join(CONFIG))
     }
 }

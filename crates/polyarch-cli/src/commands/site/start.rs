@@ -23,6 +23,11 @@ pub(crate) async fn prepare(file: &Path, directory: &Path) -> Result<PathBuf, Fa
     if !is_invitation && file.extension().is_some_and(|extension| extension == "toml") {
         return Ok(file.clone());
     }
+    let own = directory.join(CONFIG);
+    if !is_invitation && file.extension().is_some_and(|extension| extension == "invitation") && own.exists() {
+        tracing::warn!("{} is missing or incomplete, so the node starts from {}", file.display(), own.display());
+        return Ok(own);
+    }
     let text = text.map_err(|error| {
         Failure::file(file, &error)
             .hint("a node that has joined also starts with `--config DIR/node.toml`")
