@@ -72,7 +72,7 @@ pub use config::{
 };
 pub use embedded::{Invitation, InvitationDraft, InvitationError, TestCluster};
 pub use error::StartError;
-pub use lifecycle::bootstrap::bootstrap;
+pub use lifecycle::bootstrap::{bootstrap, bootstrap_from_sites};
 pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};

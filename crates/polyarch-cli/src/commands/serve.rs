@@ -74,6 +74,10 @@ pub(crate) struct Start {
     /// The directory for the invited node's node.toml, certificates and data
     #[arg(long, requires = "invitation", default_value = "polyarch-site")]
     dir: PathBuf,
+    /// After the loss of all hubs and backups: let this empty hub load the cluster from the sites that dial it. It
+    /// trusts those sites completely
+    #[arg(long)]
+    from_sites: bool,
     #[command(flatten)]
     run: Run,
 }
@@ -186,6 +190,7 @@ enum IfEmpty {
     Fail,
     Join,
     Bootstrap,
+    LoadFromSites,
 }
 
 impl Serve {
@@ -198,14 +203,14 @@ impl Serve {
 
 impl Start {
     pub(crate) fn run(self, node: NodeBuilder) -> Result<(), Failure> {
-        let Self { invitation, dir, mut run } = self;
+        let Self { invitation, dir, from_sites, mut run } = self;
         logging::start(run.log_format, run.log_level.as_deref()).map_err(Failure::misconfigured)?;
         if let Some(invitation) = invitation {
             run.config.file = Some(runtime(1)?.block_on(super::site::prepare(&invitation, &dir))?);
         }
         let settings =
             run.config.load_strictly().map_err(|failure| with_file_hint(failure, &run.config).misconfigured())?;
-        run.until_stopped(node, settings, IfEmpty::Bootstrap)
+        run.until_stopped(node, settings, if from_sites { IfEmpty::LoadFromSites } else { IfEmpty::Bootstrap })
     }
 }
 
@@ -306,6 +311,14 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empt
 async fn start(node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> Result<Node, Failure> {
     if if_empty == IfEmpty::Bootstrap && polyarch_node::check(&settings).map_err(start_failure)?.identity.is_none() {
         polyarch_node::bootstrap(&settings, systemd::started).await.map_err(start_failure)?;
+    }
+    if if_empty == IfEmpty::LoadFromSites {
+        match polyarch_node::check(&settings).map_err(start_failure)?.identity {
+            Some(_) => warn!("--from-sites has no effect, because this node belongs to a cluster"),
+            None => {
+                _ = polyarch_node::bootstrap_from_sites(&settings, systemd::started).await.map_err(start_failure)?
+            }
+        }
     }
     if if_empty == IfEmpty::Join && polyarch_node::check(&settings)?.identity.is_none() {
         tokio::select! {

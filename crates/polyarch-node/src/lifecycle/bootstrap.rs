@@ -1,13 +1,16 @@
 //! Initializes an empty data directory without an operator: the node joins its cluster, or creates it.
 //!
 //! **Architecture Invariant.** Silence is never a reason to create a cluster. A founder that has lost its disk cannot
-//! distinguish peers that do not exist yet from members that are down, so every peer must report that it is empty.
+//! distinguish peers that do not exist yet from members that are down, so every peer must report that it is empty, and
+//! no member may have dialled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_transport::{CloseCode, Credentials, Endpoint, Obstacle, TransportConfig};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -16,6 +19,7 @@ use tokio::time::{Instant, interval, sleep};
 use tracing::info;
 
 use super::admin_password::admin_password;
+use super::callers::{Callers, LISTENING};
 use super::discovery::{Problem, Report, Wait, ask, in_use_max, no_answer, report_empty};
 use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity, lock_vacant};
 use crate::config::bootstrap::BootstrapConfig;
@@ -47,7 +51,34 @@ const PORT_POLL: Duration = Duration::from_millis(20);
 /// # Errors
 /// If the directory is in use or not empty, an address cannot be bound, the node and all peers reject each other's certificates, a
 /// running member has the same server id, or the administrator's password is unusable. No cluster was created.
-pub async fn bootstrap(settings: &NodeSettings, mut progress: impl FnMut(&str)) -> Result<NodeIdentity, StartError> {
+pub async fn bootstrap(settings: &NodeSettings, progress: impl FnMut(&str)) -> Result<NodeIdentity, StartError> {
+    bootstrap_from(Source::Peers, settings, progress).await
+}
+
+/// Like [`bootstrap`], but the node creates no cluster, and also joins that of the sites which dial it. It then takes
+/// their data, users and revocations on trust.
+///
+/// # Errors
+/// As [`bootstrap`].
+pub async fn bootstrap_from_sites(
+    settings: &NodeSettings,
+    progress: impl FnMut(&str),
+) -> Result<NodeIdentity, StartError> {
+    bootstrap_from(Source::Sites, settings, progress).await
+}
+
+/// Whose cluster a node may join.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Peers,
+    Sites,
+}
+
+async fn bootstrap_from(
+    source: Source,
+    settings: &NodeSettings,
+    mut progress: impl FnMut(&str),
+) -> Result<NodeIdentity, StartError> {
     // `progress` may not be `Send`, so it stays outside of the boxed future.
     let (sender, mut texts) = unbounded_channel::<String>();
     let report = async {
@@ -55,22 +86,31 @@ pub async fn bootstrap(settings: &NodeSettings, mut progress: impl FnMut(&str)) 
             progress(&text);
         }
     };
-    tokio::join!(initialize_boxed(settings, sender), report).0
+    tokio::join!(initialize_boxed(source, settings, sender), report).0
 }
 
 fn initialize_boxed(
+    source: Source,
     settings: &NodeSettings,
     progress: UnboundedSender<String>,
 ) -> Boxed<'_, Result<NodeIdentity, StartError>> {
-    Box::pin(initialize(settings, progress))
+    Box::pin(initialize(source, settings, progress))
 }
 
-async fn initialize(settings: &NodeSettings, progress: UnboundedSender<String>) -> Result<NodeIdentity, StartError> {
+async fn initialize(
+    source: Source,
+    settings: &NodeSettings,
+    progress: UnboundedSender<String>,
+) -> Result<NodeIdentity, StartError> {
     let config = &settings.config;
     let (credentials, cluster, server_id) = credentials(config)?;
     check_vacant(&config.data_dir)?;
-    let peers = Peers::new(config.other_peers(), server_id, &settings.bootstrap);
-    if peers.reports.is_empty() && !peers.is_founder() {
+    let mut peers = Peers::new(config.other_peers(), server_id, &settings.bootstrap);
+    peers.source = source;
+    // The hubs of sites hold their placements by a pattern.
+    let is_hub = credentials.placements().iter().any(|pattern| pattern.to_string().ends_with('*'));
+    peers.is_listening = is_hub || source == Source::Sites;
+    if peers.reports.is_empty() && !peers.is_founder() && source == Source::Peers {
         return Err(StartError::NoPeers);
     }
     let is_founder = peers.is_founder();
@@ -78,13 +118,14 @@ async fn initialize(settings: &NodeSettings, progress: UnboundedSender<String>) 
     listener.turn_away_clients();
     // A restore must not fill a directory that this node reports as empty.
     let lock = lock_vacant(&config.data_dir)?;
+    let callers = Arc::<Mutex<Callers>>::default();
     let decision = tokio::select! {
         biased;
         Err(error) = serve_probes_while_joining(config) => Err(error),
         decision = async {
             tokio::select! {
-                decision = decide(credentials, peers, in_use_max(config), progress) => decision,
-                Err(error) = respond(&listener, &config.data_dir, server_id, is_founder) => Err(error),
+                decision = decide(credentials, peers, &callers, in_use_max(config), progress) => decision,
+                Err(error) = respond(&listener, &config.data_dir, server_id, is_founder, &callers) => Err(error),
             }
         } => decision,
     };
@@ -115,13 +156,25 @@ struct Peers {
     server_id: u32,
     founder: Option<u32>,
     voters: Vec<u32>,
+    source: Source,
+    callers: Callers,
+    /// Whether a site may not have had the time to dial.
+    is_listening: bool,
 }
 
 impl Peers {
     fn new(addresses: Vec<String>, server_id: u32, config: &BootstrapConfig) -> Self {
         let silent = |address: String| (address.clone(), Err(Problem::new(&address, "no response")));
         let reports = addresses.into_iter().map(silent).collect();
-        Self { reports, server_id, founder: config.founder, voters: config.voters.clone() }
+        Self {
+            reports,
+            server_id,
+            founder: config.founder,
+            voters: config.voters.clone(),
+            source: Source::Peers,
+            callers: Callers::default(),
+            is_listening: false,
+        }
     }
 
     fn is_founder(&self) -> bool {
@@ -142,7 +195,13 @@ impl Peers {
                 return Some(Decision::Join(*cluster_id));
             }
         }
-        (self.is_founder() && self.obstacles().is_empty()).then_some(Decision::Found)
+        if self.is_listening {
+            return None;
+        }
+        if self.source == Source::Sites {
+            return self.callers.cluster().map(Decision::Join);
+        }
+        (self.is_founder() && self.callers.is_empty() && self.obstacles().is_empty()).then_some(Decision::Found)
     }
 
     /// Why a founder cannot rule out an existing cluster.
@@ -181,6 +240,15 @@ impl Peers {
                 self.server_id
             );
         }
+        if self.source == Source::Sites && (self.callers.is_empty() || self.callers.cluster().is_some()) {
+            return "waiting for a site that has the cluster".to_owned();
+        }
+        if let Some(advice) = self.callers.advice() {
+            return advice;
+        }
+        if self.is_founder() && self.is_listening && self.obstacles().is_empty() {
+            return "waiting a few seconds for the sites of an existing cluster, before creating a new one".to_owned();
+        }
         if self.is_founder() {
             let obstacles = self.obstacles().join("; ");
             return format!("waiting for a peer that has the cluster, or for all peers to create it ({obstacles})");
@@ -216,6 +284,7 @@ impl Peers {
 async fn decide(
     credentials: Credentials,
     mut peers: Peers,
+    callers: &Mutex<Callers>,
     in_use_max: Duration,
     progress: UnboundedSender<String>,
 ) -> Result<Decision, StartError> {
@@ -224,11 +293,14 @@ async fn decide(
     let mut ticks = interval(PROGRESS_INTERVAL);
     let mut reported = (String::new(), Instant::now());
     let mut last_unused = Instant::now();
+    let begun = Instant::now();
     loop {
+        peers.is_listening &= begun.elapsed() < LISTENING;
         if peers.decision() == Some(Decision::Found) {
             // Reports of different ages could miss a cluster that has moved from one peer to another.
             peers.reports.extend(query_all(&endpoint, &peers).join_all().await);
         }
+        peers.callers.clone_from(&callers.lock());
         if let Some(decision) = peers.decision() {
             return Ok(decision);
         }
@@ -272,18 +344,32 @@ async fn query(endpoint: Endpoint, address: String, pause: Duration) -> (String,
 }
 
 /// Responds to the queries of other nodes, until it is dropped or the directory is no longer vacant.
-async fn respond(listener: &Endpoint, directory: &Path, server_id: u32, is_founder: bool) -> Result<(), StartError> {
+async fn respond(
+    listener: &Endpoint,
+    directory: &Path,
+    server_id: u32,
+    is_founder: bool,
+    callers: &Arc<Mutex<Callers>>,
+) -> Result<(), StartError> {
     let mut responses = JoinSet::new();
     while let Some(connection) = listener.accept().await {
         while responses.try_join_next().is_some() {}
         // The lock does not exclude a disk that is mounted late.
         check_vacant(directory)?;
-        if is_founder {
+        let caller = connection.identity().server_id().unwrap_or_default();
+        let callers = callers.clone();
+        responses.spawn(report_empty(connection, server_id, move |cluster_id| {
+            let mut callers = callers.lock();
+            if let Some(cluster_id) = cluster_id {
+                callers.note(caller, cluster_id);
+                return Some("this node has no data yet");
+            }
+            if !callers.is_empty() {
+                return Some("sites of an existing cluster dial this empty node");
+            }
             // Two nodes that each take themselves for the founder must not both create a cluster.
-            connection.close(CloseCode::NONE, "this node is the founder, and has not created the cluster yet");
-        } else {
-            responses.spawn(report_empty(connection, server_id));
-        }
+            is_founder.then_some("this node is the founder, and has not created the cluster yet")
+        }));
     }
     std::future::pending().await
 }
@@ -355,6 +441,21 @@ mod tests {
         assert_eq!(decision(1, &[], &[None, empty(3), empty(4), empty(5)]), None);
         assert_eq!(decision(1, &[], &[empty(3), empty(3)]), None);
         assert_eq!(decision(1, &[1, 2, 3], &[empty(2)]), None);
+    }
+
+    #[test]
+    fn a_node_that_sites_dial_creates_no_cluster_and_joins_theirs_only_on_request() {
+        let mut peers = peers(Some(1), &[], &[Some(Report::Empty(2))]);
+        assert_eq!(Peers { is_listening: true, ..peers.clone() }.decision(), None);
+        assert_eq!(Peers { source: Source::Sites, ..peers.clone() }.decision(), None);
+        peers.callers.note(3, ClusterId(7));
+        assert_eq!(peers.decision(), None);
+        assert!(peers.progress().contains("--from-sites"));
+        peers.source = Source::Sites;
+        assert_eq!(peers.decision(), Some(Decision::Join(ClusterId(7))));
+        peers.callers.note(4, ClusterId(8));
+        assert_eq!(peers.decision(), None);
+        assert!(peers.progress().contains("2 different clusters"));
     }
 
     #[test]

@@ -10,8 +10,8 @@ use std::time::Duration;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage, PeerVersion};
 use polyarch_transport::{
-    Alpn, CloseCode, Connection, Credentials, DialError, Endpoint, Expect, Obstacle, StreamError, TransportConfig,
-    nobody_listens,
+    Alpn, CloseCode, Connection, Credentials, DialError, Endpoint, Expect, FrameReader, Obstacle, StreamError,
+    TransportConfig, nobody_listens,
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -145,10 +145,20 @@ pub(super) async fn ask(endpoint: &Endpoint, address: &str, wait: Wait) -> Resul
     }
 }
 
-/// Reports to a peer that this node has no cluster.
-pub(super) async fn report_empty(connection: Connection, own_id: u32) {
+/// Reads the hello of a node that has dialled. `respond` gets the cluster of that node, and returns the reason for a
+/// rejection. Otherwise the node learns that this one has no cluster.
+pub(super) async fn report_empty(
+    connection: Connection,
+    own_id: u32,
+    respond: impl FnOnce(Option<ClusterId>) -> Option<&'static str>,
+) {
     let reported = async {
-        let (mut writer, _reader) = connection.accept_bi().await.ok()?;
+        let (mut writer, mut reader) = connection.accept_bi().await.ok()?;
+        let theirs = read_hello(&mut reader).await.ok()??;
+        if let Some(reason) = respond(theirs.cluster_id) {
+            connection.close(CloseCode::NONE, reason);
+            return None;
+        }
         writer.queue(&hello(own_id));
         writer.flush().await.ok()?;
         // Closing first could discard the response.
@@ -156,6 +166,20 @@ pub(super) async fn report_empty(connection: Connection, own_id: u32) {
     };
     // The peer repeats a query that fails.
     let _ = timeout(RESPONSE_TIMEOUT, reported).await;
+}
+
+async fn read_hello(reader: &mut FrameReader) -> Result<Option<Hello>, StreamError> {
+    let mut frame = reader.next(wire::FRAME_BYTES_MAX).await?;
+    while frame
+        .as_ref()
+        .is_some_and(|frame| matches!(PeerMessage::decode(frame), Ok(PeerMessage::Base(_) | PeerMessage::Returned(_))))
+    {
+        frame = reader.next(wire::FRAME_BYTES_MAX).await?;
+    }
+    match frame.map(|frame| PeerMessage::decode(&frame)) {
+        Some(Ok(PeerMessage::Hello(hello))) => Ok(Some(hello)),
+        _ => Ok(None),
+    }
 }
 
 async fn exchange(endpoint: &Endpoint, address: &str) -> Result<Report, Problem> {
@@ -170,11 +194,7 @@ async fn exchange(endpoint: &Endpoint, address: &str) -> Result<Report, Problem>
     let (mut writer, mut reader) = connection.open_bi().await.map_err(|error| Problem::new(address, error))?;
     writer.queue(&hello(own_id));
     writer.flush().await.map_err(failed)?;
-    let mut answer = reader.next(wire::FRAME_BYTES_MAX).await.map_err(failed)?;
-    if answer.as_ref().is_some_and(|frame| matches!(PeerMessage::decode(frame), Ok(PeerMessage::Base(_)))) {
-        answer = reader.next(wire::FRAME_BYTES_MAX).await.map_err(failed)?;
-    }
-    let Some(Ok(PeerMessage::Hello(hello))) = answer.map(|frame| PeerMessage::decode(&frame)) else {
+    let Some(hello) = read_hello(&mut reader).await.map_err(failed)? else {
         return Err(Problem::new(address, "it did not report its cluster"));
     };
     match hello.cluster_id {

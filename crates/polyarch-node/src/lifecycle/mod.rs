@@ -3,6 +3,7 @@
 mod admin_password;
 pub(crate) mod availability_files;
 pub(crate) mod bootstrap;
+mod callers;
 pub(crate) mod check;
 pub(crate) mod convert;
 mod discovery;
