@@ -71,6 +71,6 @@ pub use host::{Host, HostParseError};
 pub use identity::{ClientName, ClusterName, Identity, IdentityParseError};
 pub use placement::{PlacementName, PlacementParseError, PlacementPattern};
 pub use reloadable::{CredentialFiles, FilesVersion, ReloadableCredentials};
-pub use revocation::{KeyFingerprint, KeyFingerprintParseError};
+pub use revocation::{KeyFingerprint, KeyFingerprintParseError, RevokedDial};
 pub use stream::{FrameReader, FrameWriter, StreamError};
 pub use tls::{Alpn, Expect, PeerRefusal};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -17,6 +18,18 @@ pub struct KeyFingerprint(pub [u8; 32]);
 
 /// The keys that handshakes reject.
 pub(crate) type RevokedKeys = Arc<BTreeSet<KeyFingerprint>>;
+
+/// A node that has dialled with a revoked key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RevokedDial {
+    /// The server id in its certificate.
+    pub server_id: u32,
+    /// The key, which it has proved to have.
+    pub key: KeyFingerprint,
+    /// Where it has dialled from.
+    pub address: SocketAddr,
+}
 
 /// The text is not a [`KeyFingerprint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

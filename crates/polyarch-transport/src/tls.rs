@@ -188,12 +188,12 @@ pub(crate) fn sha256(bytes: &[u8]) -> Vec<u8> {
     suite.common.hash_provider.hash(bytes).as_ref().to_vec()
 }
 
-/// The configuration of an endpoint's accepting side. If it rejects the caller, the reason is in `refusal`. The
+/// The configuration of an endpoint's accepting side. If it rejects the caller, the reason is in `rejection`. The
 /// handshake's own error carries only text, and for a valid certificate not even that.
 pub(crate) fn server_config(
     credentials: &Credentials,
     revoked: RevokedKeys,
-    refusal: Arc<OnceLock<PeerRefusal>>,
+    rejection: Arc<Rejection>,
 ) -> Result<QuicServerConfig, rustls::Error> {
     let verifier = MemberVerifier {
         is_mandatory: true,
@@ -201,7 +201,7 @@ pub(crate) fn server_config(
         chain: chain_verifier(credentials.roots())?,
         cluster: credentials.identity().cluster().clone(),
         revoked,
-        refusal,
+        rejection,
     };
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -227,7 +227,7 @@ pub(crate) fn gateway_config(
         chain,
         cluster,
         revoked,
-        refusal: Arc::default(),
+        rejection: Arc::default(),
     };
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
@@ -308,7 +308,27 @@ struct MemberVerifier {
     chain: Arc<dyn ClientCertVerifier>,
     cluster: ClusterName,
     revoked: RevokedKeys,
-    refusal: Arc<OnceLock<PeerRefusal>>,
+    rejection: Arc<Rejection>,
+}
+
+/// Why the accepting side has rejected a caller.
+#[derive(Debug, Default)]
+pub(crate) struct Rejection {
+    pub(crate) refusal: OnceLock<PeerRefusal>,
+    /// The server id and the key of a node that has proved that it has a revoked key.
+    pub(crate) revoked_node: OnceLock<(u32, KeyFingerprint)>,
+}
+
+impl MemberVerifier {
+    /// This follows the caller's signature, because anyone can present a certificate.
+    fn check_key(&self, certificate: &[u8]) -> Result<(), rustls::Error> {
+        let Err(refusal) = check_not_revoked(certificate, &self.revoked) else { return Ok(()) };
+        let server_id = check_member(certificate, &self.cluster).ok().and_then(|identity| identity.server_id());
+        if let Some(node) = server_id.zip(KeyFingerprint::of_certificate(certificate).ok()) {
+            let _ = self.rejection.revoked_node.set(node);
+        }
+        Err(not_wanted(refusal, &self.rejection.refusal))
+    }
 }
 
 impl ClientCertVerifier for MemberVerifier {
@@ -327,13 +347,11 @@ impl ClientCertVerifier for MemberVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let verified = self.chain.verify_client_cert(end_entity, intermediates, now).inspect_err(|error| {
-            let _ = self.refusal.set(refusal_of(error));
+            let _ = self.rejection.refusal.set(refusal_of(error));
         })?;
-        check_trust(self.distrust.as_ref(), &self.refusal)?;
-        match check_member(end_entity, &self.cluster).and_then(|_| check_not_revoked(end_entity, &self.revoked)) {
-            Ok(()) => Ok(verified),
-            Err(refusal) => Err(not_wanted(refusal, &self.refusal)),
-        }
+        check_trust(self.distrust.as_ref(), &self.rejection.refusal)?;
+        check_member(end_entity, &self.cluster).map_err(|refusal| not_wanted(refusal, &self.rejection.refusal))?;
+        Ok(verified)
     }
 
     fn verify_tls12_signature(
@@ -342,7 +360,8 @@ impl ClientCertVerifier for MemberVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.chain.verify_tls12_signature(message, certificate, signature)
+        let valid = self.chain.verify_tls12_signature(message, certificate, signature)?;
+        self.check_key(certificate).map(|()| valid)
     }
 
     fn verify_tls13_signature(
@@ -351,7 +370,8 @@ impl ClientCertVerifier for MemberVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.chain.verify_tls13_signature(message, certificate, signature)
+        let valid = self.chain.verify_tls13_signature(message, certificate, signature)?;
+        self.check_key(certificate).map(|()| valid)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -26,7 +26,7 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 
-pub use self::renewal::{Renewals, renew};
+pub use self::renewal::{Renewals, change_hosts, renew};
 use crate::certificate::{self, CertificateName, CertificateNameError};
 use crate::credentials::{self, CredentialsError};
 use crate::host::Host;

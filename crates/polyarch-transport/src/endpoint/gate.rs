@@ -1,5 +1,6 @@
 //! The admission of incoming connections.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::shares::{ConnectionPermit, Share, Shares, network_of};
 use super::{ADMITTED, peer_details};
@@ -19,10 +20,12 @@ use crate::identity::Identity;
 use crate::liveness::{self, Flaps};
 use crate::placement::PlacementName;
 use crate::reloadable::ReloadableCredentials;
-use crate::revocation::KeyFingerprint;
+use crate::revocation::{KeyFingerprint, RevokedDial};
 use crate::tls::{self, Alpn, PeerRefusal};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// A client dials its next node after 300 ms.
+const SLOW_ADMISSION: Duration = Duration::from_secs(1);
 const PLACEMENT_BYTES_MAX: usize = 63;
 
 /// Whether a node admits connections to a placement. Each text is sent to the dialler.
@@ -50,6 +53,8 @@ pub(super) struct Gate {
     pub(super) counters: Counters,
     pub(super) admits_clients: AtomicBool,
     pub(super) holding: OnceLock<HoldingOf>,
+    pub(super) is_slow: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    pub(super) revoked_dials: Mutex<BTreeMap<KeyFingerprint, RevokedDial>>,
     log: LogLimiter,
     flaps: Flaps,
 }
@@ -77,6 +82,8 @@ impl Gate {
             counters: Counters::default(),
             admits_clients: AtomicBool::new(true),
             holding: OnceLock::new(),
+            is_slow: OnceLock::new(),
+            revoked_dials: Mutex::default(),
             log: LogLimiter::default(),
             flaps: Flaps::default(),
         }
@@ -164,6 +171,8 @@ impl Gate {
             .map_err(|_| refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyConnections))?;
         if protocol.alpn == Alpn::Peer {
             self.config.widen_for_peer(&quinn);
+        } else if self.is_slow.get().is_some_and(|is_slow| is_slow()) {
+            sleep(SLOW_ADMISSION.min(self.config.handshake_timeout() / 2)).await;
         }
 
         let mut stream = quinn.open_uni().await?;
@@ -216,11 +225,18 @@ impl Gate {
         incoming: quinn::Incoming,
         mut server: quinn::ServerConfig,
     ) -> Result<quinn::Connection, Refusal> {
-        let refusal = Arc::new(OnceLock::new());
-        let crypto = tls::server_config(&self.credentials.current(), self.credentials.revoked(), Arc::clone(&refusal));
+        let address = canonical(incoming.remote_address());
+        let rejection = Arc::new(tls::Rejection::default());
+        let crypto =
+            tls::server_config(&self.credentials.current(), self.credentials.revoked(), Arc::clone(&rejection));
         server.crypto = Arc::new(crypto.map_err(|cause| PeerRefusal::Unverified(cause.to_string()))?);
         let shaken = async { incoming.accept_with(Arc::new(server))?.await };
-        shaken.await.map_err(|error| match refusal.get() {
+        let shaken = shaken.await;
+        if let Some(&(server_id, key)) = rejection.revoked_node.get() {
+            let mut dials = self.revoked_dials.lock().unwrap_or_else(PoisonError::into_inner);
+            dials.insert(key, RevokedDial { server_id, key, address });
+        }
+        shaken.map_err(|error| match rejection.refusal.get() {
             Some(refusal) => refusal.clone().into(),
             None => error.into(),
         })

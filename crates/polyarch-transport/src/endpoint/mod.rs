@@ -29,7 +29,7 @@ use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
 use quinn::crypto::rustls::HandshakeData;
@@ -48,6 +48,7 @@ use crate::identity::Identity;
 use crate::liveness;
 use crate::placement::PlacementName;
 use crate::reloadable::ReloadableCredentials;
+use crate::revocation::RevokedDial;
 use crate::tls::{self, Alpn, Expect, PeerRefusal, Protocol};
 pub use error::{BindError, ConnectError};
 use error::{CERTIFICATE_REVOKED, TLS_ALERT, connect_error};
@@ -234,6 +235,18 @@ impl Endpoint {
     /// Until then, all such connections receive a retry request.
     pub fn admit_placements(&self, holding: impl Fn(&PlacementName) -> Holding + Send + Sync + 'static) {
         let _ = self.shared.gate.holding.set(Box::new(holding));
+    }
+
+    /// Sets the function that decides whether clients are admitted a second late, so that they prefer their other nodes.
+    /// Only the first call has an effect.
+    pub fn delay_clients_while(&self, is_slow: impl Fn() -> bool + Send + Sync + 'static) {
+        let _ = self.shared.gate.is_slow.set(Box::new(is_slow));
+    }
+
+    /// The nodes that have dialled with a revoked key since the last call, once for each key.
+    pub fn take_revoked_dials(&self) -> Vec<RevokedDial> {
+        let mut dials = self.shared.gate.revoked_dials.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *dials).into_values().collect()
     }
 
     /// The identity of this endpoint.
