@@ -101,7 +101,8 @@ pub const GUIDES: &[AlarmGuide] = &[
         meaning: "The key of the node's certificate is revoked. Other members reject its links.",
         risk: "Writes that only this node has are unavailable to the others until it reconnects.",
         action: "If the node is to stay a member, issue a certificate with `polyarch certs node --server-id ID \
-            --overwrite`, and install it with its key. Otherwise stop the node and remove the member.",
+            --overwrite`, and install it with its key. A site needs an invitation from `polyarch site add --replace` \
+            instead. Otherwise stop the node and remove the member.",
         notes: "The node learns of this from the replicated revocation, or when a member rejects its dial. It still \
             serves clients. See [Revocation](../../certs/README.md#revocation), \
             [Renewal](../../certs/README.md#renewal).",
@@ -542,6 +543,19 @@ pub const GUIDES: &[AlarmGuide] = &[
         notes: "",
     },
     AlarmGuide {
+        name: "revoked-machine",
+        meaning: "A machine has dialled with a revoked key: it was replaced or stolen, and still runs. It accepts \
+            writes, and cannot send them.",
+        risk: "The writes that only this machine has. Totals of its placements exit with status 6.",
+        action: "Keep the machine's disk. Stop any newer machine of the site once `polyarch site list` shows no unsent \
+            writes. Run `polyarch site add NAME --replace`, and start the old machine with that invitation. It then \
+            sends its writes, and is the site's machine again. If it was stolen or erased, run `polyarch site abandon \
+            NAME` instead.",
+        notes: "The alarm lasts until one of the two happens, also if the machine stops dialling. For a member that has \
+            no invitation, install a certificate with a new key, and then run `site abandon`. See [Replace a \
+            machine](../deployment/sites.md#replace-a-machine).",
+    },
+    AlarmGuide {
         name: "rule-definition-lost",
         meaning: "A stored merge rule was defined concurrently on two nodes. All nodes use the same winning \
             definition.",
@@ -687,12 +701,14 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "twin",
-        meaning: "Two running processes have this server id, because a machine was cloned or a node was started twice. \
-            Both reject writes.",
-        risk: "No write that either process accepted. The other members receive both branches.",
-        action: "Stop the unwanted process; the alarm's text has both addresses. The other accepts writes again within \
-            15 seconds. To keep the second machine, give it its own certificate and an empty data directory, and run \
-            `polyarch start` with a running member in its `peers`.",
+        meaning: "Two running processes have one server id, because a machine was cloned or a node was started twice. \
+            Both accept plain writes, and take turns at sending them. They reject sequence ids, writes to keys with an \
+            owner, certified writes, retries and administration.",
+        risk: "The writes of a process since its last turn, if you erase its disk. Totals of its placements exit with \
+            status 6.",
+        action: "Disconnect the clients of the unwanted process, wait a minute for its turn, and stop it; the alarm's \
+            text has both addresses. The alarm ends within 15 seconds. To keep the second machine, add it as a new \
+            member with another directory.",
         notes: "Another cause is a backup that was restored while the original still runs. See \
             [Join](../deployment/topologies.md#join).",
     },

@@ -1,9 +1,9 @@
 //! Sites: their reports over the links, their invitations and their certificates.
 
 use polyarch_model::admin::Command;
-use polyarch_model::client::{ClientCodec, ClientRequest, RequestV3, ResponseV3, Written};
-use polyarch_model::enrolment::Renewal;
-use polyarch_model::sites::{SiteRequest, SiteResponse, SiteView};
+use polyarch_model::client::{ClientCodec, ClientRequest, Refusal, RequestV3, ResponseV3, Written};
+use polyarch_model::enrolment::{Renewal, SiteRecord};
+use polyarch_model::sites::{Gaps, SiteRequest, SiteResponse, SiteRow, SiteView};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -17,6 +17,50 @@ impl Client {
     /// As [`Client::get`]. The node must run 0.8 or later.
     pub async fn sites(&self) -> Result<Vec<SiteView>, Error> {
         self.read(RequestV3::Sites(SiteRequest::List { is_fresh: true }), list).await
+    }
+
+    /// Like [`Client::sites`], with the state of each, and with the sites that were invited or removed.
+    ///
+    /// # Errors
+    /// As [`Client::sites`].
+    pub async fn site_table(&self) -> Result<Vec<SiteRow>, Error> {
+        let rows = |response| if let SiteResponse::Table(rows) = of_sites(response)? { Some(rows) } else { None };
+        match self.read(RequestV3::Sites(SiteRequest::Table), rows).await {
+            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {
+                Ok(self.sites().await?.into_iter().map(|site| SiteRow::new(site, None)).collect())
+            }
+            result => result,
+        }
+    }
+
+    /// Lets the node fetch the writes of the other holders of this client's placement, for up to 5 s. If the result is
+    /// empty, later reads at that node have every write that was acknowledged before the call.
+    ///
+    /// # Errors
+    /// As [`Client::get`]. The node must run 0.9 or later.
+    pub async fn gaps(&self) -> Result<Gaps, Error> {
+        let gaps = |response| if let SiteResponse::Gaps(gaps) = of_sites(response)? { Some(gaps) } else { None };
+        self.read(RequestV3::Sites(SiteRequest::Gaps), gaps).await
+    }
+
+    #[doc(hidden)]
+    pub async fn gateway_hosts(&self) -> Result<Vec<String>, Error> {
+        let hosts = |response| if let SiteResponse::Hosts(hosts) = of_sites(response)? { Some(hosts) } else { None };
+        self.read(RequestV3::Sites(SiteRequest::Hosts), hosts).await
+    }
+
+    /// A node of release 0.8 records nothing.
+    #[doc(hidden)]
+    pub async fn record_site(&self, site: SiteRecord) -> Result<(), Error> {
+        match self.administer(Command::RecordSite(Box::new(site)), written).await {
+            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn abandon_machines(&self, server_id: u32) -> Result<Written, Error> {
+        self.administer(Command::AbandonMachines(server_id), written).await
     }
 
     /// Like [`Client::sites`], with the reports that the node already has.

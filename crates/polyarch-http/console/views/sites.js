@@ -5,6 +5,7 @@
  * @typedef {object} Site
  * @property {number} server_id
  * @property {string} name
+ * @property {string} state
  * @property {boolean} reachable
  * @property {number | null} last_contact_ms
  * @property {number | null} unsent
@@ -23,7 +24,8 @@ const POLL_MS = 10_000;
 const DAY_MS = 86_400_000;
 /** A smaller offset can be the delay of the report. */
 const CLOCK_MS_MIN = 5000;
-const COLUMNS = ['Site', 'Id', 'Last contact', 'Unsent', 'Free disk', 'Clock', 'Certificate', 'Version', 'Alarms'];
+const REPORTED = ['Unsent', 'Free disk', 'Clock', 'Certificate', 'Version', 'Alarms'];
+const COLUMNS = ['Site', 'Id', 'State', 'Last contact', ...REPORTED];
 const UNKNOWN = '–';
 
 /** @type {OpenView} */
@@ -41,7 +43,7 @@ export async function sitesView(_session, _params, signal) {
         const wanted = filter.value.trim().toLowerCase();
         const shown = all.filter((one) => [one.name, one.version, one.alarms].join().toLowerCase().includes(wanted));
         shown.sort((one, other) => severity(other) - severity(one));
-        const away = all.filter((site) => !site.reachable).length;
+        const away = all.filter((site) => !site.reachable && site.state !== 'removed').length;
         const alarmed = all.filter((site) => site.alarms.length > 0).length;
         const counts = [
             badge(`${away} away`, away ? 'bad' : 'good'),
@@ -61,7 +63,8 @@ export async function sitesView(_session, _params, signal) {
 
 /** @param {Site} site */
 function severity(site) {
-    return site.reachable ? Number(site.alarms.length > 0 || site.unsent === null) : 2;
+    if (site.state === 'removed') return site.alarms.length > 0 ? 1 : -1;
+    return site.reachable ? Number(site.alarms.length > 0 || site.unsent === null || site.state !== 'active') : 2;
 }
 
 /** @param {Site} site */
@@ -69,7 +72,8 @@ function row(site) {
     const cells = [
         h('strong', {}, visible(site.name)),
         String(site.server_id),
-        contact(site),
+        site.state === 'active' ? site.state : badge(site.state, 'warn'),
+        site.state === 'removed' ? UNKNOWN : contact(site),
         site.unsent === null ? UNKNOWN : compact(site.unsent),
         site.free_bytes === null ? UNKNOWN : byteCount(site.free_bytes),
         site.clock_offset_ms === null ? UNKNOWN : clock(site.clock_offset_ms),

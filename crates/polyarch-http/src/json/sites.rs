@@ -1,6 +1,6 @@
 //! The table of sites.
 
-use polyarch_model::sites::SiteView;
+use polyarch_model::sites::{SiteRow, SiteView};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -9,6 +9,8 @@ use utoipa::ToSchema;
 pub struct SiteObject {
     server_id: u32,
     name: String,
+    /// `invited`, `expired`, `joining`, `active`, `draining`, `drained`, `revoked` or `removed`.
+    state: Option<String>,
     reachable: bool,
     last_contact_ms: Option<u64>,
     /// The write sets that only this site has. Null unless it has just reported.
@@ -24,10 +26,17 @@ pub struct SiteObject {
 
 impl From<SiteView> for SiteObject {
     fn from(site: SiteView) -> Self {
+        SiteRow::new(site, None).into()
+    }
+}
+
+impl From<SiteRow> for SiteObject {
+    fn from(SiteRow { site, state, alarms, .. }: SiteRow) -> Self {
         let report = site.report.as_ref();
         Self {
             server_id: site.server_id,
             name: site.name,
+            state: state.map(|state| state.as_str().to_owned()),
             reachable: site.is_reachable,
             last_contact_ms: site.last_contact_ms,
             unsent: report.filter(|_| site.is_current).map(|report| report.unsent),
@@ -35,7 +44,7 @@ impl From<SiteView> for SiteObject {
             clock_offset_ms: site.clock_offset_ms,
             certificate_expiry_ms: report.map(|report| report.certificate_expiry_ms),
             version: report.map(|report| report.version.clone()),
-            alarms: report.map(|report| report.alarms.clone()).unwrap_or_default(),
+            alarms,
         }
     }
 }

@@ -255,14 +255,14 @@ struct Alarm {
     text: String,
 }
 
-/// List all members with their reports
+/// List all sites with their states and reports
 ///
 /// The node asks them over its links, so the list covers sites behind NAT.
 #[utoipa::path(get, path = "/v1/sites", tag = "cluster", responses((status = 200, body = List<SiteObject>)))]
 async fn list_sites(call: Call) -> Reply {
-    let response = call.send_v3(RequestV3::Sites(SiteRequest::List { is_fresh: true })).await?;
+    let response = call.send_v3(RequestV3::Sites(SiteRequest::Table)).await?;
     if let ResponseV3::Sites(response) = response
-        && let SiteResponse::List(sites) = *response
+        && let SiteResponse::Table(sites) = *response
     {
         return list(sites.into_iter().map(SiteObject::from));
     }

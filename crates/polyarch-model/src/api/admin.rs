@@ -303,6 +303,12 @@ pub enum Command {
         /// The new setting.
         is_strict: bool,
     },
+    /// Records the last key of a site, for the table of sites.
+    RecordSite(Box<crate::enrolment::SiteRecord>),
+    /// Records that a machine has dialled with a revoked key. A node sends it to itself.
+    RecordRevokedMachine(Box<crate::enrolment::RevokedMachine>),
+    /// Gives up the writes of the machines that have dialled with a revoked key of this server.
+    AbandonMachines(u32),
 }
 
 impl Command {
@@ -316,6 +322,9 @@ impl Command {
                 | Self::Revoke(_)
                 | Self::ClaimInvitation { .. }
                 | Self::Renew(_)
+                | Self::RecordSite(_)
+                | Self::RecordRevokedMachine(_)
+                | Self::AbandonMachines(_)
                 | Self::SetBlocked { .. }
         )
     }
@@ -330,6 +339,7 @@ impl Command {
                 true
             }
             Self::ClaimInvitation { .. } | Self::Renew(_) | Self::SetStrict { .. } => true,
+            Self::RecordSite(_) | Self::RecordRevokedMachine(_) | Self::AbandonMachines(_) => true,
             Self::SetHistory { .. } | Self::SetGuard { .. } | Self::TryWrite { .. } => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,

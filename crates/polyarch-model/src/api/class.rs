@@ -154,7 +154,10 @@ impl RequestClass {
             Command::Ensure { .. } | Command::TryWrite { .. } => class(6, Execution::Deferred),
             Command::SetHistory { .. } | Command::SetGuard { .. } => class(6, Execution::Direct),
             Command::ClaimInvitation { .. } | Command::Renew(_) => class(6, Execution::Direct),
-            Command::SetStrict { .. } => class(7, Execution::Direct),
+            Command::SetStrict { .. }
+            | Command::RecordSite(_)
+            | Command::RecordRevokedMachine(_)
+            | Command::AbandonMachines(_) => class(7, Execution::Direct),
             Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
             Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
             Command::FinishUpgrade
@@ -301,6 +304,10 @@ impl RequestV3 {
             Self::Indexes { keyspace: None } => RequestClass::new(4, Verb::Read, Execution::Deferred).operation(),
             Self::Sites(super::sites::SiteRequest::Secret { .. }) => {
                 RequestClass::new(6, Verb::Administer, Execution::Deferred)
+            }
+            Self::Sites(super::sites::SiteRequest::Gaps) => RequestClass::new(7, Verb::Read, Execution::Deferred),
+            Self::Sites(super::sites::SiteRequest::Table | super::sites::SiteRequest::Hosts) => {
+                RequestClass::new(7, Verb::Read, Execution::Deferred).operation()
             }
             Self::Sites(_) => RequestClass::new(6, Verb::Read, Execution::Deferred).operation(),
             Self::Schema { .. } => RequestClass::new(6, Verb::Read, Execution::Deferred),

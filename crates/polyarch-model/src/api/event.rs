@@ -105,7 +105,7 @@ pub enum Event {
         /// The member.
         server_id: u32,
     },
-    /// Alarm: two running processes have the same server id. Both reject writes until one of them stops.
+    /// Alarm: two running processes have the same server id. Both accept only plain writes until one of them stops.
     Twin {
         /// The server id.
         server_id: u32,
@@ -627,6 +627,15 @@ pub enum Event {
         /// The error.
         reason: String,
     },
+    /// Alarm: a machine has dialled with a revoked key, and may have writes that no member has.
+    RevokedMachine {
+        /// The server id in its certificate.
+        server_id: u32,
+        /// The name of that site.
+        name: String,
+        /// The address of its first dial.
+        address: String,
+    },
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -745,6 +754,7 @@ impl Event {
             Self::CertifiedBranch { .. } => "certified-branch",
             Self::CertifiedStalled { .. } => "certified-stalled",
             Self::WriteMalformed { .. } => "write-malformed",
+            Self::RevokedMachine { .. } => "revoked-machine",
         }
     }
 

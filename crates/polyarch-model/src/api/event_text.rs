@@ -51,6 +51,14 @@ impl fmt::Display for Event {
                  `polyarch alarms --explain certified-stalled`"
             ),
             Self::WriteMalformed { reason } => write!(f, "{reason}. This is a bug in Polyarch; please report it"),
+            Self::RevokedMachine { server_id, name, address } => write!(
+                f,
+                "a machine of {name} (member {server_id}) has dialled from {address} with a revoked key, and may have \
+                 writes that no member has. To rescue them, stop any newer machine of that site, run `polyarch site add \
+                 {name} --replace`, and start the old machine with that invitation. `polyarch site abandon {name}` \
+                 gives them up",
+                name = name.escape_debug()
+            ),
             Self::CertifiedBranch { dot } => write!(
                 f,
                 "certified write set {dot} is concurrent with other certified write sets, because the voters lost \
@@ -211,7 +219,7 @@ impl fmt::Display for Event {
             Self::Twin { server_id, addresses } => {
                 write!(
                     f,
-                    "two running processes have server id {server_id}, at {}; both reject writes until one is stopped",
+                    "two running processes have server id {server_id}, at {}; both accept only plain writes until one is stopped",
                     addresses.join(" and ")
                 )
             }

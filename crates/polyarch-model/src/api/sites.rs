@@ -8,6 +8,7 @@ use crate::api::admin::Command;
 use crate::api::codecs::NodeCodec;
 use crate::api::v3::RequestV3;
 use crate::codec;
+pub use crate::enrolment::SiteState;
 
 /// A request about sites. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +37,12 @@ pub enum SiteRequest {
         /// The site's placement. The secret then follows from that placement's key, which no other site has.
         placement: Option<String>,
     },
+    /// All members with fresh reports, and also the sites that were invited or removed.
+    Table,
+    /// The node asks the other holders of its placement for their writes, and reports what it may still be missing.
+    Gaps,
+    /// The hosts in the certificates that the node's gateways use.
+    Hosts,
 }
 
 /// The response to a [`SiteRequest`].
@@ -48,6 +55,45 @@ pub enum SiteResponse {
     Own(SiteReport),
     /// The secret.
     Secret([u8; 32]),
+    /// In order of server ids.
+    Table(#[serde(deserialize_with = "codec::large_items")] Vec<SiteRow>),
+    /// What the node may be missing.
+    Gaps(Gaps),
+    /// The hosts.
+    Hosts(#[serde(deserialize_with = "codec::changes")] Vec<String>),
+}
+
+/// A line of the table of sites.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SiteRow {
+    /// The site.
+    pub site: SiteView,
+    /// `None` from a node of release 0.8.
+    pub state: Option<SiteState>,
+    /// The names of the alarms in its last report, and of those that other members have about it.
+    #[serde(deserialize_with = "codec::changes")]
+    pub alarms: Vec<String>,
+}
+
+/// The reasons why a node may be missing writes that were acknowledged before the request.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Gaps {
+    /// The holders that have not responded in time, or whose writes have not arrived.
+    #[serde(deserialize_with = "codec::changes")]
+    pub missing: Vec<u32>,
+    /// The texts of the alarms about further machines that have the server id of a holder.
+    #[serde(deserialize_with = "codec::changes")]
+    pub alarms: Vec<String>,
+}
+
+impl SiteRow {
+    /// The line of a site.
+    pub fn new(site: SiteView, state: Option<SiteState>) -> Self {
+        let alarms = site.report.as_ref().map(|report| report.alarms.clone()).unwrap_or_default();
+        Self { site, state, alarms }
+    }
 }
 
 /// A member, as another one knows it.
@@ -113,7 +159,8 @@ impl RequestV3 {
             Self::Placements
                 | Self::ShortHistory
                 | Self::Indexes { keyspace: None }
-                | Self::Sites(SiteRequest::Own)
+                | Self::Audit(_)
+                | Self::Sites(SiteRequest::Own | SiteRequest::Hosts)
                 | Self::Frozen(
                     Request::Status
                         | Request::Condition

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::Catalog;
+pub use crate::cluster::site_states::{RevokedMachine, SiteRecord, SiteState};
 
 /// The name in the client certificate of an invitation. The CA's signature makes it the permission to join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +40,17 @@ pub struct Enrolment {
     pub claims: BTreeMap<InvitationName, [u8; 16]>,
     /// Certificates in PEM, by the hash of their key.
     pub renewals: BTreeMap<[u8; 32], String>,
+    /// The sites that administrators have invited, by server id.
+    pub sites: BTreeMap<u32, SiteRecord>,
+    /// The machines that have dialled with a revoked key, by the hash of that key.
+    pub revoked_machines: BTreeMap<[u8; 32], RevokedMachine>,
+}
+
+impl Enrolment {
+    /// The number of the machine that has received this key. A machine uses one number for all its invitations.
+    pub fn claim_of(&self, key_sha256: &[u8; 32]) -> Option<&[u8; 16]> {
+        self.claims.iter().find(|(name, _)| name.key == start_of(key_sha256)).map(|(_, claim)| claim)
+    }
 }
 
 impl InvitationName {

@@ -12,5 +12,6 @@ pub mod ownership;
 pub mod restores;
 pub mod revocation;
 pub mod schema;
+pub mod site_states;
 pub mod topology;
 pub mod users;

@@ -52,6 +52,7 @@ pub(crate) async fn watch_driver(
             let _ = driver.send(Input::Blocked.into());
         }
         task.check(steps, stalls.cpu_time());
+        stalls.set_blocked(task.blocked >= 2 * STALL_MIN);
         if !task.is_stuck(timeout) {
             router.announce_stall(stall_ms);
         } else if !stalls.is_stuck() {

@@ -83,11 +83,14 @@ impl Node {
         registry.set_root(service.scope.clone());
         let holding = registry.clone();
         endpoint.admit_placements(move |placement| holding.holding(placement));
+        let instances = registry.clone();
+        endpoint.delay_clients_while(move || instances.is_any_blocked());
         let first_voters = Arc::new(FirstVoters::new(settings));
         let (collectors, of_placements) = watch::channel(Vec::new());
         let events = certificates.clone();
         let mut tasks = vec![
             tokio::spawn(addresses.watch(endpoint.clone(), move |alarm| events.log(alarm))),
+            tokio::spawn(service.clone().watch_revoked_machines(endpoint.clone())),
             tokio::spawn(accept(endpoint, registry)),
             tokio::spawn(certificates.clone().watch_revocations(service.view.clone())),
             tokio::spawn(certificates.clone().watch_files(service.view.clone())),

@@ -121,6 +121,12 @@ impl Certificates {
         self.gateways.lock().iter().map(|(gateway, certificate)| (*gateway, certificate.not_after())).collect()
     }
 
+    /// The hosts in those certificates.
+    pub(crate) fn gateway_hosts(&self) -> Vec<String> {
+        let gateways = self.gateways.lock();
+        gateways.iter().flat_map(|(_, certificate)| certificate.details().hosts).map(|host| host.to_string()).collect()
+    }
+
     /// Reloads changed files and logs new alarms, until the task is aborted.
     pub(crate) async fn watch_files(self: Arc<Self>, view: Arc<View>) {
         loop {

@@ -55,6 +55,7 @@ pub(crate) struct Stalls {
     steps: AtomicU64,
     cpu: OnceLock<CpuClock>,
     awaits_work: AtomicBool,
+    is_blocked: AtomicBool,
     is_stuck: AtomicBool,
     /// The beginnings and ends of the last stalls, which do not overlap.
     recent: Mutex<VecDeque<(u64, u64)>>,
@@ -78,6 +79,7 @@ impl Stalls {
             steps: AtomicU64::new(0),
             cpu: OnceLock::new(),
             awaits_work: AtomicBool::new(false),
+            is_blocked: AtomicBool::new(false),
             is_stuck: AtomicBool::new(false),
             recent: Mutex::default(),
             total_ms: AtomicU64::new(0),
@@ -104,6 +106,7 @@ impl Stalls {
     /// Records that the driver has finished a task. Returns [`Self::postponed_ms`].
     pub(crate) fn note_step(&self) -> u64 {
         self.steps.fetch_add(1, Ordering::Relaxed);
+        self.set_blocked(false);
         self.set_stuck(false);
         self.postponed_ms()
     }
@@ -159,9 +162,19 @@ impl Stalls {
         self.ms_at(Instant::now()) < self.transfer_until_ms.load(Ordering::Relaxed)
     }
 
+    /// Whether the driver has used no CPU time for a second, in the middle of a task.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Ordering::Relaxed) && self.round_ms.load(Ordering::Relaxed) != IDLE
+    }
+
+    pub(crate) fn set_blocked(&self, is_blocked: bool) {
+        self.is_blocked.store(is_blocked, Ordering::Relaxed);
+    }
+
     /// Whether the node treats its driver as failed, until that finishes a task.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.is_stuck.load(Ordering::Relaxed)
+        // The watchdog can set the flag just after the last task of a round, and no request would then reach the driver.
+        self.is_stuck.load(Ordering::Relaxed) && self.round_ms.load(Ordering::Relaxed) != IDLE
     }
 
     pub(crate) fn set_stuck(&self, is_stuck: bool) {

@@ -47,6 +47,7 @@ mod salvage;
 mod schema;
 mod scripts;
 mod sessions;
+mod sites;
 mod slow_links;
 mod snapshot_source;
 mod snapshots;

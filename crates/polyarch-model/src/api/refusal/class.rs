@@ -159,6 +159,7 @@ impl Refusal {
             Self::Malformed(_) | Self::Report(_) | Self::Query { .. } => class("malformed", Kind::Malformed),
             Self::Unreadable(_) => class("unreadable", Kind::Storage),
             Self::WritesStopped(_) => class("writes-stopped", Kind::ReadOnly).retry(Retry::AnyNode).of_node(),
+            Self::Stuck => class("writes-stopped", Kind::ReadOnly).retry(Retry::AvoidingNode).of_node(),
             Self::RecordTooLong { .. } => class("record-too-long", Kind::Conflict),
             Self::MemberIs(_) => class("member-is", Kind::ReadOnly).retry(Retry::AvoidingNode).of_node(),
             Self::Twin { .. } => class("twin", Kind::ReadOnly).retry(Retry::AvoidingNode).of_node(),
@@ -257,7 +258,7 @@ mod tests {
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
         transaction-too-large delete-too-large watch script-stopped converting conversion-running
         conversion-cancelled certified-delete-too-large placement placement-not-permitted not-held placement-closed
-        changed documents-affected already-saved malformed forbidden forbidden malformed clock-behind";
+        changed documents-affected already-saved malformed forbidden forbidden malformed clock-behind writes-stopped";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {

@@ -171,7 +171,7 @@ pub enum Refusal {
     MemberIs(MemberStatus),
     /// Another running process has this server id.
     #[error(
-        "two running processes have this server id, at {}; both reject writes until one is stopped",
+        "two running processes have this server id, at {}; both accept only plain writes until one is stopped",
         addresses.join(" and ")
     )]
     Twin {
@@ -660,6 +660,10 @@ pub enum Refusal {
         /// How far, in milliseconds.
         behind_ms: u64,
     },
+    /// The thread that commits writes has not continued for `cluster.stall_timeout_ms`. Retryable on another node. Its code
+    /// is that of [`Refusal::WritesStopped`].
+    #[error("this node is stuck, probably because its disk hangs; nothing was written. Use another node")]
+    Stuck,
 }
 
 impl From<ContextError> for Refusal {

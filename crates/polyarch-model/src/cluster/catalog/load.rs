@@ -185,6 +185,15 @@ impl Catalog {
                 Ok(SystemRecord::Renewal(renewal)) if key.key() == renewal.record_key() => {
                     catalog.enrolment.renewals.insert(renewal.key_sha256, renewal.pem);
                 }
+                Ok(SystemRecord::Site(site)) if key.key() == site.record_key() => {
+                    catalog.enrolment.sites.insert(site.server_id, site);
+                }
+                Ok(SystemRecord::RevokedMachine(mut machine)) if key.key() == machine.record_key() => {
+                    machine.is_resolved = siblings.iter().any(|sibling| {
+                        matches!(SystemRecord::decode(&sibling.value), Ok(SystemRecord::RevokedMachine(one)) if one.is_resolved)
+                    });
+                    catalog.enrolment.revoked_machines.insert(machine.key_sha256, machine);
+                }
                 Ok(record @ (SystemRecord::Guard(_) | SystemRecord::History(_) | SystemRecord::HistoryOf(_)))
                     if catalog.read_control(key.key(), record.clone(), winner, siblings).is_some() => {}
                 Ok(SystemRecord::Group(_)) if catalog.users.read_group(key.key(), siblings).is_some() => {}

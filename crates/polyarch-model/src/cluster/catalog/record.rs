@@ -45,6 +45,8 @@
 //! | `HistoryOf` | `write-history-of/` and the id of the history keyspace | 8 |
 //! | `Group` | `user/NAME/group/GROUP` | 8 |
 //! | `Strict` | `strict/ID` | 9 |
+//! | `Site` | `site/SERVER` | any |
+//! | `RevokedMachine` | `revoked-machine/` and the SHA-256 of the key | any |
 //! | a blocked login, with an empty value | `blocked/LOGIN` | 7 |
 //!
 //! Release 0.1.0 replicates bases and reviews without interpreting them.
@@ -58,7 +60,7 @@ use super::{
 };
 use crate::cluster::certification::Leader;
 use crate::cluster::clocks::SuspectClock;
-use crate::cluster::enrolment::Renewal;
+use crate::cluster::enrolment::{Renewal, RevokedMachine, SiteRecord};
 use crate::cluster::level::Level;
 use crate::cluster::ownership::Boundary;
 use crate::cluster::revocation::Revocation;
@@ -159,6 +161,10 @@ pub enum SystemRecord {
     Group(u32),
     /// The keyspace in the record's key is strict.
     Strict,
+    /// An invited site. Older releases ignore it, so it needs no level.
+    Site(SiteRecord),
+    /// A machine that has dialled with a revoked key. It is resolved if any sibling is. Older releases ignore it.
+    RevokedMachine(RevokedMachine),
 }
 
 /// A published base, as the difference from its parent.

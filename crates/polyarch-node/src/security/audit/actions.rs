@@ -143,6 +143,8 @@ fn of_command(command: &Command) -> Option<Action> {
             )
         }
         Command::ClaimInvitation { invitation, .. } => action!("invitation-claim", "{invitation:?}"),
+        Command::RecordSite(site) => action!("site-record", "{:?} member {}", site.name, site.server_id),
+        Command::AbandonMachines(server_id) => action!("site-abandon", "member {server_id}"),
         Command::Renew(renewals) => action!("certificates-renew", "{}", renewals.len()),
         Command::Require { keyspace, members } => {
             action!("keyspace-require", "{keyspace:?}{}", each(members, |member, f| write!(f, " {member:?}")))
@@ -197,6 +199,8 @@ fn of_command(command: &Command) -> Option<Action> {
         | Command::ListPlacements => return None,
         // These continue a command that is audited.
         Command::ContinueConversion(_) | Command::Advertise { .. } => return None,
+        // It has an alarm instead.
+        Command::RecordRevokedMachine(_) => return None,
         _ => return None,
     })
 }

@@ -50,6 +50,8 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "rule-set",
     "rule-undefine",
     "schema-ensure",
+    "site-abandon",
+    "site-record",
     "storage-purge",
     "topology-set",
     "undo",

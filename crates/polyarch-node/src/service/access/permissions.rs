@@ -170,6 +170,11 @@ impl Permissions {
         self.has(class.verb) || self.account.is_none()
     }
 
+    /// Authorizes a request that needs a role.
+    pub(in crate::service) fn check_by_class(&self, class: RequestClass) -> Result<(), Refusal> {
+        if self.is_decided_by_role(class) { self.require_role(class.verb) } else { self.check_class(class) }
+    }
+
     /// Authorizes a request that no grant allows.
     fn check_class(&self, class: RequestClass) -> Result<(), Refusal> {
         if class.is_operation { self.require_operator() } else { self.require_role(class.verb) }
@@ -197,6 +202,7 @@ impl Permissions {
     fn check_report(&self, report: &Report, class: RequestClass) -> Result<(), Refusal> {
         match report {
             Report::Status | Report::Placements | Report::ConflictRates => Ok(()),
+            Report::Sites(request) if **request == SiteRequest::Gaps => Ok(()),
             // The result is filtered by the grants.
             Report::FindWrites(query) => {
                 query.keyspace.as_ref().map_or(Ok(()), |keyspace| self.require_some(keyspace, Access::Read))

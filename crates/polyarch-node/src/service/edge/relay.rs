@@ -37,7 +37,7 @@ impl Service {
     ) -> Result<Reply, Refusal> {
         let request = relayable(frame)?;
         if request.class().verb == Verb::Administer {
-            permissions.require_role(Verb::Administer)?;
+            permissions.check_by_class(request.class())?;
         }
         let response = self.inquire(to, request, TIMEOUT).await.ok_or(Refusal::MembersMissing { missing: vec![to] })?;
         decode(&response)?;

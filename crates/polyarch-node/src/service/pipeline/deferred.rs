@@ -214,6 +214,7 @@ impl<T: Transport> Pipeline<T> {
         if service.scope.placement.is_none() {
             alarms = [service.access.certificates.alarms(), service.placements.alarms(), alarms].concat();
             alarms.extend(service.host.addresses.alarms());
+            alarms.extend(service.revoked_machine_alarms());
         }
         if service.redis.script_runs.is_held_up() {
             return Ok(Reply::Plain(Response::Alarms(alarms.iter().map(active_alarm).collect())));
@@ -264,6 +265,9 @@ impl<T: Transport> Pipeline<T> {
             | Command::SkipIds { .. }
             | Command::ClaimInvitation { .. }
             | Command::Renew(_)
+            | Command::RecordSite(_)
+            | Command::RecordRevokedMachine(_)
+            | Command::AbandonMachines(_)
             | Command::ResetTimestamps { .. }
             | Command::CreateCertified { .. }
             | Command::SetVoters { .. }
@@ -283,6 +287,9 @@ impl<T: Transport> Pipeline<T> {
     }
 
     pub(super) async fn call_driver(&mut self, message: ToDriver) -> Result<Response, Refusal> {
+        if self.service.view.stalls.is_stuck() {
+            return Err(Refusal::Stuck);
+        }
         self.service.driver.send(message).map_err(|_| Refusal::Stopping)?;
         // All earlier requests are answered and all later writes wait, so the next answer is to this request.
         let answer = self.answers.recv().await.and_then(|mut answers| answers.pop());

@@ -226,6 +226,10 @@ impl<T: Transport> Pipeline<T> {
                 self.order.push_deferred(Deferred { id, request: envelope.request, class, since, wait, permit });
             }
             Start::Hold => self.held = Some(Held { envelope, permit, token: None, since: Instant::now() }),
+            Start::Send if self.service.view.stalls.is_stuck() => {
+                self.audits.reject(&envelope.request, &Refusal::Stuck);
+                self.reject(id, Refusal::Stuck);
+            }
             Start::Send => {
                 let tag = self.take_tag();
                 // The class of a read does not show that it is routed to the leader of a certified database.

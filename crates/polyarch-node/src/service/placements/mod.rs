@@ -69,6 +69,13 @@ impl Registry {
         self.root.get().expect("the root starts first")
     }
 
+    /// Whether the root or a placement waits for the disk, which all of them share.
+    pub(crate) fn is_any_blocked(&self) -> bool {
+        let mut scopes = self.open();
+        scopes.push(self.root().clone());
+        scopes.iter().filter_map(|scope| scope.service.upgrade()).any(|service| service.view.stalls.is_blocked())
+    }
+
     /// Sets or, with `None`, removes the state of a placement.
     pub(crate) fn set(&self, placement: &PlacementName, state: Option<State>) {
         match state {

@@ -2,9 +2,11 @@
 //!
 //! `service/edge/relay.rs` fetches the reports over the links.
 
+mod gaps;
 mod report;
+mod revoked;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +17,8 @@ use polyarch_protocol::Topology;
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::enrolment::InvitationName;
-use polyarch_protocol::sites::{SiteRequest, SiteResponse, SiteView};
+use polyarch_protocol::sites::{SiteRequest, SiteResponse, SiteRow, SiteView};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -37,11 +40,17 @@ pub(crate) struct Sites {
     known: Mutex<BTreeMap<u32, SiteView>>,
     /// When the last round of reports began. It is locked during a round.
     asked: tokio::sync::Mutex<Instant>,
+    checks: Semaphore,
 }
 
 impl Sites {
     pub(crate) fn new(router: Arc<CallRouter>) -> Self {
-        Self { router, known: Mutex::default(), asked: Instant::now().into() }
+        Self {
+            router,
+            known: Mutex::default(),
+            asked: Instant::now().into(),
+            checks: Semaphore::new(gaps::RUNNING_MAX),
+        }
     }
 }
 
@@ -53,6 +62,7 @@ impl Service {
     ) -> Result<Reply, Refusal> {
         let response = match request {
             SiteRequest::Relay { to, frame } => return self.relay(to, &frame, permissions).await,
+            SiteRequest::Gaps => SiteResponse::Gaps(self.gaps().await?),
             _ if self.scope.placement.is_some() => {
                 return Err(Refusal::Placement("sites belong to the whole cluster, so use the root".to_owned()));
             }
@@ -62,6 +72,11 @@ impl Service {
                 }
                 SiteResponse::List(self.site_views())
             }
+            SiteRequest::Table => {
+                self.collect_reports().await;
+                SiteResponse::Table(self.site_rows())
+            }
+            SiteRequest::Hosts => SiteResponse::Hosts(self.access.certificates.gateway_hosts()),
             SiteRequest::Own => SiteResponse::Own(self.own_report().await),
             SiteRequest::Secret { invitation, claim, placement } => {
                 let catalog = self.view.published().catalog;
@@ -109,6 +124,26 @@ impl Service {
     pub(crate) fn site_views(&self) -> Vec<SiteView> {
         self.note_contacts();
         self.sites.known.lock().values().cloned().collect()
+    }
+
+    fn site_rows(&self) -> Vec<SiteRow> {
+        let catalog = self.view.published().catalog;
+        let mut views: BTreeMap<u32, SiteView> =
+            self.site_views().into_iter().map(|view| (view.server_id, view)).collect();
+        let invited = catalog.enrolment().sites.keys().copied();
+        let all: BTreeSet<u32> = catalog.members().map(|member| member.server_id).chain(invited).collect();
+        let row = |server_id: u32| {
+            let mut view = views.remove(&server_id).unwrap_or_default();
+            view.server_id = server_id;
+            catalog.site_name(server_id).clone_into(&mut view.name);
+            let state = catalog.site_state(server_id, view.is_reachable, now().wall_ms);
+            let mut row = SiteRow::new(view, Some(state));
+            if let Some(machine) = catalog.revoked_machines().find(|machine| machine.server_id == server_id) {
+                row.alarms.push(revoked::alarm_of(machine, &catalog).name().to_owned());
+            }
+            row
+        };
+        all.into_iter().map(row).collect()
     }
 
     fn note_contacts(&self) {

@@ -128,6 +128,13 @@ impl<S: Storage> Replica<S> {
                 self.change_catalog(now, |editor| editor.claim_invitation(&invitation, claim, &reachable)).map(Some)
             }
             Command::Renew(renewals) => self.change_catalog(now, |editor| editor.renew(renewals)).map(Some),
+            Command::RecordSite(site) => self.change_catalog(now, |editor| editor.record_site(*site)).map(Some),
+            Command::RecordRevokedMachine(machine) => {
+                self.change_catalog(now, |editor| editor.record_revoked_machine(*machine)).map(Some)
+            }
+            Command::AbandonMachines(server_id) => {
+                self.change_catalog(now, |editor| editor.abandon_machines(server_id)).map(Some)
+            }
             Command::Require { keyspace, members } => {
                 self.change_catalog(now, |editor| editor.set_required(&keyspace, &members)).map(Some)
             }

@@ -1,0 +1,154 @@
+//! What the root records of sites: their invitations, and the machines that dial with a revoked key.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::catalog::{Catalog, MemberStatus};
+use crate::cluster::enrolment::InvitationName;
+
+/// The last key that an administrator has issued for a site.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SiteRecord {
+    /// Its server id.
+    pub server_id: u32,
+    /// Its name.
+    pub name: String,
+    /// The hash of the public key.
+    pub key_sha256: [u8; 32],
+    /// When the invitation with that key expires, in Unix milliseconds.
+    pub expiry_ms: u64,
+}
+
+/// A machine that has dialled with a revoked key. It keeps accepting writes, and cannot send them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RevokedMachine {
+    /// The server id in its certificate.
+    pub server_id: u32,
+    /// The hash of its public key.
+    pub key_sha256: [u8; 32],
+    /// The address of its first dial.
+    pub address: String,
+    /// Whether it has a new key, or an administrator has given up its writes.
+    pub is_resolved: bool,
+}
+
+/// Where a site is in its life. Variants are appended only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SiteState {
+    /// No machine has used its last invitation.
+    Invited,
+    /// That invitation has expired.
+    Expired,
+    /// Its last key is revoked.
+    Revoked,
+    /// Its status as a member, or else in its own placement if it is leaving that.
+    Member(MemberStatus),
+}
+
+impl SiteRecord {
+    /// The record of a new key.
+    pub fn new(server_id: u32, name: String, key_sha256: [u8; 32], expiry_ms: u64) -> Self {
+        Self { server_id, name, key_sha256, expiry_ms }
+    }
+
+    /// The key of its record.
+    pub fn record_key(&self) -> Bytes {
+        format!("site/{:010}", self.server_id).into()
+    }
+}
+
+impl RevokedMachine {
+    /// A machine that has just dialled.
+    pub fn new(server_id: u32, key_sha256: [u8; 32], address: String) -> Self {
+        Self { server_id, key_sha256, address, is_resolved: false }
+    }
+
+    /// The key of its record.
+    pub fn record_key(&self) -> Bytes {
+        format!("revoked-machine/{}", blake3::Hash::from(self.key_sha256).to_hex()).into()
+    }
+}
+
+impl SiteState {
+    /// The state's name in listings.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Invited => "invited",
+            Self::Expired => "expired",
+            Self::Revoked => "revoked",
+            Self::Member(MemberStatus::Down) => "drained",
+            Self::Member(status) => status.as_str(),
+        }
+    }
+}
+
+impl Catalog {
+    /// The name that an administrator has given to a site, or else that of the member.
+    pub fn site_name(&self, server_id: u32) -> &str {
+        let recorded = self.enrolment().sites.get(&server_id).map(|site| &site.name);
+        recorded.or(self.member(server_id).map(|member| &member.name)).map_or("", String::as_str)
+    }
+
+    /// The state of a member or an invited site. One that `is_reachable` has a valid key, whatever is recorded.
+    pub fn site_state(&self, server_id: u32, is_reachable: bool, now_ms: u64) -> SiteState {
+        let status = self.member(server_id).map_or(MemberStatus::Joining, |member| member.status);
+        if status != MemberStatus::Removed
+            && !is_reachable
+            && let Some(state) = self.state_of_key(server_id, now_ms)
+        {
+            return state;
+        }
+        let in_placement = self.directory().status(self.site_name(server_id), server_id);
+        SiteState::Member(match in_placement {
+            Some(MemberStatus::Removed) if status.takes_writes() => MemberStatus::Down,
+            Some(own) if status.takes_writes() && !own.takes_writes() => own,
+            _ => status,
+        })
+    }
+
+    /// The machines with a revoked key that may have writes which no member has.
+    pub fn revoked_machines(&self) -> impl Iterator<Item = &RevokedMachine> {
+        let machines = self.enrolment().revoked_machines.values();
+        machines.filter(|machine| !machine.is_resolved && !self.has_new_key(machine))
+    }
+
+    /// Whether a machine that dials with a revoked key now may have writes that no member has.
+    pub fn may_have_writes(&self, machine: &RevokedMachine) -> bool {
+        // A machine that has never been a member has had no data.
+        let Some(member) = self.member(machine.server_id) else { return false };
+        let was_drained = match member.status {
+            MemberStatus::Down => true,
+            MemberStatus::Removed => !self.directory().needs(machine.server_id),
+            _ => false,
+        };
+        let site = self.enrolment().sites.get(&machine.server_id);
+        let was_replaced = site.is_some_and(|site| site.key_sha256 != machine.key_sha256);
+        (was_replaced || !was_drained) && !self.has_new_key(machine)
+    }
+
+    fn has_new_key(&self, machine: &RevokedMachine) -> bool {
+        let claim = self.enrolment().claim_of(&machine.key_sha256);
+        self.claims_of(machine.server_id).any(|(name, other)| Some(other) == claim && !name.is_revoked(self))
+    }
+
+    fn state_of_key(&self, server_id: u32, now_ms: u64) -> Option<SiteState> {
+        let Some(site) = self.enrolment().sites.get(&server_id) else {
+            // Release 0.8 records no sites.
+            let mut claims = self.claims_of(server_id).peekable();
+            let is_revoked = claims.peek().is_some() && claims.all(|(name, _)| name.is_revoked(self));
+            return is_revoked.then_some(SiteState::Revoked);
+        };
+        if self.schema().revoked().contains_key(&site.key_sha256) {
+            return Some(SiteState::Revoked);
+        }
+        let unused = if now_ms < site.expiry_ms { SiteState::Invited } else { SiteState::Expired };
+        self.enrolment().claim_of(&site.key_sha256).is_none().then_some(unused)
+    }
+
+    fn claims_of(&self, server_id: u32) -> impl Iterator<Item = (&InvitationName, &[u8; 16])> {
+        self.enrolment().claims.iter().filter(move |(name, _)| name.server_id == server_id)
+    }
+}

@@ -1,0 +1,54 @@
+//! Machines that dial with a revoked key. The root records them, so that the alarm outlasts their dials.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::catalog::Catalog;
+use polyarch_protocol::client::{Request, Verb};
+use polyarch_protocol::enrolment::RevokedMachine;
+use polyarch_protocol::{Event, Topology};
+use polyarch_transport::Endpoint;
+use tokio::time::sleep;
+use tracing::debug;
+
+use crate::service::Service;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+impl Service {
+    /// Records the dials, and logs new alarms. It runs in the root until the task is aborted.
+    pub(crate) async fn watch_revoked_machines(self: Arc<Self>, endpoint: Endpoint) {
+        let mut logged = Vec::new();
+        loop {
+            sleep(INTERVAL).await;
+            for dial in endpoint.take_revoked_dials() {
+                let machine = RevokedMachine::new(dial.server_id, dial.key.0, dial.address.to_string());
+                let request =
+                    Request::Administer { command: Command::RecordRevokedMachine(Box::new(machine)), timeout_ms: 0 };
+                if let Err(refusal) = self.connect_as("sites", Verb::Administer).call(request).await {
+                    debug!(%refusal, "cannot record a revoked machine; retrying at its next dial");
+                }
+            }
+            let active = self.revoked_machine_alarms();
+            for alarm in active.iter().filter(|alarm| !logged.contains(*alarm)) {
+                self.access.certificates.log(alarm.clone());
+            }
+            logged = active;
+        }
+    }
+
+    /// In a star, only the hubs have these alarms.
+    pub(in crate::service) fn revoked_machine_alarms(&self) -> Vec<Event> {
+        let catalog = self.view.published().catalog;
+        if matches!(catalog.topology(), Topology::Star { .. }) && !self.is_hub() {
+            return Vec::new();
+        }
+        catalog.revoked_machines().map(|machine| alarm_of(machine, &catalog)).collect()
+    }
+}
+
+pub(super) fn alarm_of(machine: &RevokedMachine, catalog: &Catalog) -> Event {
+    let RevokedMachine { server_id, address, .. } = machine.clone();
+    Event::RevokedMachine { server_id, name: catalog.site_name(server_id).to_owned(), address }
+}
