@@ -58,11 +58,6 @@ impl FanOut {
         Self::attempt(connection).await.checked()
     }
 
-    /// Like [`FanOut::of`], for requests that no member relays.
-    pub(crate) async fn direct(connection: &Connection) -> Result<Self, Failure> {
-        Self::gather(connection, false).await.checked()
-    }
-
     fn checked(self) -> Result<Self, Failure> {
         if self.answered.is_empty() {
             return Err(self.attempts.into_iter().find_map(|(_, outcome)| outcome.err()).expect("all failed").into());
@@ -73,10 +68,7 @@ impl FanOut {
     /// Sends the request to the node of `--node`, or else to the profile's nodes and to all members that they know. A
     /// member that cannot be dialled is asked over the links.
     pub(crate) async fn attempt(connection: &Connection) -> Self {
-        Self::gather(connection, !connection.is_picked).await
-    }
-
-    async fn gather(connection: &Connection, mut may_relay: bool) -> Self {
+        let mut may_relay = !connection.is_picked;
         let (mut fan_out, mut requests) = (Self::default(), Requests::new());
         fan_out.send(&connection.client, connection.nodes.clone(), &mut requests);
         loop {

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
-use crate::fan_out::FanOut;
+use crate::fan_out::{FanOut, join_bounded};
 use crate::terminal::{Output, moment, note, printable_line};
 use crate::times::Period;
 
@@ -28,6 +28,7 @@ Actions:
   schema-ensure          the declarations that a program has added
   user-*                 changes of users, grants, groups, passwords and tokens
   invitation-claim       a used invitation
+  site-*                 a site's new or revoked key, and writes that were given up
   certificates-renew     delivered certificates
   certificate-revoke     a revoked certificate
   member-*               drain, removal, rejoin, voters, reset of timestamps,
@@ -93,20 +94,23 @@ impl Audit {
 
     /// Prints what the members return, also if some fail.
     async fn show(&self, connection: &Connection, query: &AuditQuery) -> Result<(), Failure> {
-        let fan_out = FanOut::direct(connection).await?;
+        let fan_out = FanOut::of(connection).await?;
         let mut failure = fan_out.silent.first().map(|silent| {
             let server_id = silent.server_id;
             Failure::unreachable(format!("the audit trail of member {server_id} is not included: {}", silent.why))
         });
         let mut entries = Vec::new();
         let mut has_more = false;
-        for (&server_id, answered) in &fan_out.answered {
-            match answered.client.audit_trail(query).await {
+        let pages = join_bounded(fan_out.answered.values().map(|answered| answered.client.audit_trail(query))).await;
+        for (&server_id, page) in fan_out.answered.keys().zip(pages) {
+            match page {
                 Ok(page) => {
                     has_more |= page.has_more;
                     entries.extend(page.entries.into_iter().map(|entry| EntryObject { server_id, entry }));
                 }
-                Err(error) => failure = Some(error.into()),
+                Err(error) => {
+                    failure = Some(Failure::from(error).after(format_args!("member {server_id} is not included")))
+                }
             }
         }
         // Only without entries, because a newer node can have further actions.
