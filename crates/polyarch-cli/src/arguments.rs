@@ -64,7 +64,7 @@ use crate::commands::user::User;
 use crate::connection::ConnectionArguments;
 use crate::demo::Demo;
 use crate::failure::Failure;
-use crate::placements::each::{self, Input};
+use crate::placements::each::{Each, Input, Layout};
 use crate::version::VERSION;
 use crate::{help, logging};
 
@@ -281,18 +281,26 @@ Examples:
 }
 
 impl Command {
-    /// The input of a command that runs once for each of several placements. `None` for the other commands.
-    fn input_for_each(&self) -> Result<Option<Input>, Failure> {
+    /// How a command runs once for each of several placements. `None` for the other commands.
+    fn for_each(&self) -> Result<Option<Each>, Failure> {
+        let plain = Each::default();
         Ok(Some(match self {
-            Self::Schema(SchemaCommand::Apply { file, .. }) if file.as_os_str() == "-" => Input::File,
-            Self::Keyspace(Keyspace::History(_)) | Self::Guard(GuardCommand::List { .. }) => Input::Nothing,
-            Self::User(user) if user.reads_password() => Input::Password,
-            Self::Schema(SchemaCommand::Apply { .. }) | Self::User(_) => Input::Nothing,
-            Self::Update(update) => update.check_several().map(|()| Input::Nothing)?,
-            Self::Delete(delete) if delete.has_conditions() => delete.check_several().map(|()| Input::Nothing)?,
-            Self::Import(import) => import.check_several().map(|()| Input::Nothing)?,
-            Self::Export(export) => export.create_directory().map(|()| Input::Nothing)?,
-            Self::Undo(undo) => undo.check_several().map(|()| Input::Nothing)?,
+            Self::Schema(SchemaCommand::Apply { file, .. }) if file.as_os_str() == "-" => {
+                Each { input: Input::File, ..plain }
+            }
+            Self::Schema(SchemaCommand::Export { .. }) => Each { layout: Layout::Toml, ..plain },
+            Self::Keyspace(Keyspace::History(_) | Keyspace::List { .. }) | Self::Guard(GuardCommand::List { .. }) => {
+                plain
+            }
+            Self::User(user) if user.reads_password() => Each { input: Input::Password, ..plain },
+            Self::Schema(SchemaCommand::Apply { .. }) | Self::User(_) => plain,
+            Self::Update(update) => update.check_several().map(|()| plain)?,
+            Self::Delete(delete) if delete.has_conditions() => delete.check_several().map(|()| plain)?,
+            Self::Import(import) => import.check_several().map(|()| plain)?,
+            Self::Undo(undo) => undo.check_several().map(|()| plain)?,
+            Self::Export(export) => export.for_each()?,
+            Self::Conflicts(Conflicts::List(list)) => list.for_each(),
+            Self::Find(find) => return find.for_each(),
             _ => return Ok(None),
         }))
     }
@@ -335,15 +343,12 @@ impl Arguments {
             return Err(Failure::usage("this command does not take --placement").hint(hint));
         }
         if connection.selects_several()
-            && let Some(input) = self.command.input_for_each()?
+            && let Some(mut each) = self.command.for_each()?
         {
-            return each::run(
-                connection,
-                &args[1..],
-                &input,
-                matches!(self.command, Command::Export(_)),
-                wants_json(args),
-            );
+            if wants_json(args) {
+                each.layout = Layout::Json;
+            }
+            return each.run(connection, &args[1..]);
         }
         match self.command {
             Command::Dev(dev) => dev.run(program),

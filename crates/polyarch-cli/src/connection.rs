@@ -39,7 +39,7 @@ pub(crate) struct ConnectionArguments {
     #[arg(long, global = true, value_name = "ADDR")]
     node: Option<NodeAddress>,
     /// Use this placement instead of the root [default: the profile's]. `schema apply`, `user`, `export`, `undo`,
-    /// `report`, `mirror` and bulk changes take several, or a pattern such as 'shop-*'. For
+    /// `find`, `report`, `mirror`, some listings and bulk changes take several, or a pattern such as 'shop-*'. For
     /// `certs`: the placements that a node may hold
     #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     placement: Vec<PlacementPattern>,
@@ -154,8 +154,8 @@ impl ConnectionArguments {
     pub(crate) fn placement(&self) -> Result<Option<PlacementName>, Failure> {
         let invalid = || {
             Failure::usage(
-                "--placement takes one name here; only `schema apply`, `user`, `update`, `delete --where`, `import`, \
-                 `export`, `undo`, `report`, `mirror` and `certs` take several, or a pattern",
+                "--placement takes one name here; only `schema`, `user`, `find`, `update`, `delete --where`, `import`, \
+                 `export`, `undo`, `report`, `mirror`, `keyspace list`, `conflicts list` and `certs` take several, or a pattern",
             )
         };
         match &self.placement[..] {

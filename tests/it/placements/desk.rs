@@ -27,8 +27,23 @@ fn a_pattern_totals_exactly_and_names_the_shop_that_is_away() {
     assert_eq!(cluster.at(1, sum).ok().text(), "0.3\n");
     cluster.at(1, "find orders --count --placement kiosk-*").exits(2).says("no placement matches");
 
+    // As that of a shop that was just invited.
+    cluster.create_placement("shop-c", &[1]);
+    assert_eq!(cluster.at(1, sum).ok().says("without this keyspace: shop-c").text(), "0.3\n");
+    let found = cluster.at(1, "find orders /total>0.1 --keys-only --placement shop-*");
+    assert_eq!(found.ok().text(), "shop-b\t1\n");
+    cluster.at(1, "find odrers --placement shop-*").exits(3).says("odrers");
+    cluster.at(1, "conflicts list --keyspace orders --placement shop-*").ok().says("2 placements");
+    assert_eq!(cluster.at(1, "keyspace list --json --placement shop-*").ok().json_lines().len(), 2);
+    let schema = cluster.at(1, "schema export --placement shop-a,shop-b").ok().text();
+    assert!(schema.starts_with("# Placements: shop-a, shop-b\n"), "{schema}");
+
     sites(&cluster);
     cluster.node(2).kill();
+    // Before the hub has noticed.
+    cluster.at(1, "report orders --placement shop-b").exits(6).says("(member 2)");
+    cluster.at(1, "export orders --placement shop-b").exits(6).says("(member 2)");
+    cluster.at(1, "export orders --placement shop-b --allow-partial").ok();
     eventually("the absence", EQUAL_MAX, || {
         let is_away = cluster.status_in("shop-b", 1)?["peers"][0]["reachable"] == false;
         (is_away && sites(&cluster)[1]["reachable"] == false).then_some(())

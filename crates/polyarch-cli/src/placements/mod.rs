@@ -1,23 +1,19 @@
 //! Commands in all placements that `--placement 'shop-*'` selects.
 
+mod absences;
 pub(crate) mod each;
-
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::{Client, Error, PeerView, PlacementName};
+use polyarch_client::PlacementName;
 use polyarch_transport::PlacementPattern;
 
-use crate::commands::site::absence;
+pub(crate) use self::absences::{Absences, Missing};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::fan_out::should_run;
-use crate::terminal::counted;
+use crate::terminal::{counted, note};
 
 const CONCURRENT_MAX: usize = 16;
-const BACKLOG_WAIT: Duration = Duration::from_secs(3);
 
 /// The placements that match. Each pattern must match one.
 pub(crate) async fn selected(
@@ -54,47 +50,15 @@ pub(crate) async fn for_each<T>(
     Ok(())
 }
 
-/// The holders that the responding nodes do not reach or lag behind, each with its name and its placements.
-#[derive(Default)]
-pub(crate) struct Absences(BTreeMap<u32, (String, Vec<PlacementName>)>);
-
-impl Absences {
-    /// Those of the client's placement.
-    pub(crate) async fn of(client: &Client) -> Result<Vec<PeerView>, Error> {
-        let mut peers = client.status().await?.peers;
-        // A holder that has just returned is still sending its writes.
-        let is_late = |peer: &PeerView| peer.reachable && peer.behind > 0;
-        if peers.iter().any(is_late) {
-            if client.with_timeout(BACKLOG_WAIT).synchronize().await.is_ok() {
-                return Ok(Vec::new());
-            }
-            peers = client.status().await?.peers;
-        }
-        peers.retain(|peer| should_run(peer) && (!peer.reachable || is_late(peer)));
-        Ok(peers)
-    }
-
-    pub(crate) fn add(&mut self, placement: &PlacementName, away: Vec<PeerView>) {
-        for peer in away {
-            self.0.entry(peer.server_id).or_insert_with(|| (peer.name, Vec::new())).1.push(placement.clone());
-        }
-    }
-
-    /// One sentence for each holder. It has the time only if the login may list the sites.
-    pub(crate) async fn described(self, client: &Client) -> Vec<String> {
-        let sites = if self.0.is_empty() { Vec::new() } else { client.root().known_sites().await.unwrap_or_default() };
-        let mut lines = Vec::new();
-        for (server_id, (name, placements)) in self.0 {
-            let mut site = sites.iter().find(|site| site.server_id == server_id).cloned().unwrap_or_default();
-            site.server_id = server_id;
-            site.name = name;
-            let place = if let [only] = &placements[..] {
-                format!("`{only}`")
-            } else {
-                counted(placements.len() as u64, "placement")
-            };
-            lines.push(format!("{}, so its later writes in {place} are not covered", absence(&site)));
-        }
-        lines
+/// Names the placements that a read has left out, because they do not have its keyspace yet.
+pub(crate) fn note_without_keyspace(mut names: Vec<PlacementName>) {
+    names.sort();
+    let listed: Vec<&str> = names.iter().map(PlacementName::as_str).collect();
+    if !names.is_empty() {
+        note(&format!(
+            "left out {} without this keyspace: {}",
+            counted(names.len() as u64, "placement"),
+            listed.join(", ")
+        ));
     }
 }

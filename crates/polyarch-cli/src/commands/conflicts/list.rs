@@ -9,6 +9,7 @@ use polyarch_protocol::plural;
 use super::{ConflictId, parse_key, style};
 use crate::failure::Failure;
 use crate::json::ConflictObject;
+use crate::placements::each::{Each, Layout};
 use crate::terminal::{Output, escaped, moment, note, shortened};
 use crate::times::parse_time;
 
@@ -89,6 +90,12 @@ fn parse_since(text: &str) -> Result<u64, String> {
 }
 
 impl List {
+    /// How the command runs in several placements.
+    pub(crate) fn for_each(&self) -> Each {
+        let layout = if self.all { Layout::Json } else { Layout::Lines };
+        Each { keyspace: self.keyspace.clone(), layout, ..Each::default() }
+    }
+
     pub(super) async fn run(&self, client: &Client) -> Result<(), Failure> {
         match self.all {
             true => self.export(client).await,

@@ -22,6 +22,8 @@ use crate::commands::spinner;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
+use crate::placements::Absences;
+use crate::placements::each::Each;
 use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word, warn};
 
 /// Find documents by their content
@@ -147,8 +149,27 @@ struct PlanObject<'a> {
 }
 
 impl FindCommand {
+    fn has_totals(&self) -> bool {
+        self.count || self.sum.is_some() || self.by.is_some()
+    }
+
+    /// How the command lists the documents of several placements. It adds up totals by itself.
+    pub(crate) fn for_each(&self) -> Result<Option<Each>, Failure> {
+        if self.has_totals() && !self.explain {
+            return Ok(None);
+        }
+        if self.csv.is_some() {
+            return Err(Failure::usage("--csv takes one placement")
+                .hint("`polyarch export --csv` writes a file for each placement"));
+        }
+        if self.order.is_given() || self.skip.is_some() {
+            note("--sort, --reverse, --skip and --limit apply to each placement separately");
+        }
+        Ok(Some(Each::reading(&self.selection.keyspace, self.coverage)))
+    }
+
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let has_totals = self.count || self.sum.is_some() || self.by.is_some();
+        let has_totals = self.has_totals();
         if (has_totals && self.csv.is_some()) || !self.report_options.is_empty() {
             return Err(Failure::usage("`find` has only plain counts and sums")
                 .hint(format_args!("`polyarch report` has these options; {ZONE_HINT}")));
@@ -156,7 +177,10 @@ impl FindCommand {
         if connection.selects_several() && has_totals && !self.explain {
             return self.run_in_several(connection, self.coverage);
         }
+        let is_part = connection.part.is_some();
         connection.run(async |connection| {
+            let absences =
+                if has_totals && !is_part { Absences::asked(&connection.client).await? } else { Absences::default() };
             let session = self.session.session(&self.read.client(&connection.client))?;
             let mut output = Output::stdout();
             let find = self.order.apply(self.query(&session, &self.selection.conditions)?);
@@ -174,14 +198,12 @@ impl FindCommand {
             }
             output.flush()?;
             self.selection.warnings(&find).iter().for_each(|warning| warn(warning));
-            if has_totals {
-                several::warn_of_absences(&connection.client).await;
-            }
+            absences.warn(&connection.client).await;
             if !has_matches && self.order.limit != Some(0) && self.skip.is_none() {
                 // The result is complete, so an error here must not fail the command.
                 let _ = self.note_other_reading(&session).await;
             }
-            Ok(())
+            absences.check(several::INCOMPLETE, self.coverage)
         })
     }
 

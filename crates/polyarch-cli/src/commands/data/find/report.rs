@@ -9,7 +9,7 @@ use polyarch_query::Table;
 use polyarch_transfer::sheet::{Cell, Style};
 
 use super::SelectionArguments;
-use super::several::{Summed, warn_of_absences};
+use super::several::{INCOMPLETE, Summed};
 use crate::commands::data::declarations::declarations_of;
 use crate::commands::data::expression::Paths;
 use crate::commands::data::open_conflicts::first_open;
@@ -17,6 +17,7 @@ use crate::commands::spinner;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
+use crate::placements::Absences;
 use crate::terminal::{Output, printable_line, warn};
 
 /// Compute counts, sums, averages, least and greatest values, by value or by period
@@ -111,14 +112,15 @@ impl ReportCommand {
             return self.run_in_several(connection, self.coverage);
         }
         connection.run(async |connection| {
+            let absences = Absences::asked(&connection.client).await?;
             let progress = spinner("documents read");
             let report = self.rows(&connection.client, self.request(), |read| progress.set_position(read)).await;
             drop(progress);
             let (rows, warnings) = report?;
             self.print_rows(&rows)?;
             warnings.iter().for_each(|warning| warn(warning));
-            warn_of_absences(&connection.client).await;
-            Ok(())
+            absences.warn(&connection.client).await;
+            absences.check(INCOMPLETE, self.coverage)
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_client::{Client, GroupTotal, PlacementName, ValueType};
+use polyarch_client::{Client, GroupTotal, PlacementName, Refusal, ValueType};
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document;
 use polyarch_crdt::query::typed_key;
@@ -13,9 +13,10 @@ use crate::commands::data::declarations::declarations_of;
 use crate::connection::ConnectionArguments;
 use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
-use crate::placements::{Absences, for_each, selected};
+use crate::placements::{Absences, Missing, for_each, note_without_keyspace, selected};
 use crate::terminal::{Output, warn};
 
+pub(super) const INCOMPLETE: &str = "the totals may be incomplete";
 /// The most groups of all placements together.
 const GROUPS_MAX: usize = 1_000_000;
 
@@ -49,17 +50,17 @@ pub(super) trait Summed {
             let mut failures = Vec::new();
             let work = async |name: &PlacementName| {
                 let client = connection.client.placement(name);
-                // First, so that a holder which returns meanwhile is still named.
-                let away = Absences::of(&client).await?;
-                Ok((away, self.part(&client).await?))
+                match Missing::asked(&client).await {
+                    Ok(missing) => (missing, self.part(&client).await),
+                    Err(error) => (Missing::default(), Err(error.into())),
+                }
             };
-            let take = |name: &PlacementName, part: Result<(_, (_, Vec<String>)), Failure>| {
-                let Ok((away, (part, warnings))) = part.map_err(|failure| failures.push((name.clone(), failure)))
-                else {
+            let take = |name: &PlacementName, (missing, part): (_, Result<(_, Vec<String>), Failure>)| {
+                absences.add(name, missing);
+                let Ok((part, warnings)) = part.map_err(|failure| failures.push((name.clone(), failure))) else {
                     return Ok(());
                 };
                 warnings.iter().for_each(|warning| warn(&format!("{name}: {warning}")));
-                absences.add(name, away);
                 Self::add(&mut sum, name, part)
             };
             for_each(&names, work, take).await?;
@@ -67,17 +68,19 @@ pub(super) trait Summed {
                 let (name, failure) = failures.swap_remove(0);
                 return Err(failure.after(format_args!("placement `{name}`")));
             }
+            let mut without_keyspace = Vec::new();
             for (name, failure) in failures {
-                coverage.keep::<()>(name, Err(failure))?;
+                if matches!(failure.refusal(), Some(Refusal::UnknownKeyspace(_))) {
+                    without_keyspace.push(name);
+                } else {
+                    coverage.keep::<()>(name, Err(failure))?;
+                }
             }
             self.print(sum)?;
-            let away = absences.described(&connection.client).await;
-            away.iter().for_each(|line| warn(line));
+            note_without_keyspace(without_keyspace);
+            absences.warn(&connection.client).await;
             coverage.finish(wanted)?;
-            if !away.is_empty() && !wanted.allow_partial {
-                return Err(Failure::incomplete("the totals may be incomplete").hint("--allow-partial accepts that"));
-            }
-            Ok(())
+            absences.check(INCOMPLETE, wanted)
         })
     }
 }
@@ -146,12 +149,4 @@ pub(super) fn different_types(one: &PlacementName, other: &PlacementName) -> Fai
 fn plus(one: &str, other: &str) -> Result<String, Failure> {
     let both = Decimal::parse(one.as_bytes()).zip(Decimal::parse(other.as_bytes()));
     both.map(|(one, other)| one.plus(&other).to_string()).ok_or_else(|| Failure::refused("a sum has too many digits"))
-}
-
-/// For the totals of one placement. They are printed already, so an error is ignored.
-pub(super) async fn warn_of_absences(client: &Client) {
-    let Some(name) = client.placement_name() else { return };
-    let mut absences = Absences::default();
-    absences.add(name, Absences::of(client).await.unwrap_or_default());
-    absences.described(client).await.iter().for_each(|line| warn(line));
 }

@@ -29,8 +29,11 @@ use crate::commands::maintenance::archive;
 use crate::commands::maintenance::backup::chains::{self, StopArguments};
 use crate::commands::maintenance::backup::set::BackupSet;
 use crate::connection::{ConnectionArguments, ReadArguments};
+use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
 use crate::json::RecordObject;
+use crate::placements::Absences;
+use crate::placements::each::Each;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{PathOrStdio, counted, note, quoted};
 
@@ -107,8 +110,8 @@ pub(crate) struct Export {
     /// Name the keys with a value that was written and deleted after --before, and export them to this file instead
     #[arg(long, value_name = "FILE", requires = "before")]
     set_aside: Option<PathBuf>,
-    /// Accept an --until after the end of the backups, and a placement that the last backup omits
-    #[arg(long, requires = "from_backup")]
+    /// Accept a placement whose holder is away, one that the last backup omits, and an --until after the end of the backups
+    #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]
     read: ReadArguments,
@@ -116,13 +119,18 @@ pub(crate) struct Export {
 
 impl Export {
     /// For several placements, the destination is a directory with one file for each.
-    pub(crate) fn create_directory(&self) -> Result<(), Failure> {
+    pub(crate) fn for_each(&self) -> Result<Each, Failure> {
         if self.file == "-" || !self.from_backup.is_empty() {
             return Err(Failure::usage(
                 "an export of several placements needs a directory as FILE, and cannot read a backup",
             ));
         }
-        std::fs::create_dir_all(&self.file).map_err(|error| Failure::file(self.file.as_ref(), &error))
+        std::fs::create_dir_all(&self.file).map_err(|error| Failure::file(self.file.as_ref(), &error))?;
+        Ok(Each::reading(&self.keyspace, self.coverage()))
+    }
+
+    fn coverage(&self) -> CoverageArguments {
+        CoverageArguments { allow_partial: self.allow_partial }
     }
 
     pub(crate) fn run(mut self, connection: ConnectionArguments, node: NodeBuilder) -> Result<(), Failure> {
@@ -153,8 +161,12 @@ impl Export {
             }
             let mut exporter = Exporter::open(place)?;
             exporter.sheet = self.csv.map(DocumentSheet::new).transpose()?;
+            let is_part = connection.part.is_some();
             return connection.run(async |connection| {
-                from_node(&self.read.client(&connection.client), &self.keyspace, exporter).await
+                let absences = if is_part { Absences::default() } else { Absences::asked(&connection.client).await? };
+                from_node(&self.read.client(&connection.client), &self.keyspace, exporter).await?;
+                absences.warn(&connection.client).await;
+                absences.check("the export may be incomplete", self.coverage())
             });
         }
         let aside = self.set_aside.clone().map(PathOrStdio::File);

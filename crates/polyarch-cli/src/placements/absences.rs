@@ -1,0 +1,118 @@
+//! The writes that a read of a placement can be missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use polyarch_client::{Client, Error, PeerView, PlacementName, Refusal};
+
+use crate::commands::site::absence;
+use crate::coverage::CoverageArguments;
+use crate::failure::Failure;
+use crate::fan_out::should_run;
+use crate::terminal::{counted, printable_line, warn};
+
+/// How long a node of release 0.8 waits for the holders.
+const BARRIER_WAIT: Duration = Duration::from_secs(5);
+
+/// What the responding node may be missing in one placement.
+#[derive(Default)]
+pub(crate) struct Missing {
+    holders: Vec<PeerView>,
+    alarms: Vec<String>,
+    /// Whether that node is the site of the placement. Its own writes are then all that a reader expects.
+    is_at_site: bool,
+}
+
+/// That for several placements: each holder with its name and its placements, and the alarms.
+#[derive(Default)]
+pub(crate) struct Absences {
+    holders: BTreeMap<u32, (String, Vec<PlacementName>)>,
+    alarms: BTreeSet<String>,
+    is_incomplete: bool,
+}
+
+impl Missing {
+    /// The holders that the node is known not to reach.
+    pub(crate) async fn known(client: &Client) -> Result<Self, Error> {
+        let mut holders = client.status().await?.peers;
+        holders.retain(|peer| should_run(peer) && !peer.reachable);
+        Ok(Self { holders, ..Self::default() })
+    }
+
+    /// Lets the node ask the holders for their writes. The read must follow.
+    pub(crate) async fn asked(client: &Client) -> Result<Self, Error> {
+        let (missing, alarms) = match client.gaps().await {
+            Ok(gaps) => (gaps.missing, gaps.alarms),
+            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => (Self::at_older_node(client).await?, Vec::new()),
+            Err(error) => return Err(error),
+        };
+        if missing.is_empty() {
+            return Ok(Self { alarms, ..Self::default() });
+        }
+        let status = client.status().await?;
+        let is_at_site = client.placement_name().is_some_and(|name| name.as_str() == status.name);
+        let holders = status.peers.into_iter().filter(|peer| missing.contains(&peer.server_id)).collect();
+        Ok(Self { holders, alarms, is_at_site })
+    }
+
+    /// Only an administrator can make such a node ask.
+    async fn at_older_node(client: &Client) -> Result<Vec<u32>, Error> {
+        let mut peers = client.status().await?.peers;
+        peers.retain(should_run);
+        if peers.iter().all(|peer| peer.reachable) {
+            match client.with_timeout(BARRIER_WAIT).synchronize().await {
+                Ok(()) => return Ok(Vec::new()),
+                Err(Error::Refused(Refusal::MembersMissing { missing })) => return Ok(missing),
+                Err(_) => {}
+            }
+        }
+        Ok(peers.iter().filter(|peer| !peer.reachable || peer.behind > 0).map(|peer| peer.server_id).collect())
+    }
+}
+
+impl Absences {
+    /// Those of the client's placement. A read of the root waits for no other member.
+    pub(crate) async fn asked(client: &Client) -> Result<Self, Error> {
+        let mut absences = Self::default();
+        if let Some(name) = client.placement_name() {
+            absences.add(name, Missing::asked(client).await?);
+        }
+        Ok(absences)
+    }
+
+    pub(crate) fn add(&mut self, placement: &PlacementName, missing: Missing) {
+        self.is_incomplete |= !missing.alarms.is_empty() || !(missing.holders.is_empty() || missing.is_at_site);
+        for peer in missing.holders {
+            self.holders.entry(peer.server_id).or_insert_with(|| (peer.name, Vec::new())).1.push(placement.clone());
+        }
+        self.alarms.extend(missing.alarms);
+    }
+
+    /// Prints one warning for each holder and alarm. It has the time only if the login may list the sites.
+    pub(crate) async fn warn(&self, client: &Client) {
+        let mut sites = Vec::new();
+        if !self.holders.is_empty() {
+            sites = client.root().known_sites().await.unwrap_or_default();
+        }
+        for (&server_id, (name, placements)) in &self.holders {
+            let mut site = sites.iter().find(|site| site.server_id == server_id).cloned().unwrap_or_default();
+            site.server_id = server_id;
+            site.name.clone_from(name);
+            let place = if let [only] = &placements[..] {
+                format!("`{only}`")
+            } else {
+                counted(placements.len() as u64, "placement")
+            };
+            warn(&format!("{}, so its later writes in {place} are not covered", absence(&site)));
+        }
+        self.alarms.iter().for_each(|alarm| warn(&printable_line(alarm)));
+    }
+
+    /// Fails with this message if writes may be missing, unless that is allowed.
+    pub(crate) fn check(&self, message: &str, wanted: CoverageArguments) -> Result<(), Failure> {
+        if self.is_incomplete && !wanted.allow_partial {
+            return Err(Failure::incomplete(message).hint("--allow-partial accepts that"));
+        }
+        Ok(())
+    }
+}
