@@ -55,14 +55,19 @@ async fn announce(session: &Session, written: &Written, json: bool) -> Result<()
 
 /// Asks on a terminal before all data of a keyspace is deleted, and fails without one. `effect` precedes the keyspace.
 async fn confirm_deletion(effect: &str, keyspace: &str) -> Result<(), Failure> {
-    let warning = format!("{effect} keyspace `{keyspace}` on all members");
+    confirm_by_name(&format!("{effect} keyspace `{keyspace}` on all members"), keyspace).await
+}
+
+/// Prints a warning on a terminal, and asks for a name. Fails without a terminal.
+async fn confirm_by_name(warning: &str, name: &str) -> Result<(), Failure> {
     if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
         return Err(Failure::usage(format_args!("{warning}; nothing was changed")).hint("pass --yes to proceed"));
     }
-    note(&format!("{warning}. Type `{keyspace}` to proceed:"));
-    match answer().await?.is_some_and(|line| line.trim() == keyspace) {
-        true => Ok(()),
-        false => Err(Failure::usage("not confirmed; nothing was changed")),
+    note(&format!("{warning}. Type `{name}` to proceed:"));
+    if answer().await?.is_some_and(|line| line.trim() == name) {
+        Ok(())
+    } else {
+        Err(Failure::usage("not confirmed; nothing was changed"))
     }
 }
 

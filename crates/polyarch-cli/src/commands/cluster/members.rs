@@ -156,35 +156,50 @@ impl NodeCommand {
 }
 
 impl Which {
+    /// A member, in all its placements and in the root.
+    pub(crate) fn everywhere(server_id: u32) -> Self {
+        Self { server_id, all_placements: true, coverage: CoverageArguments::default(), json: false }
+    }
+
     fn change(self, connection: ConnectionArguments, change: MemberChange, waits: bool) -> Result<(), Failure> {
         connection.run(async |connection| {
-            // A removed member opens no placement, so it rejoins the root first and leaves the root last.
-            let is_root_first = change == MemberChange::Rejoin;
-            let is_root = connection.client.placement_name().is_none();
-            if self.all_placements {
-                connection.require_root()?;
-            }
-            if self.all_placements && !is_root_first {
-                self.change_in_placements(connection, change, connection.placements().await?).await?;
-            } else if is_root && change == (MemberChange::Remove { force: true }) {
-                // After its removal from the root, no listing shows the member as a holder.
-                self.change_in_placements(connection, change, connection.client.placements().await?).await?;
-            }
-            let written = match self.change_in(connection, change, waits, self.all_placements).await {
-                Ok(written) => written,
-                Err(failure) => return Err(self.with_obstacles(failure, connection, change).await),
-            };
-            if self.all_placements && is_root_first {
-                self.change_in_placements(connection, change, connection.placements().await?).await?;
-            } else if is_root && is_root_first {
-                note_root_only("without --all-placements, the rejoin covers", self.held_names(connection).await);
-            }
+            let written = self.apply(connection, change, waits).await?;
             let mut output = Output::stdout();
             if let Some(written) = written.filter(|_| self.json) {
                 output.json(&WrittenObject::from(&written))?;
             }
             output.flush()
         })
+    }
+
+    pub(crate) async fn apply(
+        &self,
+        connection: &Connection,
+        change: MemberChange,
+        waits: bool,
+    ) -> Result<Option<Written>, Failure> {
+        // A removed member opens no placement, so it rejoins the root first and leaves the root last.
+        let is_root_first = change == MemberChange::Rejoin;
+        let is_root = connection.client.placement_name().is_none();
+        if self.all_placements {
+            connection.require_root()?;
+        }
+        if self.all_placements && !is_root_first {
+            self.change_in_placements(connection, change, connection.placements().await?).await?;
+        } else if is_root && change == (MemberChange::Remove { force: true }) {
+            // After its removal from the root, no listing shows the member as a holder.
+            self.change_in_placements(connection, change, connection.client.placements().await?).await?;
+        }
+        let written = match self.change_in(connection, change, waits, self.all_placements).await {
+            Ok(written) => written,
+            Err(failure) => return Err(self.with_obstacles(failure, connection, change).await),
+        };
+        if self.all_placements && is_root_first {
+            self.change_in_placements(connection, change, connection.placements().await?).await?;
+        } else if is_root && is_root_first {
+            note_root_only("without --all-placements, the rejoin covers", self.held_names(connection).await);
+        }
+        Ok(written)
     }
 
     /// Lists all that must precede a drain or a removal, because the node reports only the first obstacle.

@@ -3,10 +3,12 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use polyarch_client::{Client, MemberStatus, NodeAddress, PlacementName, StatusView, Topology};
 use polyarch_node::{Invitation, InvitationDraft};
+use polyarch_protocol::enrolment::SiteRecord;
 use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue_gateway, issue_holder};
 use polyarch_transport::{ClientName, Host, PlacementPattern, describe_all};
 use serde_json::json;
@@ -161,7 +163,7 @@ impl Add {
             let former = CertificateFiles::of(dir, &identity).certificate;
             patterns.extend(describe_all(&former)?.swap_remove(0).placements);
             client.revoke(revoke::of_file(&former, client.cluster())?).await?;
-            let gateway = CertificateFiles::of_gateway(dir, Some(&gateway_name)).certificate;
+            let gateway = self.site.gateway_certificate()?;
             if hosts.is_empty() && gateway.exists() {
                 hosts = describe_all(gateway)?.swap_remove(0).hosts;
             }
@@ -183,6 +185,10 @@ impl Add {
         draft.peers = peers;
         draft.placement = patterns.iter().any(|pattern| pattern.matches(name)).then(|| name.to_string());
         let secret = client.invitation_secret(draft.name.to_string(), draft.placement.clone(), None).await?;
+        let key = describe_all(&node.certificate)?.swap_remove(0).key;
+        let expiry = options.now + Duration::from_hours(24) * self.days;
+        let expiry_ms = expiry.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        client.record_site(SiteRecord::new(server_id, name.to_string(), key.0, expiry_ms)).await?;
         Ok(draft.seal(&secret, options.now, self.days)?)
     }
 

@@ -2,24 +2,34 @@
 
 use clap::Args;
 use indicatif::HumanBytes;
-use polyarch_client::{Client, SiteView};
+use polyarch_client::{Client, MemberStatus, SiteRow, SiteState, SiteView};
 use polyarch_http::json::SiteObject;
 
 use crate::failure::Failure;
 use crate::terminal::{Output, moment, printable_line};
 
-const HEADINGS: [&str; 9] =
-    ["ID", "SITE", "LAST CONTACT", "UNSENT", "FREE DISK", "CLOCK", "CERTIFICATE", "VERSION", "ALARMS"];
+const HEADINGS: [&str; 10] =
+    ["ID", "SITE", "STATE", "LAST CONTACT", "UNSENT", "FREE DISK", "CLOCK", "CERTIFICATE", "VERSION", "ALARMS"];
 /// A smaller offset can be the delay of the report.
 const CLOCK_MS_MIN: u64 = 5_000;
 
-/// Show each site's last contact, unsent writes, disk, clock, certificate, version and alarms
+/// Show each site's state, last contact, unsent writes, disk, clock, certificate, version and alarms
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The node asks the members over its links, so they can be behind NAT. Sites with problems come first. A site that is away \
 has its last report, and its unsent writes are unknown.
 
-With --json, one line per site: {\"server_id\", \"name\", \"reachable\", \"last_contact_ms\", \"unsent\", \"free_bytes\", \
+States:
+  invited    no machine has used the site's last invitation
+  expired    that invitation has expired; run `site add --replace`
+  joining    the machine is loading its data
+  active     it accepts writes
+  draining   it rejects writes, and sends its last ones
+  drained    it rejects writes, and a hub has all; `node rejoin` undoes that
+  revoked    its last key is revoked
+  removed    it is no longer a member
+
+With --json, one line per site: {\"server_id\", \"name\", \"state\", \"reachable\", \"last_contact_ms\", \"unsent\", \"free_bytes\", \
 \"clock_offset_ms\", \"certificate_expiry_ms\", \"version\", \"alarms\"}
 
 Example:
@@ -32,14 +42,13 @@ pub(crate) struct List {
 
 impl List {
     pub(super) async fn run(&self, client: &Client) -> Result<(), Failure> {
-        let mut sites = client.sites().await?;
+        let mut sites = client.site_table().await?;
         let mut output = Output::stdout();
         if self.json {
             sites.into_iter().try_for_each(|site| output.json(&SiteObject::from(site)))?;
             return output.flush();
         }
-        sites
-            .sort_by_key(|site| (site.is_current, site.report.as_ref().is_some_and(|report| report.alarms.is_empty())));
+        sites.sort_by_key(urgency);
         let rows: Vec<_> = [HEADINGS.map(str::to_owned)].into_iter().chain(sites.iter().map(row)).collect();
         let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..HEADINGS.len()).map(width).collect();
@@ -51,7 +60,17 @@ impl List {
     }
 }
 
-fn row(site: &SiteView) -> [String; 9] {
+/// Problems come first, and closed sites last.
+fn urgency(SiteRow { site, state, alarms, .. }: &SiteRow) -> u8 {
+    match state {
+        Some(SiteState::Member(MemberStatus::Removed)) if alarms.is_empty() => 3,
+        _ if !site.is_current => 0,
+        None | Some(SiteState::Member(MemberStatus::Active)) if alarms.is_empty() => 2,
+        _ => 1,
+    }
+}
+
+fn row(SiteRow { site, state, alarms, .. }: &SiteRow) -> [String; 10] {
     let report = site.report.as_ref();
     let clock = |offset: i64| {
         if offset.unsigned_abs() < CLOCK_MS_MIN { "ok".to_owned() } else { format!("{:+} s", offset / 1_000) }
@@ -60,26 +79,33 @@ fn row(site: &SiteView) -> [String; 9] {
         _ if site.is_current => "now".to_owned(),
         _ if site.is_reachable => "now, NO REPORT".to_owned(),
         Some(time_ms) => format!("AWAY since {}", moment(time_ms)),
+        None if state.is_some_and(|state| !is_expected(state)) => "-".to_owned(),
         None => "AWAY".to_owned(),
     };
     let cells = [
         Some(site.server_id.to_string()),
         Some(site.name.clone()),
+        state.map(|state| state.as_str().to_owned()),
         Some(contact),
         report.filter(|_| site.is_current).map(|report| report.unsent.to_string()),
         report.and_then(|report| report.free_bytes).map(|bytes| HumanBytes(bytes).to_string()),
         site.clock_offset_ms.map(clock),
         report.map(|report| moment(report.certificate_expiry_ms).chars().take(10).collect()),
         report.map(|report| report.version.clone()),
-        report.map(|report| report.alarms.join(" ")),
+        Some(alarms.join(" ")),
     ];
     cells.map(|cell| printable_line(cell.as_deref().unwrap_or("?")))
+}
+
+/// Whether a site in this state should be linked.
+fn is_expected(state: SiteState) -> bool {
+    matches!(state, SiteState::Member(status) if !status.has_left())
 }
 
 /// The sentence for a member whose writes can be missing.
 pub(crate) fn absence(site: &SiteView) -> String {
     let state = match site.last_contact_ms {
-        _ if site.is_reachable => "has not caught up".to_owned(),
+        _ if site.is_reachable => "has not responded in time".to_owned(),
         Some(time_ms) => format!("has been away since {}", moment(time_ms)),
         None => "is away".to_owned(),
     };

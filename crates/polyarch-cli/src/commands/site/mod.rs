@@ -1,9 +1,12 @@
-//! `polyarch site`: add, list and revoke sites, such as shops.
+//! `polyarch site`: add, list, change and close sites, such as shops.
 
+mod abandon;
 mod add;
+mod close;
 mod list;
 mod revoke;
 mod start;
+mod update;
 
 use std::fs;
 use std::io::ErrorKind;
@@ -11,6 +14,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use polyarch_client::{Identity, PlacementName};
+use polyarch_transport::certs::CertificateFiles;
 
 pub(crate) use self::list::absence;
 pub(super) use self::start::{invitations_in, prepare};
@@ -21,11 +25,14 @@ use crate::failure::Failure;
 pub(crate) enum Site {
     Add(add::Add),
     List(list::List),
+    Update(update::Update),
     Revoke(revoke::Revoke),
+    Abandon(abandon::Abandon),
+    Close(close::Close),
 }
 
 /// A site, as the CA's directory records it. A member could claim any name for itself.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 struct SiteArguments {
     /// The name of the site and of its placement: letters a-z, digits and `-`
     name: PlacementName,
@@ -61,6 +68,12 @@ impl SiteArguments {
         })
     }
 
+    /// The file of the certificate of the site's gateways, which may not exist.
+    fn gateway_certificate(&self) -> Result<PathBuf, Failure> {
+        let name = self.name.as_str().parse().map_err(Failure::usage)?;
+        Ok(CertificateFiles::of_gateway(&self.dir, Some(&name)).certificate)
+    }
+
     fn identity(&self, server_id: u32) -> Result<Identity, Failure> {
         Ok(Identity::Node { cluster: super::certs::cluster_of(&self.dir)?, server_id })
     }
@@ -73,6 +86,9 @@ impl Site {
             match self {
                 Self::Add(add) => add.run(&root).await,
                 Self::Revoke(revoke) => revoke.run(&root).await,
+                Self::Update(update) => update.run(&root).await,
+                Self::Abandon(abandon) => abandon.run(&root.client).await,
+                Self::Close(close) => close.run(&root).await,
                 Self::List(list) => list.run(&root.client).await,
             }
         })

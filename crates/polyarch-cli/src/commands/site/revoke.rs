@@ -2,6 +2,7 @@
 
 use clap::Args;
 use polyarch_client::{Revocation, Session, UserChange};
+use polyarch_protocol::enrolment::SiteRecord;
 use polyarch_transport::certs::CertificateFiles;
 use polyarch_transport::describe_all;
 
@@ -15,7 +16,8 @@ use crate::terminal::{Output, note, warn};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The site's users are all users of its own placement, and the root's user of its name. They keep their grants, and the data \
-stays. Writes that only the machine has are lost. `polyarch site add --replace` invites a new machine.
+stays. `polyarch site add --replace` invites a new machine. If the old machine dials again, the hubs raise the alarm \
+revoked-machine, because it may have writes that they are missing.
 
 The command waits for the other members. If a hub is away, it exits with status 5, and that member receives the \
 revocation with its next link.
@@ -28,10 +30,10 @@ Example:
   polyarch site revoke shop-07")]
 pub(crate) struct Revoke {
     #[command(flatten)]
-    site: SiteArguments,
+    pub(super) site: SiteArguments,
     /// Print JSON lines
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
 }
 
 impl Revoke {
@@ -50,10 +52,12 @@ impl Revoke {
                 return Err(Failure::refused(format_args!("{message}, but `{name}` is still linked")).hint(hint));
             }
             warn(&format!("{message}; {hint}"));
+        } else {
+            // The key may have been installed by hand.
+            root.record_site(SiteRecord::new(server_id, name.to_string(), revocation.key_sha256, 0)).await?;
         }
         // This keeps `certs renew` from extending the gateway's certificate.
-        let gateway =
-            CertificateFiles::of_gateway(dir, Some(&name.as_str().parse().map_err(Failure::usage)?)).certificate;
+        let gateway = self.site.gateway_certificate()?;
         if gateway.exists() {
             root.revoke(Revocation { key_sha256: describe_all(gateway)?[0].key.0, ..revocation }).await?;
         }

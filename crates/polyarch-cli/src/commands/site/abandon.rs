@@ -1,0 +1,50 @@
+//! `polyarch site abandon`: give up the writes of a revoked machine.
+
+use clap::Args;
+use polyarch_client::{Client, SiteRow};
+
+use crate::commands::{confirm_by_name, print_written};
+use crate::failure::Failure;
+use crate::terminal::{note, printable_line};
+
+/// Give up the writes of a site's revoked machines, and end the alarm revoked-machine
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Use it if the machine was stolen or erased. Totals of the site count as complete again, and further dials of that \
+machine raise no alarm. Nothing is deleted: if the machine turns up, a new invitation still rescues its writes.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}
+
+Example:
+  polyarch site abandon shop-07")]
+pub(crate) struct Abandon {
+    /// The name or the server id of the site
+    name: String,
+    /// Do not ask for a confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl Abandon {
+    pub(super) async fn run(&self, client: &Client) -> Result<(), Failure> {
+        let name = printable_line(&self.name);
+        let mut rows = client.site_table().await?;
+        rows.retain(|row| row.site.name == self.name || row.site.server_id.to_string() == self.name);
+        let [SiteRow { site, alarms, .. }] = &rows[..] else {
+            return Err(Failure::usage(format_args!("{} sites match `{name}`; nothing was changed", rows.len()))
+                .hint("`polyarch site list` shows the names and the server ids"));
+        };
+        if !self.yes && alarms.iter().any(|alarm| alarm == "revoked-machine") {
+            let warning = format!("this gives up the writes that only the revoked machines of `{name}` have");
+            confirm_by_name(&warning, &self.name).await?;
+        }
+        let written = client.abandon_machines(site.server_id).await?;
+        if written.dot.is_none() {
+            note(&format!("`{name}` has no alarm revoked-machine; nothing was changed"));
+        }
+        print_written(&written, self.json)
+    }
+}

@@ -1,0 +1,76 @@
+//! `polyarch site update`: deliver a certificate for a site's new address.
+
+use std::fs;
+
+use clap::Args;
+use polyarch_client::Refusal;
+use polyarch_protocol::enrolment::Renewal;
+use polyarch_transport::certs::{CertificateOptions, change_hosts};
+use polyarch_transport::{Host, describe_all};
+
+use super::SiteArguments;
+use crate::commands::certs::check_authority;
+use crate::commands::print_written;
+use crate::connection::Connection;
+use crate::failure::{Failure, Status};
+use crate::terminal::note;
+use crate::waiting::wait_until;
+
+/// Change the names and addresses by which tills reach a site
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Signs the certificate of the site's gateways again, and delivers it through the cluster. The site uses it without a \
+restart. If the site is away, the exit status is 5, and the site gets the certificate with its next link.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}
+
+Example:
+  polyarch site update shop-07 --host 192.168.1.10,192.168.2.10")]
+pub(crate) struct Update {
+    #[command(flatten)]
+    site: SiteArguments,
+    /// All names and addresses, which replace the earlier ones
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',', required = true)]
+    hosts: Vec<Host>,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl Update {
+    pub(super) async fn run(&self, connection: &Connection) -> Result<(), Failure> {
+        let SiteArguments { name, dir } = &self.site;
+        let client = &connection.client;
+        check_authority(dir, client).await?;
+        let server_id = self.site.known_id()?;
+        let file = self.site.gateway_certificate()?;
+        if !file.exists() {
+            return Err(Failure::refused(format_args!("`{name}` was added without --host; nothing was changed"))
+                .hint("issue a certificate with `polyarch certs gateway`, and set `[http]` in the site's node.toml"));
+        }
+        // This shows that the login may deliver certificates, before the file changes.
+        client.renew_certificates(Vec::new()).await?;
+        change_hosts(dir, &file, &self.hosts, &CertificateOptions::default())?;
+        let key = describe_all(&file)?.swap_remove(0).key;
+        let text = fs::read_to_string(&file).map_err(|error| Failure::file(&file, &error))?;
+        let written = client.renew_certificates(vec![Renewal::new(key.0, text)]).await?;
+        let site = client.reporting_on(server_id);
+        let is_used = async || Ok(self.has_hosts(&site.gateway_hosts().await?));
+        match wait_until(connection.timeout, is_used).await {
+            Ok(true) => note(&format!("{name} uses the new certificate")),
+            Err(failure) if matches!(failure.refusal(), Some(Refusal::MembersMissing { .. })) => {
+                let message = format!("`{name}` is away, and gets the certificate with its next link");
+                return Err(Failure::new(Status::Unreplicated, message));
+            }
+            Ok(false) | Err(_) => {
+                return Err(Failure::incomplete(format_args!("`{name}` does not use the new certificate yet"))
+                    .hint("check its alarms with `polyarch site list`; it needs release 0.9"));
+            }
+        }
+        print_written(&written, self.json)
+    }
+
+    fn has_hosts(&self, used: &[String]) -> bool {
+        self.hosts.iter().all(|host| used.contains(&host.to_string()))
+    }
+}
