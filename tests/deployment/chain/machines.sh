@@ -36,6 +36,12 @@ at_desk() {
     eval "$(block "$@")"
 }
 
+# As at_desk, for a command that asks for a confirmation.
+confirmed_at_desk() {
+    echo "--- ${SECONDS} s: $*"
+    eval "$(block "$@") --yes"
+}
+
 # prints_transcript HEADING STATUS: the command of that transcript prints its output, except for the numbers.
 prints_transcript() {
     # A pipe gets tabs where a terminal gets aligned columns.

@@ -30,7 +30,7 @@ sell() {
     for shop in "$@"; do
         eventually till "$shop" "$shop.orders" orders/keys
         till "$shop" "$shop.orders" "orders/keys/[$((sold + 1))-$((sold + sales))]" --request PUT \
-            --json "{\"total\": \"1.01\", \"note\": \"sold-in-$shop\"}" > "$work/till.log"
+            --json "{\"total\": \"1.01\", \"note\": \"sold-in-${NOTE:-$shop}\"}" > "$work/till.log"
         sold=$((sold + sales))
     done
 }
@@ -82,14 +82,17 @@ misuse_invitations() {
     expect 78 'another machine has used it' on stranger "${start[@]}" "$PWD/shop-1.invitation"
     polyarch site add kiosk --no-placement
     expect 78 'has expired' on stranger faketime '+8 days' "${start[@]}" "$PWD/kiosk.invitation"
+    site_has kiosk '.state == "invited"'
     polyarch site revoke kiosk
     expect 78 'was revoked' on stranger "${start[@]}" "$PWD/kiosk.invitation"
-    expect 0 '^7$' sh -c 'polyarch site list --json | wc -l'
+    site_has kiosk '.state == "revoked"'
+    expect 0 'site-record "kiosk"' polyarch audit
 }
 
 lose_line_and_clock() {
     ip link set router-1 down
     sell shop-1
+    expect 6 'shop-1' polyarch report orders --placement shop-1
     stop shop-1
     start_shop shop-1 "export LD_PRELOAD=$faketime FAKETIME='@1970-01-02 00:00:00' FAKETIME_DONT_FAKE_MONOTONIC=1"
     sell shop-1
@@ -106,6 +109,8 @@ lose_line_and_clock() {
 }
 
 lose_hub() {
+    # This placement has no orders.
+    polyarch site add shop-6
     ! cat /dev/zero > "$work/hub-1/filler" || fail 'the disk is not full'
     sell "${shops[@]::4}"
     eventually has_takings --node 192.0.2.2:7400 --allow-partial
@@ -161,6 +166,8 @@ lose_boxes() {
     eventually is_converged
     at_desk 'Revoke a stolen machine' 1 shop-4
     eventually site_has shop-4 '.reachable | not'
+    eventually site_has shop-4 '.state == "revoked" and .alarms == ["revoked-machine"]'
+    confirmed_at_desk 'Revoke a stolen machine' 2 shop-4
     replace_box shop-4
     mv shop-4.orders.token stolen.token
     eventually is_converged
@@ -168,6 +175,109 @@ lose_boxes() {
     sell shop-4
     expect 22 401 till shop-4 stolen orders/keys
     expect 22 401 till shop-4 shop-3.orders orders/keys
+}
+
+# A replaced box comes back, and sells.
+revive_box() {
+    local own=$work/shop-3/polyarch-site
+    stop shop-3
+    cp -a "$own" old-box
+    cp shop-3.invitation old.invitation
+    start_shop shop-3
+    replace_box shop-3
+    sell shop-3
+    eventually is_converged
+    add_shop_machine 13
+    mv old-box "$work/shop-13/polyarch-site"
+    cp shop-3.orders.token shop-13.orders.token
+    mv old.invitation shop-13.invitation
+    start_shop shop-13
+    NOTE=shop-3 sell shop-13
+    eventually expect 1 'revoked-machine' polyarch alarms
+    stop shop-13
+    stop hub-1
+    start_hub 1
+    eventually is_converged
+    expect 6 'shop-3 .* revoked key.*site add shop-3 --replace' polyarch report orders --placement 'shop-*'
+    stop shop-3
+    eventually site_has shop-3 '.reachable | not'
+    at_desk 'Replace a machine' 1 shop-3
+    rm -r "$own"
+    mv "$work/shop-13/polyarch-site" "$own"
+    start_shop shop-3
+}
+
+# A technician starts an older image of a box, and both sell.
+copy_box() {
+    stop shop-2
+    cp -a "$work/shop-2/polyarch-site" image
+    start_shop shop-2
+    sell shop-2
+    add_shop_machine 12
+    mv image "$work/shop-12/polyarch-site"
+    cp shop-2.orders.token shop-12.orders.token
+    cp shop-2.invitation shop-12.invitation
+    start_shop shop-12
+    eventually expect 6 'server id 4, at (192.0.2.12:.*192.0.2.22:|192.0.2.22:.*192.0.2.12:)' \
+        polyarch report orders --placement 'shop-*'
+    NOTE=shop-2 sell shop-2 shop-12
+    eventually has_takings --allow-partial
+    stop shop-12
+}
+
+move_shop() {
+    ip -n shop-2 address add 192.168.2.10/24 dev lan
+    local check=(on shop-2 curl --silent --show-error --noproxy '*' --cacert ca.pem https://192.168.2.10:7405/v1/keyspaces)
+    expect 60 'certificate' "${check[@]}"
+    at_desk "A shop's new address" 1 shop-2
+    expect 0 '401' "${check[@]}"
+}
+
+replace_ca() {
+    polyarch certs cluster --dir new-certs --cluster shops --nodes 2 --placement 'shop-*,files-*' \
+        --host 192.0.2.1,192.0.2.2 --address 192.0.2.1:7400,192.0.2.2:7400
+    cat certs/ca.pem new-certs/ca.pem > both.pem
+    install_ca both.pem
+    local shop id
+    for id in 1 2; do cp new-certs/node-"$id".* "$work/hub-$id"; done
+    for shop in "${shops[@]}"; do
+        at_desk 'A new CA' 1 "$shop"
+        cp new-certs/node-"$(cat "certs/site-$shop.id")".* "$work/$shop/polyarch-site/certs"
+        cp "new-certs/gateway-$shop.pem" "$work/$shop/polyarch-site/certs/gateway.pem"
+        cp "new-certs/gateway-$shop.key" "$work/$shop/polyarch-site/certs/gateway.key"
+    done
+    cp certs/{site-shop-6.id,node-9.pem} new-certs
+    mv certs old-certs
+    mv new-certs certs
+    sleep 3
+    install_ca certs/ca.pem
+    for shop in "${shops[@]}"; do
+        stop "$shop"
+        start_shop "$shop"
+    done
+    sell "${shops[@]}"
+}
+
+install_ca() {
+    local directory
+    for directory in "$work"/hub-{1,2} "$work"/shop-[1-5]/polyarch-site/certs; do cp "$1" "$directory/ca.pem"; done
+    sleep 3
+}
+
+lose_both_hubs() {
+    stop hub-1
+    stop hub-2
+    rm -r "$work"/hub-{1,2}/data
+    sell "${shops[@]}"
+    start_hub 1
+    start_hub 2
+    sleep 10
+    grep 'creates no new cluster.*--from-sites' "$work/hub-1.log"
+    [ ! -e "$work/hub-1/data/identity.toml" ] || fail 'the hubs have created a cluster'
+    stop hub-1
+    run_on hub-1 "$(block 'The loss of both hubs' 1)"
+    local id
+    for id in 1 2; do eventually polyarch placement erase shop-6 --force --node "192.0.2.$id:7400"; done
 }
 
 undo_mistake() {
@@ -179,7 +289,12 @@ undo_mistake() {
 }
 
 close_shop() {
-    ID=3 at_desk 'Close a shop' 1 shop-1
+    expect 2 'pass --yes' at_desk 'Close a shop' 1 shop-1
+    confirmed_at_desk 'Close a shop' 1 shop-1
+    confirmed_at_desk 'Close a shop' 1 shop-6
+    site_has shop-1 '.state == "removed"'
+    sleep 5
+    site_has shop-1 '.alarms == []'
     stop shop-1
 }
 
@@ -194,7 +309,8 @@ for id in 1 2; do
 done
 eventually expect 0 'hub-2.*active|active.*hub-2' polyarch node list
 at_desk 'Set up' 3
-for day in add_shops misuse_invitations lose_line_and_clock lose_hub miss_renewal lose_boxes undo_mistake close_shop; do
+for day in add_shops misuse_invitations lose_line_and_clock lose_hub miss_renewal lose_boxes revive_box copy_box \
+    move_shop replace_ca lose_both_hubs undo_mistake close_shop; do
     echo "=== $SECONDS s: $day"
     $day
     eventually has_takings
