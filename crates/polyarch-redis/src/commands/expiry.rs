@@ -116,7 +116,7 @@ fn deadline(db: &mut Database<'_>, args: Arguments<'_>, time: Time) -> Outcome<V
 fn expire(db: &mut Database<'_>, args: Arguments<'_>, time: Time) -> Outcome<Value> {
     let condition = ExpireIf::parse(args)?;
     let new = time.parse(args, 2, i64::MIN, db.now_ms())?.deadline_ms(db.now_ms());
-    let head = db.head_until(args.key(), new)?;
+    let head = db.head_for(args.key(), Some(new))?;
     let old = head.deadline_ms;
     let holds = condition.has_deadline.is_none_or(|has| has == (old != NEVER))
         && condition.is_later.is_none_or(|is_later| if is_later { new > old } else { new < old });
@@ -124,6 +124,6 @@ fn expire(db: &mut Database<'_>, args: Arguments<'_>, time: Time) -> Outcome<Val
 }
 
 fn persist(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
-    let head = db.head(args.key())?;
+    let head = db.head_for(args.key(), Some(NEVER))?;
     Ok(Value::count(db.change_deadline(head, NEVER)?))
 }

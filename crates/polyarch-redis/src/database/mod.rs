@@ -52,6 +52,8 @@ pub struct Transaction {
     is_after_reset: bool,
     /// See [`Transaction::keeping_expired`].
     keeps_expired: bool,
+    /// See [`Transaction::with_twin`].
+    has_twin: bool,
     /// Whether the running command may write.
     is_writing: bool,
     drafts: BTreeMap<Bytes, Draft>,
@@ -93,6 +95,7 @@ impl Transaction {
             is_level_5: false,
             is_after_reset: false,
             keeps_expired: false,
+            has_twin: false,
             is_writing: false,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
@@ -129,6 +132,12 @@ impl Transaction {
     #[must_use]
     pub fn after_reset(self) -> Self {
         Self { is_after_reset: true, ..self }
+    }
+
+    /// For one of two running processes with the same server id.
+    #[must_use]
+    pub fn with_twin(self) -> Self {
+        Self { has_twin: true, ..self }
     }
 
     /// Makes writes leave the expired values that they find, for a renewal that may still arrive.
@@ -295,9 +304,9 @@ impl Database<'_> {
         self.transaction.now_ms
     }
 
-    /// Whether the node does not know the time.
-    pub(crate) fn is_undated(&self) -> bool {
-        self.transaction.timestamp.is_some_and(Hlc::is_undated)
+    /// Whether another process of this server can write at the same time of its clock.
+    pub(crate) fn can_repeat_time(&self) -> bool {
+        self.transaction.has_twin || self.transaction.timestamp.is_some_and(Hlc::is_undated)
     }
 
     pub(crate) fn dot(&self) -> Dot {
@@ -405,16 +414,16 @@ impl Database<'_> {
     }
 
     pub(crate) fn head(&mut self, key: &[u8]) -> Result<Head, Aborted> {
-        self.head_until(key, NEVER)
+        self.head_for(key, None)
     }
 
-    /// The head of a key that is about to get this deadline, which the transaction's time must not reach.
-    pub(crate) fn head_until(&mut self, key: &[u8], until_ms: u64) -> Result<Head, Aborted> {
+    /// `renewal_ms` is the deadline that the key's contents are about to get.
+    pub(crate) fn head_for(&mut self, key: &[u8], renewal_ms: Option<u64>) -> Result<Head, Aborted> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
         let mut head = self.interpret(record_key, draft)?;
         if let Some(deadline_ms) = head.timeline.early_ms().filter(|_| self.transaction.is_writing) {
-            head = self.leave_ended(head, deadline_ms, until_ms)?;
+            head = self.leave_ended(head, deadline_ms, renewal_ms)?;
         }
         self.note_if_expired(&head);
         Ok(head)

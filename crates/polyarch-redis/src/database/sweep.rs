@@ -49,13 +49,21 @@ impl Database<'_> {
 
     /// Prepares a key for a write whose clock has not reached a deadline that another has. A write that is only a
     /// little early skips to the deadline. An earlier one would fall under it, so the ended lifetime is deleted.
-    pub(super) fn leave_ended(&mut self, mut head: Head, deadline_ms: u64, until_ms: u64) -> Result<Head, Aborted> {
+    ///
+    /// A write that sets the deadline `renewal_ms` skips neither that, nor the end of any contents that it renews.
+    pub(super) fn leave_ended(
+        &mut self,
+        mut head: Head,
+        deadline_ms: u64,
+        renewal_ms: Option<u64>,
+    ) -> Result<Head, Aborted> {
         let timestamp = self.transaction.timestamp.unwrap_or_default();
         if timestamp.is_undated() {
             return Ok(head);
         }
         let is_near = timestamp.millis() >= deadline_ms && deadline_ms - self.now_ms() <= SKIP_MS_MAX;
-        if is_near && deadline_ms < until_ms {
+        let is_harmless = |renewal_ms| deadline_ms < renewal_ms && !head.timeline.ends_any(&head.draft, deadline_ms);
+        if is_near && renewal_ms.is_none_or(is_harmless) {
             self.transaction.now_ms = deadline_ms;
         } else {
             self.delete_hidden_elements(&head)?;

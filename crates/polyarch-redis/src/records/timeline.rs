@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::records::draft::{Draft, decode};
 use crate::records::ended::{Ended, LastWrites};
-use crate::records::horizon::{Bound, Horizon, Undated};
+use crate::records::horizon::{Bound, Horizon, Undated, hides};
 use crate::records::part::Part;
 
 /// The most passed deadlines that a delete leaves. An older one matters only if all of these turn out to be extended.
@@ -270,6 +270,12 @@ impl Timeline {
 
     fn horizon_at(&self, deadline_ms: u64) -> Horizon {
         Horizon::new(deadline_ms, &self.bounds, &self.undated)
+    }
+
+    /// Whether a deadline covers a value that is still visible.
+    pub(crate) fn ends_any(&self, draft: &Draft, deadline_ms: u64) -> bool {
+        let end = self.horizon_at(deadline_ms);
+        draft.written().any(|value| end.covers(value) && !hides(self.horizon(), value))
     }
 
     /// Whether a deadline was set for a string.

@@ -290,6 +290,9 @@ impl<S: Storage> Replica<S> {
         if self.catalog.clocks().resets.get(&self.config.server_id) >= Some(&self.writes.next_timestamp_min()) {
             transaction = transaction.after_reset();
         }
+        if self.has_twin() {
+            transaction = transaction.with_twin();
+        }
         if self.catalog.schema().supports(Feature::DeadlineHistories) {
             transaction.with_histories(self.writes.next_timestamp_min())
         } else {

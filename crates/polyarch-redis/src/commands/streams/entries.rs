@@ -39,7 +39,7 @@ impl NewId {
         let generate = |ms| last.generate_next(ms, origin.server_id);
         let is_far_ahead = last.ms > db.now_ms().saturating_add(AHEAD_MS_MAX);
         match self {
-            Self::Generated if origin.server_id != 0 && (db.is_undated() || is_far_ahead) => {
+            Self::Generated if origin.server_id != 0 && (db.can_repeat_time() || is_far_ahead) => {
                 last.generate_next_of(db.now_ms(), origin).ok_or(EXHAUSTED)
             }
             Self::Generated => generate(db.now_ms()).ok_or(EXHAUSTED),
