@@ -306,6 +306,11 @@ impl Course<'_> {
                 sleep_until((Instant::now() + backoff(self.setbacks - 1)).min(self.deadline.at())).await;
                 if self.deadline.allows_retry() { Ok(()) } else { Err(Error::Refused(refusal)) }
             }
+            // A node rejects only those reads that wait for its disk, and an operator needs that cause quickly.
+            (_, Refusal::Stuck) if !self.is_write => {
+                self.nodes.leave(index, link, false);
+                self.take_detour(index, refusal)
+            }
             (RetryAdvice::AvoidingNode, _) => {
                 self.nodes.leave(index, link, false);
                 self.take_detour(index, refusal)

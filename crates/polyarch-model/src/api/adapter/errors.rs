@@ -88,6 +88,7 @@ impl Refusal {
         match (&self, self.retry_advice()) {
             _ if KnownErrors::OF_0_2.includes(&self) => self,
             (Self::Query { fault, cause }, _) => fault.because(cause),
+            (Self::Stuck, _) => Self::WritesStopped(self.to_string()),
             // It is the only error of protocol 1 after which a request may have had an effect.
             (Self::OutcomeUnknown { owner }, _) => {
                 Self::StorageFailed(format!("no response from the owner, member {owner}"))
@@ -106,6 +107,7 @@ fn for_version_2(refusal: &Refusal, server_id: u32) -> Refusal {
     let text = refusal.to_string();
     match (refusal.outcome(), refusal.retry_advice()) {
         _ if *refusal == Refusal::CertifiedDeleteTooLarge => Refusal::DeleteTooLarge,
+        _ if *refusal == Refusal::Stuck => Refusal::WritesStopped(text),
         (RefusalOutcome::Partial, _) => Refusal::VoterChange(text),
         (RefusalOutcome::Unknown | RefusalOutcome::Applied, _) => Refusal::StorageFailed(text),
         // It prints its text unchanged. `Context` does too, but a transaction of these clients would start again.

@@ -159,7 +159,7 @@ impl Refusal {
             Self::Malformed(_) | Self::Report(_) | Self::Query { .. } => class("malformed", Kind::Malformed),
             Self::Unreadable(_) => class("unreadable", Kind::Storage),
             Self::WritesStopped(_) => class("writes-stopped", Kind::ReadOnly).retry(Retry::AnyNode).of_node(),
-            Self::Stuck => class("writes-stopped", Kind::ReadOnly).retry(Retry::AvoidingNode).of_node(),
+            Self::Stuck => class("writes-stopped", Kind::ReadOnly).retry(Retry::AnyNode).of_node(),
             Self::RecordTooLong { .. } => class("record-too-long", Kind::Conflict),
             Self::MemberIs(_) => class("member-is", Kind::ReadOnly).retry(Retry::AvoidingNode).of_node(),
             Self::Twin { .. } => class("twin", Kind::ReadOnly).retry(Retry::AvoidingNode).of_node(),
