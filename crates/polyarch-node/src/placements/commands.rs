@@ -58,7 +58,7 @@ impl Supervisor {
         // The certificate may just have changed.
         self.reconcile().await;
         let facts = self.facts(placement);
-        if facts.is_stored && facts.is_permitted && facts.has_source {
+        if facts.is_permitted && facts.has_source && (facts.is_stored || !facts.is_leaving) {
             return Err(Refusal::Placement(format!(
                 "this node's certificate permits placement `{placement}`, so the node would join it again. Drain and remove \
                  the node in the placement, install a certificate without it, and give the node a few seconds to reload that"

@@ -39,6 +39,11 @@ pub(super) enum Plan {
 }
 
 impl Facts {
+    /// Whether neither this holder nor another has the data.
+    pub(super) fn is_copy_gone(self) -> bool {
+        self.plan() == Plan::Close(NO_SOURCE)
+    }
+
     pub(super) fn plan(self) -> Plan {
         let has_root = match self.root {
             // A drained member's links may come and go.

@@ -119,7 +119,12 @@ impl Supervisor {
         let known = self.stored.iter().chain(self.failed.keys()).cloned();
         let mut has_opened = false;
         for placement in known.chain(advertised).collect::<BTreeSet<_>>() {
-            match self.facts(&placement).plan() {
+            let facts = self.facts(&placement);
+            // Another empty holder must not wait for this node's data.
+            if facts.is_copy_gone() && self.advertised(&placement) == Some(MemberStatus::Active) {
+                let _ = self.advertise(&placement, Some(MemberStatus::Joining)).await;
+            }
+            match facts.plan() {
                 Plan::Ignore => self.forget(&placement),
                 Plan::Close(reason) => self.close(&placement, reason).await,
                 Plan::Serve if self.open.contains_key(&placement) => self.follow(&placement).await,

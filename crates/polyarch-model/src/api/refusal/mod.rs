@@ -106,7 +106,8 @@ pub enum Refusal {
     /// The node has not yet received the data of the cluster that it is joining. Retryable.
     #[error(
         "this node has not yet received its cluster's data, and rejects reads, writes and logins until it has. Retry, or \
-         use another node. If no other node has the data, restore a backup"
+         use another node. If no other node has the data, restore a backup, or give up a placement with `polyarch placement \
+         erase --force`"
     )]
     NotJoined,
     /// A write or sync of the log failed, and the node rejects writes until it is restarted. The outcome of *this*
