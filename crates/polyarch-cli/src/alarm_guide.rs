@@ -525,13 +525,16 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "refused",
-        meaning: "A connection from another node was rejected, usually because that node belongs to a different \
-            cluster: it ran `polyarch init`, or is a founder whose `peers` omit this cluster.",
-        risk: "Nothing here. Writes to the other cluster exist only there.",
-        action: "On the other node, save any data with `polyarch export KEYSPACE FILE`. Then stop the node, move its \
-            data directory away, list this cluster in its `peers`, and run `polyarch start --config FILE`. Load the \
-            saved data with `polyarch import --replace`.",
-        notes: "",
+        meaning: "A connection from another node was rejected. That node runs too old a release, or the two belong to \
+            different clusters: one ran `polyarch init`, or is a founder whose `peers` omit the other.",
+        risk: "The other node cannot send its writes.",
+        action: "Upgrade a node that is too old. Otherwise find the node that has created a cluster by mistake, and \
+            save its data with `polyarch export KEYSPACE FILE`. Stop it, move its data directory aside, list the right \
+            cluster in its `peers`, and run `polyarch start --config FILE`. Load the saved data with `polyarch import \
+            --replace`.",
+        notes: "If new hubs reject your sites, the sites have the right cluster, and perhaps the only copy of its data. \
+            Move only the hubs' directories aside, and start one hub with `polyarch start --from-sites`. The alarm ends \
+            30 seconds after the last rejection.",
     },
     AlarmGuide {
         name: "reload-failed",
@@ -608,6 +611,16 @@ pub const GUIDES: &[AlarmGuide] = &[
         action: "Choose the cluster to keep. At each other node, save any data with `polyarch export KEYSPACE FILE \
             --node ADDRESS`. Then stop that node, move its data directory away, list the kept cluster in its `peers`, \
             and run `polyarch start --config FILE`. Load the saved data with `polyarch import --replace`.",
+        notes: "",
+    },
+    AlarmGuide {
+        name: "site-copied",
+        meaning: "A site has run on two machines at once, with the alarm [`twin`](#twin). The hubs cannot tell whether \
+            both have sent all their writes.",
+        risk: "The writes of a machine that has stopped between its turns. Totals of the site's placements exit with \
+            status 6.",
+        action: "Let the unwanted machine run for a minute without clients, and stop it. When the alarm `twin` has \
+            ended, run `polyarch site abandon NAME`.",
         notes: "",
     },
     AlarmGuide {
@@ -702,7 +715,7 @@ pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "twin",
         meaning: "Two running processes have one server id, because a machine was cloned or a node was started twice. \
-            Both accept plain writes, and take turns at sending them. They reject sequence ids, writes to keys with an \
+            Both accept plain writes, and take turns at sending them. They reject sequence and snowflake ids, writes to keys with an \
             owner, certified writes, retries and administration.",
         risk: "The writes of a process since its last turn, if you erase its disk. Totals of its placements exit with \
             status 6.",

@@ -288,7 +288,7 @@ async fn with_placement_advice(failure: Failure, client: &Client) -> Failure {
             ))
         }
         None if matches!(failure.refusal(), Some(Refusal::UnknownKeyspace(_) | Refusal::NoSuchUser(_)))
-            && !failure.mentions("placement `")
+            && !failure.mentions("placement ")
             && client.with_timeout(ADVICE_TIMEOUT).placements().await.is_ok_and(|views| !views.is_empty()) =>
         {
             failure.and_hint("the command used the root; if you meant a placement, pass --placement")

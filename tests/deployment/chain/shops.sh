@@ -184,6 +184,8 @@ revive_box() {
     cp -a "$own" old-box
     cp shop-3.invitation old.invitation
     start_shop shop-3
+    sell shop-3
+    eventually has_takings
     replace_box shop-3
     sell shop-3
     eventually is_converged
@@ -223,6 +225,9 @@ copy_box() {
     NOTE=shop-2 sell shop-2 shop-12
     eventually has_takings --allow-partial
     stop shop-12
+    eventually site_has shop-2 '.alarms == ["site-copied"]'
+    expect 6 'shop-2 .* has run on two machines' polyarch report orders --placement 'shop-*'
+    eventually polyarch site abandon shop-2 --yes
 }
 
 move_shop() {
@@ -293,6 +298,7 @@ close_shop() {
     confirmed_at_desk 'Close a shop' 1 shop-1
     confirmed_at_desk 'Close a shop' 1 shop-6
     site_has shop-1 '.state == "removed"'
+    site_has shop-6 '.state == "removed"'
     sleep 5
     site_has shop-1 '.alarms == []'
     stop shop-1

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use polyarch_client::{Client, Error, PeerView, PlacementName, Refusal};
+use polyarch_client::{Client, Error, NodeAddress, PeerView, PlacementName, Refusal};
 
 use crate::commands::site::absence;
 use crate::coverage::CoverageArguments;
@@ -39,20 +39,23 @@ impl Missing {
         Ok(Self { holders, ..Self::default() })
     }
 
-    /// Lets the node ask the holders for their writes. The read must follow.
-    pub(crate) async fn asked(client: &Client) -> Result<Self, Error> {
+    /// Lets a node ask the holders for their writes. The read must follow at that node.
+    pub(crate) async fn asked(client: &Client) -> Result<(NodeAddress, Self), Error> {
+        // This skips the nodes that serve no data.
+        client.keyspaces().await?;
+        let (node, status) = client.status_with_node().await?;
+        let client = client.only(&node);
         let (missing, alarms) = match client.gaps().await {
             Ok(gaps) => (gaps.missing, gaps.alarms),
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => (Self::at_older_node(client).await?, Vec::new()),
+            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {
+                (Self::at_older_node(&client).await?, Vec::new())
+            }
             Err(error) => return Err(error),
         };
-        if missing.is_empty() {
-            return Ok(Self { alarms, ..Self::default() });
-        }
-        let status = client.status().await?;
         let is_at_site = client.placement_name().is_some_and(|name| name.as_str() == status.name);
-        let holders = status.peers.into_iter().filter(|peer| missing.contains(&peer.server_id)).collect();
-        Ok(Self { holders, alarms, is_at_site })
+        let mut holders = if missing.is_empty() { Vec::new() } else { client.status().await?.peers };
+        holders.retain(|peer| missing.contains(&peer.server_id));
+        Ok((node, Self { holders, alarms, is_at_site }))
     }
 
     /// Only an administrator can make such a node ask.
@@ -71,13 +74,18 @@ impl Missing {
 }
 
 impl Absences {
-    /// Those of the client's placement. A read of the root waits for no other member.
-    pub(crate) async fn asked(client: &Client) -> Result<Self, Error> {
+    /// Those of the client's placement, with the client for the read. A read of the root waits for no other member.
+    pub(crate) async fn asked(client: &Client) -> Result<(Client, Self), Error> {
         let mut absences = Self::default();
-        if let Some(name) = client.placement_name() {
-            absences.add(name, Missing::asked(client).await?);
-        }
-        Ok(absences)
+        let Some(name) = client.placement_name() else { return Ok((client.clone(), absences)) };
+        let (node, missing) = Missing::asked(client).await?;
+        absences.add(name, missing);
+        Ok((client.only(&node), absences))
+    }
+
+    /// As [`Absences::asked`] if the check `is_due`.
+    pub(crate) async fn asked_if(is_due: bool, client: &Client) -> Result<(Client, Self), Error> {
+        if is_due { Self::asked(client).await } else { Ok((client.clone(), Self::default())) }
     }
 
     pub(crate) fn add(&mut self, placement: &PlacementName, missing: Missing) {

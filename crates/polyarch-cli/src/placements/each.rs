@@ -85,15 +85,25 @@ impl Each {
             let mut signals = StopSignals::listen()?.and_hang_up()?;
             let mut outcome = Outcome::default();
             let work = async |name: &PlacementName| {
-                let client = connection.client.placement(name);
-                let missing = match self.coverage {
-                    Some(_) => Missing::asked(&client).await,
-                    None => Ok(Missing::known(&client).await.unwrap_or_default()),
+                let mut client = connection.client.placement(name);
+                let mut args = args.to_vec();
+                let missing = if self.coverage.is_some() {
+                    let (node, missing) = match Missing::asked(&client).await {
+                        Ok(asked) => asked,
+                        Err(error) => return (Err(error), None),
+                    };
+                    if !connection.is_picked {
+                        args.insert(0, format!("--node={node}").into());
+                    }
+                    client = client.only(&node);
+                    missing
+                } else {
+                    Missing::known(&client).await.unwrap_or_default()
                 };
-                if missing.is_err() || self.lacks_keyspace(&client).await {
-                    return (missing, None);
+                if self.lacks_keyspace(&client).await {
+                    return (Ok(missing), None);
                 }
-                (missing, Some(run_in(name, args, &start, &input).await))
+                (Ok(missing), Some(run_in(name, &args, &start, &input).await))
             };
             let all = for_each(&names, work, |name, (missing, result)| outcome.add(name, missing, result, self.layout));
             tokio::select! {
@@ -116,7 +126,8 @@ impl Each {
     fn finish(&self, outcome: Outcome, placements: usize) -> Result<(), Failure> {
         let Outcome { absences, mut failed, pending, without_keyspace, .. } = outcome;
         if let Some(keyspace) = self.keyspace.clone().filter(|_| without_keyspace.len() == placements) {
-            return Err(Error::Refused(Refusal::UnknownKeyspace(keyspace)).into());
+            let failure = Failure::from(Error::Refused(Refusal::UnknownKeyspace(keyspace)));
+            return Err(failure.and_hint("no selected placement has that keyspace"));
         }
         let total = counted((placements - without_keyspace.len()) as u64, "placement");
         note_without_keyspace(without_keyspace);

@@ -307,7 +307,7 @@ pub enum Command {
     RecordSite(Box<crate::enrolment::SiteRecord>),
     /// Records that a machine has dialled with a revoked key. A node sends it to itself.
     RecordRevokedMachine(Box<crate::enrolment::RevokedMachine>),
-    /// Gives up the writes of the machines that have dialled with a revoked key of this server.
+    /// Gives up the unsent writes of this server's revoked machines and copies.
     AbandonMachines(u32),
 }
 

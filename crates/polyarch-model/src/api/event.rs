@@ -636,6 +636,15 @@ pub enum Event {
         /// The address of its first dial.
         address: String,
     },
+    /// Alarm: a site has run on two machines, and one may have writes that no member has.
+    SiteCopied {
+        /// Its server id.
+        server_id: u32,
+        /// Its name.
+        name: String,
+        /// The addresses of the machines.
+        addresses: Vec<String>,
+    },
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -755,6 +764,7 @@ impl Event {
             Self::CertifiedStalled { .. } => "certified-stalled",
             Self::WriteMalformed { .. } => "write-malformed",
             Self::RevokedMachine { .. } => "revoked-machine",
+            Self::SiteCopied { .. } => "site-copied",
         }
     }
 

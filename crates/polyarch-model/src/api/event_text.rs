@@ -59,6 +59,14 @@ impl fmt::Display for Event {
                  gives them up",
                 name = name.escape_debug()
             ),
+            Self::SiteCopied { server_id, name, addresses } => write!(
+                f,
+                "{name} (member {server_id}) has run on two machines, at {}, and one may have writes that no member \
+                 has. Let the unwanted machine run for a minute without clients, stop it, and then run `polyarch site \
+                 abandon {name}`",
+                addresses.join(" and "),
+                name = name.escape_debug()
+            ),
             Self::CertifiedBranch { dot } => write!(
                 f,
                 "certified write set {dot} is concurrent with other certified write sets, because the voters lost \

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::Catalog;
-pub use crate::cluster::site_states::{RevokedMachine, SiteRecord, SiteState};
+pub use crate::cluster::site_states::{RevokedMachine, SiteCopy, SiteEnd, SiteRecord, SiteState};
 
 /// The name in the client certificate of an invitation. The CA's signature makes it the permission to join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +44,8 @@ pub struct Enrolment {
     pub sites: BTreeMap<u32, SiteRecord>,
     /// The machines that have dialled with a revoked key, by the hash of that key.
     pub revoked_machines: BTreeMap<[u8; 32], RevokedMachine>,
+    /// The sites that have run on two machines at once, by server id.
+    pub copies: BTreeMap<u32, SiteCopy>,
 }
 
 impl Enrolment {

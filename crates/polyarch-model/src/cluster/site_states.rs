@@ -1,4 +1,4 @@
-//! What the root records of sites: their invitations, and the machines that dial with a revoked key.
+//! What the root records of sites: their invitations, and the machines that may have writes which no member has.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,18 @@ pub struct SiteRecord {
     pub key_sha256: [u8; 32],
     /// When the invitation with that key expires, in Unix milliseconds.
     pub expiry_ms: u64,
+    /// How `polyarch site close` has closed it.
+    pub end: Option<SiteEnd>,
+}
+
+/// How a site was closed. Variants are appended only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SiteEnd {
+    /// A hub has all writes of its last machine, if it had one.
+    Drained,
+    /// Its last machine was not asked for its writes.
+    Forced,
 }
 
 /// A machine that has dialled with a revoked key. It keeps accepting writes, and cannot send them.
@@ -30,8 +42,18 @@ pub struct RevokedMachine {
     pub key_sha256: [u8; 32],
     /// The address of its first dial.
     pub address: String,
-    /// Whether it has a new key, or an administrator has given up its writes.
-    pub is_resolved: bool,
+    /// Whether an administrator has given up its writes.
+    pub is_abandoned: bool,
+}
+
+/// A site that has run on two machines at once. No member can tell whether both have sent all their writes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SiteCopy {
+    /// Its server id.
+    pub server_id: u32,
+    /// The addresses of the machines.
+    pub addresses: Vec<String>,
 }
 
 /// Where a site is in its life. Variants are appended only.
@@ -51,7 +73,7 @@ pub enum SiteState {
 impl SiteRecord {
     /// The record of a new key.
     pub fn new(server_id: u32, name: String, key_sha256: [u8; 32], expiry_ms: u64) -> Self {
-        Self { server_id, name, key_sha256, expiry_ms }
+        Self { server_id, name, key_sha256, expiry_ms, end: None }
     }
 
     /// The key of its record.
@@ -63,12 +85,24 @@ impl SiteRecord {
 impl RevokedMachine {
     /// A machine that has just dialled.
     pub fn new(server_id: u32, key_sha256: [u8; 32], address: String) -> Self {
-        Self { server_id, key_sha256, address, is_resolved: false }
+        Self { server_id, key_sha256, address, is_abandoned: false }
     }
 
     /// The key of its record.
     pub fn record_key(&self) -> Bytes {
         format!("revoked-machine/{}", blake3::Hash::from(self.key_sha256).to_hex()).into()
+    }
+}
+
+impl SiteCopy {
+    /// The record of two running machines.
+    pub fn new(server_id: u32, addresses: Vec<String>) -> Self {
+        Self { server_id, addresses }
+    }
+
+    /// The key of its record.
+    pub fn record_key(&self) -> Bytes {
+        format!("site-copy/{:010}", self.server_id).into()
     }
 }
 
@@ -111,27 +145,22 @@ impl Catalog {
 
     /// The machines with a revoked key that may have writes which no member has.
     pub fn revoked_machines(&self) -> impl Iterator<Item = &RevokedMachine> {
-        let machines = self.enrolment().revoked_machines.values();
-        machines.filter(|machine| !machine.is_resolved && !self.has_new_key(machine))
+        self.enrolment().revoked_machines.values().filter(|machine| !machine.is_abandoned)
     }
 
     /// Whether a machine that dials with a revoked key now may have writes that no member has.
     pub fn may_have_writes(&self, machine: &RevokedMachine) -> bool {
         // A machine that has never been a member has had no data.
         let Some(member) = self.member(machine.server_id) else { return false };
-        let was_drained = match member.status {
-            MemberStatus::Down => true,
-            MemberStatus::Removed => !self.directory().needs(machine.server_id),
-            _ => false,
-        };
         let site = self.enrolment().sites.get(&machine.server_id);
-        let was_replaced = site.is_some_and(|site| site.key_sha256 != machine.key_sha256);
-        (was_replaced || !was_drained) && !self.has_new_key(machine)
-    }
-
-    fn has_new_key(&self, machine: &RevokedMachine) -> bool {
-        let claim = self.enrolment().claim_of(&machine.key_sha256);
-        self.claims_of(machine.server_id).any(|(name, other)| Some(other) == claim && !name.is_revoked(self))
+        if site.is_some_and(|site| site.key_sha256 != machine.key_sha256 || site.end == Some(SiteEnd::Forced)) {
+            return true;
+        }
+        match member.status {
+            MemberStatus::Down => false,
+            MemberStatus::Removed => self.directory().needs(machine.server_id),
+            _ => true,
+        }
     }
 
     fn state_of_key(&self, server_id: u32, now_ms: u64) -> Option<SiteState> {
@@ -141,6 +170,9 @@ impl Catalog {
             let is_revoked = claims.peek().is_some() && claims.all(|(name, _)| name.is_revoked(self));
             return is_revoked.then_some(SiteState::Revoked);
         };
+        if site.end.is_some() && self.member(server_id).is_none() {
+            return Some(SiteState::Member(MemberStatus::Removed));
+        }
         if self.schema().revoked().contains_key(&site.key_sha256) {
             return Some(SiteState::Revoked);
         }

@@ -24,6 +24,7 @@ impl<S: Storage> Replica<S> {
         let several = [
             self.writes.clock_alarms(&self.config, now),
             self.peers.twin_alarms(),
+            self.peers.rejections.alarms(),
             self.peers.pause_alarms(),
             self.peers.differences.alarms(&self.catalog),
             self.member_alarms(now),

@@ -61,6 +61,11 @@ impl Ticks {
         self.ticked_ms = now.mono_ms;
     }
 
+    /// The time of the input that is being handled.
+    pub(super) fn handled_ms(&self) -> u64 {
+        self.handled_ms
+    }
+
     fn is_idle(&self) -> bool {
         self.ticked_ms >= self.active_ms + IDLE_AFTER_MS
     }

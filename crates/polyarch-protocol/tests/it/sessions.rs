@@ -37,6 +37,7 @@ fn a_hello_must_match_the_cluster_and_the_certificate() {
         assert_eq!(node.closed.len(), 1);
         assert_eq!(node.count(|e| matches!(e, Event::Refused { server_id, .. } if *server_id == certified)), 1);
         assert_eq!(node.count(|e| matches!(e, Event::Linked { .. } | Event::Unlinked { .. })), 0);
+        assert_eq!(node.alarms(), ["refused"]);
     }
 }
 

@@ -6,6 +6,7 @@ use polyarch_protocol::certificates::Revocation;
 use polyarch_protocol::enrolment::{InvitationName, RevokedMachine, SiteRecord};
 
 use crate::support::Cluster;
+use crate::twins::twin_of;
 
 const SHOP: u32 = 3;
 const EXPIRY_MS: u64 = 1_000;
@@ -70,8 +71,8 @@ fn the_alarm_lasts_until_the_same_machine_has_a_new_key() {
     assert_eq!(alarms(&cluster), [1], "a third machine does not have the writes");
     replace(&mut cluster, 3, 1);
     assert_eq!(alarms(&cluster), [0; 0]);
-    replace(&mut cluster, 4, 4);
-    assert_eq!(alarms(&cluster), [0; 0], "the first machine has not dialled again");
+    run(&mut cluster, dial(1));
+    assert_eq!(alarms(&cluster), [1], "the key has gone to a copy of the machine's disk");
 }
 
 #[test]
@@ -117,4 +118,26 @@ fn the_state_of_a_site_follows_its_last_key() {
     assert_eq!([state(&cluster, 0), state(&cluster, EXPIRY_MS)], ["invited", "expired"]);
     claim(&mut cluster, 2, 2);
     assert_eq!(state(&cluster, EXPIRY_MS), "active");
+}
+
+#[test]
+fn a_site_that_ran_twice_stays_recorded_until_it_is_abandoned() {
+    let mut cluster = Cluster::upgraded(3);
+    cluster.stop(2);
+    cluster.live_ms(5_000);
+    claim(&mut cluster, 1, 1);
+    let twin = twin_of(&cluster.nodes[2]);
+    cluster.nodes.push(twin);
+    cluster.stopped.clear();
+    cluster.live_ms(5_000);
+    let is_recorded = |cluster: &Cluster| cluster.nodes[1].replica.catalog().enrolment().copies.contains_key(&SHOP);
+    assert!(is_recorded(&cluster));
+    let refusal = cluster.command(0, Command::AbandonMachines(SHOP)).unwrap_err();
+    assert!(refusal.to_string().contains("still runs on two machines"), "{refusal}");
+    cluster.stop(3);
+    cluster.live_ms(60_000);
+    assert!(is_recorded(&cluster));
+    run(&mut cluster, Command::AbandonMachines(SHOP));
+    cluster.live_ms(1_000);
+    assert!(!is_recorded(&cluster));
 }

@@ -8,7 +8,7 @@ use polyarch_protocol::{Event, Input, LinkId};
 use crate::support::{Cluster, Node};
 
 /// A second process over a copy of a node's disk.
-fn twin_of(node: &Node) -> Node {
+pub(crate) fn twin_of(node: &Node) -> Node {
     let mut twin = Node::new(node.config.server_id);
     let (storage, frontier) = node.replica.storage().crash();
     twin.now = node.now;

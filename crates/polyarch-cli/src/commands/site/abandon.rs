@@ -1,4 +1,4 @@
-//! `polyarch site abandon`: give up the writes of a revoked machine.
+//! `polyarch site abandon`: give up the unsent writes of a revoked or copied machine.
 
 use clap::Args;
 use polyarch_client::{Client, SiteRow};
@@ -7,11 +7,11 @@ use crate::commands::{confirm_by_name, print_written};
 use crate::failure::Failure;
 use crate::terminal::{note, printable_line};
 
-/// Give up the writes of a site's revoked machines, and end the alarm revoked-machine
+/// Give up the unsent writes of a site's revoked machines and copies
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Use it if the machine was stolen or erased. Totals of the site count as complete again, and further dials of that \
-machine raise no alarm. Nothing is deleted: if the machine turns up, a new invitation still rescues its writes.
+It ends the alarms revoked-machine and site-copied. Use it if the machine was stolen or erased, or once a copy has sent \
+its writes. Totals of the site count as complete again, and further dials of a revoked machine raise no alarm. Nothing is deleted: if the machine turns up, a new invitation still rescues its writes.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
@@ -37,13 +37,14 @@ impl Abandon {
             return Err(Failure::usage(format_args!("{} sites match `{name}`; nothing was changed", rows.len()))
                 .hint("`polyarch site list` shows the names and the server ids"));
         };
-        if !self.yes && alarms.iter().any(|alarm| alarm == "revoked-machine") {
-            let warning = format!("this gives up the writes that only the revoked machines of `{name}` have");
+        if !self.yes && alarms.iter().any(|alarm| alarm == "revoked-machine" || alarm == "site-copied") {
+            let warning =
+                format!("this gives up the writes that only the revoked machines and copies of `{name}` have");
             confirm_by_name(&warning, &self.name).await?;
         }
         let written = client.abandon_machines(site.server_id).await?;
         if written.dot.is_none() {
-            note(&format!("`{name}` has no alarm revoked-machine; nothing was changed"));
+            note(&format!("`{name}` has no alarm revoked-machine or site-copied; nothing was changed"));
         }
         print_written(&written, self.json)
     }

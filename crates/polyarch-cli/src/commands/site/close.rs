@@ -2,6 +2,9 @@
 
 use clap::Args;
 use polyarch_client::{MemberChange, MemberStatus, PeerView};
+use polyarch_protocol::enrolment::{SiteEnd, SiteRecord};
+use polyarch_transport::certs::CertificateFiles;
+use polyarch_transport::describe_all;
 
 use super::SiteArguments;
 use super::revoke::Revoke;
@@ -62,6 +65,14 @@ impl Close {
             member.apply(connection, MemberChange::Remove { force: self.force }, false).await?;
         }
         Revoke { site: self.site.clone(), json: self.json }.run(connection).await?;
+        // A repetition must not change how the site was closed.
+        if member.is_some() || !status.peers.iter().any(|peer| peer.server_id == server_id) {
+            let certificate = CertificateFiles::of(dir, &self.site.identity(server_id)?).certificate;
+            let key = describe_all(certificate)?.swap_remove(0).key;
+            let mut record = SiteRecord::new(server_id, name.to_string(), key.0, 0);
+            record.end = Some(if self.force { SiteEnd::Forced } else { SiteEnd::Drained });
+            connection.client.record_site(record).await?;
+        }
         note(&format!("{name} is closed, and the hubs keep its data"));
         Ok(())
     }

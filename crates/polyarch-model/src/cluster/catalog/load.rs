@@ -188,9 +188,12 @@ impl Catalog {
                 Ok(SystemRecord::Site(site)) if key.key() == site.record_key() => {
                     catalog.enrolment.sites.insert(site.server_id, site);
                 }
+                Ok(SystemRecord::SiteCopy(copy)) if key.key() == copy.record_key() => {
+                    catalog.enrolment.copies.insert(copy.server_id, copy);
+                }
                 Ok(SystemRecord::RevokedMachine(mut machine)) if key.key() == machine.record_key() => {
-                    machine.is_resolved = siblings.iter().any(|sibling| {
-                        matches!(SystemRecord::decode(&sibling.value), Ok(SystemRecord::RevokedMachine(one)) if one.is_resolved)
+                    machine.is_abandoned = siblings.iter().any(|sibling| {
+                        matches!(SystemRecord::decode(&sibling.value), Ok(SystemRecord::RevokedMachine(one)) if one.is_abandoned)
                     });
                     catalog.enrolment.revoked_machines.insert(machine.key_sha256, machine);
                 }

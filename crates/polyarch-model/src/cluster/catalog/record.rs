@@ -47,6 +47,7 @@
 //! | `Strict` | `strict/ID` | 9 |
 //! | `Site` | `site/SERVER` | any |
 //! | `RevokedMachine` | `revoked-machine/` and the SHA-256 of the key | any |
+//! | `SiteCopy` | `site-copy/SERVER` | any |
 //! | a blocked login, with an empty value | `blocked/LOGIN` | 7 |
 //!
 //! Release 0.1.0 replicates bases and reviews without interpreting them.
@@ -60,7 +61,7 @@ use super::{
 };
 use crate::cluster::certification::Leader;
 use crate::cluster::clocks::SuspectClock;
-use crate::cluster::enrolment::{Renewal, RevokedMachine, SiteRecord};
+use crate::cluster::enrolment::{Renewal, RevokedMachine, SiteCopy, SiteRecord};
 use crate::cluster::level::Level;
 use crate::cluster::ownership::Boundary;
 use crate::cluster::revocation::Revocation;
@@ -163,8 +164,10 @@ pub enum SystemRecord {
     Strict,
     /// An invited site. Older releases ignore it, so it needs no level.
     Site(SiteRecord),
-    /// A machine that has dialled with a revoked key. It is resolved if any sibling is. Older releases ignore it.
+    /// A machine that has dialled with a revoked key. It is abandoned if any sibling is. Older releases ignore it.
     RevokedMachine(RevokedMachine),
+    /// A site that has run on two machines. Older releases ignore it.
+    SiteCopy(SiteCopy),
 }
 
 /// A published base, as the difference from its parent.

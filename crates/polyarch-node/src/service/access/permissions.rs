@@ -255,7 +255,7 @@ impl Permissions {
         commit.conditions.iter().try_for_each(|read| self.require(&read.keyspace, &read.key, Access::Read))
     }
 
-    fn require_operator(&self) -> Result<(), Refusal> {
+    pub(in crate::service) fn require_operator(&self) -> Result<(), Refusal> {
         self.demand(self.role().is_some(), || {
             "inspect or operate the cluster, which needs the role `operate`".to_owned()
         })

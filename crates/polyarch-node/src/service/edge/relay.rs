@@ -10,7 +10,8 @@ use polyarch_crdt::SessionToken;
 use polyarch_protocol::Topology;
 use polyarch_protocol::call::CallBody;
 use polyarch_protocol::client::{
-    ClientCodec, ClientRequest, ClientResponse, NodeCodec, Refusal, RequestV3, ResponseV3, Verb,
+    AlarmView, ClientCodec, ClientRequest, ClientResponse, NodeCodec, Refusal, Request, RequestV3, Response,
+    ResponseV3, Verb,
 };
 use polyarch_protocol::sites::{SiteReport, SiteRequest, SiteResponse};
 use tokio::runtime::Handle;
@@ -48,6 +49,14 @@ impl Service {
         let frame = self.inquire(member, RequestV3::Sites(SiteRequest::Own), timeout).await?;
         let Ok(ResponseV3::Sites(response)) = decode(&frame) else { return None };
         if let SiteResponse::Own(report) = *response { Some(report) } else { None }
+    }
+
+    /// None, if the member does not respond.
+    pub(in crate::service) async fn alarms_of(&self, member: u32, timeout: Duration) -> Vec<AlarmView> {
+        match self.inquire(member, Request::Alarms.into(), timeout).await.map(|frame| decode(&frame)) {
+            Some(Ok(ResponseV3::Frozen(Response::Alarms(alarms)))) => alarms,
+            _ => Vec::new(),
+        }
     }
 
     /// A connection that is not subject to `[roles]`.

@@ -214,7 +214,7 @@ impl<T: Transport> Pipeline<T> {
         if service.scope.placement.is_none() {
             alarms = [service.access.certificates.alarms(), service.placements.alarms(), alarms].concat();
             alarms.extend(service.host.addresses.alarms());
-            alarms.extend(service.revoked_machine_alarms());
+            alarms.extend(service.machine_alarms());
         }
         if service.redis.script_runs.is_held_up() {
             return Ok(Reply::Plain(Response::Alarms(alarms.iter().map(active_alarm).collect())));

@@ -1,13 +1,16 @@
 //! The check that precedes a total: whether this node has all writes of the other holders.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{Refusal, Request, Response, Verb};
 use polyarch_protocol::sites::Gaps;
 
-use super::revoked::alarm_of;
-use crate::service::Service;
+use super::revoked;
+use crate::service::access::permissions::Permissions;
+use crate::service::{Service, unsupported};
 
 const WAIT_MS: u32 = 5_000;
 /// If a holder is unreachable, the check fails anyway. The others get this long.
@@ -16,7 +19,10 @@ const SHORT_WAIT_MS: u32 = 500;
 pub(super) const RUNNING_MAX: usize = 16;
 
 impl Service {
-    pub(super) async fn gaps(self: &Arc<Self>) -> Result<Gaps, Refusal> {
+    pub(super) async fn gaps(self: &Arc<Self>, permissions: &Permissions) -> Result<Gaps, Refusal> {
+        if self.scope.placement.is_none() {
+            return Err(Refusal::Placement("only the holders of a placement can be asked".to_owned()));
+        }
         let _permit = self.sites.checks.acquire().await.map_err(|_| Refusal::Stopping)?;
         let catalog = self.view.published().catalog;
         let reachable = self.sites.router.reachable();
@@ -26,19 +32,27 @@ impl Service {
         let timeout_ms = if is_whole { WAIT_MS } else { SHORT_WAIT_MS };
         let connection = self.connect_as("sites", Verb::Administer);
         let mut gaps = Gaps::default();
-        match connection.call(Request::Administer { command: Command::Barrier { keyspace: None }, timeout_ms }).await {
+        let barrier = connection.call(Request::Administer { command: Command::Barrier { keyspace: None }, timeout_ms });
+        // Two processes may dial only another hub, or each its own.
+        let timeout = Duration::from_millis(timeout_ms.into());
+        let of_others = join_all(reachable.iter().map(|holder| self.alarms_of(*holder, timeout)));
+        let (barrier, of_others) = tokio::join!(barrier, of_others);
+        match barrier {
             Err(Refusal::MembersMissing { missing }) => gaps.missing = missing,
             // The alarm below reports that.
             Ok(_) | Err(Refusal::Twin { .. }) => {}
             Err(refusal @ (Refusal::Stuck | Refusal::Stopping)) => return Err(refusal),
             Err(refusal) => gaps.alarms.push(format!("member {} cannot ask the holders: {refusal}", self.server_id)),
         }
-        if let Response::Alarms(alarms) = connection.call(Request::Alarms).await? {
-            gaps.alarms.extend(alarms.into_iter().filter(|alarm| alarm.name == "twin").map(|alarm| alarm.text));
-        }
+        let Response::Alarms(own) = connection.call(Request::Alarms).await? else { return Err(unsupported()) };
+        let mut alarms = own.into_iter().chain(of_others.into_iter().flatten());
+        gaps.alarms.extend(alarms.find(|alarm| alarm.name == "twin").map(|alarm| alarm.text));
         let root = self.scope.root_catalog.borrow().clone();
-        let of_holders = root.revoked_machines().filter(|machine| catalog.member(machine.server_id).is_some());
-        gaps.alarms.extend(of_holders.map(|machine| alarm_of(machine, &root).to_string()));
+        let of_holders = revoked::alarms_of(&root, |server_id| catalog.member(server_id).is_some());
+        gaps.alarms.extend(of_holders.iter().map(ToString::to_string));
+        if permissions.require_operator().is_err() && !gaps.alarms.is_empty() {
+            gaps.alarms = vec!["a holder has an alarm, which `polyarch alarms` shows to an operator".to_owned()];
+        }
         Ok(gaps)
     }
 }

@@ -62,7 +62,7 @@ impl Service {
     ) -> Result<Reply, Refusal> {
         let response = match request {
             SiteRequest::Relay { to, frame } => return self.relay(to, &frame, permissions).await,
-            SiteRequest::Gaps => SiteResponse::Gaps(self.gaps().await?),
+            SiteRequest::Gaps => SiteResponse::Gaps(self.gaps(permissions).await?),
             _ if self.scope.placement.is_some() => {
                 return Err(Refusal::Placement("sites belong to the whole cluster, so use the root".to_owned()));
             }
@@ -138,9 +138,9 @@ impl Service {
             catalog.site_name(server_id).clone_into(&mut view.name);
             let state = catalog.site_state(server_id, view.is_reachable, now().wall_ms);
             let mut row = SiteRow::new(view, Some(state));
-            if let Some(machine) = catalog.revoked_machines().find(|machine| machine.server_id == server_id) {
-                row.alarms.push(revoked::alarm_of(machine, &catalog).name().to_owned());
-            }
+            let alarms = revoked::alarms_of(&catalog, |one| one == server_id);
+            row.alarms.extend(alarms.iter().map(|alarm| alarm.name().to_owned()));
+            row.alarms.dedup();
             row
         };
         all.into_iter().map(row).collect()

@@ -1,4 +1,4 @@
-//! Machines that dial with a revoked key. The root records them, so that the alarm outlasts their dials.
+//! Revoked machines and copies of sites. The root records them, so that their alarms outlast their dials.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl Service {
                     debug!(%refusal, "cannot record a revoked machine; retrying at its next dial");
                 }
             }
-            let active = self.revoked_machine_alarms();
+            let active = self.machine_alarms();
             for alarm in active.iter().filter(|alarm| !logged.contains(*alarm)) {
                 self.access.certificates.log(alarm.clone());
             }
@@ -39,16 +39,25 @@ impl Service {
     }
 
     /// In a star, only the hubs have these alarms.
-    pub(in crate::service) fn revoked_machine_alarms(&self) -> Vec<Event> {
+    pub(in crate::service) fn machine_alarms(&self) -> Vec<Event> {
         let catalog = self.view.published().catalog;
         if matches!(catalog.topology(), Topology::Star { .. }) && !self.is_hub() {
             return Vec::new();
         }
-        catalog.revoked_machines().map(|machine| alarm_of(machine, &catalog)).collect()
+        alarms_of(&catalog, |_| true)
     }
 }
 
-pub(super) fn alarm_of(machine: &RevokedMachine, catalog: &Catalog) -> Event {
-    let RevokedMachine { server_id, address, .. } = machine.clone();
-    Event::RevokedMachine { server_id, name: catalog.site_name(server_id).to_owned(), address }
+/// The alarms for the machines of the selected servers.
+pub(super) fn alarms_of(root: &Catalog, is_selected: impl Fn(u32) -> bool) -> Vec<Event> {
+    let name = |server_id| root.site_name(server_id).to_owned();
+    let mut alarms = Vec::new();
+    for machine in root.revoked_machines().filter(|machine| is_selected(machine.server_id)) {
+        let RevokedMachine { server_id, address, .. } = machine.clone();
+        alarms.push(Event::RevokedMachine { server_id, name: name(server_id), address });
+    }
+    for (&server_id, copy) in root.enrolment().copies.iter().filter(|(server_id, _)| is_selected(**server_id)) {
+        alarms.push(Event::SiteCopied { server_id, name: name(server_id), addresses: copy.addresses.clone() });
+    }
+    alarms
 }

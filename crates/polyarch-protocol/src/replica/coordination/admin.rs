@@ -133,7 +133,8 @@ impl<S: Storage> Replica<S> {
                 self.change_catalog(now, |editor| editor.record_revoked_machine(*machine)).map(Some)
             }
             Command::AbandonMachines(server_id) => {
-                self.change_catalog(now, |editor| editor.abandon_machines(server_id)).map(Some)
+                let has_twin = self.peers.other_twins().contains_key(&server_id);
+                self.change_catalog(now, |editor| editor.abandon_machines(server_id, has_twin)).map(Some)
             }
             Command::Require { keyspace, members } => {
                 self.change_catalog(now, |editor| editor.set_required(&keyspace, &members)).map(Some)

@@ -62,7 +62,8 @@ impl<S: Storage> Replica<S> {
             let release = oldest_release(level);
             let reason =
                 format!("the cluster's upgrade is finished, so every member must run polyarch {release} or later");
-            self.event(Event::Refused { server_id, reason: reason.clone() });
+            let event = self.peers.rejections.add(server_id, &reason, self.ticks.handled_ms());
+            self.event(event);
             self.close(link, &reason);
         }
         is_outdated

@@ -71,7 +71,7 @@ impl Linker<'_> {
             }
             Some(_) => return true,
         };
-        self.outbox.event(Event::Refused { server_id, reason: reason.clone() });
+        self.outbox.event(self.state.rejections.add(server_id, &reason, now.mono_ms));
         self.close(link, &reason);
         false
     }
@@ -85,6 +85,7 @@ impl Linker<'_> {
     }
 
     fn establish(&mut self, link: LinkId, server_id: u32, boot_id: u128) {
+        self.state.rejections.remove(server_id);
         if let Some(session) = self.state.sessions.get_mut(&link) {
             session.established = Some(boot_id);
             session.own_first_applied = self.durable.applied.clone();

@@ -181,6 +181,7 @@ impl Linker<'_> {
         self.state.unreadable.retain(|server_id, held| held.until_ms > now.mono_ms || members.contains(server_id));
         let linked: BTreeSet<u32> = self.state.established().map(|(_, session)| session.server_id).collect();
         self.state.twins.expire(&linked, now);
+        self.state.rejections.expire(now);
     }
 
     /// Closes the links to a member, and accepts none until [`Linker::heal`].

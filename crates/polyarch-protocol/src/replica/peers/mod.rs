@@ -52,6 +52,7 @@ mod outbox;
 pub(super) mod progress;
 mod quarantine;
 mod queries;
+mod rejections;
 mod relaying;
 mod rivals;
 mod routes;
@@ -87,6 +88,7 @@ use messages::Unreadable;
 use outbox::Outbox;
 use progress::{HeldProgress, Lag};
 use quarantine::Quarantine;
+use rejections::Rejections;
 use relaying::Relaying;
 use sessions::Sessions;
 use snapshots::Snapshots;
@@ -126,6 +128,7 @@ pub(super) struct Peers {
     /// The members to keep dialling.
     dial: BTreeSet<u32>,
     twins: Twins,
+    pub(super) rejections: Rejections,
     /// Members that sent an unknown message, until their messages are accepted again.
     unreadable: BTreeMap<u32, Unreadable>,
     snapshots: Snapshots,
@@ -216,6 +219,7 @@ impl Peers {
             own_outdated: false,
             dial: BTreeSet::new(),
             twins: Twins::default(),
+            rejections: Rejections::default(),
             unreadable: BTreeMap::new(),
             snapshots: Snapshots::default(),
             differences: Differences::default(),

@@ -130,6 +130,10 @@ impl<S: Storage> Replica<S> {
         let can_store = !self.has_failed() && has_space_or_tries;
         self.with_feeder(|feeder| feeder.fetch_when_unfed(can_store, now));
         self.with_linker(|linker| linker.tick(now));
+        for (server_id, addresses) in self.peers.other_twins() {
+            // If this node cannot write, the next tick tries again.
+            let _ = self.change_catalog(now, |editor| editor.record_copy(server_id, addresses));
+        }
         let fault = self.relay_fault(now);
         self.review_relaying(fault, now);
         let is_removed = self.own_record_is(MemberStatus::Removed);

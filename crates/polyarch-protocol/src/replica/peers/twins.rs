@@ -61,10 +61,14 @@ impl Peers {
         self.twins.own_addresses()
     }
 
+    /// The other servers that have duplicates, each with the addresses of the processes.
+    pub(in crate::replica) fn other_twins(&self) -> BTreeMap<u32, Vec<String>> {
+        self.twins.others.iter().map(|(&server_id, pair)| (server_id, pair.addresses.clone())).collect()
+    }
+
     /// The alarms for the duplicates of other servers.
     pub(in crate::replica) fn twin_alarms(&self) -> Vec<Event> {
-        let alarm = |(&server_id, pair): (&u32, &Pair)| Event::Twin { server_id, addresses: pair.addresses.clone() };
-        self.twins.others.iter().map(alarm).collect()
+        self.other_twins().into_iter().map(|(server_id, addresses)| Event::Twin { server_id, addresses }).collect()
     }
 }
 

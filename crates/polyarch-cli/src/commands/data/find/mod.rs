@@ -179,9 +179,8 @@ impl FindCommand {
         }
         let is_part = connection.part.is_some();
         connection.run(async |connection| {
-            let absences =
-                if has_totals && !is_part { Absences::asked(&connection.client).await? } else { Absences::default() };
-            let session = self.session.session(&self.read.client(&connection.client))?;
+            let (client, absences) = Absences::asked_if(has_totals && !is_part, &connection.client).await?;
+            let session = self.session.session(&self.read.client(&client))?;
             let mut output = Output::stdout();
             let find = self.order.apply(self.query(&session, &self.selection.conditions)?);
             let mut find = find.skip(self.skip.unwrap_or(0)).fields(&Paths::all(&self.fields));

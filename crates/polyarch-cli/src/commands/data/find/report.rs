@@ -112,9 +112,9 @@ impl ReportCommand {
             return self.run_in_several(connection, self.coverage);
         }
         connection.run(async |connection| {
-            let absences = Absences::asked(&connection.client).await?;
+            let (client, absences) = Absences::asked(&connection.client).await?;
             let progress = spinner("documents read");
-            let report = self.rows(&connection.client, self.request(), |read| progress.set_position(read)).await;
+            let report = self.rows(&client, self.request(), |read| progress.set_position(read)).await;
             drop(progress);
             let (rows, warnings) = report?;
             self.print_rows(&rows)?;

@@ -51,7 +51,7 @@ pub(super) trait Summed {
             let work = async |name: &PlacementName| {
                 let client = connection.client.placement(name);
                 match Missing::asked(&client).await {
-                    Ok(missing) => (missing, self.part(&client).await),
+                    Ok((node, missing)) => (missing, self.part(&client.only(&node)).await),
                     Err(error) => (Missing::default(), Err(error.into())),
                 }
             };

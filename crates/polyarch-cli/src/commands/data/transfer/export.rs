@@ -163,8 +163,8 @@ impl Export {
             exporter.sheet = self.csv.map(DocumentSheet::new).transpose()?;
             let is_part = connection.part.is_some();
             return connection.run(async |connection| {
-                let absences = if is_part { Absences::default() } else { Absences::asked(&connection.client).await? };
-                from_node(&self.read.client(&connection.client), &self.keyspace, exporter).await?;
+                let (client, absences) = Absences::asked_if(!is_part, &connection.client).await?;
+                from_node(&self.read.client(&client), &self.keyspace, exporter).await?;
                 absences.warn(&connection.client).await;
                 absences.check("the export may be incomplete", self.coverage())
             });

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use super::{CatalogEditor, Decision};
 use crate::api::Refusal;
 use crate::cluster::catalog::{MemberStatus, SystemRecord};
-use crate::enrolment::{InvitationName, Renewal, RevokedMachine, SiteRecord};
+use crate::cluster::directory::is_placement_name;
+use crate::enrolment::{InvitationName, Renewal, RevokedMachine, SiteCopy, SiteRecord};
 use crate::storage::Storage;
-use polyarch_model::cluster::directory::is_placement_name;
 
 /// Each write to the system keyspace reads all renewals.
 const RENEWALS_MAX: usize = 4_096;
@@ -42,15 +40,19 @@ impl<S: Storage> CatalogEditor<'_, S> {
         Err(Refusal::Placement(format!("the invitation of member {server_id} is invalid: {cause}. Ask for a new one")))
     }
 
-    /// A machine that has had a key before brings its writes with it.
+    /// A machine that has had a key before brings its writes with it. If it is only a copy, the original dials again.
     fn accept_claim(&mut self, invitation: InvitationName, claim: [u8; 16]) -> Result<Decision, Refusal> {
-        let enrolment = self.view.catalog.enrolment();
+        let catalog = self.view.catalog;
+        let enrolment = catalog.enrolment();
         let has_returned = enrolment.claims.values().any(|earlier| *earlier == claim);
         // A key that was installed by hand has no claim.
-        let is_own = |machine: &RevokedMachine| enrolment.claim_of(&machine.key_sha256).is_none_or(|own| *own == claim);
-        let mut records = self.resolutions(invitation.server_id, |machine| has_returned && is_own(machine));
-        records.push((invitation.record_key(), SystemRecord::Claim(claim)));
-        self.puts(records).map(Decision::write)
+        let is_own = |machine: &&RevokedMachine| {
+            let has_claim = enrolment.claim_of(&machine.key_sha256).is_none_or(|own| *own == claim);
+            has_returned && has_claim && machine.server_id == invitation.server_id
+        };
+        let mut changes = self.puts(vec![(invitation.record_key(), SystemRecord::Claim(claim))])?;
+        changes.extend(self.system_deletes(catalog.revoked_machines().filter(is_own).map(RevokedMachine::record_key))?);
+        Ok(Decision::write(changes))
     }
 
     pub(in crate::replica) fn record_site(&mut self, site: SiteRecord) -> Result<Decision, Refusal> {
@@ -75,26 +77,43 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.put(machine.record_key(), &SystemRecord::RevokedMachine(machine))
     }
 
-    pub(in crate::replica) fn abandon_machines(&mut self, server_id: u32) -> Result<Decision, Refusal> {
+    /// Records that an invited site runs on two machines. Either can stop between its turns, with unsent writes.
+    pub(in crate::replica) fn record_copy(
+        &mut self,
+        server_id: u32,
+        addresses: Vec<String>,
+    ) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
-        let records = self.resolutions(server_id, |_| true);
-        if records.is_empty() {
+        let enrolment = self.view.catalog.enrolment();
+        if enrolment.copies.contains_key(&server_id) || !enrolment.claims.keys().any(|name| name.server_id == server_id)
+        {
             return Ok(Decision::Nothing);
         }
-        self.puts(records).map(Decision::write)
+        let copy = SiteCopy::new(server_id, addresses);
+        self.put(copy.record_key(), &SystemRecord::SiteCopy(copy))
     }
 
-    /// The records that resolve some of a server's revoked machines.
-    fn resolutions(&self, server_id: u32, is_selected: impl Fn(&RevokedMachine) -> bool) -> Vec<(Bytes, SystemRecord)> {
-        let mut records = Vec::new();
-        for machine in self.view.catalog.enrolment().revoked_machines.values() {
-            if machine.server_id == server_id && !machine.is_resolved && is_selected(machine) {
-                let mut resolved = machine.clone();
-                resolved.is_resolved = true;
-                records.push((resolved.record_key(), SystemRecord::RevokedMachine(resolved)));
-            }
+    pub(in crate::replica) fn abandon_machines(&mut self, server_id: u32, has_twin: bool) -> Result<Decision, Refusal> {
+        self.admission.check_administrable()?;
+        if has_twin {
+            return Err(Refusal::Placement(format!(
+                "member {server_id} still runs on two machines, so nothing was changed. Stop one, and wait until the \
+                 alarm `twin` has ended"
+            )));
         }
-        records
+        let catalog = self.view.catalog;
+        let mut records = Vec::new();
+        for mut machine in catalog.revoked_machines().filter(|one| one.server_id == server_id).cloned() {
+            machine.is_abandoned = true;
+            records.push((machine.record_key(), SystemRecord::RevokedMachine(machine)));
+        }
+        let copy = catalog.enrolment().copies.get(&server_id);
+        if records.is_empty() && copy.is_none() {
+            return Ok(Decision::Nothing);
+        }
+        let mut changes = self.puts(records)?;
+        changes.extend(self.system_deletes(copy.into_iter().map(SiteCopy::record_key))?);
+        Ok(Decision::write(changes))
     }
 
     pub(in crate::replica) fn renew(&mut self, mut renewals: Vec<Renewal>) -> Result<Decision, Refusal> {
