@@ -1,7 +1,7 @@
 //! The contents of a certificate: its identity, validity period and fingerprints.
 //!
 //! A node or client certificate has exactly one `polyarch://` URI among its subject alternative names. A node's
-//! certificate can also list placements. Other names, such as host names, are ignored.
+//! certificate can also list placements, and have the mark of a restricted site. Other names, such as host names, are ignored.
 
 use std::fmt;
 use std::fs::File;
@@ -20,6 +20,9 @@ use crate::{pem, tls};
 
 /// Certificate and key files are a few kilobytes. A file larger than this is rejected without being read.
 const PEM_FILE_BYTES_MAX: u64 = 256 * 1024;
+
+/// The mark of a restricted site. Releases before 0.9 take it for a second identity, and so never admit such a site.
+pub(crate) const RESTRICTED_URI: &str = "polyarch:restricted";
 
 /// The purpose of a certificate, according to its `polyarch://` name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -124,6 +127,8 @@ pub struct CertificateDetails {
     pub hosts: Vec<Host>,
     /// The placements that the node may hold. Empty for any other certificate than a node's.
     pub placements: Vec<PlacementPattern>,
+    /// Whether the node only follows the root.
+    pub is_restricted: bool,
     /// The first of `clientAuth` and `serverAuth` that its extended key usage excludes.
     pub(crate) missing_usage: Option<&'static str>,
 }
@@ -142,6 +147,7 @@ impl CertificateDetails {
             key: KeyFingerprint::of_certificate(der)?,
             hosts: hosts_of(&certificate),
             placements: placements_of(&certificate),
+            is_restricted: is_restricted(&certificate),
             missing_usage: match usage.map(|usage| (usage.value.client_auth, usage.value.server_auth)) {
                 Some((false, _)) => Some("clientAuth"),
                 Some((_, false)) => Some("serverAuth"),
@@ -163,6 +169,11 @@ fn placements_of(certificate: &X509Certificate<'_>) -> Vec<PlacementPattern> {
         _ => None,
     };
     extension.iter().flat_map(|extension| &extension.value.general_names).filter_map(pattern).collect()
+}
+
+fn is_restricted(certificate: &X509Certificate<'_>) -> bool {
+    let extension = certificate.subject_alternative_name().ok().flatten();
+    extension.is_some_and(|extension| extension.value.general_names.contains(&GeneralName::URI(RESTRICTED_URI)))
 }
 
 fn hosts_of(certificate: &X509Certificate<'_>) -> Vec<Host> {
@@ -280,7 +291,7 @@ fn name_of(certificate: &X509Certificate<'_>) -> Result<CertificateName, Certifi
     let names = extension.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
     let uris = names.iter().filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None });
     let (ours, others): (Vec<&str>, Vec<&str>) =
-        uris.partition(|uri| uri.to_ascii_lowercase().starts_with("polyarch:"));
+        uris.filter(|uri| *uri != RESTRICTED_URI).partition(|uri| uri.to_ascii_lowercase().starts_with("polyarch:"));
     match (ours.as_slice(), others.as_slice()) {
         ([uri], _) | ([], [uri, ..]) => Ok(uri.parse()?),
         ([], []) if names.is_empty() => Err(CertificateNameError::NoName),

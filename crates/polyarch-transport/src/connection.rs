@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quinn::VarInt;
 
+use crate::certificate::CertificateDetails;
 use crate::endpoint::ConnectionPermit;
 use crate::identity::Identity;
 use crate::liveness;
@@ -29,6 +30,7 @@ pub struct Connection {
 struct Shared {
     quinn: quinn::Connection,
     identity: Identity,
+    certificate: CertificateDetails,
     alpn: Alpn,
     version: u8,
     placement: Option<PlacementName>,
@@ -53,6 +55,7 @@ impl Connection {
     pub(crate) fn new(
         quinn: quinn::Connection,
         identity: Identity,
+        certificate: CertificateDetails,
         Protocol { alpn, version, .. }: Protocol,
         placement: Option<PlacementName>,
         permit: ConnectionPermit,
@@ -62,6 +65,7 @@ impl Connection {
             shared: Arc::new(Shared {
                 quinn,
                 identity,
+                certificate,
                 alpn,
                 version,
                 placement,
@@ -98,6 +102,11 @@ impl Connection {
     /// The peer's authenticated identity. On [`Alpn::Peer`] it is always a node.
     pub fn identity(&self) -> &Identity {
         &self.shared.identity
+    }
+
+    /// The peer's certificate.
+    pub fn certificate(&self) -> &CertificateDetails {
+        &self.shared.certificate
     }
 
     /// The service that the connection is for.

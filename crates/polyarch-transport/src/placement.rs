@@ -39,6 +39,11 @@ impl PlacementPattern {
         }
     }
 
+    /// Whether it ends with `*`, as the patterns of hubs do.
+    pub fn is_prefix(&self) -> bool {
+        self.0.ends_with('*')
+    }
+
     pub(crate) fn uri(&self) -> String {
         format!("{SCHEME}{self}")
     }

@@ -156,7 +156,30 @@ pub fn issue_holder(
     placements: &[PlacementPattern],
     options: &CertificateOptions,
 ) -> Result<CertificateFiles, IssueError> {
-    let directory = directory.as_ref();
+    issue_member(directory.as_ref(), identity, placements, false, options)
+}
+
+/// [`issue_holder`] for a restricted site, which only follows the root.
+///
+/// # Errors
+///
+/// As [`issue`].
+pub fn issue_restricted(
+    directory: impl AsRef<Path>,
+    identity: &Identity,
+    placements: &[PlacementPattern],
+    options: &CertificateOptions,
+) -> Result<CertificateFiles, IssueError> {
+    issue_member(directory.as_ref(), identity, placements, true, options)
+}
+
+fn issue_member(
+    directory: &Path,
+    identity: &Identity,
+    placements: &[PlacementPattern],
+    is_restricted: bool,
+    options: &CertificateOptions,
+) -> Result<CertificateFiles, IssueError> {
     let authority = Authority::load(directory, options.now).map_err(IssueError::Authority)?;
     if identity.cluster() != &authority.cluster {
         return Err(IssueError::OtherCluster { authority: authority.cluster, identity: identity.cluster().clone() });
@@ -164,7 +187,7 @@ pub fn issue_holder(
     let files = CertificateFiles::of(directory, identity);
     check_free(&files, options)?;
 
-    let params = member_params(identity, placements)?;
+    let params = member_params(identity, placements, is_restricted)?;
     authority.sign(params, &files, options)?;
     Ok(files)
 }
@@ -313,14 +336,19 @@ impl Authority {
     }
 }
 
-fn member_params(identity: &Identity, placements: &[PlacementPattern]) -> Result<CertificateParams, IssueError> {
+fn member_params(
+    identity: &Identity,
+    placements: &[PlacementPattern],
+    is_restricted: bool,
+) -> Result<CertificateParams, IssueError> {
     let common_name = match identity {
         Identity::Node { server_id, .. } => format!("node {server_id}"),
         Identity::Client { name, .. } => name.to_string(),
     };
     let mut params = params_for(&CertificateName::Member(identity.clone()), &common_name)?;
-    for placement in placements {
-        let uri = placement.uri().try_into().map_err(|cause: rcgen::Error| IssueError::Signing(cause.to_string()))?;
+    let mark = is_restricted.then(|| crate::certificate::RESTRICTED_URI.to_owned());
+    for uri in placements.iter().map(PlacementPattern::uri).chain(mark) {
+        let uri = uri.try_into().map_err(|cause: rcgen::Error| IssueError::Signing(cause.to_string()))?;
         params.subject_alt_names.push(SanType::URI(uri));
     }
     params.extended_key_usages = match identity {

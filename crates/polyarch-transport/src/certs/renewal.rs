@@ -48,7 +48,7 @@ fn sign_again(
     let (old, der) = read_certificates(file.into()).map_err(|cause| invalid(&cause))?.swap_remove(0);
     let mut params = match &old.name {
         Ok(CertificateName::Member(identity)) if *identity.cluster() == authority.cluster && hosts.is_none() => {
-            member_params(identity, &old.placements)?
+            member_params(identity, &old.placements, old.is_restricted)?
         }
         Err(_) if !old.is_authority && !old.hosts.is_empty() => {
             gateway_params(&authority.cluster, hosts.unwrap_or(&old.hosts))?
@@ -133,7 +133,10 @@ impl Renewals {
 }
 
 fn is_alike(old: &CertificateDetails, new: &CertificateDetails) -> bool {
-    old.key == new.key && old.name == new.name && old.placements == new.placements
+    old.key == new.key
+        && old.name == new.name
+        && old.placements == new.placements
+        && old.is_restricted == new.is_restricted
 }
 
 /// Any member can deliver an earlier certificate again, which must not bring back earlier hosts.

@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::shares::{ConnectionPermit, Share, Shares, network_of};
+use super::shares::{ConnectionPermit, Holder, LINKS_PER_NODE_MAX, Share, Shares, network_of};
 use super::{ADMITTED, peer_details};
 use crate::certificate::CertificateDetails;
 use crate::config::TransportConfig;
@@ -49,7 +49,8 @@ pub(super) struct Gate {
     pub(super) pending: AtomicUsize,
     pending_of: Shares<IpAddr>,
     pub(super) connections: Arc<Semaphore>,
-    connections_of: Shares<Identity>,
+    connections_of: Shares<Holder>,
+    links_of: Shares<Holder>,
     pub(super) counters: Counters,
     pub(super) admits_clients: AtomicBool,
     pub(super) holding: OnceLock<HoldingOf>,
@@ -79,6 +80,7 @@ impl Gate {
             pending_of: Shares::new(config.pending_handshakes_per_address_max),
             connections: Arc::new(Semaphore::new(config.connections_max)),
             connections_of: Shares::new(config.connections_per_identity_max),
+            links_of: Shares::new(LINKS_PER_NODE_MAX),
             counters: Counters::default(),
             admits_clients: AtomicBool::new(true),
             holding: OnceLock::new(),
@@ -155,14 +157,15 @@ impl Gate {
         } else {
             None
         };
-        let share = match protocol.alpn {
-            // A restarted member, or a duplicate server id, connects while its older connections still exist.
-            Alpn::Peer => None,
-            Alpn::Client => Some(self.connections_of.take(identity.clone()).ok_or_else(|| {
-                let max = self.config.connections_per_identity_max;
-                refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyOfIdentity { identity: identity.clone(), max })
-            })?),
+        let (share, max) = match protocol.alpn {
+            Alpn::Peer => (self.links_of.take((identity.clone(), placement.clone())), LINKS_PER_NODE_MAX),
+            Alpn::Client => {
+                (self.connections_of.take((identity.clone(), None)), self.config.connections_per_identity_max)
+            }
         };
+        if share.is_none() {
+            return Err(refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyOfIdentity { identity, max }));
+        }
         if protocol.alpn == Alpn::Client && self.connections.available_permits() <= self.config.kept_for_peers() {
             return Err(refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyConnections));
         }
@@ -179,7 +182,7 @@ impl Gate {
         stream.write_all(ADMITTED).await.map_err(|_| Refusal::Gone)?;
         stream.finish().map_err(|_| Refusal::Gone)?;
         let permit = ConnectionPermit { _permit: permit, _share: share };
-        Ok(self.watched(Connection::new(quinn, identity, protocol, placement, permit), certificate.key))
+        Ok(self.watched(Connection::new(quinn, identity, certificate, protocol, placement, permit)))
     }
 
     /// Reads the name of the connection's placement, and checks that both ends may use it.
@@ -203,7 +206,8 @@ impl Gate {
     }
 
     /// Starts the watchdog of a new connection, which closes it when the peer is silent or the peer's key is revoked.
-    pub(super) fn watched(&self, connection: Connection, key: KeyFingerprint) -> Connection {
+    pub(super) fn watched(&self, connection: Connection) -> Connection {
+        let key = connection.certificate().key;
         let peer = connection.identity().clone();
         let configured = self.config.idle_timeout(connection.alpn());
         let liveness = liveness::watch(connection.downgrade(), peer, configured, self.flaps.clone());

@@ -351,8 +351,8 @@ impl Endpoint {
             return Err(rejected(PeerRefusal::PlacementNotPermitted(placement.clone())));
         }
         let permit = ConnectionPermit { _permit: permit, _share: None };
-        let connection = Connection::new(quinn, identity, protocol, self.placement.clone(), permit);
-        Ok(self.shared.gate.watched(connection, certificate.key))
+        let connection = Connection::new(quinn, identity, certificate, protocol, self.placement.clone(), permit);
+        Ok(self.shared.gate.watched(connection))
     }
 
     /// Closes all connections with a reason, and waits until the peers have it, at most

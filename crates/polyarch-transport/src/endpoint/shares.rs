@@ -8,6 +8,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::identity::Identity;
+use crate::placement::PlacementName;
+
+/// The accepted links of one node, for the root and for each placement. A restarted member, or a duplicate server id,
+/// connects while its older connections still exist. But one node must not use up the connections of all others.
+pub(super) const LINKS_PER_NODE_MAX: usize = 32;
+
+/// Who has a connection. A node counts separately in each placement.
+pub(super) type Holder = (Identity, Option<PlacementName>);
 
 /// The network by which a caller is counted. An IPv6 host can choose among all addresses of its /64 prefix.
 pub(super) fn network_of(address: SocketAddr) -> IpAddr {
@@ -62,7 +70,7 @@ impl<K: Eq + Hash> Drop for Share<K> {
 pub(crate) struct ConnectionPermit {
     pub(super) _permit: OwnedSemaphorePermit,
     /// Only for accepted connections.
-    pub(super) _share: Option<Share<Identity>>,
+    pub(super) _share: Option<Share<Holder>>,
 }
 
 #[cfg(test)]
