@@ -41,7 +41,7 @@ pub use polyarch_model::{
     users, voter,
 };
 pub use replica::{
-    BLOCKED_MS, CoordinationConfig, CorrectedTime, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output,
+    BLOCKED_MS, CoordinationConfig, CorrectedTime, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output, PeerStream,
     REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings, context_scope, size_limit_of,
 };
 pub use replication::LinkId;

@@ -2,7 +2,7 @@
 
 use polyarch_model::admin::Command;
 use polyarch_model::client::{ClientCodec, ClientRequest, Refusal, RequestV3, ResponseV3, Written};
-use polyarch_model::enrolment::{Renewal, SiteRecord};
+use polyarch_model::enrolment::{Renewal, Restriction, SiteRecord};
 use polyarch_model::sites::{Gaps, SiteRequest, SiteResponse, SiteRow, SiteView};
 
 use crate::batch::written;
@@ -24,13 +24,43 @@ impl Client {
     /// # Errors
     /// As [`Client::sites`].
     pub async fn site_table(&self) -> Result<Vec<SiteRow>, Error> {
+        self.table(true).await
+    }
+
+    /// Like [`Client::site_table`], with the reports that the node already has.
+    ///
+    /// # Errors
+    /// As [`Client::sites`].
+    pub async fn known_site_table(&self) -> Result<Vec<SiteRow>, Error> {
+        self.table(false).await
+    }
+
+    async fn table(&self, is_fresh: bool) -> Result<Vec<SiteRow>, Error> {
         let rows = |response| if let SiteResponse::Table(rows) = of_sites(response)? { Some(rows) } else { None };
-        match self.read(RequestV3::Sites(SiteRequest::Table), rows).await {
+        let request = if is_fresh { SiteRequest::Table } else { SiteRequest::KnownTable };
+        match self.read(RequestV3::Sites(request), rows).await {
             Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {
-                Ok(self.sites().await?.into_iter().map(|site| SiteRow::new(site, None)).collect())
+                let sites = self.read(RequestV3::Sites(SiteRequest::List { is_fresh }), list).await?;
+                Ok(sites.into_iter().map(|site| SiteRow::new(site, None)).collect())
             }
             result => result,
         }
+    }
+
+    #[doc(hidden)]
+    pub async fn restrict(&self, restriction: Restriction) -> Result<Written, Error> {
+        self.administer(Command::Restrict(Box::new(restriction)), written).await
+    }
+
+    #[doc(hidden)]
+    pub async fn reclaim(&self, hubs: Vec<u32>, others: Vec<u32>) -> Result<Written, Error> {
+        self.administer(Command::Reclaim { hubs, others }, written).await
+    }
+
+    #[doc(hidden)]
+    pub async fn changes_of(&self, server_id: u32) -> Result<Vec<String>, Error> {
+        let keys = |response| if let SiteResponse::Changes(keys) = of_sites(response)? { Some(keys) } else { None };
+        self.read(RequestV3::Sites(SiteRequest::Changes(server_id)), keys).await
     }
 
     /// Lets the node fetch the writes of the other holders of this client's placement, for up to 5 s. If the result is

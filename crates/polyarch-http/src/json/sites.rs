@@ -11,6 +11,8 @@ pub struct SiteObject {
     name: String,
     /// `invited`, `expired`, `joining`, `active`, `draining`, `drained`, `revoked` or `removed`.
     state: Option<String>,
+    /// Whether the site only follows the root.
+    restricted: bool,
     reachable: bool,
     last_contact_ms: Option<u64>,
     /// The write sets that only this site has. Null unless it has just reported.
@@ -31,12 +33,13 @@ impl From<SiteView> for SiteObject {
 }
 
 impl From<SiteRow> for SiteObject {
-    fn from(SiteRow { site, state, alarms, .. }: SiteRow) -> Self {
+    fn from(SiteRow { site, state, alarms, is_restricted, .. }: SiteRow) -> Self {
         let report = site.report.as_ref();
         Self {
             server_id: site.server_id,
             name: site.name,
             state: state.map(|state| state.as_str().to_owned()),
+            restricted: is_restricted,
             reachable: site.is_reachable,
             last_contact_ms: site.last_contact_ms,
             unsent: report.filter(|_| site.is_current).map(|report| report.unsent),

@@ -309,6 +309,24 @@ pub enum Command {
     RecordRevokedMachine(Box<crate::enrolment::RevokedMachine>),
     /// Gives up the unsent writes of this server's revoked machines and copies.
     AbandonMachines(u32),
+    /// Makes a server a restricted site, or begins its conversion.
+    Restrict(Box<crate::enrolment::Restriction>),
+    /// Records the status that a restricted site has in a placement. A node sends it to itself.
+    AdvertiseSite {
+        /// The placement.
+        placement: String,
+        /// The site.
+        server_id: u32,
+        /// Its status.
+        status: MemberStatus,
+    },
+    /// Undoes a revoked site's changes of the members of a placement. A node that it has removed accepts the command too.
+    Reclaim {
+        /// The members that become active again.
+        hubs: Vec<u32>,
+        /// The other holders that the root lists. All further members are removed.
+        others: Vec<u32>,
+    },
 }
 
 impl Command {
@@ -325,6 +343,8 @@ impl Command {
                 | Self::RecordSite(_)
                 | Self::RecordRevokedMachine(_)
                 | Self::AbandonMachines(_)
+                | Self::Restrict(_)
+                | Self::AdvertiseSite { .. }
                 | Self::SetBlocked { .. }
         )
     }
@@ -340,6 +360,7 @@ impl Command {
             }
             Self::ClaimInvitation { .. } | Self::Renew(_) | Self::SetStrict { .. } => true,
             Self::RecordSite(_) | Self::RecordRevokedMachine(_) | Self::AbandonMachines(_) => true,
+            Self::Restrict(_) | Self::AdvertiseSite { .. } | Self::Reclaim { .. } => true,
             Self::SetHistory { .. } | Self::SetGuard { .. } | Self::TryWrite { .. } => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,

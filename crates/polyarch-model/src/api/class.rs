@@ -157,6 +157,9 @@ impl RequestClass {
             Command::SetStrict { .. }
             | Command::RecordSite(_)
             | Command::RecordRevokedMachine(_)
+            | Command::Restrict(_)
+            | Command::AdvertiseSite { .. }
+            | Command::Reclaim { .. }
             | Command::AbandonMachines(_) => class(7, Execution::Direct),
             Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
             Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
@@ -305,10 +308,16 @@ impl RequestV3 {
             Self::Sites(super::sites::SiteRequest::Secret { .. }) => {
                 RequestClass::new(6, Verb::Administer, Execution::Deferred)
             }
-            Self::Sites(super::sites::SiteRequest::Gaps) => RequestClass::new(7, Verb::Read, Execution::Deferred),
-            Self::Sites(super::sites::SiteRequest::Table | super::sites::SiteRequest::Hosts) => {
-                RequestClass::new(7, Verb::Read, Execution::Deferred).operation()
+            Self::Sites(super::sites::SiteRequest::Changes(_)) => {
+                RequestClass::new(7, Verb::Administer, Execution::Deferred)
             }
+            Self::Sites(super::sites::SiteRequest::Gaps) => RequestClass::new(7, Verb::Read, Execution::Deferred),
+            Self::Sites(
+                super::sites::SiteRequest::Table
+                | super::sites::SiteRequest::Hosts
+                | super::sites::SiteRequest::KnownTable
+                | super::sites::SiteRequest::Linked,
+            ) => RequestClass::new(7, Verb::Read, Execution::Deferred).operation(),
             Self::Sites(_) => RequestClass::new(6, Verb::Read, Execution::Deferred).operation(),
             Self::Schema { .. } => RequestClass::new(6, Verb::Read, Execution::Deferred),
             Self::Sequence { .. } => RequestClass::new(5, Verb::Read, Execution::Deferred),

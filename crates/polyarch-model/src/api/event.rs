@@ -635,6 +635,15 @@ pub enum Event {
         name: String,
         /// The address of its first dial.
         address: String,
+        /// Whether the site is restricted.
+        is_restricted: bool,
+    },
+    /// Alarm: a restricted site has sent write sets of the root. They were dropped, and its link was closed.
+    SiteRogue {
+        /// Its server id.
+        server_id: u32,
+        /// The address of the link.
+        address: String,
     },
     /// Alarm: a site has run on two machines, and one may have writes that no member has.
     SiteCopied {
@@ -764,6 +773,7 @@ impl Event {
             Self::CertifiedStalled { .. } => "certified-stalled",
             Self::WriteMalformed { .. } => "write-malformed",
             Self::RevokedMachine { .. } => "revoked-machine",
+            Self::SiteRogue { .. } => "site-rogue",
             Self::SiteCopied { .. } => "site-copied",
         }
     }

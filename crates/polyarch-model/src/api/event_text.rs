@@ -51,13 +51,19 @@ impl fmt::Display for Event {
                  `polyarch alarms --explain certified-stalled`"
             ),
             Self::WriteMalformed { reason } => write!(f, "{reason}. This is a bug in Polyarch; please report it"),
-            Self::RevokedMachine { server_id, name, address } => write!(
+            Self::RevokedMachine { server_id, name, address, is_restricted } => write!(
                 f,
                 "a machine of {name} (member {server_id}) has dialled from {address} with a revoked key, and may have \
-                 writes that no member has. To rescue them, stop any newer machine of that site, run `polyarch site add \
-                 {name} --replace`, and start the old machine with that invitation. `polyarch site abandon {name}` \
+                 writes that no member has. To rescue them, stop any newer machine of that site, run `polyarch site \
+                 {verb} {name} --replace`, and start the old machine with that invitation. `polyarch site abandon {name}` \
                  gives them up",
+                verb = if *is_restricted { "invite" } else { "add" },
                 name = name.escape_debug()
+            ),
+            Self::SiteRogue { server_id, address } => write!(
+                f,
+                "the restricted site {server_id} at {address} has sent writes of the root, which Polyarch never does. \
+                 They were dropped. Its machine is probably in the wrong hands; run `polyarch site revoke`"
             ),
             Self::SiteCopied { server_id, name, addresses } => write!(
                 f,

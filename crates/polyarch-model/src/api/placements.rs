@@ -37,7 +37,7 @@ impl PlacementView {
     /// A placement that the node does not store. A member that was removed from the root is no holder.
     pub fn of(name: &str, root: &Catalog) -> Self {
         let holder = |(server_id, status)| {
-            let member = root.member(server_id).filter(|member| member.status != MemberStatus::Removed)?;
+            let member = root.member_or_site(server_id).filter(|member| member.status != MemberStatus::Removed)?;
             Some(HolderView { server_id, status, addresses: member.addresses.clone() })
         };
         let holders = root.directory().holders(name).filter_map(holder).collect();

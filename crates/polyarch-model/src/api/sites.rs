@@ -43,6 +43,12 @@ pub enum SiteRequest {
     Gaps,
     /// The hosts in the certificates that the node's gateways use.
     Hosts,
+    /// Like [`SiteRequest::Table`], with the reports that the node already has.
+    KnownTable,
+    /// The restricted sites that are linked to the node.
+    Linked,
+    /// The settings of the root or of a placement whose present value this server has written.
+    Changes(u32),
 }
 
 /// The response to a [`SiteRequest`].
@@ -61,6 +67,10 @@ pub enum SiteResponse {
     Gaps(Gaps),
     /// The hosts.
     Hosts(#[serde(deserialize_with = "codec::changes")] Vec<String>),
+    /// Keys of the system keyspace, with the names of keyspaces for their ids.
+    Changes(#[serde(deserialize_with = "codec::changes")] Vec<String>),
+    /// Their server ids.
+    Linked(#[serde(deserialize_with = "codec::changes")] Vec<u32>),
 }
 
 /// A line of the table of sites.
@@ -74,6 +84,8 @@ pub struct SiteRow {
     /// The names of the alarms in its last report, and of those that other members have about it.
     #[serde(deserialize_with = "codec::changes")]
     pub alarms: Vec<String>,
+    /// Whether the site only follows the root.
+    pub is_restricted: bool,
 }
 
 /// The reasons why a node may be missing writes that were acknowledged before the request.
@@ -92,7 +104,7 @@ impl SiteRow {
     /// The line of a site.
     pub fn new(site: SiteView, state: Option<SiteState>) -> Self {
         let alarms = site.report.as_ref().map(|report| report.alarms.clone()).unwrap_or_default();
-        Self { site, state, alarms }
+        Self { site, state, alarms, is_restricted: false }
     }
 }
 
@@ -160,7 +172,7 @@ impl RequestV3 {
                 | Self::ShortHistory
                 | Self::Indexes { keyspace: None }
                 | Self::Audit(_)
-                | Self::Sites(SiteRequest::Own | SiteRequest::Hosts)
+                | Self::Sites(SiteRequest::Own | SiteRequest::Hosts | SiteRequest::Linked)
                 | Self::Frozen(
                     Request::Status
                         | Request::Condition

@@ -6,7 +6,8 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::catalog::Catalog;
+use crate::cluster::catalog::{Catalog, Member};
+pub use crate::cluster::restriction::Restriction;
 pub use crate::cluster::site_states::{RevokedMachine, SiteCopy, SiteEnd, SiteRecord, SiteState};
 
 /// The name in the client certificate of an invitation. The CA's signature makes it the permission to join.
@@ -46,9 +47,16 @@ pub struct Enrolment {
     pub revoked_machines: BTreeMap<[u8; 32], RevokedMachine>,
     /// The sites that have run on two machines at once, by server id.
     pub copies: BTreeMap<u32, SiteCopy>,
+    pub(crate) restrictions: BTreeMap<u32, Restriction>,
+    pub(crate) restricted_sites: BTreeMap<u32, Member>,
 }
 
 impl Enrolment {
+    /// Whether a machine has used an invitation for this server id.
+    pub fn has_claim(&self, server_id: u32) -> bool {
+        self.claims.keys().any(|name| name.server_id == server_id)
+    }
+
     /// The number of the machine that has received this key. A machine uses one number for all its invitations.
     pub fn claim_of(&self, key_sha256: &[u8; 32]) -> Option<&[u8; 16]> {
         self.claims.iter().find(|(name, _)| name.key == start_of(key_sha256)).map(|(_, claim)| claim)

@@ -184,6 +184,8 @@ pub enum Feature {
     StrictKeyspaces,
     /// Sequence ids from the integer ranges of their owner.
     RangeIds,
+    /// Restricted sites, which an older member would trust.
+    RestrictedSites,
 }
 
 impl Feature {
@@ -251,6 +253,7 @@ impl Feature {
             Self::RestoredValues => (Level::V8, "importing a value that does not fit its declaration"),
             Self::ClockErrors => (Level::V9, "the error of a clock that is behind"),
             Self::StrictKeyspaces => (Level::V9, "a strict keyspace"),
+            Self::RestrictedSites => (Level::V9, "a restricted site"),
             Self::RangeIds => (Level::V9, "an id from a key range"),
             Self::KeptExpired => (Level::V9, "keeping expired values for a renewal"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),

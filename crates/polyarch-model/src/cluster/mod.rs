@@ -10,6 +10,7 @@ pub mod enrolment;
 pub mod level;
 pub mod ownership;
 pub mod restores;
+mod restriction;
 pub mod revocation;
 pub mod schema;
 pub mod site_states;

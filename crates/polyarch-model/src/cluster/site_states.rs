@@ -123,12 +123,12 @@ impl Catalog {
     /// The name that an administrator has given to a site, or else that of the member.
     pub fn site_name(&self, server_id: u32) -> &str {
         let recorded = self.enrolment().sites.get(&server_id).map(|site| &site.name);
-        recorded.or(self.member(server_id).map(|member| &member.name)).map_or("", String::as_str)
+        recorded.or(self.member_or_site(server_id).map(|member| &member.name)).map_or("", String::as_str)
     }
 
     /// The state of a member or an invited site. One that `is_reachable` has a valid key, whatever is recorded.
     pub fn site_state(&self, server_id: u32, is_reachable: bool, now_ms: u64) -> SiteState {
-        let status = self.member(server_id).map_or(MemberStatus::Joining, |member| member.status);
+        let status = self.member_or_site(server_id).map_or(MemberStatus::Joining, |member| member.status);
         if status != MemberStatus::Removed
             && !is_reachable
             && let Some(state) = self.state_of_key(server_id, now_ms)
@@ -151,7 +151,9 @@ impl Catalog {
     /// Whether a machine that dials with a revoked key now may have writes that no member has.
     pub fn may_have_writes(&self, machine: &RevokedMachine) -> bool {
         // A machine that has never been a member has had no data.
-        let Some(member) = self.member(machine.server_id) else { return false };
+        let Some(member) = self.member_or_site(machine.server_id).filter(|_| self.has_joined(machine.server_id)) else {
+            return false;
+        };
         let site = self.enrolment().sites.get(&machine.server_id);
         if site.is_some_and(|site| site.key_sha256 != machine.key_sha256 || site.end == Some(SiteEnd::Forced)) {
             return true;
@@ -163,6 +165,14 @@ impl Catalog {
         }
     }
 
+    /// Whether a server has ever had a machine.
+    pub fn has_joined(&self, server_id: u32) -> bool {
+        let mut placements = self.restriction(server_id).into_iter().flat_map(|one| &one.placements);
+        self.member(server_id).is_some()
+            || (self.restricted_site(server_id).is_some() && self.enrolment().has_claim(server_id))
+            || placements.any(|placement| self.directory().status(placement, server_id).is_some())
+    }
+
     fn state_of_key(&self, server_id: u32, now_ms: u64) -> Option<SiteState> {
         let Some(site) = self.enrolment().sites.get(&server_id) else {
             // Release 0.8 records no sites.
@@ -170,7 +180,7 @@ impl Catalog {
             let is_revoked = claims.peek().is_some() && claims.all(|(name, _)| name.is_revoked(self));
             return is_revoked.then_some(SiteState::Revoked);
         };
-        if site.end.is_some() && self.member(server_id).is_none() {
+        if site.end.is_some() && !self.has_joined(server_id) {
             return Some(SiteState::Member(MemberStatus::Removed));
         }
         if self.schema().revoked().contains_key(&site.key_sha256) {

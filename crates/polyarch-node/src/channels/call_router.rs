@@ -127,6 +127,11 @@ impl CallRouter {
         self.state.read().routes.members().collect()
     }
 
+    /// The restricted sites that are linked to this node.
+    pub(crate) fn linked_sites(&self) -> Vec<u32> {
+        self.state.read().routes.sites().collect()
+    }
+
     /// Sends a call without an id. Returns false if no route carries it.
     pub(crate) fn notify(&self, member: u32, notice: CallBody) -> bool {
         let state = self.state.read();
@@ -149,6 +154,10 @@ impl CallRouter {
     /// Handles a call that arrived on `link`, or returns it for the replica.
     pub(crate) fn receive(&self, link: LinkId, mut call: Box<Call>) -> Option<Box<Call>> {
         let state = self.state.read();
+        if state.routes.takes_from_site(link, &call) {
+            self.deliver(&state, &call);
+            return None;
+        }
         if !state.routes.carries(link, &call) {
             return Some(call);
         }

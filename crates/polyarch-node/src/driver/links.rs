@@ -7,7 +7,7 @@ use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{LinkId, Replica};
 use polyarch_store::DiskStore;
-use polyarch_transport::{CloseCode, Connection};
+use polyarch_transport::{CertificateDetails, CloseCode, Connection};
 use tokio::sync::watch;
 
 use crate::channels::call_router::CallRouter;
@@ -33,7 +33,15 @@ impl LinkTable {
         self.handles.get(&link)
     }
 
-    pub(super) fn insert(&mut self, link: LinkId, handle: LinkHandle) {
+    pub(super) fn insert(&mut self, link: LinkId, handle: LinkHandle, replica: &mut Replica<DiskStore>) {
+        let connection = &handle.connection;
+        if let Some(server_id) = connection.identity().server_id()
+            && server_id != replica.server_id()
+            && connection.placement().is_none()
+            && connection.certificate().is_restricted
+        {
+            replica.note_restricted(server_id, placement_names(connection.certificate()));
+        }
         self.router.open_link(link, handle.calls.clone());
         self.handles.insert(link, handle);
     }
@@ -113,6 +121,11 @@ impl LinkTable {
             changed
         });
     }
+}
+
+/// The placements that a certificate permits by name.
+fn placement_names(certificate: &CertificateDetails) -> Vec<String> {
+    certificate.placements.iter().filter(|pattern| !pattern.is_prefix()).map(ToString::to_string).collect()
 }
 
 fn add_bytes((sent, received): (u64, u64), link: &LinkHandle) -> (u64, u64) {

@@ -346,7 +346,7 @@ impl Driver {
             }
             ToDriver::OpenClient(stream, answers) => self.outbox.open(stream, answers),
             ToDriver::CloseClient(stream) => self.outbox.close(stream),
-            ToDriver::OpenLink(link, handle) => self.links.insert(link, handle),
+            ToDriver::OpenLink(link, handle) => self.links.insert(link, handle, &mut self.committer.replica),
             ToDriver::CloseLink(link) => self.links.remove(link),
             ToDriver::PeerMessage(link, message, _permit) => {
                 if matches!(message, PeerMessage::Hello(_)) {
@@ -374,7 +374,8 @@ impl Driver {
             ToDriver::Checkpointed => self.checkpoints.poll(&mut self.committer),
             ToDriver::IsEstablished(link, sender) => {
                 // The caller may have stopped waiting.
-                let _ = sender.send(self.committer.replica.is_established(link));
+                let replica = &self.committer.replica;
+                let _ = sender.send(replica.is_established(link) || replica.is_followed_on(link));
             }
             ToDriver::BackedUp(sent) => self.last_backup.set(Some(sent)),
             ToDriver::Pin(pinned) => self.snapshots.request_pin(pinned),

@@ -27,7 +27,7 @@ use crate::error::StartError;
 const PREFIX: &str = "polyarch-invitation-";
 
 /// The permission for one machine to become a member, with the addresses of its cluster. From
-/// [`Node::invite`](crate::Node::invite), `polyarch cluster` or `polyarch site add`.
+/// [`Node::invite`](crate::Node::invite), `polyarch cluster` or `polyarch site invite`.
 ///
 /// `to_string` and `parse` carry it to that machine. **Keep it secret** until it is used or has expired.
 #[derive(Clone)]

@@ -173,6 +173,9 @@ impl Node {
         });
         draft.peers =
             config.advertised().into_iter().chain(others.flat_map(|member| member.addresses.clone())).collect();
+        if catalog.restricted_sites().next().is_some() {
+            return Err(setup_error("restricted sites could decrypt the invitation; use `polyarch certs node`"));
+        }
         let secret = draft.name.secret(&catalog).ok_or_else(|| setup_error("this node has no data yet"))?;
         // It is valid from 1970, like the other certificates.
         let today = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().div_ceil(24 * 60 * 60) as u32;

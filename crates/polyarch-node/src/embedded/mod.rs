@@ -1,6 +1,6 @@
 //! Nodes that an application opens with one call, and clusters for its tests.
 //!
-//! This module also creates the directories, invitations and test clusters of `polyarch cluster`, `polyarch site add`
+//! This module also creates the directories, invitations and test clusters of `polyarch cluster`, `polyarch site invite`
 //! and `polyarch start`.
 
 mod directory;

@@ -72,7 +72,7 @@ impl Node {
     /// Later starts also need no network. They keep the node's address, and use it whenever the host has that address.
     /// For a host name or a wildcard address, add `.advertise("office.example:7401")` to the builder.
     ///
-    /// The invitation can also be the file that `polyarch site add` writes.
+    /// The invitation can also be the file that `polyarch site invite` writes.
     ///
     /// # Errors
     /// As [`Node::open`]. Also if no member of the invitation responds, if the invitation was used, was revoked or has

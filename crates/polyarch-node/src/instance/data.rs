@@ -77,6 +77,16 @@ impl Data {
         Ok(Self { cluster_id, replica, log, records, markers, salvage, rebuilt, availability_files })
     }
 
+    /// Sets what the root's certificate and the operator have decided about trust.
+    pub(crate) fn set_trust(&mut self, is_restricted: bool, loads_from_sites: bool) {
+        if is_restricted {
+            self.replica.note_restricted(self.replica.server_id(), Vec::new());
+        }
+        if loads_from_sites && self.replica.is_loading() {
+            self.replica.load_from_sites(now());
+        }
+    }
+
     /// The recovered state, as readers first see it.
     pub(crate) fn published(&self) -> Published {
         let replica = &self.replica;

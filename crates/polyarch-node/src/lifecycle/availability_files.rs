@@ -123,7 +123,7 @@ impl AvailabilityFiles {
 
 /// Whether a member accepts the node again. A node without other members can readmit itself.
 fn is_readmitted(replica: &Replica<DiskStore>) -> bool {
-    replica.has_link() || replica.catalog().present().into_iter().eq([replica.server_id()])
+    replica.has_link() || replica.is_reclaimed() || replica.catalog().present().into_iter().eq([replica.server_id()])
 }
 
 fn former_applied(directory: &Path) -> Option<AppliedSet> {

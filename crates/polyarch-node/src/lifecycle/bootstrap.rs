@@ -108,7 +108,7 @@ async fn initialize(
     let mut peers = Peers::new(config.other_peers(), server_id, &settings.bootstrap);
     peers.source = source;
     // The hubs of sites hold their placements by a pattern.
-    let is_hub = credentials.placements().iter().any(|pattern| pattern.to_string().ends_with('*'));
+    let is_hub = credentials.placements().iter().any(polyarch_transport::PlacementPattern::is_prefix);
     peers.is_listening = is_hub || source == Source::Sites;
     if peers.reports.is_empty() && !peers.is_founder() && source == Source::Peers {
         return Err(StartError::NoPeers);

@@ -38,6 +38,7 @@ pub struct NodeBuilder {
     dropped_log_lines: Option<LineCounter>,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) advertise: Vec<String>,
+    loads_from_sites: bool,
 }
 
 impl NodeBuilder {
@@ -65,6 +66,12 @@ impl NodeBuilder {
     pub fn unlawful_merge_rule(mut self, name: &str, rule: impl FieldMerge + 'static) -> Result<Self, RegisterError> {
         self.rules.register_unchecked(name, Arc::new(rule))?;
         Ok(self)
+    }
+
+    /// Lets a hub that has no data yet take the root from the sites that dial it. That trusts them completely.
+    pub fn load_from_sites(mut self) -> Self {
+        self.loads_from_sites = true;
+        self
     }
 
     /// Exports the number of lines that the application's logger has dropped, as `polyarch_log_lines_dropped_total`.

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock, mpsc};
 
-use polyarch_transport::{CloseCode, Endpoint};
+use polyarch_transport::{CloseCode, Connection, Endpoint, PlacementPattern};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -26,12 +26,13 @@ use crate::security::jwt::Verifier;
 use crate::service::access::passwords::Passwords;
 use crate::service::first_voters::FirstVoters;
 use crate::service::placements::Registry;
+use crate::view::availability::Availability;
 use crate::view::scan_permits;
 
 impl Node {
     pub(super) fn start_with(settings: &NodeSettings, builder: NodeBuilder) -> Result<Self, StartError> {
         let NodeSettings { config, network, .. } = settings;
-        let NodeBuilder { rules, dropped_log_lines, .. } = builder;
+        let NodeBuilder { rules, dropped_log_lines, loads_from_sites, .. } = builder;
         if crate::HAS_SEEDED_BUGS {
             error!(
                 "TEST BUILD with seeded bugs: POLYARCH_SEEDED_BUG can make it LOSE DATA. Never use it in production"
@@ -42,7 +43,8 @@ impl Node {
         let (credentials, identity) = identified(config)?;
         let NodeIdentity { cluster, server_id, .. } = identity.clone();
         let jwt = Verifier::load(&settings.http)?.map(Arc::new);
-        let data = Data::open(settings, identity, &rules)?;
+        let mut data = Data::open(settings, identity, &rules)?;
+        data.set_trust(credentials.certificate().is_restricted, loads_from_sites);
         let stored = stored(&config.data_dir)?;
 
         let (driver, inbox) = mpsc::channel();
@@ -91,7 +93,7 @@ impl Node {
         let mut tasks = vec![
             tokio::spawn(addresses.watch(endpoint.clone(), move |alarm| events.log(alarm))),
             tokio::spawn(service.clone().watch_revoked_machines(endpoint.clone())),
-            tokio::spawn(accept(endpoint, registry)),
+            tokio::spawn(accept(endpoint, registry, loads_from_sites)),
             tokio::spawn(certificates.clone().watch_revocations(service.view.clone())),
             tokio::spawn(certificates.clone().watch_files(service.view.clone())),
             tokio::spawn(service.clone().watch_sites()),
@@ -126,9 +128,24 @@ fn addresses_of(settings: &NodeSettings) -> Addresses {
     Addresses::new(settings.config.listen, &others)
 }
 
+/// Whether a site dials a hub that cannot know yet which sites are restricted or revoked.
+fn is_too_early(connection: &Connection, endpoint: &Endpoint, registry: &Registry) -> bool {
+    let is_hub = |patterns: &[PlacementPattern]| patterns.iter().any(PlacementPattern::is_prefix);
+    let theirs = &connection.certificate().placements;
+    connection.placement().is_none()
+        && !theirs.is_empty()
+        && !is_hub(theirs)
+        && registry.root().availability.get() == Availability::Loading
+        && is_hub(endpoint.credentials().current().placements())
+}
+
 /// Passes each incoming connection to the root or to its placement.
-async fn accept(endpoint: Endpoint, registry: Arc<Registry>) {
+async fn accept(endpoint: Endpoint, registry: Arc<Registry>, loads_from_sites: bool) {
     while let Some(connection) = endpoint.accept().await {
+        if !loads_from_sites && is_too_early(&connection, &endpoint, &registry) {
+            connection.close(CloseCode::NONE, "this hub is still loading the root from the other hubs");
+            continue;
+        }
         let scope = match connection.placement() {
             None => Ok(registry.root().clone()),
             Some(placement) => registry.find(placement.as_str()),

@@ -6,7 +6,7 @@
 //! After sending a group, a feed pauses for `feed_coalesce_ms`. Receiving and syncing each write set separately on two
 //! peers would cost more than accepting the write. After an idle period, a write set is sent immediately.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use polyarch_protocol::limits::wire;
 use polyarch_protocol::parts::next_part;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::pubsub::PUBSUB_STREAM_HEADER;
-use polyarch_protocol::{FeedStep, Input, LinkId};
+use polyarch_protocol::{FeedStep, Input, LinkId, PeerStream};
 use polyarch_transport::{CloseCode, Connection, Endpoint, FrameError, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::{JoinSet, yield_now};
@@ -100,6 +100,8 @@ pub(crate) struct Links {
     /// The number of links to each linked member, and a signal for each change.
     pub(super) linked: Mutex<BTreeMap<u32, usize>>,
     pub(super) changed: watch::Sender<()>,
+    /// The restricted sites that are fetching a snapshot.
+    fetching_sites: Mutex<BTreeSet<u32>>,
 }
 
 impl Links {
@@ -127,6 +129,7 @@ impl Links {
             next_link,
             linked,
             changed,
+            fetching_sites: Mutex::default(),
         }
     }
 
@@ -222,6 +225,21 @@ impl Links {
         since.elapsed()
     }
 
+    /// A restricted site gets one snapshot at a time, so that it cannot occupy the donor.
+    async fn serve_snapshot(&self, link: LinkId, server_id: u32, request: &[u8], mut writer: FrameWriter) {
+        let is_site = writer.connection().placement().is_none()
+            && (writer.connection().certificate().is_restricted
+                || self.donor.view.published().catalog.restriction(server_id).is_some());
+        if is_site && !self.fetching_sites.lock().insert(server_id) {
+            return give_up(&mut writer, "this site is already fetching a snapshot".to_owned()).await;
+        }
+        // A driver that has stopped keeps no links.
+        let _ = self.driver.send(Input::SnapshotSent { link, begins: true }.into());
+        self.donor.clone().serve(request, writer, format!("member {server_id}"), false).await;
+        let _ = self.driver.send(Input::SnapshotSent { link, begins: false }.into());
+        self.fetching_sites.lock().remove(&server_id);
+    }
+
     /// Serves the newest subscription of a link from the log, at the peer's pace.
     async fn serve_feeds(
         self: Arc<Self>,
@@ -290,34 +308,44 @@ impl Links {
 /// snapshots, and the query of a joining node.
 async fn serve_streams(link: LinkId, connection: Connection, links: Arc<Links>, server_id: u32) {
     while let Ok((mut writer, mut reader)) = connection.accept_bi().await {
-        let (donor, request_max) = (links.donor.clone(), CONTROL_OPEN_MAX + connection.delay_max());
-        let broker = links.broker.clone();
-        let router = links.router.clone();
+        let request_max = CONTROL_OPEN_MAX + connection.delay_max();
+        let links = links.clone();
         // The task outlives the link, so that an interrupted snapshot keeps its pin for a while.
         tokio::spawn(async move {
-            if let Ok(Ok(Some(frame))) = timeout(request_max, reader.next(wire::CONTROL_BYTES_MAX)).await {
-                if frame[..] == CALL_STREAM_HEADER {
-                    return read_calls(link, reader, donor.driver.clone(), router).await;
-                }
-                if frame[..] == PUBSUB_STREAM_HEADER {
-                    return broker.read_packets(link, writer, reader).await;
-                }
-                if frame[..] == SERVER_ID_QUERY {
+            let Ok(Ok(Some(frame))) = timeout(request_max, reader.next(wire::CONTROL_BYTES_MAX)).await else { return };
+            let Links { donor, broker, router, .. } = &*links;
+            let stream = stream_of(&frame);
+            let is_site = || router.linked_sites().contains(&server_id);
+            if !stream.is_taken_from_site() && is_site() {
+                // The peer ends its link if the stream ends.
+                reader.connection().closed().await;
+                return;
+            }
+            match stream {
+                PeerStream::Calls => read_calls(link, reader, donor.driver.clone(), router.clone()).await,
+                PeerStream::Packets => broker.read_packets(link, writer, reader).await,
+                PeerStream::ServerIdQuery => {
                     // The link of a node that is about to join is not established, so it is no route.
-                    writer.queue(&[u8::from(router.reachable().contains(&server_id))]);
+                    writer.queue(&[u8::from(router.reachable().contains(&server_id) || is_site())]);
                     // The peer repeats a query that fails.
                     let _ = deliver(&mut writer).await;
-                    return;
                 }
-                if !donor.knows(link).await {
-                    return give_up(&mut writer, "no link is established".to_owned()).await;
-                }
-                // A driver that has stopped keeps no links.
-                let _ = donor.driver.send(Input::SnapshotSent { link, begins: true }.into());
-                donor.clone().serve(&frame, writer, format!("member {server_id}"), false).await;
-                let _ = donor.driver.send(Input::SnapshotSent { link, begins: false }.into());
+                _ if !donor.knows(link).await => give_up(&mut writer, "no link is established".to_owned()).await,
+                _ => links.serve_snapshot(link, server_id, &frame, writer).await,
             }
         });
+    }
+}
+
+fn stream_of(first_frame: &[u8]) -> PeerStream {
+    if first_frame == CALL_STREAM_HEADER {
+        PeerStream::Calls
+    } else if first_frame == PUBSUB_STREAM_HEADER {
+        PeerStream::Packets
+    } else if first_frame == SERVER_ID_QUERY {
+        PeerStream::ServerIdQuery
+    } else {
+        PeerStream::Snapshot
     }
 }
 

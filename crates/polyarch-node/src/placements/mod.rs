@@ -19,6 +19,7 @@
 mod commands;
 mod opening;
 mod plan;
+mod site_statuses;
 mod supervisor;
 
 use std::collections::BTreeSet;

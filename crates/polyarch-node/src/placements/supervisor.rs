@@ -20,6 +20,7 @@ use tracing::{debug, error};
 
 use super::opening::{Opened, Opening, is_retryable};
 use super::plan::{Facts, Plan};
+use super::site_statuses::SiteStatuses;
 use crate::config::placement::PLACEMENTS_DIRECTORY;
 use crate::driver::LastCheckpoint;
 use crate::instance::{Instance, Process};
@@ -49,6 +50,7 @@ pub(super) struct Supervisor {
     /// The stores of closed placements, until no request or transfer uses them.
     pub(super) retired: BTreeMap<PlacementName, Arc<View>>,
     collectors: watch::Sender<Vec<Arc<Collector>>>,
+    sites: SiteStatuses,
 }
 
 impl Supervisor {
@@ -66,6 +68,7 @@ impl Supervisor {
             failed: BTreeMap::new(),
             retired: BTreeMap::new(),
             collectors,
+            sites: SiteStatuses::default(),
         }
     }
 
@@ -247,6 +250,15 @@ impl Supervisor {
         self.follow_level(instance);
         let status = Some(own_status(instance));
         self.record_drain(placement, instance).await;
+        if self.is_restricted() {
+            return;
+        }
+        for (server_id, status) in self.sites.changes(placement, &instance.service, &self.catalog()) {
+            let command = Command::AdvertiseSite { placement: placement.to_string(), server_id, status };
+            if self.administer(command).await.is_ok() {
+                self.sites.note(placement, server_id, status);
+            }
+        }
         if status != self.advertised(placement)
             && let Err(refusal) = self.advertise(placement, status).await
         {
@@ -286,9 +298,21 @@ impl Supervisor {
         placement: &PlacementName,
         status: Option<MemberStatus>,
     ) -> Result<Response, Refusal> {
+        if self.is_restricted() {
+            return Ok(Response::Done);
+        }
+        self.administer(Command::Advertise { placement: placement.to_string(), status }).await
+    }
+
+    /// The hubs advertise the placements of a restricted site.
+    fn is_restricted(&self) -> bool {
+        self.process.certificates.credentials().current().certificate().is_restricted
+            || self.catalog().restriction(self.process.server_id).is_some()
+    }
+
+    async fn administer(&self, command: Command) -> Result<Response, Refusal> {
         let client = Principal::trusted(Arc::new(Client::new("placements", Some(Verb::Administer))), &self.root);
         let connection = LocalConnection::open(self.root.clone(), client, &Handle::current());
-        let command = Command::Advertise { placement: placement.to_string(), status };
         connection.call(Request::Administer { command, timeout_ms: 0 }).await
     }
 
@@ -356,5 +380,5 @@ fn own_status(instance: &Instance) -> MemberStatus {
 }
 
 fn status_in_catalog(service: &Service) -> MemberStatus {
-    service.scope.catalog.borrow().member(service.server_id).map_or(MemberStatus::Joining, |own| own.status)
+    service.scope.catalog.borrow().member_or_site(service.server_id).map_or(MemberStatus::Joining, |own| own.status)
 }

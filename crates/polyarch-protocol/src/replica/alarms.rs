@@ -25,6 +25,7 @@ impl<S: Storage> Replica<S> {
             self.writes.clock_alarms(&self.config, now),
             self.peers.twin_alarms(),
             self.peers.rejections.alarms(),
+            self.followers.alarms(),
             self.peers.pause_alarms(),
             self.peers.differences.alarms(&self.catalog),
             self.member_alarms(now),

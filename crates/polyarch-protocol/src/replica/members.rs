@@ -70,6 +70,8 @@ pub(super) struct Membership {
     pub(super) witnesses: Witnesses,
     /// Whether write sets that a repair recovered are waiting outside the replica.
     salvage_waits: bool,
+    /// Whether this process has readmitted itself, and no member has reported a removal since.
+    is_reclaimed: bool,
 }
 
 impl Membership {
@@ -115,7 +117,7 @@ impl<S: Storage> Replica<S> {
             true => self.admission().check_rejoinable()?,
             false => self.admission().check_administrable()?,
         }
-        let Some(member) = self.catalog.member(server_id) else {
+        let Some(member) = self.catalog.member_or_site(server_id) else {
             return Err(Refusal::UnknownMember(server_id));
         };
         let takes_writes = |other: &&Member| other.server_id != server_id && other.status.takes_writes();
@@ -134,6 +136,12 @@ impl<S: Storage> Replica<S> {
             }
             changed => changed,
         };
+        // A restricted site has nothing to hand over, and nobody to catch up with.
+        let changed = changed.map(|status| match status {
+            MemberStatus::Draining if self.catalog.member(server_id).is_none() => MemberStatus::Down,
+            MemberStatus::Joining if self.catalog.member(server_id).is_none() => MemberStatus::Active,
+            status => status,
+        });
         match changed {
             Ok(status) if status == member.status && status != MemberStatus::Removed => Ok(self.nothing_written()),
             Ok(status) => self.write_system(&SystemRecord::Member(Member { status, ..member.clone() }), now),
@@ -141,6 +149,22 @@ impl<S: Storage> Replica<S> {
                 Err(Refusal::MemberChange { server_id, status: member.status, instead: instead.to_owned() })
             }
         }
+    }
+
+    /// Makes the `hubs` active, and removes all members but those and the `others`. This node can be a removed one.
+    pub(super) fn reclaim(&mut self, hubs: &[u32], others: &[u32], now: Now) -> Result<Written, Refusal> {
+        if !self.config.cluster_id.is_of_placement() || !hubs.contains(&self.config.server_id) {
+            return Err(Refusal::Placement("only a hub can reclaim, and only a placement".to_owned()));
+        }
+        let written = self.change_catalog(now, |editor| editor.reclaim(hubs, others))?;
+        self.membership.removal_report = None;
+        self.membership.is_reclaimed = true;
+        Ok(written)
+    }
+
+    /// Whether this process has undone its removal, which no other member then needs to confirm.
+    pub fn is_reclaimed(&self) -> bool {
+        self.membership.is_reclaimed
     }
 
     /// Records in the history that this node was restored from a backup.
@@ -252,6 +276,7 @@ impl<S: Storage> Replica<S> {
         for link in self.peers.links() {
             self.refuse_removed(link);
         }
+        self.close_misplaced_links();
     }
 
     fn follow_own_record(&mut self, before: &Catalog) {
@@ -325,12 +350,12 @@ impl<S: Storage> Replica<S> {
     pub(super) fn own_status(&self) -> Option<MemberStatus> {
         match &self.membership.removal_report {
             Some(_) => Some(MemberStatus::Removed),
-            None => self.catalog.member(self.config.server_id).map(|member| member.status),
+            None => self.catalog.member_or_site(self.config.server_id).map(|member| member.status),
         }
     }
 
     pub(super) fn own_record_is(&self, status: MemberStatus) -> bool {
-        self.catalog.member(self.config.server_id).is_some_and(|member| member.status == status)
+        self.catalog.member_or_site(self.config.server_id).is_some_and(|member| member.status == status)
     }
 
     /// Handles a member's report that this server was removed. That member may know more than this node's catalog.
@@ -346,6 +371,7 @@ impl<S: Storage> Replica<S> {
             self.event(Event::ToldRemoved { by });
         }
         self.membership.removal_report = Some(report);
+        self.membership.is_reclaimed = false;
         self.lose_confirmation();
     }
 

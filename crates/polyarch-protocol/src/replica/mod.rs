@@ -8,7 +8,7 @@
 //! **Architecture Invariant:** [`Replica`]'s private `commit` is the only way into the log, for client and peer writes
 //! alike.
 //!
-//! The replica consists of parts that own their state: the write path, peers, membership, conflicts, coordination, and
+//! The replica consists of parts that own their state: the write path, peers, followers, membership, conflicts, coordination, and
 //! the watches, indexes and scripts of Redis.
 //!
 //! A part that needs more than its own state has a handler, such as `Router`, `Sweeper` or `Certification`. The handler
@@ -27,6 +27,7 @@ mod coordination;
 mod faults;
 #[cfg(test)]
 mod fixture;
+mod followers;
 mod introduction;
 mod io;
 mod members;
@@ -58,6 +59,9 @@ pub use config::{CoordinationConfig, Durability, ReplicaConfig, Timings};
 use conflicts::Conflicts;
 use coordination::Coordination;
 use faults::Faults;
+pub use followers::PeerStream;
+pub(crate) use followers::takes_call;
+use followers::{Followers, Following};
 pub use io::{BLOCKED_MS, Input, Now, Output, RequestTag};
 use members::Membership;
 pub use members::REMOVED_DIAL_INTERVAL_MS;
@@ -87,6 +91,8 @@ pub struct Replica<S> {
     membership: Membership,
     ticks: Ticks,
     peers: Peers,
+    followers: Followers,
+    following: Following,
     /// A known base in terms of which this node's applied-set could not be expressed.
     invalid_base: Option<Dot>,
     faults: Faults,
@@ -131,6 +137,8 @@ impl<S: Storage> Replica<S> {
             membership: Membership::default(),
             ticks: Ticks::new(now),
             peers,
+            followers: Followers::default(),
+            following: Following::default(),
             invalid_base: None,
             faults: Faults::default(),
             counters: CountersView::default(),
@@ -243,6 +251,12 @@ impl<S: Storage> Replica<S> {
             Input::LinkUp { link, server_id, dialed, version, address } => {
                 self.link_up(link, PeerSession::new(server_id, dialed, version, address), now);
             }
+            Input::LinkDown(link) if self.followers.has_link(link) => self.end_follower(link),
+            Input::Message(link, message) if self.followers.has_link(link) => self.follower_message(link, message, now),
+            Input::Unreadable(link, error) if self.followers.has_link(link) => {
+                self.close_follower(link, &error.to_string());
+            }
+            Input::FeedGroup { link, .. } if self.followers.has_link(link) => self.reject_write_sets(link, now),
             Input::LinkDown(link) => self.link_down(link, now),
             Input::Message(link, message) => self.message(link, message, now),
             Input::Unreadable(link, error) => self.unreadable(link, &error.to_string(), now),
@@ -265,6 +279,7 @@ impl<S: Storage> Replica<S> {
                 self.compare_clocks();
                 self.tick_time(now);
                 self.tick_peers(now);
+                self.tick_followers(now);
                 self.publish_base_when_due(now);
                 self.announce_rules(now);
                 self.watch_conflicts(now);
@@ -346,6 +361,7 @@ impl<S: Storage> Replica<S> {
         }
         self.writes.validate(self.config.server_id)?;
         self.peers.validate()?;
+        self.followers.validate()?;
         self.indexes.validate()?;
         self.scripting.validate()?;
         self.notifier.validate()?;

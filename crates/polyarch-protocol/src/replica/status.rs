@@ -32,7 +32,51 @@ impl<S: Storage> Replica<S> {
         let planned: BTreeSet<u32> = topology.edges(&live).union(&bypass).filter_map(|edge| edge.other(me)).collect();
         let others = self.catalog.members().filter(|member| member.server_id != me);
         let unreported = self.peers.unreported(&self.durable.applied);
-        others.map(|member| self.peer_view(member, &live, &planned, unreported)).collect()
+        let mut views: Vec<_> = others.map(|member| self.peer_view(member, &live, &planned, unreported)).collect();
+        if self.is_restricted() {
+            // It needs one hub, and sends nothing.
+            let hubs = self.hubs_to_follow();
+            let is_linked = views.iter().any(|view| view.linked);
+            views.retain(|view| if is_linked { view.linked } else { hubs.contains(&view.server_id) });
+            for view in &mut views {
+                view.planned = true;
+                view.ahead = 0;
+            }
+        }
+        views.extend(self.follower_views());
+        views.sort_by_key(|view| view.server_id);
+        views
+    }
+
+    /// The restricted sites that are linked or have left. Nothing here waits for an absent one.
+    fn follower_views(&self) -> Vec<PeerView> {
+        let progress = self.followers.progress();
+        let ours = &self.durable.applied;
+        let mut views = Vec::new();
+        for site in self.catalog.restricted_sites().filter(|_| !self.is_restricted()) {
+            let theirs = progress.get(&site.server_id);
+            if theirs.is_none() && !site.status.has_left() {
+                continue;
+            }
+            let digests =
+                theirs.filter(|(applied, _)| *applied == ours).and_then(|(_, digest)| digest.zip(self.durable.digest));
+            views.push(PeerView {
+                server_id: site.server_id,
+                name: site.name.clone(),
+                status: site.status,
+                addresses: Vec::new(),
+                linked: theirs.is_some(),
+                planned: theirs.is_some(),
+                reachable: theirs.is_some(),
+                links: theirs.map(|_| self.config.server_id).into_iter().collect(),
+                cut: false,
+                behind: 0,
+                ahead: theirs.map_or(0, |(applied, _)| missing(applied, ours)),
+                equal: digests.map(|(theirs, ours)| theirs == ours),
+                clock_offset_ms: None,
+            });
+        }
+        views
     }
 
     fn peer_view(&self, member: &Member, live: &BTreeSet<u32>, planned: &BTreeSet<u32>, unreported: u64) -> PeerView {

@@ -190,6 +190,8 @@ pub struct CallRoutes {
     pub(crate) links: BTreeMap<LinkId, PeerVersion>,
     /// For each other reachable member, the best links in order.
     pub(crate) next_hops: BTreeMap<u32, Vec<LinkId>>,
+    /// The links of restricted sites, each with its site. They carry only inquiries and their responses.
+    pub(crate) sites: BTreeMap<LinkId, u32>,
 }
 
 impl CallRoutes {
@@ -220,8 +222,24 @@ impl CallRoutes {
 
     /// The best link for a call among those that are `usable`, if that link carries it.
     pub fn next_hop(&self, call: &Call, is_usable: impl Fn(LinkId) -> bool) -> Option<LinkId> {
+        if matches!(call.body, CallBody::Inquiry(..)) && call.from == self.server_id {
+            let mut links = self.sites.iter().filter(|(_, site)| **site == call.to).map(|(link, _)| *link);
+            if let Some(link) = links.rfind(|link| is_usable(*link)) {
+                return Some(link);
+            }
+        }
         let best = self.next_hops.get(&call.to)?.iter().copied().find(|link| is_usable(*link));
         best.filter(|link| self.carries(*link, call))
+    }
+
+    /// Whether a call has arrived from a restricted site that may make it.
+    pub fn takes_from_site(&self, link: LinkId, call: &Call) -> bool {
+        self.sites.get(&link).is_some_and(|site| crate::replica::takes_call(call, *site, self.server_id))
+    }
+
+    /// The restricted sites that are linked to this node.
+    pub fn sites(&self) -> impl Iterator<Item = u32> {
+        self.sites.values().copied()
     }
 
     /// The other members that are reachable.

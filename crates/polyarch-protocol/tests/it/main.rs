@@ -42,6 +42,7 @@ mod redis;
 mod redis_indexes;
 mod redis_scripts;
 mod renewals;
+mod restricted;
 mod reviews;
 mod salvage;
 mod schema;

@@ -16,11 +16,15 @@ use super::repair::{RepairError, io_error, remove_directory, repair};
 use crate::config::StoreConfig;
 use crate::files::{Directory, Files, exists};
 use crate::lock::DirectoryLock;
+use crate::maintenance::salvage::SALVAGE;
+use crate::markers::{CHECKPOINT, LOG_BEGINS};
 use crate::state::{STATE, StateDirectory, StateOpener, set_aside_stores};
-use crate::store::SNAPSHOT;
+use crate::store::{LOG, SNAPSHOT};
 
 const REQUEST: &str = "rebuild.toml";
 const FETCHED: &str = "rebuild";
+/// The files that the last replacement has moved aside.
+const REPLACED: &str = "rebuild.replaced";
 
 /// A request to replace the state store at the next start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,12 +36,20 @@ pub struct Rebuild {
     pub needs_members: bool,
     /// The write sets that the node had applied.
     pub applied: AppliedSet,
+    /// Whether the fetched snapshot replaces the log too. `applied` is then that of the snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replacement: bool,
 }
 
 impl Rebuild {
     /// A request that is not stored yet.
     pub fn new(reason: String, needs_members: bool, applied: AppliedSet) -> Self {
-        Self { reason, needs_members, applied }
+        Self { reason, needs_members, applied, is_replacement: false }
+    }
+
+    /// A request to keep only the fetched snapshot, which has these write sets.
+    pub fn replacement(reason: String, applied: AppliedSet) -> Self {
+        Self { reason, needs_members: true, applied, is_replacement: true }
     }
 
     /// The directory for a snapshot that the rebuild is to merge.
@@ -61,6 +73,9 @@ impl Rebuild {
     /// # Errors
     /// If it cannot be written. The next start then keeps the state store.
     pub fn request(&self, directory: &Path) -> io::Result<()> {
+        if self.is_replacement {
+            remove_directory(&directory.join(REPLACED)).map_err(io::Error::other)?;
+        }
         let text = toml::to_string(self).map_err(io::Error::other)?;
         Directory::unopened(directory).write_atomically(REQUEST, text.as_bytes())
     }
@@ -102,12 +117,14 @@ impl Rebuild {
     /// See [`RepairError`]. Nothing is lost, and the call can be repeated.
     pub fn run(&self, directory: &Path, config: &StoreConfig) -> Result<(), RepairError> {
         let lock = DirectoryLock::acquire(directory)?;
-        if exists(&directory.join(STATE)).map_err(io_error(directory))? {
+        if self.is_replacement {
+            move_aside(directory).map_err(io_error(directory))?;
+        } else if exists(&directory.join(STATE)).map_err(io_error(directory))? {
             StateDirectory::on_disk(directory, config.state.clone()).set_aside().map_err(RepairError::State)?;
         }
         // The repair takes the lock itself.
         drop(lock);
-        if self.needs_members {
+        if self.needs_members && !self.is_replacement {
             match repair(directory, config, None, |_| true) {
                 // An earlier attempt has set aside a log without write sets.
                 Ok(_) | Err(RepairError::Nothing(_)) => {}
@@ -122,4 +139,17 @@ impl Rebuild {
         }
         Self::withdraw(directory).map_err(io_error(directory))
     }
+}
+
+/// Moves all files with write sets or records to [`REPLACED`].
+fn move_aside(directory: &Path) -> io::Result<()> {
+    let aside = Directory::open(directory.join(REPLACED))?;
+    crate::index_cache::clear(directory)?;
+    for name in [STATE, LOG, SALVAGE, CHECKPOINT, LOG_BEGINS] {
+        if exists(&directory.join(name))? {
+            fs::rename(directory.join(name), directory.join(REPLACED).join(name))?;
+        }
+    }
+    aside.sync_directory()?;
+    Directory::unopened(directory).sync_directory()
 }

@@ -153,7 +153,9 @@ impl Refusal {
             Self::StorageFailed(_) => class("storage-failed", Kind::Storage).outcome(Outcome::Unknown).of_node(),
             Self::Behind { .. } => class("behind", Kind::Unavailable).retry(Retry::Elsewhere),
             Self::Token => class("token", Kind::Malformed),
-            Self::Forbidden { .. } | Self::Guarded(_) | Self::HistoryEntry(_) => class("forbidden", Kind::Forbidden),
+            Self::Forbidden { .. } | Self::Guarded(_) | Self::HistoryEntry(_) | Self::Restricted => {
+                class("forbidden", Kind::Forbidden)
+            }
             Self::UnknownMember(_) => class("unknown-member", Kind::NotFound),
             Self::Stopping => class("stopping", Kind::Unavailable).retry(Retry::AnyNode).of_node(),
             Self::Malformed(_) | Self::Report(_) | Self::Query { .. } => class("malformed", Kind::Malformed),
@@ -258,7 +260,8 @@ mod tests {
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
         transaction-too-large delete-too-large watch script-stopped converting conversion-running
         conversion-cancelled certified-delete-too-large placement placement-not-permitted not-held placement-closed
-        changed documents-affected already-saved malformed forbidden forbidden malformed clock-behind writes-stopped";
+        changed documents-affected already-saved malformed forbidden forbidden malformed clock-behind writes-stopped
+        forbidden";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {

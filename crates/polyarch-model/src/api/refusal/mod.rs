@@ -665,6 +665,12 @@ pub enum Refusal {
     /// is that of [`Refusal::WritesStopped`].
     #[error("this node is stuck, probably because its disk hangs; nothing was written. Use another node")]
     Stuck,
+    /// A restricted site was asked to write in the root, or to reach its leader.
+    #[error(
+        "this node is a restricted site, which only follows the root; nothing was written. Send writes of the root and \
+         certified reads to a hub, or select the site's placement"
+    )]
+    Restricted,
 }
 
 impl From<ContextError> for Refusal {

@@ -10,6 +10,7 @@ use super::{
     field_changes, is_keyspace_name, member_key, member_rules_key, stored_level, topology_key,
 };
 use crate::cluster::bases::BasesReader;
+use crate::cluster::catalog::MemberStatus;
 use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
 use crate::cluster::enrolment::InvitationName;
 use crate::cluster::level::Feature;
@@ -188,6 +189,12 @@ impl Catalog {
                 Ok(SystemRecord::Site(site)) if key.key() == site.record_key() => {
                     catalog.enrolment.sites.insert(site.server_id, site);
                 }
+                Ok(SystemRecord::Restriction(mut restriction)) if key.key() == restriction.record_key() => {
+                    restriction.is_pending = siblings.iter().all(|sibling| {
+                        matches!(SystemRecord::decode(&sibling.value), Ok(SystemRecord::Restriction(one)) if one.is_pending)
+                    });
+                    catalog.enrolment.restrictions.insert(restriction.server_id, restriction);
+                }
                 Ok(SystemRecord::SiteCopy(copy)) if key.key() == copy.record_key() => {
                     catalog.enrolment.copies.insert(copy.server_id, copy);
                 }
@@ -214,6 +221,7 @@ impl Catalog {
         catalog.certification.converting.extend(copies);
         catalog.merge_fields();
         catalog.link_histories();
+        catalog.separate_restricted_sites();
         for declarations in catalog.declarations.values_mut() {
             declarations.has_defaults = catalog.schema.supports(Feature::Defaults);
         }
@@ -221,6 +229,19 @@ impl Catalog {
         catalog.bases = bases;
         catalog.unreadable.extend(unreadable);
         catalog
+    }
+
+    /// A restricted site has a member's record only if it was trusted, or an administrator has changed its status.
+    fn separate_restricted_sites(&mut self) {
+        for restriction in self.enrolment.restrictions.values().filter(|one| !one.is_pending) {
+            let server_id = restriction.server_id;
+            let former = self.members.remove(&server_id);
+            let status = former.as_ref().map_or(MemberStatus::Active, |member| member.status);
+            let recorded = self.enrolment.sites.get(&server_id).map(|site| site.name.clone());
+            let name = recorded.or(former.map(|member| member.name)).or(restriction.placements.first().cloned());
+            let site = Member { server_id, name: name.unwrap_or_default(), addresses: Vec::new(), status };
+            self.enrolment.restricted_sites.insert(server_id, site);
+        }
     }
 
     fn require(&mut self, id: KeyspaceId, fields: impl Iterator<Item = String>) {

@@ -48,6 +48,7 @@
 //! | `Site` | `site/SERVER` | any |
 //! | `RevokedMachine` | `revoked-machine/` and the SHA-256 of the key | any |
 //! | `SiteCopy` | `site-copy/SERVER` | any |
+//! | `Restriction` | `restricted/SERVER` | 9 |
 //! | a blocked login, with an empty value | `blocked/LOGIN` | 7 |
 //!
 //! Release 0.1.0 replicates bases and reviews without interpreting them.
@@ -61,7 +62,7 @@ use super::{
 };
 use crate::cluster::certification::Leader;
 use crate::cluster::clocks::SuspectClock;
-use crate::cluster::enrolment::{Renewal, RevokedMachine, SiteCopy, SiteRecord};
+use crate::cluster::enrolment::{Renewal, Restriction, RevokedMachine, SiteCopy, SiteRecord};
 use crate::cluster::level::Level;
 use crate::cluster::ownership::Boundary;
 use crate::cluster::revocation::Revocation;
@@ -168,6 +169,8 @@ pub enum SystemRecord {
     RevokedMachine(RevokedMachine),
     /// A site that has run on two machines. Older releases ignore it.
     SiteCopy(SiteCopy),
+    /// A restricted site. A sibling that is in force wins.
+    Restriction(Restriction),
 }
 
 /// A published base, as the difference from its parent.

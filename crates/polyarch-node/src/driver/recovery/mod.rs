@@ -11,6 +11,7 @@
 
 mod check;
 mod log_proof;
+mod reload;
 mod replacement;
 mod restart;
 
@@ -30,6 +31,7 @@ use crate::config::LogRetention;
 use crate::config::settings::NodeSettings;
 use check::{Finding, StateCheck};
 use log_proof::LogProof;
+use reload::RootReload;
 use replacement::Replacement;
 pub(crate) use restart::RestartVotes;
 
@@ -65,6 +67,7 @@ pub(super) struct StateRecovery {
     source: Option<(u32, AppliedSet)>,
     log_proof: LogProof,
     replacement: Replacement,
+    reload: RootReload,
 }
 
 /// What decides whether a damaged state store can be rebuilt.
@@ -163,6 +166,7 @@ impl StateRecovery {
             is_source_linked: false,
             log_proof: LogProof::default(),
             replacement: Replacement::new(cluster_id),
+            reload: RootReload::new(settings.config.data_dir.clone(), cluster_id, floor_bytes),
         }
     }
 
@@ -193,6 +197,9 @@ impl StateRecovery {
             return;
         }
         self.reviewed = Some(Instant::now());
+        if self.damage.is_none() && self.reload.advance(committer, links) {
+            return self.restart.cast(&self.directory, true);
+        }
         if self.damage.is_none() {
             self.damage = self.find_damage(committer);
         }
@@ -247,6 +254,7 @@ impl StateRecovery {
     pub(super) fn stop(mut self, committer: &Committer) {
         self.check.stop();
         self.replacement.stop();
+        self.reload.stop();
         if let Some(reason) = self.damage.clone() {
             self.decide(committer, &reason);
             self.restart.withdraw(&self.directory);

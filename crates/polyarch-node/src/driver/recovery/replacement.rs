@@ -59,6 +59,19 @@ impl Replacement {
         self.fetched.is_some()
     }
 
+    /// The write sets of the complete snapshot.
+    pub(super) fn applied(&self) -> Option<AppliedSet> {
+        Some(self.fetched.as_ref()?.heads()?.applied().clone())
+    }
+
+    /// Ends the fetch, and removes a complete snapshot.
+    pub(super) fn discard(&mut self) {
+        self.stop();
+        if let Some(Err(error)) = self.fetched.take().map(Incoming::remove) {
+            warn!(%error, "cannot remove a snapshot that is no longer needed");
+        }
+    }
+
     /// Begins a fetch, unless one is running or has just failed.
     pub(super) fn fetch(&mut self, directory: &Path, floor_bytes: u64, donors: &[(u32, Connection)]) {
         if self.fetching.is_some() || Instant::now() < self.not_before || donors.is_empty() {

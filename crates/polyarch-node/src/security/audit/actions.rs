@@ -144,6 +144,8 @@ fn of_command(command: &Command) -> Option<Action> {
         }
         Command::ClaimInvitation { invitation, .. } => action!("invitation-claim", "{invitation:?}"),
         Command::RecordSite(site) => action!("site-record", "{:?} member {}", site.name, site.server_id),
+        Command::Restrict(site) => action!("site-restrict", "member {}", site.server_id),
+        Command::Reclaim { hubs, .. } => action!("site-reclaim", "for members {hubs:?}"),
         Command::AbandonMachines(server_id) => action!("site-abandon", "member {server_id}"),
         Command::Renew(renewals) => action!("certificates-renew", "{}", renewals.len()),
         Command::Require { keyspace, members } => {

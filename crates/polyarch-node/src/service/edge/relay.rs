@@ -51,6 +51,13 @@ impl Service {
         if let SiteResponse::Own(report) = *response { Some(report) } else { None }
     }
 
+    /// The restricted sites that are linked to another hub. None, if it does not respond.
+    pub(in crate::service) async fn sites_linked_to(&self, hub: u32, timeout: Duration) -> Vec<u32> {
+        let frame = self.inquire(hub, RequestV3::Sites(SiteRequest::Linked), timeout).await;
+        let Some(Ok(ResponseV3::Sites(response))) = frame.map(|frame| decode(&frame)) else { return Vec::new() };
+        if let SiteResponse::Linked(sites) = *response { sites } else { Vec::new() }
+    }
+
     /// None, if the member does not respond.
     pub(in crate::service) async fn alarms_of(&self, member: u32, timeout: Duration) -> Vec<AlarmView> {
         match self.inquire(member, Request::Alarms.into(), timeout).await.map(|frame| decode(&frame)) {

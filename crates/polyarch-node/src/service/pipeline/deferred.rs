@@ -268,6 +268,9 @@ impl<T: Transport> Pipeline<T> {
             | Command::RecordSite(_)
             | Command::RecordRevokedMachine(_)
             | Command::AbandonMachines(_)
+            | Command::Restrict(_)
+            | Command::AdvertiseSite { .. }
+            | Command::Reclaim { .. }
             | Command::ResetTimestamps { .. }
             | Command::CreateCertified { .. }
             | Command::SetVoters { .. }

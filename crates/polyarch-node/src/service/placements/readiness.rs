@@ -88,7 +88,7 @@ impl Registry {
         match self.state(placement) {
             None => {
                 let has_source = others.iter().any(|holder| holder.status != MemberStatus::Joining);
-                let stays = root.member(server_id).is_none_or(|own| own.status.takes_writes());
+                let stays = root.member_or_site(server_id).is_none_or(|own| own.status.takes_writes());
                 let joins = stays && has_source && credentials.permits(placement);
                 (joins || (stays && is_needed)).then_some(Shortfall::Loading)
             }

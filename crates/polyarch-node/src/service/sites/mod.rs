@@ -2,6 +2,7 @@
 //!
 //! `service/edge/relay.rs` fetches the reports over the links.
 
+mod changes;
 mod gaps;
 mod report;
 mod revoked;
@@ -23,21 +24,26 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::access::permissions::Permissions;
-use super::{Service, unsupported};
+use super::{Service, blocking, unsupported};
 use crate::channels::call_router::CallRouter;
 use crate::config::derived::now;
 use crate::request::Reply;
 
 /// A hub keeps the table in this file. It is only a hint.
 const FILE: &str = "sites.json";
+const ROOT_SECRET: &str = "the secret of this invitation would follow from the root, which restricted sites can read. \
+    Give a site a placement. For another member, issue a certificate with `polyarch certs node`";
 const CONTACT_INTERVAL: Duration = Duration::from_secs(5);
 /// A hub asks for the reports after this many of those intervals.
 const REPORT_INTERVALS: u64 = 6;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const HUB_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Sites {
     pub(super) router: Arc<CallRouter>,
     known: Mutex<BTreeMap<u32, SiteView>>,
+    /// The restricted sites that were linked to the other hubs at the last look.
+    elsewhere: Mutex<Vec<u32>>,
     /// When the last round of reports began. It is locked during a round.
     asked: tokio::sync::Mutex<Instant>,
     checks: Semaphore,
@@ -48,6 +54,7 @@ impl Sites {
         Self {
             router,
             known: Mutex::default(),
+            elsewhere: Mutex::default(),
             asked: Instant::now().into(),
             checks: Semaphore::new(gaps::RUNNING_MAX),
         }
@@ -63,6 +70,10 @@ impl Service {
         let response = match request {
             SiteRequest::Relay { to, frame } => return self.relay(to, &frame, permissions).await,
             SiteRequest::Gaps => SiteResponse::Gaps(self.gaps(permissions).await?),
+            SiteRequest::Changes(server_id) => {
+                let service = self.clone();
+                SiteResponse::Changes(blocking(move || service.changes_of(server_id)).await?)
+            }
             _ if self.scope.placement.is_some() => {
                 return Err(Refusal::Placement("sites belong to the whole cluster, so use the root".to_owned()));
             }
@@ -76,6 +87,11 @@ impl Service {
                 self.collect_reports().await;
                 SiteResponse::Table(self.site_rows())
             }
+            SiteRequest::KnownTable => {
+                self.ask_other_hubs().await;
+                SiteResponse::Table(self.site_rows())
+            }
+            SiteRequest::Linked => SiteResponse::Linked(self.sites.router.linked_sites()),
             SiteRequest::Hosts => SiteResponse::Hosts(self.access.certificates.gateway_hosts()),
             SiteRequest::Own => SiteResponse::Own(self.own_report().await),
             SiteRequest::Secret { invitation, claim, placement } => {
@@ -83,6 +99,9 @@ impl Service {
                 let name = InvitationName::parse(&invitation).ok_or_else(unsupported)?;
                 if claim.is_some() && catalog.enrolment().claims.get(&name) != claim.as_ref() {
                     return Err(Refusal::Unauthenticated);
+                }
+                if claim.is_none() && placement.is_none() && catalog.restricted_sites().next().is_some() {
+                    return Err(Refusal::Placement(ROOT_SECRET.to_owned()));
                 }
                 let mut scopes = self.placements.open().into_iter().chain([self.scope.clone()]);
                 let scope = scopes.find(|scope| scope.placement.as_ref().map(ToString::to_string) == placement);
@@ -101,6 +120,7 @@ impl Service {
         self.sites.known.lock().extend(stored.into_iter().flatten().map(|view| (view.server_id, view)));
         for round in 0.. {
             sleep(CONTACT_INTERVAL).await;
+            self.ask_other_hubs().await;
             self.note_contacts();
             if round % REPORT_INTERVALS == 0 && self.is_hub() {
                 self.collect_reports().await;
@@ -131,13 +151,15 @@ impl Service {
         let mut views: BTreeMap<u32, SiteView> =
             self.site_views().into_iter().map(|view| (view.server_id, view)).collect();
         let invited = catalog.enrolment().sites.keys().copied();
-        let all: BTreeSet<u32> = catalog.members().map(|member| member.server_id).chain(invited).collect();
+        let all: BTreeSet<u32> =
+            catalog.members().chain(catalog.restricted_sites()).map(|member| member.server_id).chain(invited).collect();
         let row = |server_id: u32| {
             let mut view = views.remove(&server_id).unwrap_or_default();
             view.server_id = server_id;
             catalog.site_name(server_id).clone_into(&mut view.name);
             let state = catalog.site_state(server_id, view.is_reachable, now().wall_ms);
             let mut row = SiteRow::new(view, Some(state));
+            row.is_restricted = catalog.restricted_site(server_id).is_some();
             let alarms = revoked::alarms_of(&catalog, |one| one == server_id);
             row.alarms.extend(alarms.iter().map(|alarm| alarm.name().to_owned()));
             row.alarms.dedup();
@@ -148,10 +170,13 @@ impl Service {
 
     fn note_contacts(&self) {
         let catalog = self.view.published().catalog;
-        let reachable = self.sites.router.reachable();
+        let reachable =
+            [self.sites.router.reachable(), self.sites.router.linked_sites(), self.sites.elsewhere.lock().clone()]
+                .concat();
+        let sites = catalog.restricted_sites().filter(|site| catalog.has_joined(site.server_id));
         let mut known = self.sites.known.lock();
         let mut before = std::mem::take(&mut *known);
-        for member in catalog.members().filter(|member| member.status != MemberStatus::Removed) {
+        for member in catalog.members().chain(sites).filter(|member| member.status != MemberStatus::Removed) {
             let mut view = before.remove(&member.server_id).unwrap_or_default();
             view.server_id = member.server_id;
             view.name.clone_from(&member.name);
@@ -165,12 +190,23 @@ impl Service {
         }
     }
 
+    /// A restricted site that reaches only another hub is not away.
+    async fn ask_other_hubs(&self) {
+        let catalog = self.view.published().catalog;
+        let Topology::Star { hubs } = catalog.topology() else { return };
+        if catalog.restricted_sites().next().is_some() && self.is_hub() {
+            let linked = join_all(hubs.iter().map(|hub| self.sites_linked_to(*hub, HUB_TIMEOUT))).await;
+            *self.sites.elsewhere.lock() = linked.concat();
+        }
+    }
+
     /// Callers that wait for a running round share the next one.
     async fn collect_reports(self: &Arc<Self>) {
         let called = Instant::now();
         let mut asked = self.sites.asked.lock().await;
         if *asked <= called {
             *asked = Instant::now();
+            self.ask_other_hubs().await;
             join_all(self.site_views().iter().map(|view| self.collect_report(view.server_id))).await;
         }
     }

@@ -54,7 +54,12 @@ pub(super) fn alarms_of(root: &Catalog, is_selected: impl Fn(u32) -> bool) -> Ve
     let mut alarms = Vec::new();
     for machine in root.revoked_machines().filter(|machine| is_selected(machine.server_id)) {
         let RevokedMachine { server_id, address, .. } = machine.clone();
-        alarms.push(Event::RevokedMachine { server_id, name: name(server_id), address });
+        alarms.push(Event::RevokedMachine {
+            server_id,
+            name: name(server_id),
+            address,
+            is_restricted: root.restriction(server_id).is_some(),
+        });
     }
     for (&server_id, copy) in root.enrolment().copies.iter().filter(|(server_id, _)| is_selected(**server_id)) {
         alarms.push(Event::SiteCopied { server_id, name: name(server_id), addresses: copy.addresses.clone() });

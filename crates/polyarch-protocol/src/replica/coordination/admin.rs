@@ -7,6 +7,7 @@ use crate::api::admin::Command;
 use crate::api::forward::Work;
 use crate::api::v3::ResponseV3;
 use crate::api::{Refusal, Response, Written};
+use crate::cluster::catalog::MemberChange;
 use crate::cluster::level::Feature;
 use crate::replica::size_limit_of;
 use crate::replica::write::catalog::schema::check_creation;
@@ -124,7 +125,8 @@ impl<S: Storage> Replica<S> {
                 self.change_catalog(now, |editor| editor.ensure(&keyspace, &wanted)).map(Some)
             }
             Command::ClaimInvitation { invitation, claim } => {
-                let reachable = self.peers.link_states().component(self.config.server_id);
+                let mut reachable = self.peers.link_states().component(self.config.server_id);
+                reachable.extend(self.followers.links().map(|(_, site)| site));
                 self.change_catalog(now, |editor| editor.claim_invitation(&invitation, claim, &reachable)).map(Some)
             }
             Command::Renew(renewals) => self.change_catalog(now, |editor| editor.renew(renewals)).map(Some),
@@ -133,9 +135,21 @@ impl<S: Storage> Replica<S> {
                 self.change_catalog(now, |editor| editor.record_revoked_machine(*machine)).map(Some)
             }
             Command::AbandonMachines(server_id) => {
-                let has_twin = self.peers.other_twins().contains_key(&server_id);
+                let has_twin = self.other_twins().contains_key(&server_id);
                 self.change_catalog(now, |editor| editor.abandon_machines(server_id, has_twin)).map(Some)
             }
+            Command::Restrict(restriction) if self.is_voter(restriction.server_id) => Err(Refusal::Placement(format!(
+                "member {} cannot be restricted, because {}",
+                restriction.server_id,
+                MemberChange::VOTER_REMEDY
+            ))),
+            Command::Restrict(restriction) => {
+                self.change_catalog(now, |editor| editor.restrict(*restriction)).map(Some)
+            }
+            Command::AdvertiseSite { placement, server_id, status } => {
+                self.change_catalog(now, |editor| editor.advertise_site(&placement, server_id, status)).map(Some)
+            }
+            Command::Reclaim { hubs, others } => self.reclaim(&hubs, &others, now).map(Some),
             Command::Require { keyspace, members } => {
                 self.change_catalog(now, |editor| editor.set_required(&keyspace, &members)).map(Some)
             }

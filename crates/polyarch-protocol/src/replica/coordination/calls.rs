@@ -56,13 +56,15 @@ impl<S: Storage> Replica<S> {
     pub fn call_routes(&self, known: &CallRoutes) -> Option<CallRoutes> {
         let group = self.followed_group();
         let hops_max = self.hops_max();
-        if known.group == group && known.hops_max == hops_max && !self.peers.has_outdated(known) {
+        let has_sites = self.followers.links().eq(known.sites.iter().map(|(link, site)| (*link, *site)));
+        if known.group == group && known.hops_max == hops_max && has_sites && !self.peers.has_outdated(known) {
             return None;
         }
         Some(CallRoutes {
             boot_id: self.config.boot_id,
             hops_max,
             group,
+            sites: self.followers.links().collect(),
             ..self.peers.call_routes(self.config.server_id)
         })
     }

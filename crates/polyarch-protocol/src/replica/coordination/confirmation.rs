@@ -256,7 +256,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn start_confirmation(&mut self, now: Now) {
         let is_running = self.unconfirmed_by().is_some();
         let knows_members = !self.may_predate_the_cluster() || !self.coordination.confirmation.excused.is_empty();
-        if knows_members && !is_running {
+        if knows_members && !is_running && !self.only_follows() {
             self.coordination.confirmation.confirming = tenures_of(self.config.server_id, &self.catalog);
             self.coordination.confirmation.started_ms = Some(now.mono_ms);
             self.start_barrier(Purpose::Confirmation, Report::Node, u64::MAX, now);

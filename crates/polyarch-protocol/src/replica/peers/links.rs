@@ -140,6 +140,15 @@ impl Linker<'_> {
         self.drop_links_to(|server_id| actions.drop.contains(&server_id));
     }
 
+    /// The plan of a restricted site, which dials these members and drops no link.
+    pub(super) fn follow(&mut self, mut hubs: BTreeSet<u32>, now: Now) {
+        let state = &mut *self.state;
+        hubs.retain(|id| {
+            !state.link_states.own().names(*id) && !state.cut.contains(id) && !state.is_unreadable(*id, now)
+        });
+        state.dial = hubs;
+    }
+
     /// Closes the links to members that are not planned, except those that a catch-up needs.
     fn drop_links_to(&mut self, is_unplanned: impl Fn(u32) -> bool) {
         // Whichever end is catching up may be missing the topology itself. The link would then be dialled again, the feeds

@@ -68,7 +68,7 @@ impl Loading {
         for session in sessions.values_mut() {
             let Some(heartbeat) = &session.heartbeat else { continue };
             // A new member of release 0.3 sends digests, and only its status shows that it is still catching up.
-            let status = catalog.member(session.server_id).map(|member| member.status);
+            let status = catalog.member_or_site(session.server_id).map(|member| member.status);
             // The target stays, because a busy member also sends heartbeats without a digest.
             if heartbeat.digest.is_some() && !matches!(status, None | Some(MemberStatus::Joining)) {
                 session.load_target.get_or_insert_with(|| heartbeat.applied.clone());

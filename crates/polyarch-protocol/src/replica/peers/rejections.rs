@@ -19,7 +19,7 @@ impl Rejections {
         Event::Refused { server_id, reason: reason.to_owned() }
     }
 
-    pub(super) fn remove(&mut self, server_id: u32) {
+    pub(in crate::replica) fn remove(&mut self, server_id: u32) {
         self.0.remove(&server_id);
     }
 

@@ -19,11 +19,11 @@ pub(super) type Sessions = BTreeMap<LinkId, PeerSession>;
 #[derive(Debug)]
 pub(in crate::replica) struct PeerSession {
     pub(in crate::replica) server_id: u32,
-    pub(super) dialed: bool,
+    pub(in crate::replica) dialed: bool,
     /// The negotiated protocol version.
     pub(in crate::replica) version: PeerVersion,
     /// The remote address.
-    pub(super) address: String,
+    pub(in crate::replica) address: String,
     /// The peer's boot id, once its hello was accepted.
     pub(super) established: Option<u128>,
     pub(in crate::replica) heartbeat: Option<Heartbeat>,
@@ -134,6 +134,11 @@ impl PeerSession {
         self.heartbeat.as_ref().is_some_and(|heartbeat| {
             self.serving.iter().any(|origin| heartbeat.applied.seq(*origin) < self.own_first_applied.seq(*origin))
         })
+    }
+
+    /// Whether the peer has subscribed to any origin.
+    pub(in crate::replica) fn is_served(&self) -> bool {
+        !self.serving.is_empty()
     }
 
     /// Whether write sets may arrive on its feed.

@@ -1,7 +1,7 @@
 //! The steps that the replica takes for the handlers of its peers: outputs, commits, and calls of its other parts.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -130,7 +130,7 @@ impl<S: Storage> Replica<S> {
         let can_store = !self.has_failed() && has_space_or_tries;
         self.with_feeder(|feeder| feeder.fetch_when_unfed(can_store, now));
         self.with_linker(|linker| linker.tick(now));
-        for (server_id, addresses) in self.peers.other_twins() {
+        for (server_id, addresses) in self.other_twins() {
             // If this node cannot write, the next tick tries again.
             let _ = self.change_catalog(now, |editor| editor.record_copy(server_id, addresses));
         }
@@ -142,6 +142,11 @@ impl<S: Storage> Replica<S> {
         if self.peers.has_many_links() {
             self.plan_links(now);
         }
+    }
+
+    /// The other servers that run twice, each with the addresses of the processes.
+    pub(in crate::replica) fn other_twins(&self) -> BTreeMap<u32, Vec<String>> {
+        self.peers.other_twins().into_iter().chain(self.followers.twins()).collect()
     }
 
     /// What keeps this member from passing on the write sets of others.
@@ -193,11 +198,19 @@ impl<S: Storage> Replica<S> {
             if self.peers.update_distances() {
                 self.replan(now);
             }
-            self.with_linker(|linker| linker.plan(now));
+            if self.is_restricted() {
+                let hubs = self.hubs_to_follow();
+                self.with_linker(|linker| linker.follow(hubs, now));
+            } else {
+                self.with_linker(|linker| linker.plan(now));
+            }
         }
     }
 
     pub(in crate::replica) fn link_up(&mut self, link: LinkId, session: PeerSession, now: Now) {
+        if self.open_follower(link, &session, now) {
+            return;
+        }
         let is_cut = self.with_linker(|linker| linker.refuse_cut(link, session.server_id));
         if !is_cut && !self.reject_outdated(link, session.server_id, session.version) {
             self.with_linker(|linker| linker.open(link, session, now));
@@ -323,6 +336,9 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn wake_feeds(&mut self, origins: &BTreeSet<Origin>) {
         // What is durable needs nothing more of the log.
         self.outputs.extend_immediate(self.peers.links_serving(origins).map(Output::FeedMore));
+        if !origins.is_empty() {
+            self.outputs.extend_immediate(self.followers.links().map(|(link, _)| Output::FeedMore(link)));
+        }
     }
 
     pub(in crate::replica) fn feed_group(&mut self, link: LinkId, subscription: u64, write_sets: Vec<Bytes>, now: Now) {
@@ -523,7 +539,7 @@ impl<S: Storage> Replica<S> {
     /// member is known, or a member is unreachable. Nodes that join concurrently may have met only each other, and the
     /// path to the known members may lead through a member that is still unknown.
     pub fn wants_seeds(&self) -> bool {
-        self.peer_queries().wants_seeds()
+        if self.is_restricted() { !self.peers.dial.is_empty() } else { self.peer_queries().wants_seeds() }
     }
 
     /// Whether every other member is known to have durably applied `applied`, which may then be removed from the log.
@@ -548,7 +564,7 @@ impl<S: Storage> Replica<S> {
 
     /// Whether a member that should be running is unreachable, or a planned link to such a member is not up.
     pub fn is_missing_a_member(&self) -> bool {
-        self.peer_queries().is_missing_a_member()
+        if self.is_restricted() { !self.has_link() } else { self.peer_queries().is_missing_a_member() }
     }
 
     /// Whether this node may be missing write sets that a member had when its link came up, or that a reachable member

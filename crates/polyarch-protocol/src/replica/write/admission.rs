@@ -29,6 +29,8 @@ pub(super) struct Standing {
     /// Whether a member has reported this node's removal.
     pub(super) is_reported_removed: bool,
     pub(super) is_loading: bool,
+    /// Whether this node is a restricted site, and this replica its root.
+    pub(super) only_follows: bool,
     /// Whether the disk is full and the storage has a reserve.
     pub(super) is_in_reserve: bool,
     pub(super) is_too_full_to_certify: bool,
@@ -62,6 +64,7 @@ impl Admission<'_> {
 
     /// Checks what needs a single process: everything but plain writes of keys without an owner.
     pub(in crate::replica) fn check_sole_process(&self) -> Result<(), Refusal> {
+        self.check_unrestricted()?;
         self.twins.map_or(Ok(()), |addresses| Err(Refusal::Twin { addresses: addresses.to_vec() }))
     }
 
@@ -73,11 +76,12 @@ impl Admission<'_> {
 
     /// Whether this node may delete by itself, as the sweeper does.
     pub(in crate::replica) fn may_clean_up(&self) -> bool {
-        self.check_sole_process().is_ok() && self.deletes_refused().is_none()
+        self.check_sole_process().is_ok() && self.check_change(true).is_ok()
     }
 
     /// Checks a plain write. One that only deletes may use the reserve of a full disk.
     pub(in crate::replica) fn check_change(&self, only_deletes: bool) -> Result<(), Refusal> {
+        self.check_unrestricted()?;
         let refusal = if only_deletes { self.deletes_refused() } else { self.writes_refused() };
         refusal.map_or(Ok(()), Err)
     }
@@ -101,7 +105,18 @@ impl Admission<'_> {
         self.check_present()
     }
 
+    fn check_unrestricted(&self) -> Result<(), Refusal> {
+        if self.standing.only_follows { Err(Refusal::Restricted) } else { Ok(()) }
+    }
+
+    /// Whether this node may readmit itself and other hubs, whatever a site has claimed about it.
+    pub(in crate::replica) fn check_reclaimable(&self) -> Result<(), Refusal> {
+        let loading = self.standing.is_loading.then_some(Refusal::NotJoined);
+        self.system_writes_refused().or(loading).map_or(Ok(()), Err)
+    }
+
     fn check_present(&self) -> Result<(), Refusal> {
+        self.check_unrestricted()?;
         let removed = self.standing.status.filter(|status| *status == MemberStatus::Removed);
         self.system_writes_refused().or(removed.map(Refusal::MemberIs)).map_or(Ok(()), Err)
     }

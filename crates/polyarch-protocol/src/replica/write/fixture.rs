@@ -109,6 +109,7 @@ impl Node {
                 status: Some(MemberStatus::Active),
                 is_reported_removed: false,
                 is_loading: false,
+                only_follows: false,
                 is_in_reserve: false,
                 is_too_full_to_certify: false,
             },

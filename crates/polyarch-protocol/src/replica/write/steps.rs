@@ -54,6 +54,7 @@ impl<S: Storage> Replica<S> {
             status: self.own_status(),
             is_reported_removed: self.membership.removal_reported_by().is_some(),
             is_loading: self.is_loading(),
+            only_follows: self.only_follows(),
             is_in_reserve: self.is_full() && self.storage.has_reserve(),
             is_too_full_to_certify: self.is_too_full_to_certify(),
         }
@@ -231,6 +232,10 @@ impl<S: Storage> Replica<S> {
         now: Now,
         changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
     ) -> Result<Written, Refusal> {
+        // No other member would ever get the write.
+        if self.only_follows() {
+            return Err(Refusal::Restricted);
+        }
         let dot = self.dot_of_next_write(now);
         let hlc = self.writes.next_timestamp(now);
         let write_set =

@@ -26,8 +26,8 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let InvitationName { server_id, replaces, .. } = invitation;
         let catalog = self.view.catalog;
         let claims = &catalog.enrolment().claims;
-        let status = catalog.member(server_id).map(|member| member.status);
-        let is_taken = status.is_some() || claims.keys().any(|other| other.server_id == server_id);
+        let status = catalog.member_or_site(server_id).map(|member| member.status);
+        let is_taken = catalog.has_joined(server_id) || catalog.enrolment().has_claim(server_id);
         let cause = match claims.get(&invitation) {
             _ if invitation.is_revoked(catalog) => "it was revoked",
             _ if status == Some(MemberStatus::Removed) => "that member was removed",
@@ -85,8 +85,8 @@ impl<S: Storage> CatalogEditor<'_, S> {
     ) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
         let enrolment = self.view.catalog.enrolment();
-        if enrolment.copies.contains_key(&server_id) || !enrolment.claims.keys().any(|name| name.server_id == server_id)
-        {
+        let is_site = enrolment.has_claim(server_id) || self.view.catalog.restriction(server_id).is_some();
+        if enrolment.copies.contains_key(&server_id) || !is_site {
             return Ok(Decision::Nothing);
         }
         let copy = SiteCopy::new(server_id, addresses);

@@ -9,6 +9,7 @@ mod ensure;
 mod indexes;
 pub(in crate::replica) mod ranges;
 mod required;
+mod restrictions;
 pub(in crate::replica) mod rules;
 pub(in crate::replica) mod schema;
 pub(in crate::replica) mod size_limit;

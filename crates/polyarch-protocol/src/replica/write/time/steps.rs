@@ -52,6 +52,9 @@ impl<S: Storage> Replica<S> {
     /// Every member must therefore be reachable, which has also checked the clock.
     pub(in crate::replica) fn reset_timestamps(&mut self, is_forced: bool, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::ClockReset)?;
+        if self.only_follows() {
+            return Ok(self.nothing_written());
+        }
         self.admission().check_writable()?;
         self.tick_time(now);
         if self.writes.clock.stamps_alarm(&self.config, now).is_none() {

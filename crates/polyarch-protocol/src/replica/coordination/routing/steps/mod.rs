@@ -122,7 +122,11 @@ impl<S: Storage> Replica<S> {
     }
 
     fn route(&mut self, queued: &Queued, now: Now) -> Route {
-        self.find_route(queued, now).unwrap_or_else(Route::Reject)
+        let needs_members = |route: &Route| !matches!(route, Route::Here | Route::Reject(_));
+        match self.find_route(queued, now).unwrap_or_else(Route::Reject) {
+            route if self.only_follows() && needs_members(&route) => Route::Reject(Refusal::Restricted),
+            route => route,
+        }
     }
 
     fn find_route(&mut self, queued: &Queued, now: Now) -> Result<Route, Refusal> {

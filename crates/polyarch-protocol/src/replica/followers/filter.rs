@@ -1,0 +1,105 @@
+//! What a member takes from the link of a restricted site.
+
+use polyarch_crdt::Origin;
+
+use crate::replication::call::{Call, CallBody};
+use crate::replication::peer::{BasedHeartbeat, Heartbeat, HeartbeatDelta, Hello, PeerMessage, Subscribe};
+
+/// A stream that the other end of a link has opened, besides the control stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerStream {
+    /// Routed calls.
+    Calls,
+    /// Pub/sub packets.
+    Packets,
+    /// The query of a joining node for its server id.
+    ServerIdQuery,
+    /// A request for a snapshot.
+    Snapshot,
+}
+
+/// The messages that have an effect. None of them changes anything but the site's own link.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Taken {
+    Hello(Hello),
+    Heartbeat(Heartbeat),
+    BasedHeartbeat(BasedHeartbeat),
+    HeartbeatDelta(HeartbeatDelta),
+    Subscribe(Subscribe),
+    SubscribeMore(Vec<Origin>),
+    ClockProbe(u64),
+}
+
+/// `None` for a message that is dropped.
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(super) fn take(message: PeerMessage) -> Option<Taken> {
+    match message {
+        PeerMessage::Hello(hello) => Some(Taken::Hello(hello)),
+        PeerMessage::Heartbeat(heartbeat) => Some(Taken::Heartbeat(heartbeat)),
+        PeerMessage::BasedHeartbeat(heartbeat) => Some(Taken::BasedHeartbeat(heartbeat)),
+        PeerMessage::HeartbeatDelta(delta) => Some(Taken::HeartbeatDelta(delta)),
+        PeerMessage::Subscribe(subscribe) => Some(Taken::Subscribe(subscribe)),
+        PeerMessage::SubscribeMore(origins) => Some(Taken::SubscribeMore(origins)),
+        PeerMessage::ClockProbe(probe) => Some(Taken::ClockProbe(probe)),
+        // The node has already delivered the calls that `takes_call` allows.
+        PeerMessage::Call(_)
+        | PeerMessage::Refuse(_)
+        | PeerMessage::LinkStates(_)
+        | PeerMessage::Twin(_)
+        | PeerMessage::Removed(_)
+        | PeerMessage::Returned(_)
+        | PeerMessage::Progress(_)
+        | PeerMessage::PackedProgress(_)
+        | PeerMessage::Digest(_)
+        | PeerMessage::BucketKeys(_)
+        | PeerMessage::Base(_)
+        | PeerMessage::ClockReply(_) => None,
+    }
+}
+
+/// Whether the member `own` takes a call from the link of `site`. It relays none.
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(crate) fn takes_call(call: &Call, site: u32, own: u32) -> bool {
+    let is_allowed = match call.body {
+        CallBody::Inquired(..) => true,
+        CallBody::Reach { .. }
+        | CallBody::Reached(_)
+        | CallBody::Forward(_)
+        | CallBody::Forwarded(_)
+        | CallBody::Raft { .. }
+        | CallBody::Stalled(_)
+        | CallBody::ScriptMissing
+        | CallBody::Sentinel(_)
+        | CallBody::Script(_)
+        | CallBody::Inquiry(..) => false,
+    };
+    is_allowed && call.from == site && call.to == own
+}
+
+impl PeerStream {
+    /// Whether a member reads this stream of a restricted site. A feed of such a site closes its link.
+    pub fn is_taken_from_site(self) -> bool {
+        match self {
+            Self::Calls | Self::ServerIdQuery | Self::Snapshot => true,
+            Self::Packets => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn only_the_sites_own_response_to_an_inquiry_is_taken() {
+        let call = |from, to, body| Call { from, to, caller: 1, id: 0, hops_left: 9, body };
+        let response = || CallBody::Inquired(7, Bytes::new());
+        assert!(takes_call(&call(3, 1, response()), 3, 1));
+        assert!(!takes_call(&call(4, 1, response()), 3, 1));
+        assert!(!takes_call(&call(3, 2, response()), 3, 1));
+        assert!(!takes_call(&call(3, 1, CallBody::Inquiry(7, Bytes::new())), 3, 1));
+    }
+}
