@@ -101,7 +101,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         meaning: "The key of the node's certificate is revoked. Other members reject its links.",
         risk: "Writes that only this node has are unavailable to the others until it reconnects.",
         action: "If the node is to stay a member, issue a certificate with `polyarch certs node --server-id ID \
-            --overwrite`, and install it with its key. A site needs an invitation from `polyarch site add --replace` \
+            --overwrite`, and install it with its key. A site needs an invitation from `polyarch site invite --replace` \
             instead. Otherwise stop the node and remove the member.",
         notes: "The node learns of this from the replicated revocation, or when a member rejects its dial. It still \
             serves clients. See [Revocation](../../certs/README.md#revocation), \
@@ -551,7 +551,7 @@ pub const GUIDES: &[AlarmGuide] = &[
             writes, and cannot send them.",
         risk: "The writes that only this machine has. Totals of its placements exit with status 6.",
         action: "Keep the machine's disk. Stop any newer machine of the site once `polyarch site list` shows no unsent \
-            writes. Run `polyarch site add NAME --replace`, and start the old machine with that invitation. It then \
+            writes. Run `polyarch site invite NAME --replace`, and start the old machine with that invitation. It then \
             sends its writes, and is the site's machine again. If it was stolen or erased, run `polyarch site abandon \
             NAME` instead.",
         notes: "The alarm lasts until one of the two happens, also if the machine stops dialling. For a member that has \
@@ -622,6 +622,15 @@ pub const GUIDES: &[AlarmGuide] = &[
         action: "Let the unwanted machine run for a minute without clients, and stop it. When the alarm `twin` has \
             ended, run `polyarch site abandon NAME`.",
         notes: "",
+    },
+    AlarmGuide {
+        name: "site-rogue",
+        meaning: "A restricted site has sent writes of the root. Polyarch never does that, so someone else uses the \
+            site's key.",
+        risk: "Nothing in the root, because the writes were dropped. The site's own placements may be damaged.",
+        action: "Run `polyarch site revoke NAME`, and replace the machine.",
+        notes: "The alarm ends an hour after the last attempt. See [Revoke a stolen \
+            machine](../deployment/sites.md#revoke-a-stolen-machine).",
     },
     AlarmGuide {
         name: "slow-script",

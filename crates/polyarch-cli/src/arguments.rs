@@ -246,7 +246,7 @@ Examples:
     #[command(subcommand)]
     Placement(Placement),
     /// Add, list and revoke sites, such as shops
-    #[command(subcommand, after_help = "Example:\n  polyarch site add shop-07")]
+    #[command(subcommand, after_help = "Example:\n  polyarch site invite shop-07")]
     Site(Site),
     Events(Events),
     Audit(Audit),

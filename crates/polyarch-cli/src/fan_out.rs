@@ -8,9 +8,10 @@ use polyarch_client::{Client, Error, MemberStatus, NodeAddress, Obstacle, PeerVi
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::commands::site::{absence, absent_sites};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::terminal::printable_line;
+use crate::terminal::{note, printable_line};
 
 /// Without an explicit timeout, how long to wait for a node that the other members cannot reach either.
 const UNREACHABLE_WAIT: Duration = Duration::from_secs(3);
@@ -40,6 +41,8 @@ pub(crate) struct Answered {
     /// A client for further requests to this node.
     pub(crate) client: Client,
     pub(crate) status: StatusView,
+    /// Such a member can be a restricted site, whose list of members must not be trusted.
+    is_relayed: bool,
 }
 
 /// A member that should be running and did not respond.
@@ -87,6 +90,7 @@ impl FanOut {
         }
         if !connection.is_picked {
             fan_out.silent = fan_out.missing().into_iter().map(|member| fan_out.silent_member(member)).collect();
+            fan_out.note_absent_sites().await;
         }
         fan_out
     }
@@ -112,6 +116,21 @@ impl FanOut {
         ))
     }
 
+    /// No command waits for a restricted site, which is no member of the root.
+    async fn note_absent_sites(&self) {
+        let is_hub = |answered: &&Answered| !answered.is_relayed && answered.client.placement_name().is_none();
+        let Some(hub) = self.answered.values().find(is_hub) else { return };
+        let mut absent = absent_sites(&hub.client).await;
+        absent.retain(|site| !self.answered.contains_key(&site.server_id));
+        match &absent[..] {
+            [] => {}
+            [site] => note(&format!("{}, and is left out", absence(site))),
+            all => {
+                note(&format!("{} restricted sites are away, and are left out; see `polyarch site list`", all.len()))
+            }
+        }
+    }
+
     /// Starts a request to each address that has not been tried. Returns whether there was any.
     fn send(&mut self, client: &Client, nodes: Vec<NodeAddress>, requests: &mut Requests) -> bool {
         let before = self.attempts.len();
@@ -120,7 +139,9 @@ impl FanOut {
                 continue;
             }
             let (index, client) = (self.attempts.len(), client.only(&node));
-            requests.spawn(async move { (index, client.status().await.map(|status| Answered { client, status })) });
+            requests.spawn(async move {
+                (index, client.status().await.map(|status| Answered { client, status, is_relayed: false }))
+            });
             // The response or the error replaces this outcome, unless the request is abandoned.
             let reason = "no response, and the other members have no link to it".to_owned();
             let tried = vec![Tried { node: node.clone(), reason, obstacle: Obstacle::NoAnswer }];
@@ -129,23 +150,38 @@ impl FanOut {
         self.attempts.len() > before
     }
 
-    /// Asks the members that the first responding node reaches. Those of the profile are meant to be dialled.
+    /// Asks the members that a responding node reaches. A restricted site may be linked to only one hub. The members of the
+    /// profile are meant to be dialled.
     async fn ask_over_links(&mut self, connection: &Connection) {
-        let mut responded =
+        let responded =
             self.attempts.iter().filter_map(|(node, outcome)| Some((node.clone(), *outcome.as_ref().ok()?)));
-        let Some((node, relay_id)) = responded.next() else { return };
+        let relays: Vec<(NodeAddress, u32)> = responded.collect();
+        let mut asked = BTreeSet::new();
+        for (node, relay_id) in relays {
+            self.ask_through(connection, &node, relay_id, &mut asked).await;
+        }
+    }
+
+    async fn ask_through(
+        &mut self,
+        connection: &Connection,
+        node: &NodeAddress,
+        relay_id: u32,
+        asked: &mut BTreeSet<u32>,
+    ) {
         let is_due = |peer: &&PeerView| {
             peer.reachable
                 && should_run(peer)
                 && !self.answered.contains_key(&peer.server_id)
                 && !addresses(peer).any(|address| connection.nodes.contains(&address))
         };
-        let relays: Vec<Client> = (0..RELAYS).map(|_| connection.client.only(&node)).collect();
-        let members = self.answered[&relay_id].status.peers.iter().filter(is_due);
+        let relays: Vec<Client> = (0..RELAYS).map(|_| connection.client.only(node)).collect();
+        let members =
+            self.answered[&relay_id].status.peers.iter().filter(is_due).filter(|peer| asked.insert(peer.server_id));
         let requests = members.zip(relays.iter().cycle()).map(async |(member, relay)| {
             let client = relay.reporting_on(member.server_id);
             let status = client.status().await.ok().filter(|status| status.server_id == member.server_id)?;
-            Some(Answered { client, status })
+            Some(Answered { client, status, is_relayed: true })
         });
         for answered in join_bounded(requests).await.into_iter().flatten() {
             self.attempts.push((node.clone(), Ok(answered.status.server_id)));
@@ -178,7 +214,8 @@ impl FanOut {
 
     /// The members that should be running and have not responded, according to those that have.
     fn missing(&self) -> Vec<&PeerView> {
-        let known = self.answered.values().flat_map(|answered| &answered.status.peers);
+        let known =
+            self.answered.values().filter(|answered| !answered.is_relayed).flat_map(|answered| &answered.status.peers);
         let missing = known.filter(|peer| should_run(peer) && !self.answered.contains_key(&peer.server_id));
         missing.map(|peer| (peer.server_id, peer)).collect::<BTreeMap<_, _>>().into_values().collect()
     }

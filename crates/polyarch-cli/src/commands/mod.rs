@@ -20,9 +20,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::{Session, Written};
+use polyarch_client::{Client, Profile, Session, SiteView, Written};
 
 use crate::failure::Failure;
+use crate::fan_out::should_run;
 use crate::json::WrittenObject;
 use crate::terminal::{Output, answer, note};
 
@@ -39,8 +40,17 @@ fn print_written(written: &Written, json: bool) -> Result<(), Failure> {
     printed.map_err(|failure| failure.after("the write succeeded"))
 }
 
-/// Waits until every member has a change that the session wrote, and then prints it.
+/// Waits until every member but an absent restricted site has a change that the session wrote, and then prints it.
 async fn announce(session: &Session, written: &Written, json: bool) -> Result<(), Failure> {
+    if let Some(absent) = absent_holders(session).await {
+        let ids: Vec<u32> = absent.iter().map(|site| site.server_id).collect();
+        if !certs::revoke::await_all_but(session, &ids, Duration::from_millis(Profile::TIMEOUT_MS_DEFAULT)).await? {
+            absent
+                .iter()
+                .for_each(|site| note(&format!("{}, and gets the change with its next link", site::absence(site))));
+        }
+        return print_written(written, json);
+    }
     let mut wait = pin!(session.synchronize());
     let result = match tokio::time::timeout(QUIET_WAIT, &mut wait).await {
         Ok(result) => result,
@@ -51,6 +61,18 @@ async fn announce(session: &Session, written: &Written, json: bool) -> Result<()
     };
     result.map_err(|error| Failure::unannounced(&error))?;
     print_written(written, json)
+}
+
+/// The restricted sites that hold the client's placement and are away, if there are any.
+async fn absent_holders(client: &Client) -> Option<Vec<SiteView>> {
+    client.placement_name()?;
+    let mut holders = client.status().await.ok()?.peers;
+    holders.retain(|peer| should_run(peer) && !peer.reachable);
+    holders.first()?;
+    let sites =
+        client.root().known_site_table().await.ok()?.into_iter().filter(|row| row.is_restricted).map(|row| row.site);
+    let absent: Vec<_> = sites.filter(|site| holders.iter().any(|peer| peer.server_id == site.server_id)).collect();
+    (!absent.is_empty()).then_some(absent)
 }
 
 /// Asks on a terminal before all data of a keyspace is deleted, and fails without one. `effect` precedes the keyspace.

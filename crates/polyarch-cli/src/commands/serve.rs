@@ -68,7 +68,7 @@ pub(crate) struct Serve {
 /// The options of `start`.
 #[derive(Debug, Args)]
 pub(crate) struct Start {
-    /// An invitation from `polyarch cluster` or `site add`, a node.toml, or a directory with one of them
+    /// An invitation from `polyarch cluster` or `site invite`, a node.toml, or a directory with one of them
     #[arg(conflicts_with = "file", value_name = "FILE")]
     invitation: Option<PathBuf>,
     /// The directory for the invited node's node.toml, certificates and data
@@ -210,7 +210,10 @@ impl Start {
         }
         let settings =
             run.config.load_strictly().map_err(|failure| with_file_hint(failure, &run.config).misconfigured())?;
-        run.until_stopped(node, settings, if from_sites { IfEmpty::LoadFromSites } else { IfEmpty::Bootstrap })
+        if from_sites {
+            return run.until_stopped(node.load_from_sites(), settings, IfEmpty::LoadFromSites);
+        }
+        run.until_stopped(node, settings, IfEmpty::Bootstrap)
     }
 }
 
@@ -281,7 +284,7 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empt
     spawn_blocking(move || announce(address));
     tokio::select! {
         () = node.restart_needed() => {
-            warn!("restarting to rebuild a damaged state store");
+            warn!("restarting to rebuild a state store");
             let mut stopping = std::pin::pin!(stop(node));
             tokio::select! {
                 () = &mut stopping => Ok(Ended::ToRestart),
@@ -314,7 +317,9 @@ async fn start(node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> 
     }
     if if_empty == IfEmpty::LoadFromSites {
         match polyarch_node::check(&settings).map_err(start_failure)?.identity {
-            Some(_) => warn!("--from-sites has no effect, because this node belongs to a cluster"),
+            Some(_) => {
+                warn!("this node belongs to a cluster, so --from-sites has an effect only while it is still loading")
+            }
             None => {
                 _ = polyarch_node::bootstrap_from_sites(&settings, systemd::started).await.map_err(start_failure)?
             }

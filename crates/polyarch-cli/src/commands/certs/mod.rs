@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use polyarch_transport::certs::{
     CertificateFiles, CertificateOptions, MEMBER_VALIDITY_DAYS, create_ca, issue, issue_gateway, issue_holder,
+    issue_restricted,
 };
 use polyarch_transport::{
     CertificateDetails, CertificateName, CertificateNameError, ClientName, ClusterName, Host, Identity,
@@ -52,6 +53,9 @@ pub(crate) enum Certs {
         /// Do not keep the placements of the replaced certificate
         #[arg(long)]
         no_placements: bool,
+        /// Mark the node as a restricted site. --overwrite keeps the mark of the certificate that it replaces
+        #[arg(long)]
+        restricted: bool,
         #[command(flatten)]
         making: Making,
     },
@@ -129,12 +133,12 @@ impl Certs {
                 note("ca.key is needed only to issue certificates; do not copy it to the nodes");
                 Ok(())
             }
-            Self::Node { server_id, no_placements, making } => {
+            Self::Node { server_id, no_placements, restricted, making } => {
                 let given = connection.placement_patterns();
                 if no_placements && !given.is_empty() {
                     return Err(Failure::usage("--no-placements cannot be used with --placement"));
                 }
-                issue_node(server_id, (no_placements || !given.is_empty()).then_some(given), &making)
+                issue_node(server_id, (no_placements || !given.is_empty()).then_some(given), restricted, &making)
             }
             Self::Client { name, making } => {
                 let identity = Identity::Client { cluster: cluster_of(&making.dir)?, name };
@@ -154,7 +158,12 @@ impl Certs {
 }
 
 /// Issues a node's certificate with the `given` placements, or else with those of the certificate that it replaces.
-fn issue_node(server_id: u32, given: Option<&[PlacementPattern]>, making: &Making) -> Result<(), Failure> {
+fn issue_node(
+    server_id: u32,
+    given: Option<&[PlacementPattern]>,
+    is_restricted: bool,
+    making: &Making,
+) -> Result<(), Failure> {
     let identity = Identity::Node { cluster: cluster_of(&making.dir)?, server_id };
     let file = CertificateFiles::of(&making.dir, &identity).certificate;
     let former = match placements_in(&file) {
@@ -165,7 +174,11 @@ fn issue_node(server_id: u32, given: Option<&[PlacementPattern]>, making: &Makin
         Err(_) => Vec::new(),
     };
     let placements = given.unwrap_or(&former);
-    written(&issue_holder(&making.dir, &identity, placements, &making.options())?)?;
+    if is_restricted || describe_all(&file).is_ok_and(|former| former[0].is_restricted) {
+        written(&issue_restricted(&making.dir, &identity, placements, &making.options())?)?;
+    } else {
+        written(&issue_holder(&making.dir, &identity, placements, &making.options())?)?;
+    }
     for pattern in &former {
         if given.is_none() {
             note(&format!("the new certificate keeps `--placement {pattern}`"));

@@ -13,7 +13,7 @@ use polyarch_transport::{CertificateName, Identity, describe_all};
 use serde_json::json;
 
 use super::{check_authority, date_time, note_early_end};
-use crate::commands::site::absence;
+use crate::commands::site::{absence, absent_sites};
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::terminal::{Output, counted, note, printable_line, warn};
@@ -122,7 +122,7 @@ async fn await_members(
         expiries.get(&site.server_id).is_some_and(|new| expiry >= Some(*new))
     };
     let begun = Instant::now();
-    let pending = loop {
+    let mut pending = loop {
         let mut pending = connection.client.sites().await?;
         pending.retain(|site| !is_renewed(site));
         if pending.iter().all(|site| !site.is_reachable) || begun.elapsed() >= connection.timeout {
@@ -130,6 +130,12 @@ async fn await_members(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+    let absent = absent_sites(&connection.client).await;
+    let is_left = |site: &mut SiteView| {
+        expiries.contains_key(&site.server_id) && absent.iter().any(|one| one.server_id == site.server_id)
+    };
+    let left: Vec<SiteView> = pending.extract_if(.., is_left).collect();
+    left.iter().for_each(|site| note(&format!("{}, and receives its certificate with its next link", absence(site))));
     for site in &pending {
         let name = format!("{} (member {})", printable_line(&site.name), site.server_id);
         if !expiries.contains_key(&site.server_id) {
@@ -146,6 +152,6 @@ async fn await_members(
             counted(pending.len() as u64, "member")
         )));
     }
-    note("every member uses its new certificate");
+    note(&format!("every {}member uses its new certificate", if left.is_empty() { "" } else { "other " }));
     Ok(())
 }

@@ -123,7 +123,10 @@ fn release(version: &str) -> Vec<u32> {
     version.split('.').take(2).map_while(|number| number.parse().ok()).collect()
 }
 
-async fn member_state(Answered { client, status }: Answered, outdated: &[u32]) -> Result<UpgradeMemberObject, Error> {
+async fn member_state(
+    Answered { client, status, .. }: Answered,
+    outdated: &[u32],
+) -> Result<UpgradeMemberObject, Error> {
     let state = match client.coordination().await {
         Err(error) if is_forbidden(&error) => return Err(error),
         _ if outdated.contains(&status.server_id) => OLD,

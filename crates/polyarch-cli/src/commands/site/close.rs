@@ -1,7 +1,7 @@
 //! `polyarch site close`: drain, remove and revoke a site by its name.
 
 use clap::Args;
-use polyarch_client::{MemberChange, MemberStatus, PeerView};
+use polyarch_client::{MemberChange, MemberStatus, SiteView};
 use polyarch_protocol::enrolment::{SiteEnd, SiteRecord};
 use polyarch_transport::certs::CertificateFiles;
 use polyarch_transport::describe_all;
@@ -19,7 +19,7 @@ use crate::terminal::{note, printable_line};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The site rejects writes from the start of the command. The hubs keep its data. You can repeat the command after an \
-interruption. To open the site again, run `polyarch node rejoin ID --all-placements` and `polyarch site add --replace`.
+interruption. To open the site again, run `polyarch node rejoin ID --all-placements` and `polyarch site invite --replace`.
 
 With --json, one line per user whose logins have ended: {\"user\", \"placement\"}
 
@@ -49,9 +49,14 @@ impl Close {
             return Err(Failure::refused(format_args!("the profile leads to `{name}` itself; nothing was changed"))
                 .hint("send the command to a hub"));
         }
-        let member = status.peers.iter().find(|peer| peer.server_id == server_id);
-        let member = member.filter(|member| member.status != MemberStatus::Removed);
-        member.map_or(Ok(()), |member| self.check(member))?;
+        let row = SiteArguments::row(&connection.client, server_id).await?;
+        let placements = connection.placements().await?;
+        let is_holder = placements.iter().flat_map(|view| &view.holders).any(|holder| holder.server_id == server_id);
+        let own = status.peers.iter().find(|peer| peer.server_id == server_id).map(|peer| peer.status);
+        let is_removed = own == Some(MemberStatus::Removed);
+        // An absent restricted site is not among the peers.
+        let member = row.as_ref().map(|row| &row.site).filter(|_| !is_removed && (own.is_some() || is_holder));
+        member.map_or(Ok(()), |member| self.check(member, own))?;
         if !self.yes {
             let loss = if self.force { ", and the writes that only it has are lost" } else { "" };
             confirm_by_name(&format!("this closes `{name}` (member {server_id}) for good{loss}"), name.as_str())
@@ -64,9 +69,9 @@ impl Close {
             }
             member.apply(connection, MemberChange::Remove { force: self.force }, false).await?;
         }
-        Revoke { site: self.site.clone(), json: self.json }.run(connection).await?;
+        Revoke { site: self.site.clone(), json: self.json }.revoke(connection, false).await?;
         // A repetition must not change how the site was closed.
-        if member.is_some() || !status.peers.iter().any(|peer| peer.server_id == server_id) {
+        if !is_removed {
             let certificate = CertificateFiles::of(dir, &self.site.identity(server_id)?).certificate;
             let key = describe_all(certificate)?.swap_remove(0).key;
             let mut record = SiteRecord::new(server_id, name.to_string(), key.0, 0);
@@ -77,7 +82,7 @@ impl Close {
         Ok(())
     }
 
-    fn check(&self, member: &PeerView) -> Result<(), Failure> {
+    fn check(&self, member: &SiteView, status: Option<MemberStatus>) -> Result<(), Failure> {
         let name = &self.site.name;
         if self.force {
             return Ok(());
@@ -90,7 +95,7 @@ impl Close {
             ))
             .hint(format_args!("check {} and the node's `name`", self.site.id_file().display())));
         }
-        if !member.reachable && member.status != MemberStatus::Down {
+        if !member.is_reachable && status != Some(MemberStatus::Down) {
             return Err(Failure::refused(format_args!(
                 "`{name}` is away, so the hubs may be missing its last writes; nothing was changed"
             ))

@@ -1,4 +1,4 @@
-//! `polyarch site add`: the server id, the certificates, the placement and the invitation of a site.
+//! The server id, the certificates, the placement and the invitation of a site.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use polyarch_client::{Client, MemberStatus, NodeAddress, PlacementName, StatusView, Topology};
+use polyarch_client::{Client, MemberStatus, NodeAddress, PlacementName, SiteRow, SiteState, StatusView, Topology};
 use polyarch_node::{Invitation, InvitationDraft};
-use polyarch_protocol::enrolment::SiteRecord;
-use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue_gateway, issue_holder};
+use polyarch_protocol::enrolment::{Restriction, SiteRecord};
+use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue_gateway, issue_holder, issue_restricted};
 use polyarch_transport::{ClientName, Host, PlacementPattern, describe_all};
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -20,41 +20,23 @@ use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::terminal::{Output, counted, note, shell_word};
 
-/// Create a site's placement and certificates, and write the file with which it starts
+/// The options of `site invite` and `site add`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-The site runs `polyarch start NAME.invitation`. The invitation admits one machine once, through any hub, and expires. \
-Keep it secret until then. Hubs that cannot reach each other can each admit one machine, which raises the alarm twin.
-
-The hubs' certificates must permit the site's placements. The directory of the CA keeps the site's server id and \
-certificates, but not its keys.
-
---replace also replaces an invitation that has expired. Repeat any --peer with it. If the old machine recovers first, \
-it can use the new invitation instead, and keeps its writes.
-
-With --json: {\"name\", \"server_id\", \"invitation\"}
-
-Examples:
-  polyarch site add shop-07 --host 192.168.1.10
-  polyarch site add shop-07 --replace")]
-pub(crate) struct Add {
+pub(super) struct InvitationArguments {
     #[command(flatten)]
-    site: SiteArguments,
+    pub(super) site: SiteArguments,
     /// Invite another machine for an existing site. The key of the earlier machine or invitation is revoked
     #[arg(long)]
-    replace: bool,
+    pub(super) replace: bool,
     /// Names and addresses by which tills reach the site's HTTP API, with TLS [default: only its own host, without TLS]
     #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
-    hosts: Vec<Host>,
+    pub(super) hosts: Vec<Host>,
     /// Addresses that the site dials [default: those of the hubs]
     #[arg(long = "peer", value_name = "HOST:PORT", value_delimiter = ',')]
     peers: Vec<NodeAddress>,
     /// Further placements that the site holds; they are created too
     #[arg(long, value_name = "PLACEMENT", value_delimiter = ',')]
     also: Vec<PlacementName>,
-    /// Give the site no placement of its own
-    #[arg(long)]
-    no_placement: bool,
     /// Days until the invitation expires
     #[arg(long, value_name = "N", default_value_t = InvitationDraft::DAYS, value_parser = clap::value_parser!(u32).range(1..=365))]
     days: u32,
@@ -63,11 +45,26 @@ pub(crate) struct Add {
     out: Option<PathBuf>,
     /// Print one JSON object
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
 }
 
-impl Add {
-    pub(super) async fn run(&self, connection: &Connection) -> Result<(), Failure> {
+/// What a new site gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Restricted,
+    Trusted,
+    TrustedWithoutPlacement,
+}
+
+/// A written invitation.
+pub(super) struct Invited {
+    pub(super) server_id: u32,
+    pub(super) file: PathBuf,
+}
+
+impl InvitationArguments {
+    /// A site that is restricted stays so.
+    pub(super) async fn write(&self, connection: &Connection, mut kind: Kind) -> Result<Invited, Failure> {
         let SiteArguments { name, dir } = &self.site;
         let client = &connection.client;
         check_authority(dir, client).await?;
@@ -80,8 +77,11 @@ impl Add {
             .and_then(|file| file.lock().map(|()| file))
             .map_err(|error| Failure::file(&key, &error))?;
         let (_, status) = connection.member_status().await?;
-        let server_id = if self.replace { self.replaced_id(&status)? } else { self.new_id(&status, &out)? };
-        if let Some(other) = status.peers.iter().find(|peer| peer.server_id == server_id && peer.name != name.as_str())
+        let sites = client.known_site_table().await?;
+        let server_id =
+            if self.replace { self.replaced_id(&status, &sites)? } else { self.new_id(&status, &sites, &out)? };
+        let row = sites.iter().find(|row| row.site.server_id == server_id);
+        if let Some(other) = row.map(|row| &row.site).filter(|other| other.name != name.as_str())
             && connection.placements().await?.iter().any(|view| view.name == other.name)
         {
             return Err(Failure::refused(format_args!("member {server_id} is `{}`; nothing was changed", other.name))
@@ -90,43 +90,45 @@ impl Add {
                     self.site.id_file().display()
                 )));
         }
+        if row.is_some_and(|row| row.is_restricted) {
+            kind = Kind::Restricted;
+        }
         let peers = self.peers(client, &status, server_id).await?;
         if !matches!(status.topology, Topology::Star { .. }) {
             note("only the hubs of a star keep the sites' reports; see `polyarch topology set star --hubs`");
         }
         note_early_end(dir, None);
-        let invitation = self.invite(client, server_id, peers).await?;
+        let invitation = self.invite(client, server_id, peers, kind).await?;
         let id_file = self.site.id_file();
         fs::write(&id_file, format!("{server_id}\n")).map_err(|error| Failure::file(&id_file, &error))?;
         writeln!(temporary, "{invitation}").and_then(|()| temporary.as_file().sync_all()).map_err(unwritable)?;
         temporary.persist(&out).map_err(|error| unwritable(error.error))?;
-        self.print(server_id, &out)
+        Ok(Invited { server_id, file: out })
     }
 
-    fn new_id(&self, status: &StatusView, out: &Path) -> Result<u32, Failure> {
+    fn new_id(&self, status: &StatusView, sites: &[SiteRow], out: &Path) -> Result<u32, Failure> {
         let SiteArguments { name, dir } = &self.site;
-        if self.site.server_id()?.is_some()
-            || status.name == name.as_str()
-            || status.peers.iter().any(|peer| peer.name == name.as_str())
-        {
+        let is_taken =
+            |row: &SiteRow| row.site.name == name.as_str() && matches!(row.state, None | Some(SiteState::Member(_)));
+        if self.site.server_id()?.is_some() || sites.iter().any(is_taken) {
             return Err(Failure::refused(format_args!("the site `{name}` exists; nothing was changed"))
                 .hint("--replace invites another machine for it"));
         }
         if out.exists() {
             return Err(Failure::usage(format_args!("{} exists; nothing was changed", out.display())));
         }
-        let used = status.peers.iter().map(|peer| peer.server_id).chain([status.server_id]);
+        // A node of release 0.8 has its removed members only among its peers.
+        let used = sites.iter().map(|row| row.site.server_id).chain(status.peers.iter().map(|peer| peer.server_id));
         Ok(InvitationDraft::free_server_id(dir, &cluster_of(dir)?, used))
     }
 
-    fn replaced_id(&self, status: &StatusView) -> Result<u32, Failure> {
+    fn replaced_id(&self, status: &StatusView, sites: &[SiteRow]) -> Result<u32, Failure> {
         let server_id = self.site.known_id()?;
-        let member = status.peers.iter().find(|peer| peer.server_id == server_id);
-        if server_id == status.server_id || member.is_some_and(|member| member.reachable) {
+        if sites.iter().any(|row| row.site.server_id == server_id && row.site.is_reachable) {
             return Err(Failure::refused(format_args!("`{}` is running; nothing was changed", self.site.name))
                 .hint("stop it once `polyarch site list` shows no unsent writes; if it was stolen, run `polyarch site revoke`"));
         }
-        if member.is_some_and(|member| member.status == MemberStatus::Removed) {
+        if status.peers.iter().any(|peer| peer.server_id == server_id && peer.status == MemberStatus::Removed) {
             return Err(Failure::refused(format_args!("member {server_id} was removed; nothing was changed"))
                 .hint(format_args!("first run `polyarch node rejoin {server_id} --all-placements`")));
         }
@@ -147,29 +149,54 @@ impl Add {
         Ok(sites.into_iter().flat_map(|site| site.addresses).collect())
     }
 
-    async fn invite(&self, client: &Client, server_id: u32, peers: Vec<String>) -> Result<Invitation, Failure> {
+    async fn invite(
+        &self,
+        client: &Client,
+        server_id: u32,
+        peers: Vec<String>,
+        kind: Kind,
+    ) -> Result<Invitation, Failure> {
         let SiteArguments { name, dir } = &self.site;
         let identity = self.site.identity(server_id)?;
         let gateway_name: ClientName = name.as_str().parse().map_err(Failure::usage)?;
-        let mut patterns: Vec<PlacementPattern> = Vec::new();
-        let mut hosts = self.hosts.clone();
-        for placement in (!self.no_placement && !self.replace).then_some(name).into_iter().chain(&self.also) {
+        let is_new = !self.replace && kind != Kind::TrustedWithoutPlacement;
+        let created: Vec<&PlacementName> = is_new.then_some(name).into_iter().chain(&self.also).collect();
+        let mut patterns: Vec<PlacementPattern> =
+            created.iter().map(|one| one.as_str().parse().expect("a name is a pattern")).collect();
+        let former = CertificateFiles::of(dir, &identity).certificate;
+        if self.replace {
+            patterns.extend(describe_all(&former)?.swap_remove(0).placements);
+        }
+        if !patterns.iter().any(|pattern| pattern.matches(name))
+            && (kind == Kind::Restricted || client.known_site_table().await?.iter().any(|row| row.is_restricted))
+        {
+            return Err(Failure::refused(format_args!(
+                "`{name}` has no placement, so restricted sites could decrypt its invitation; nothing was changed"
+            ))
+            .hint(format_args!("pass --also {name}")));
+        }
+        // The placements come first, because the hubs' certificates may not permit them.
+        for placement in created {
             if !client.create_placement(placement).await? {
                 note(&format!("the placement `{placement}` exists, and the site gets its data"));
             }
-            patterns.push(placement.as_str().parse().expect("a name is a pattern"));
         }
+        if kind == Kind::Restricted {
+            client.restrict(restriction(server_id, &patterns)).await?;
+        }
+        let mut hosts = self.hosts.clone();
         if self.replace {
-            let former = CertificateFiles::of(dir, &identity).certificate;
-            patterns.extend(describe_all(&former)?.swap_remove(0).placements);
             client.revoke(revoke::of_file(&former, client.cluster())?).await?;
-            let gateway = self.site.gateway_certificate()?;
-            if hosts.is_empty() && gateway.exists() {
-                hosts = describe_all(gateway)?.swap_remove(0).hosts;
+            if hosts.is_empty() {
+                hosts = self.site.gateway_hosts()?;
             }
         }
         let options = CertificateOptions { overwrite: true, ..CertificateOptions::default() };
-        let node = issue_holder(dir, &identity, &patterns, &options)?;
+        let node = if kind == Kind::Restricted {
+            issue_restricted(dir, &identity, &patterns, &options)?
+        } else {
+            issue_holder(dir, &identity, &patterns, &options)?
+        };
         let gateway =
             (!hosts.is_empty()).then(|| issue_gateway(dir, Some(&gateway_name), &hosts, &options)).transpose()?;
         let mut draft = InvitationDraft::new(
@@ -192,17 +219,27 @@ impl Add {
         Ok(draft.seal(&secret, options.now, self.days)?)
     }
 
-    fn print(&self, server_id: u32, out: &Path) -> Result<(), Failure> {
+    /// `till_file` is that of `site invite`.
+    pub(super) fn print(&self, Invited { server_id, file }: &Invited, till_file: Option<&Path>) -> Result<(), Failure> {
         let name = self.site.name.as_str();
         let mut output = Output::stdout();
         if self.json {
-            output.json(&json!({"name": name, "server_id": server_id, "invitation": out.to_string_lossy()}))?;
+            let till = till_file.map(Path::to_string_lossy);
+            output.json(
+                &json!({"name": name, "server_id": server_id, "invitation": file.to_string_lossy(), "till": till}),
+            )?;
             return output.flush();
         }
-        output.line(out.display())?;
+        [&**file].into_iter().chain(till_file).try_for_each(|path| output.line(path.display()))?;
         output.flush()?;
         let days = counted(self.days.into(), "day");
-        note(&format!("{name} is member {server_id}. Within {days}, run there: polyarch start {}", shell_word(out)));
+        note(&format!("{name} is member {server_id}. Within {days}, run there: polyarch start {}", shell_word(file)));
         Ok(())
     }
+}
+
+/// The record of a restricted site whose certificate has these patterns.
+pub(super) fn restriction(server_id: u32, patterns: &[PlacementPattern]) -> Restriction {
+    let names = patterns.iter().filter(|pattern| !pattern.is_prefix());
+    Restriction::new(server_id, names.map(ToString::to_string).collect())
 }

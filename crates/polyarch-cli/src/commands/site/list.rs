@@ -8,8 +8,19 @@ use polyarch_http::json::SiteObject;
 use crate::failure::Failure;
 use crate::terminal::{Output, moment, printable_line};
 
-const HEADINGS: [&str; 10] =
-    ["ID", "SITE", "STATE", "LAST CONTACT", "UNSENT", "FREE DISK", "CLOCK", "CERTIFICATE", "VERSION", "ALARMS"];
+const HEADINGS: [&str; 11] = [
+    "ID",
+    "SITE",
+    "TRUST",
+    "STATE",
+    "LAST CONTACT",
+    "UNSENT",
+    "FREE DISK",
+    "CLOCK",
+    "CERTIFICATE",
+    "VERSION",
+    "ALARMS",
+];
 /// A smaller offset can be the delay of the report.
 const CLOCK_MS_MIN: u64 = 5_000;
 
@@ -17,11 +28,11 @@ const CLOCK_MS_MIN: u64 = 5_000;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The node asks the members over its links, so they can be behind NAT. Sites with problems come first. A site that is away \
-has its last report, and its unsent writes are unknown.
+has its last report, and its unsent writes are unknown. A member with full trust can change anything in the cluster.
 
 States:
   invited    no machine has used the site's last invitation
-  expired    that invitation has expired; run `site add --replace`
+  expired    that invitation has expired; run `site invite --replace`
   joining    the machine is loading its data
   active     it accepts writes
   draining   it rejects writes, and sends its last ones
@@ -29,7 +40,7 @@ States:
   revoked    its last key is revoked
   removed    it is no longer a member
 
-With --json, one line per site: {\"server_id\", \"name\", \"state\", \"reachable\", \"last_contact_ms\", \"unsent\", \"free_bytes\", \
+With --json, one line per site: {\"server_id\", \"name\", \"state\", \"restricted\", \"reachable\", \"last_contact_ms\", \"unsent\", \"free_bytes\", \
 \"clock_offset_ms\", \"certificate_expiry_ms\", \"version\", \"alarms\"}
 
 Example:
@@ -70,7 +81,7 @@ fn urgency(SiteRow { site, state, alarms, .. }: &SiteRow) -> u8 {
     }
 }
 
-fn row(SiteRow { site, state, alarms, .. }: &SiteRow) -> [String; 10] {
+fn row(SiteRow { site, state, alarms, is_restricted, .. }: &SiteRow) -> [String; 11] {
     let report = site.report.as_ref();
     let clock = |offset: i64| {
         if offset.unsigned_abs() < CLOCK_MS_MIN { "ok".to_owned() } else { format!("{:+} s", offset / 1_000) }
@@ -85,6 +96,7 @@ fn row(SiteRow { site, state, alarms, .. }: &SiteRow) -> [String; 10] {
     let cells = [
         Some(site.server_id.to_string()),
         Some(site.name.clone()),
+        Some(if *is_restricted { "restricted" } else { "full" }.to_owned()),
         state.map(|state| state.as_str().to_owned()),
         Some(contact),
         report.filter(|_| site.is_current).map(|report| report.unsent.to_string()),
@@ -100,6 +112,13 @@ fn row(SiteRow { site, state, alarms, .. }: &SiteRow) -> [String; 10] {
 /// Whether a site in this state should be linked.
 fn is_expected(state: SiteState) -> bool {
     matches!(state, SiteState::Member(status) if !status.has_left())
+}
+
+/// The restricted sites that should be linked and are not. None for a login that may not list sites.
+pub(crate) async fn absent_sites(client: &Client) -> Vec<SiteView> {
+    let rows = client.root().known_site_table().await.unwrap_or_default();
+    let is_absent = |row: &SiteRow| row.is_restricted && !row.site.is_reachable && row.state.is_some_and(is_expected);
+    rows.into_iter().filter(is_absent).map(|row| row.site).collect()
 }
 
 /// The sentence for a member whose writes can be missing.

@@ -1,11 +1,15 @@
-//! `polyarch site`: add, list, change and close sites, such as shops.
+//! `polyarch site`: invite, list, change and close sites, such as shops.
 
 mod abandon;
-mod add;
+mod changes;
 mod close;
+mod convert;
+mod invitation;
+mod invite;
 mod list;
 mod revoke;
 mod start;
+mod tills;
 mod update;
 
 use std::fs;
@@ -13,17 +17,20 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use polyarch_client::{Identity, PlacementName};
+use polyarch_client::{Client, Identity, PlacementName, SiteRow};
 use polyarch_transport::certs::CertificateFiles;
+use polyarch_transport::{Host, describe_all};
 
-pub(crate) use self::list::absence;
+pub(crate) use self::list::{absence, absent_sites};
 pub(super) use self::start::{invitations_in, prepare};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Site {
-    Add(add::Add),
+    Invite(invite::Invite),
+    #[command(hide = true)]
+    Add(invite::Add),
     List(list::List),
     Update(update::Update),
     Revoke(revoke::Revoke),
@@ -62,7 +69,7 @@ impl SiteArguments {
     fn known_id(&self) -> Result<u32, Failure> {
         self.server_id()?.ok_or_else(|| {
             Failure::usage(format_args!("there is no site `{}`; nothing was changed", self.name)).hint(format_args!(
-                "see `polyarch site list`. For a member that `site add` has not added, write its server id to {}",
+                "see `polyarch site list`. For a member that `site invite` has not added, write its server id to {}",
                 self.id_file().display()
             ))
         })
@@ -72,6 +79,17 @@ impl SiteArguments {
     fn gateway_certificate(&self) -> Result<PathBuf, Failure> {
         let name = self.name.as_str().parse().map_err(Failure::usage)?;
         Ok(CertificateFiles::of_gateway(&self.dir, Some(&name)).certificate)
+    }
+
+    /// The hosts in that certificate.
+    fn gateway_hosts(&self) -> Result<Vec<Host>, Failure> {
+        let file = self.gateway_certificate()?;
+        Ok(if file.exists() { describe_all(file)?.swap_remove(0).hosts } else { Vec::new() })
+    }
+
+    /// The line of the site, unless the cluster knows nothing of it.
+    async fn row(client: &Client, server_id: u32) -> Result<Option<SiteRow>, Failure> {
+        Ok(client.known_site_table().await?.into_iter().find(|row| row.site.server_id == server_id))
     }
 
     fn identity(&self, server_id: u32) -> Result<Identity, Failure> {
@@ -84,6 +102,7 @@ impl Site {
         connection.run(async |connection| {
             let root = connection.in_placement(None);
             match self {
+                Self::Invite(invite) => invite.run(&root).await,
                 Self::Add(add) => add.run(&root).await,
                 Self::Revoke(revoke) => revoke.run(&root).await,
                 Self::Update(update) => update.run(&root).await,

@@ -1,23 +1,29 @@
 //! `polyarch site revoke`: lock out a stolen machine, or an invitation.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use polyarch_client::{Revocation, Session, UserChange};
+use polyarch_client::{Error, PlacementName, Refusal, Revocation, Session, UserChange};
 use polyarch_protocol::enrolment::SiteRecord;
 use polyarch_transport::certs::CertificateFiles;
-use polyarch_transport::describe_all;
+use polyarch_transport::{PlacementPattern, describe_all};
 
-use super::SiteArguments;
+use super::{SiteArguments, changes};
 use crate::commands::certs::{check_authority, revoke};
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::fan_out::FanOut;
 use crate::terminal::{Output, note, warn};
 
 /// Revoke a site's key or invitation, and the tokens and passwords of its users
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The site's users are all users of its own placement, and the root's user of its name. They keep their grants, and the data \
-stays. `polyarch site add --replace` invites a new machine. If the old machine dials again, the hubs raise the alarm \
+stays. `polyarch site invite --replace` invites a new machine. If the old machine dials again, the hubs raise the alarm \
 revoked-machine, because it may have writes that they are missing.
+
+The command readmits the profile's hubs to the site's placements, if the site has removed them. It then warns of each \
+user, member and setting that the site has changed there or in the root, and names the way to revert it.
 
 The command waits for the other members. If a hub is away, it exits with status 5, and that member receives the \
 revocation with its next link.
@@ -38,6 +44,11 @@ pub(crate) struct Revoke {
 
 impl Revoke {
     pub(super) async fn run(&self, connection: &Connection) -> Result<(), Failure> {
+        self.revoke(connection, true).await
+    }
+
+    /// If the site `is_suspect`, this also repairs and lists what it has changed.
+    pub(super) async fn revoke(&self, connection: &Connection, is_suspect: bool) -> Result<(), Failure> {
         let SiteArguments { name, dir } = &self.site;
         check_authority(dir, &connection.client).await?;
         let server_id = self.site.known_id()?;
@@ -46,7 +57,8 @@ impl Revoke {
         let revocation = revoke::of_file(&file, root.cluster())?;
         let (_, status) = connection.member_status().await?;
         if root.revoke(revocation.clone()).await?.dot.is_none() {
-            let hint = "if the site was replaced since then, use the directory in which `site add --replace` has run";
+            let hint =
+                "if the site was replaced since then, use the directory in which `site invite --replace` has run";
             let message = format!("the key of {} was revoked earlier", file.display());
             if status.peers.iter().any(|peer| peer.server_id == server_id && peer.reachable) {
                 return Err(Failure::refused(format_args!("{message}, but `{name}` is still linked")).hint(hint));
@@ -60,6 +72,9 @@ impl Revoke {
         let gateway = self.site.gateway_certificate()?;
         if gateway.exists() {
             root.revoke(Revocation { key_sha256: describe_all(gateway)?[0].key.0, ..revocation }).await?;
+        }
+        if is_suspect {
+            recover(connection, &self.site, server_id, &describe_all(&file)?[0].placements).await?;
         }
         self.end_logins(&root).await?;
         let mut sessions = vec![root];
@@ -109,4 +124,44 @@ impl Revoke {
         }
         output.flush()
     }
+}
+
+/// Readmits the hubs to the site's placements, and lists its changes. The end of its logins would hide some of those.
+async fn recover(
+    connection: &Connection,
+    site: &SiteArguments,
+    server_id: u32,
+    permitted: &[PlacementPattern],
+) -> Result<(), Failure> {
+    changes::warn_of(&connection.client, &site.name, server_id).await?;
+    let mut nodes = FanOut::of_profile(connection).await.answered;
+    nodes.remove(&server_id);
+    let mut holders: BTreeMap<PlacementName, (Vec<u32>, Vec<u32>)> = BTreeMap::new();
+    for (id, node) in &nodes {
+        for view in node.client.placements().await?.into_iter().filter(|view| view.is_open) {
+            let Ok(name) = view.name.parse::<PlacementName>() else { continue };
+            if permitted.iter().any(|pattern| pattern.matches(&name)) {
+                let (hubs, others) = holders.entry(name).or_default();
+                hubs.push(*id);
+                others.extend(view.holders.iter().map(|holder| holder.server_id).chain([server_id]));
+            }
+        }
+    }
+    for (name, (hubs, mut others)) in holders {
+        others.retain(|id| !hubs.contains(id));
+        // The first hubs may have learned of their removal again from the last.
+        for id in hubs.iter().chain(&hubs) {
+            match nodes[id].client.placement(&name).reclaim(hubs.clone(), others.clone()).await {
+                Ok(written) if written.dot.is_some() => {
+                    note(&format!("member {id} has restored the members of `{name}`"))
+                }
+                Ok(_) | Err(Error::Refused(Refusal::UpgradeNotFinished { .. } | Refusal::NotJoined)) => {}
+                Err(error) => {
+                    return Err(Failure::from(error).after("the key is revoked").or_hint("repeat the command"));
+                }
+            }
+        }
+        changes::warn_of(&connection.client.placement(&name), &site.name, server_id).await?;
+    }
+    Ok(())
 }
