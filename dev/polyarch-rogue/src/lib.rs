@@ -172,6 +172,12 @@ impl RawCaller {
         send.write_all(bytes).await.map_err(|error| error.to_string())
     }
 
+    /// Writes these bytes on a new unidirectional stream, as a feed is.
+    pub async fn feed(&self, bytes: &[u8]) {
+        let mut send = self.connection.open_uni().await.expect("the connection is open");
+        send.write_all(bytes).await.expect("the server reads");
+    }
+
     /// Sends one frame on a new stream, ends the stream, and returns the only frame of the response.
     pub async fn call(&self, frame: &[u8]) -> Vec<u8> {
         let (mut send, mut receive) = self.connection.open_bi().await.expect("the connection is open");

@@ -30,6 +30,7 @@
 pub mod bugs;
 pub mod case;
 pub mod certified;
+pub mod chain;
 pub mod checkers;
 pub mod client_history;
 pub mod coordination;

@@ -21,7 +21,7 @@ cp certs/{ca.pem,node-1.*} "$work/hub-1"
 start_hub
 eval "$(block 'Set up' 3 | sed 's/--hubs 1,2/--hubs 1/')"
 print_cost 'no placement'
-seq 256 | xargs -I{} polyarch site add shop-{} > "$work/sites.log" 2>&1
+seq 256 | xargs -I{} polyarch site invite shop-{} > "$work/sites.log" 2>&1
 print_cost '256 empty placements'
 polyarch schema apply shop.toml --placement 'shop-*' > "$work/schema.log" 2>&1
 seq 256 | xargs -P4 -I{} polyarch put orders 1 '{"total": "{}.01"}' --placement shop-{} > /dev/null

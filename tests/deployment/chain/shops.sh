@@ -3,51 +3,11 @@
 set -euo pipefail
 # shellcheck source=tests/deployment/chain/machines.sh
 . tests/deployment/chain/machines.sh
+# shellcheck source=tests/deployment/chain/sales.sh
+. tests/deployment/chain/sales.sh
 
 shops=(shop-{1..5})
-sales=${POLYARCH_SALES:-20}
-sold=0
 faketime=$(dpkg --listfiles libfaketime | grep '/libfaketime\.so\.1$')
-
-start_hub() {
-    run_on "hub-$1" "ID=$1; $(block 'Set up' 2)"
-}
-
-# start_shop SHOP [SCRIPT]
-start_shop() {
-    cp "$1.invitation" certs/ca.pem "$work/$1"
-    run_on "$1" "${2:-true}; $(block 'Add a shop' 2 "$1")"
-}
-
-# till SHOP TOKEN PATH [OPTION...]
-till() {
-    on "$1" curl --silent --show-error --fail-with-body --fail-early --noproxy '*' --max-time 60 --cacert ca.pem \
-        --oauth2-bearer "$(cat "$2.token")" "https://192.168.1.10:7405/v1/keyspaces/$3" "${@:4}"
-}
-
-sell() {
-    local shop
-    for shop in "$@"; do
-        eventually till "$shop" "$shop.orders" orders/keys
-        till "$shop" "$shop.orders" "orders/keys/[$((sold + 1))-$((sold + sales))]" --request PUT \
-            --json "{\"total\": \"1.01\", \"note\": \"sold-in-${NOTE:-$shop}\"}" > "$work/till.log"
-        sold=$((sold + sales))
-    done
-}
-
-# site_has SHOP JQ_CONDITION
-site_has() {
-    polyarch site list --json | jq --slurp --exit-status ".[] | select(.name == \"$1\") | $2"
-}
-
-is_converged() {
-    polyarch status --all | tail -n 1 | tee "$work/status.log" | grep '^all [0-9]* members have converged'
-}
-
-has_takings() {
-    polyarch find orders --count --sum /total --placement 'shop-*' --json "$@" | tee "$work/takings.log" |
-        jq --exit-status ".count == $sold and (.sum | tonumber) == $((sold * 101))e-2"
-}
 
 add_shops() {
     local shop
@@ -64,29 +24,32 @@ add_shops() {
             at_desk 'Add a shop' 1 "$shop"
         fi
         start_shop "$shop"
-        at_desk 'Add a shop' 3 "$shop"
     done
     sell "${shops[@]}"
     polyarch put catalogue tea '{"price": "1.01"}'
-    eventually till shop-5 shop-5.catalogue catalogue/keys/tea
-    expect 22 'second login' till shop-5 shop-5.orders catalogue/keys/tea
+    eventually till shop-5 catalogue/keys/tea
+    TOKEN=orders expect 22 'second login' till shop-5 catalogue/keys/tea
+    cp shop-1.till "$work/shop-1"
+    expect 0 '"tea"' on shop-1 bash -ec "$(block 'Add a shop' 3 shop-1 | sed 's/12\.5/1.01/')"
     eventually is_converged
     at_desk Monitor 1 > "$work/monitor.log"
     polyarch doctor
-    eventually expect 0 'polyarch_site_unsent_write_sets\{.*member="7"' on hub-2 curl -s --noproxy '*' 127.0.0.1:7400/metrics
+    eventually expect 0 'polyarch_site_unsent_write_sets\{.*member="6"' on hub-2 curl -s --noproxy '*' 127.0.0.1:7400/metrics
+    # Its tunnel leads only to hub 1.
+    expect 0 'shop-5 .* now, NO REPORT' polyarch site list --node 192.0.2.2:7400
 }
 
 misuse_invitations() {
     add_public_machine stranger 200
     local start=(timeout 60 polyarch start)
     expect 78 'another machine has used it' on stranger "${start[@]}" "$PWD/shop-1.invitation"
-    polyarch site add kiosk --no-placement
-    expect 78 'has expired' on stranger faketime '+8 days' "${start[@]}" "$PWD/kiosk.invitation"
-    site_has kiosk '.state == "invited"'
-    polyarch site revoke kiosk
-    expect 78 'was revoked' on stranger "${start[@]}" "$PWD/kiosk.invitation"
-    site_has kiosk '.state == "revoked"'
-    expect 0 'site-record "kiosk"' polyarch audit
+    polyarch site invite shop-kiosk
+    expect 78 'has expired' on stranger faketime '+8 days' "${start[@]}" "$PWD/shop-kiosk.invitation"
+    site_has shop-kiosk '.state == "invited"'
+    polyarch site revoke shop-kiosk
+    expect 78 'was revoked' on stranger "${start[@]}" "$PWD/shop-kiosk.invitation"
+    site_has shop-kiosk '.state == "revoked"'
+    expect 0 'site-record "shop-kiosk"' polyarch audit
 }
 
 lose_line_and_clock() {
@@ -99,6 +62,12 @@ lose_line_and_clock() {
     eventually expect 6 'shop-1 .* away since' polyarch find orders --sum /total --placement 'shop-*'
     eventually prints_transcript Report 6
     polyarch site list
+    # No command at the desk waits for the shop.
+    timeout 10 polyarch user add auditor --read catalogue
+    expect 0 'shop-1 .* gets the change with its next link' timeout 10 polyarch user add clerk --placement 'shop-*'
+    polyarch keyspace create notes --kind lww
+    timeout 10 polyarch keyspace rename notes memos
+    expect 0 'shop-1 .* is left out' timeout 10 polyarch alarms
     stop shop-1
     ip -n shop-1 address flush dev lan
     start_shop shop-1
@@ -110,12 +79,12 @@ lose_line_and_clock() {
 
 lose_hub() {
     # This placement has no orders.
-    polyarch site add shop-6
+    polyarch site invite shop-6
     ! cat /dev/zero > "$work/hub-1/filler" || fail 'the disk is not full'
     sell "${shops[@]::4}"
     eventually has_takings --node 192.0.2.2:7400 --allow-partial
     polyarch put catalogue milk '{}' --node 192.0.2.2:7400
-    eventually till shop-2 shop-2.catalogue catalogue/keys/milk
+    eventually till shop-2 catalogue/keys/milk
     stop hub-1
     sell "${shops[@]::4}"
     eventually has_takings --allow-partial
@@ -136,7 +105,7 @@ miss_renewal() {
     eventually site_has shop-2 '.reachable | not'
     local before
     before=$(polyarch site list --json | jq --slurp 'map(.certificate_expiry_ms) | max')
-    expect 6 'shop-2 .* away since' at_desk Renew 1
+    expect 0 'shop-2 .* away since' at_desk Renew 1
     cp certs/node-4.pem "$work/shop-2/polyarch-site/certs"
     local site
     for site in hub-{1,2} "${shops[@]}"; do
@@ -144,11 +113,12 @@ miss_renewal() {
     done
 }
 
+# replace_box SHOP [OPTION...]
 replace_box() {
     stop "$1"
     rm -r "$work/$1/polyarch-site"
     eventually site_has "$1" '.reachable | not'
-    at_desk 'Replace a machine' 1 "$1"
+    eval "$(block 'Replace a machine' 1 "$1") ${*:2}"
     start_shop "$1"
 }
 
@@ -164,17 +134,42 @@ lose_boxes() {
     replace_box shop-3
     sell shop-3
     eventually is_converged
-    at_desk 'Revoke a stolen machine' 1 shop-4
+    steal_box
+    expect 0 'restored the members of .shop-4.' at_desk 'Revoke a stolen machine' 1 shop-4
+    eventually has_takings --allow-partial
     eventually site_has shop-4 '.reachable | not'
     eventually site_has shop-4 '.state == "revoked" and .alarms == ["revoked-machine"]'
     confirmed_at_desk 'Revoke a stolen machine' 2 shop-4
-    replace_box shop-4
-    mv shop-4.orders.token stolen.token
-    eventually is_converged
-    polyarch user token till --placement shop-4 > shop-4.orders.token
+    mv shop-4.till stolen.till
+    replace_box shop-4 --till orders --read catalogue
     sell shop-4
-    expect 22 401 till shop-4 stolen orders/keys
-    expect 22 401 till shop-4 shop-3.orders orders/keys
+    TILL=stolen expect 22 401 till shop-4 orders/keys
+    TILL=stolen expect 22 401 till shop-4 catalogue/keys
+    TILL=shop-3 expect 22 401 till shop-4 orders/keys
+}
+
+# The thief makes the node trust a CA of their own, and runs the ordinary commands there.
+steal_box() {
+    local own=$work/shop-4/polyarch-site/certs command
+    on shop-4 polyarch certs cluster --cluster shops --dir thief --nodes 1 --address 127.0.0.1:7400 > /dev/null 2>&1
+    cp "$own/ca.pem" "$work/shop-4/real.pem"
+    cat "$work/shop-4/thief/ca.pem" >> "$own/ca.pem"
+    cp "$own/ca.pem" "$work/shop-4/thief/ca.pem"
+    local thief=(on shop-4 env POLYARCH_PROFILE=thief/client.toml polyarch --timeout 5s)
+    eventually "${thief[@]}" get catalogue tea
+    for command in 'put catalogue tea {}' 'keyspace drop catalogue --yes' 'user add mallory --role admin' \
+        'node remove 1 --force' 'topology set ring' 'quiesce --all' 'user remove shop-2'; do
+        # shellcheck disable=SC2086
+        expect 3 'restricted site' "${thief[@]}" $command
+    done
+    ! "${thief[@]}" get orders 1 --placement shop-2 || fail 'the thief has read another shop'
+    "${thief[@]}" user add mallory --role admin --placement shop-4
+    "${thief[@]}" node remove 1 --force --placement shop-4
+    "${thief[@]}" node remove 2 --force --placement shop-4
+    eventually expect 6 'shop-4.*removed' polyarch export orders stolen-exports --placement 'shop-*'
+    sell shop-{1,2,3,5}
+    expect 0 '1.01' till shop-2 catalogue/keys/tea
+    cp "$work/shop-4/real.pem" "$own/ca.pem"
 }
 
 # A replaced box comes back, and sells.
@@ -191,7 +186,7 @@ revive_box() {
     eventually is_converged
     add_shop_machine 13
     mv old-box "$work/shop-13/polyarch-site"
-    cp shop-3.orders.token shop-13.orders.token
+    cp shop-3.till shop-13.till
     mv old.invitation shop-13.invitation
     start_shop shop-13
     NOTE=shop-3 sell shop-13
@@ -200,7 +195,7 @@ revive_box() {
     stop hub-1
     start_hub 1
     eventually is_converged
-    expect 6 'shop-3 .* revoked key.*site add shop-3 --replace' polyarch report orders --placement 'shop-*'
+    expect 6 'shop-3 .* revoked key.*site invite shop-3 --replace' polyarch report orders --placement 'shop-*'
     stop shop-3
     eventually site_has shop-3 '.reachable | not'
     at_desk 'Replace a machine' 1 shop-3
@@ -217,7 +212,7 @@ copy_box() {
     sell shop-2
     add_shop_machine 12
     mv image "$work/shop-12/polyarch-site"
-    cp shop-2.orders.token shop-12.orders.token
+    cp shop-2.till shop-12.till
     cp shop-2.invitation shop-12.invitation
     start_shop shop-12
     eventually expect 6 'server id 4, at (192.0.2.12:.*192.0.2.22:|192.0.2.22:.*192.0.2.12:)' \
@@ -232,7 +227,7 @@ copy_box() {
 
 move_shop() {
     ip -n shop-2 address add 192.168.2.10/24 dev lan
-    local check=(on shop-2 curl --silent --show-error --noproxy '*' --cacert ca.pem https://192.168.2.10:7405/v1/keyspaces)
+    local check=(on shop-2 curl --silent --show-error --noproxy '*' --cacert "$PWD/shop-2.till" https://192.168.2.10:7405/v1/keyspaces)
     expect 60 'certificate' "${check[@]}"
     at_desk "A shop's new address" 1 shop-2
     expect 0 '401' "${check[@]}"
@@ -252,6 +247,7 @@ replace_ca() {
         cp "new-certs/gateway-$shop.key" "$work/$shop/polyarch-site/certs/gateway.key"
     done
     cp certs/{site-shop-6.id,node-9.pem} new-certs
+    for shop in "${shops[@]}"; do printf "new_ca='\n%s\n'\n" "$(cat new-certs/ca.pem)" >> "$shop.till"; done
     mv certs old-certs
     mv new-certs certs
     sleep 3
@@ -281,8 +277,44 @@ lose_both_hubs() {
     [ ! -e "$work/hub-1/data/identity.toml" ] || fail 'the hubs have created a cluster'
     stop hub-1
     run_on hub-1 "$(block 'The loss of both hubs' 1)"
-    local id
-    for id in 1 2; do eventually polyarch placement erase shop-6 --force --node "192.0.2.$id:7400"; done
+    local id shop
+    for shop in shop-{6,kiosk}; do
+        for id in 1 2; do eventually polyarch placement erase "$shop" --force --node "192.0.2.$id:7400"; done
+    done
+}
+
+# The backup is older than a change of the catalogue and of both schemas, than a shop, and than many sales.
+restore_hubs() {
+    polyarch backup monday
+    polyarch put catalogue tea '{"price": "9.99"}'
+    polyarch index add catalogue /price
+    echo 'indexes = [["/note"]]' >> shop.toml
+    polyarch schema apply shop.toml --placement 'shop-*'
+    add_shop_machine 7
+    at_desk 'Add a shop' 1 shop-7
+    start_shop shop-7
+    shops+=(shop-7)
+    sell "${shops[@]}"
+    eventually is_converged
+    expect 0 '9.99' till shop-2 catalogue/keys/tea
+    local id shop
+    for id in 1 2; do
+        stop "hub-$id"
+        rm -r "$work/hub-$id/data"
+        on "hub-$id" polyarch restore "$PWD/monday" --config node.toml
+    done
+    sell "${shops[@]}"
+    start_hub 1
+    start_hub 2
+    eventually polyarch put catalogue coffee '{"price": "2.02"}'
+    eventually is_converged
+    for shop in shop-{1..5}; do
+        eventually expect 0 '1.01' till "$shop" catalogue/keys/tea
+        expect 0 '2.02' till "$shop" catalogue/keys/coffee
+    done
+    sell "${shops[@]}"
+    site_has shop-7 '.restricted and .state == "active"'
+    expect 0 '/note' polyarch schema export --placement shop-3
 }
 
 undo_mistake() {
@@ -316,16 +348,17 @@ done
 eventually expect 0 'hub-2.*active|active.*hub-2' polyarch node list
 at_desk 'Set up' 3
 for day in add_shops misuse_invitations lose_line_and_clock lose_hub miss_renewal lose_boxes revive_box copy_box \
-    move_shop replace_ca lose_both_hubs undo_mistake close_shop; do
+    move_shop replace_ca restore_hubs lose_both_hubs undo_mistake close_shop; do
     echo "=== $SECONDS s: $day"
     $day
     eventually has_takings
     eventually is_converged
 done
+! grep site-rogue "$work"/hub-?/data/events* || fail 'an honest site has raised the alarm'
 at_desk Report 1
 expect 0 "^ *$sold total" wc -l exports/*
 for shop in "${shops[@]}"; do
-    found=$(grep -rhoa 'sold-in-shop-[1-5]' "$work/$shop" | sort -u)
+    found=$(grep -rhoa 'sold-in-shop-[1-7]' "$work/$shop" | sort -u)
     [ "$found" = "sold-in-$shop" ] || fail "$shop has $found"
 done
 echo "$sold sales, and exact takings"

@@ -6,5 +6,6 @@ mod gateways;
 mod lifecycle;
 mod maintenance;
 mod residency;
+mod restricted;
 mod shops;
 mod whole_node;

@@ -2,6 +2,7 @@
 
 mod bad_days;
 mod certified;
+mod chain;
 mod commands;
 mod coordination;
 mod deadlines;
