@@ -70,6 +70,13 @@ pub enum SiteState {
     Member(MemberStatus),
 }
 
+impl SiteState {
+    /// Whether no machine can link as the site, because its last key is revoked or unclaimed.
+    pub fn has_no_machine(self) -> bool {
+        matches!(self, Self::Invited | Self::Expired | Self::Revoked)
+    }
+}
+
 impl SiteRecord {
     /// The record of a new key.
     pub fn new(server_id: u32, name: String, key_sha256: [u8; 32], expiry_ms: u64) -> Self {

@@ -26,7 +26,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
-use polyarch_client::{Client, Error, Refusal};
+use polyarch_client::{Client, Error, Refusal, SiteRow, SiteState};
 use polyarch_node::BackupReadError;
 use polyarch_store::BackupChain;
 use polyarch_undo::{KeyOutcome, Outcomes, Replay, Selection};
@@ -123,6 +123,15 @@ struct Planned {
     is_member_missing: bool,
     /// Why the undo does less than was meant, apart from single keys.
     omissions: Vec<String>,
+}
+
+/// The members whose writes the undo has not seen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Missing {
+    Nobody,
+    /// Only sites that cannot return with their key.
+    Revoked,
+    Away,
 }
 
 /// In one of several placements, this is no failure.
@@ -222,7 +231,7 @@ impl Undo {
             ProgressBar::new_spinner().with_message("reading the history").with_finish(ProgressFinish::AndClear);
         progress.enable_steady_tick(Duration::from_millis(100));
         let log_start = client.log_start().await?;
-        let is_member_missing = !self.synchronize(&client).await?;
+        let missing = self.synchronize(connection, &client).await?;
         let mut history = History::fetch(&client, node, log_start, chain).await?;
         selection.gtids.extend(runs::writes_of(&self.selection.runs, &history).await?);
         survey::check_reach(&history, &selection)?;
@@ -239,7 +248,7 @@ impl Undo {
         for field in &replay.unmatched_fields {
             omissions.push(format!("no selected write changes the field {}", quoted(field.path.as_str())));
         }
-        if is_member_missing {
+        if missing == Missing::Away {
             omissions.push("some members do not respond; repeat the command when they are back".to_owned());
         }
         omissions.iter().for_each(|omission| note(omission));
@@ -247,14 +256,24 @@ impl Undo {
             Failure::not_found(format_args!("{NO_MATCH} {}; nothing was changed", description(&replay.selection)))
         })?);
         report::print_plan(&outcomes, &mut replay);
+        let is_member_missing = missing != Missing::Nobody;
         Ok(Planned { history, replay, outcomes, server_id: status.server_id, is_member_missing, omissions })
     }
 
-    /// Brings the writes of all members to the node. Returns whether all have responded.
-    async fn synchronize(&self, client: &Client) -> Result<bool, Failure> {
-        match client.synchronize().await {
-            Ok(()) => Ok(true),
-            Err(Error::Refused(Refusal::MembersMissing { .. })) if self.force => Ok(false),
+    /// Brings the writes of all members to the node.
+    async fn synchronize(&self, connection: &Connection, client: &Client) -> Result<Missing, Failure> {
+        let result = client.synchronize().await;
+        if let Err(Error::Refused(Refusal::MembersMissing { missing })) = &result
+            && let Ok(sites) = connection.in_placement(None).client.known_site_table().await
+        {
+            let is_revoked = |row: &SiteRow| row.state.is_some_and(SiteState::has_no_machine);
+            if missing.iter().all(|id| sites.iter().any(|row| row.site.server_id == *id && is_revoked(row))) {
+                return Ok(Missing::Revoked);
+            }
+        }
+        match result {
+            Ok(()) => Ok(Missing::Nobody),
+            Err(Error::Refused(Refusal::MembersMissing { .. })) if self.force => Ok(Missing::Away),
             Err(error @ Error::Refused(Refusal::MembersMissing { .. })) => Err(Failure::from(error)
                 .hint("the undo could overwrite their later writes; wait for them, or accept that with --force")),
             Err(error) => Err(error.into()),
