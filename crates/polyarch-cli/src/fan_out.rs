@@ -42,7 +42,7 @@ pub(crate) struct Answered {
     pub(crate) client: Client,
     pub(crate) status: StatusView,
     /// Such a member can be a restricted site, whose list of members must not be trusted.
-    is_relayed: bool,
+    pub(crate) is_relayed: bool,
 }
 
 /// A member that should be running and did not respond.

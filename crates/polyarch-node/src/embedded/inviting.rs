@@ -155,6 +155,9 @@ impl Node {
         }
         let _issuing = ISSUING.lock();
         let catalog = self.root.service.view.published().catalog;
+        if catalog.restricted_sites().next().is_some() {
+            return Err(setup_error("restricted sites could decrypt the invitation; use `polyarch certs node`"));
+        }
         let cluster = self.process.endpoint.identity().cluster().clone();
         let used = catalog.members().map(|member| member.server_id);
         let server_id = chosen.unwrap_or_else(|| InvitationDraft::free_server_id(directory, &cluster, used));
@@ -173,9 +176,6 @@ impl Node {
         });
         draft.peers =
             config.advertised().into_iter().chain(others.flat_map(|member| member.addresses.clone())).collect();
-        if catalog.restricted_sites().next().is_some() {
-            return Err(setup_error("restricted sites could decrypt the invitation; use `polyarch certs node`"));
-        }
         let secret = draft.name.secret(&catalog).ok_or_else(|| setup_error("this node has no data yet"))?;
         // It is valid from 1970, like the other certificates.
         let today = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().div_ceil(24 * 60 * 60) as u32;

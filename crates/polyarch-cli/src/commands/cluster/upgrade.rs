@@ -114,7 +114,9 @@ async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
 /// The members whose release is older than that of another member.
 fn outdated(fan_out: &FanOut) -> Vec<u32> {
     let statuses = || fan_out.answered.values().map(|member| &member.status);
-    let newest = statuses().map(|status| release(&status.version)).max().unwrap_or_default();
+    // A restricted site can report any version.
+    let direct = fan_out.answered.values().filter(|member| !member.is_relayed);
+    let newest = direct.map(|member| release(&member.status.version)).max().unwrap_or_default();
     statuses().filter(|status| release(&status.version) < newest).map(|status| status.server_id).collect()
 }
 
@@ -124,11 +126,11 @@ fn release(version: &str) -> Vec<u32> {
 }
 
 async fn member_state(
-    Answered { client, status, .. }: Answered,
+    Answered { client, status, is_relayed }: Answered,
     outdated: &[u32],
 ) -> Result<UpgradeMemberObject, Error> {
     let state = match client.coordination().await {
-        Err(error) if is_forbidden(&error) => return Err(error),
+        Err(error) if is_forbidden(&error) && !is_relayed => return Err(error),
         _ if outdated.contains(&status.server_id) => OLD,
         Ok(Some(view)) if view.is_upgraded => FINISHED,
         Ok(Some(_)) => READY,

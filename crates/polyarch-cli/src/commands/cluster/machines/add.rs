@@ -58,6 +58,10 @@ impl Add {
     async fn invite(&self, connection: &Connection, directory: &Path) -> Result<(), Failure> {
         let client = &connection.client;
         check_authority(directory, client).await?;
+        if client.known_site_table().await?.iter().any(|row| row.is_restricted) {
+            return Err(Failure::refused("restricted sites could decrypt the invitation; nothing was changed")
+                .hint("issue the machine's certificate with `polyarch certs node`"));
+        }
         // Concurrent commands must not choose the same id.
         let key = CertificateFiles::of_authority(directory).key;
         let _lock = File::open(&key)
