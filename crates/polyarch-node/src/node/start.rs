@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, OnceLock, mpsc};
 
+use polyarch_protocol::Topology;
+use polyarch_protocol::catalog::Catalog;
 use polyarch_transport::{CloseCode, Connection, Endpoint, PlacementPattern};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -137,13 +139,21 @@ fn is_too_early(connection: &Connection, endpoint: &Endpoint, registry: &Registr
         && !is_hub(theirs)
         && registry.root().availability.get() == Availability::Loading
         && is_hub(endpoint.credentials().current().placements())
+        && !is_only_hub(&registry.root().catalog.borrow(), endpoint)
+}
+
+/// Such a hub is loading after a repair, and has no other source than its sites.
+fn is_only_hub(catalog: &Catalog, endpoint: &Endpoint) -> bool {
+    matches!(catalog.topology(), Topology::Star { hubs } if hubs.iter().copied().eq(endpoint.identity().server_id()))
 }
 
 /// Passes each incoming connection to the root or to its placement.
 async fn accept(endpoint: Endpoint, registry: Arc<Registry>, loads_from_sites: bool) {
     while let Some(connection) = endpoint.accept().await {
         if !loads_from_sites && is_too_early(&connection, &endpoint, &registry) {
-            connection.close(CloseCode::NONE, "this hub is still loading the root from the other hubs");
+            let reason =
+                "this hub is loading the root from the other hubs; if none is left, start it with --from-sites";
+            connection.close(CloseCode::NONE, reason);
             continue;
         }
         let scope = match connection.placement() {

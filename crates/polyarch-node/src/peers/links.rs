@@ -235,7 +235,10 @@ impl Links {
         }
         // A driver that has stopped keeps no links.
         let _ = self.driver.send(Input::SnapshotSent { link, begins: true }.into());
-        self.donor.clone().serve(request, writer, format!("member {server_id}"), false).await;
+        self.donor
+            .clone()
+            .serve(request, writer, format!("member {server_id}"), is_site.then_some(server_id), false)
+            .await;
         let _ = self.driver.send(Input::SnapshotSent { link, begins: false }.into());
         self.fetching_sites.lock().remove(&server_id);
     }

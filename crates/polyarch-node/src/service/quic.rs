@@ -91,7 +91,7 @@ impl Service {
         if is_increment {
             self.donor.clone().serve_increment(frame, writer, to, of_undo.is_none()).await;
         } else {
-            self.donor.clone().serve(frame, writer, to, of_undo.is_none()).await;
+            self.donor.clone().serve(frame, writer, to, None, of_undo.is_none()).await;
         }
     }
 }

@@ -205,6 +205,7 @@ impl StateRecovery {
         }
         let Some(reason) = self.damage.clone() else { return };
         self.check.stop();
+        self.reload.discard();
         self.release_history(committer);
         let step = self.decide(committer, &reason);
         let alarm = Event::StateDamaged { reason, remedy: step.remedy().to_owned() };

@@ -35,9 +35,7 @@ impl RootReload {
             return true;
         }
         if !committer.replica.is_ahead_of_hubs(committer.now()) {
-            if std::mem::take(&mut self.is_logged) {
-                self.snapshot.discard();
-            }
+            self.discard();
             return false;
         }
         if !std::mem::replace(&mut self.is_logged, true) {
@@ -53,6 +51,13 @@ impl RootReload {
             Err(error) => error!(%error, "cannot store the request to replace the root; retrying"),
         }
         self.is_requested
+    }
+
+    /// Removes what was fetched, which a rebuild would take for its own snapshot.
+    pub(super) fn discard(&mut self) {
+        if std::mem::take(&mut self.is_logged) {
+            self.snapshot.discard();
+        }
     }
 
     pub(super) fn stop(&mut self) {

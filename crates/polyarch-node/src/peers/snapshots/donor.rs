@@ -55,8 +55,16 @@ impl Donor {
         Self { view, log, driver, cluster_id, server_id, compression, transfers, snapshots }
     }
 
-    /// Serves a snapshot request on the stream that it arrived on. `to` describes the receiver, for the log.
-    pub(crate) async fn serve(self: Arc<Self>, frame: &[u8], mut writer: FrameWriter, to: String, is_backup: bool) {
+    /// Serves a snapshot request on the stream that it arrived on. `to` describes the receiver, for the log. `site` is
+    /// its server id if it is a restricted site.
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        frame: &[u8],
+        mut writer: FrameWriter,
+        to: String,
+        site: Option<u32>,
+        is_backup: bool,
+    ) {
         let (request, accepts_compression) = match SnapshotFetch::decode(frame) {
             Ok(request) => request,
             Err(error) => return give_up(&mut writer, error.to_string()).await,
@@ -64,7 +72,7 @@ impl Donor {
         let Ok(_permit) = self.transfers.clone().try_acquire_owned() else {
             return give_up(&mut writer, format!("the donor is already sending {SNAPSHOTS_MAX} snapshots")).await;
         };
-        let (snapshot, mut source) = match self.resume_or_begin(request).await {
+        let (snapshot, mut source) = match self.resume_or_begin(request, site).await {
             Ok(snapshot) => snapshot,
             Err(reason) => return give_up(&mut writer, reason).await,
         };
@@ -154,6 +162,7 @@ impl Donor {
     async fn resume_or_begin(
         &self,
         request: SnapshotFetch,
+        site: Option<u32>,
     ) -> Result<(Arc<ResumableSnapshot>, SnapshotSource), String> {
         if let Some((snapshot, resume)) = self.snapshots.resume(&request).zip(request.resume) {
             let source = SnapshotSource::resumed(snapshot.begin.clone(), snapshot.pin.position(), resume.keys);
@@ -164,7 +173,7 @@ impl Donor {
         let id = SnapshotId(random_u128());
         let begin = SnapshotBegin { id, cluster_id: self.cluster_id, donor: self.server_id, start };
         let source = SnapshotSource::new(begin.clone(), pin.position());
-        Ok((self.snapshots.begin(begin, pin), source))
+        Ok((self.snapshots.begin(begin, pin, site), source))
     }
 
     /// Whether the member on this link has sent its hello and was accepted.

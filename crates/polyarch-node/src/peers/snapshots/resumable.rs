@@ -15,11 +15,16 @@ use super::donor::SNAPSHOTS_MAX;
 const HOLD: Duration = Duration::from_secs(600);
 /// How long a receiver may keep resuming from the same point.
 const NO_PROGRESS_MAX: Duration = Duration::from_secs(3_600);
+/// How long a restricted site may resume a snapshot, because it can feign progress.
+const SITE_AGE_MAX: Duration = Duration::from_hours(24);
 
 /// One snapshot, over all transfers of it.
 pub(super) struct ResumableSnapshot {
     pub(super) begin: SnapshotBegin,
     pub(super) pin: Pin,
+    /// The restricted site that receives it.
+    site: Option<u32>,
+    begun: Instant,
     /// The last request, and when the receiver first resumed from that point.
     progress: Mutex<(SnapshotFetch, Instant)>,
 }
@@ -34,10 +39,14 @@ pub(super) struct ResumableSnapshots {
 }
 
 impl ResumableSnapshots {
-    pub(super) fn begin(&self, begin: SnapshotBegin, pin: Pin) -> Arc<ResumableSnapshot> {
+    pub(super) fn begin(&self, begin: SnapshotBegin, pin: Pin, site: Option<u32>) -> Arc<ResumableSnapshot> {
+        // Otherwise one site could displace the snapshots of all others.
+        self.held.lock().retain(|(held, _)| site.is_none() || held.site != site);
         let snapshot = Arc::new(ResumableSnapshot {
             begin,
             pin,
+            site,
+            begun: Instant::now(),
             progress: Mutex::new((SnapshotFetch::default(), Instant::now())),
         });
         let mut all = self.all.lock();
@@ -55,7 +64,8 @@ impl ResumableSnapshots {
         if progress.0 != *request {
             *progress = (request.clone(), Instant::now());
         }
-        let is_usable = snapshot.pin.is_valid() && progress.1.elapsed() < NO_PROGRESS_MAX;
+        let is_too_old = snapshot.site.is_some() && snapshot.begun.elapsed() >= SITE_AGE_MAX;
+        let is_usable = snapshot.pin.is_valid() && !is_too_old && progress.1.elapsed() < NO_PROGRESS_MAX;
         drop(progress);
         is_usable.then_some(snapshot)
     }
