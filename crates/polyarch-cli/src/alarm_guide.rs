@@ -551,9 +551,9 @@ pub const GUIDES: &[AlarmGuide] = &[
             writes, and cannot send them.",
         risk: "The writes that only this machine has. Totals of its placements exit with status 6.",
         action: "Keep the machine's disk. Stop any newer machine of the site once `polyarch site list` shows no unsent \
-            writes. Run `polyarch site invite NAME --replace`, and start the old machine with that invitation. It then \
-            sends its writes, and is the site's machine again. If it was stolen or erased, run `polyarch site abandon \
-            NAME` instead.",
+            writes. Run `polyarch site invite NAME --replace`, or `site add` for a site with full trust, and start the \
+            old machine with that invitation. It then sends its writes, and is the site's machine again. If it was \
+            stolen or erased, run `polyarch site abandon NAME` instead.",
         notes: "The alarm lasts until one of the two happens, also if the machine stops dialling. For a member that has \
             no invitation, install a certificate with a new key, and then run `site abandon`. See [Replace a \
             machine](../deployment/sites.md#replace-a-machine).",

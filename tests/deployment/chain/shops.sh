@@ -43,7 +43,7 @@ misuse_invitations() {
     add_public_machine stranger 200
     local start=(timeout 60 polyarch start)
     expect 78 'another machine has used it' on stranger "${start[@]}" "$PWD/shop-1.invitation"
-    polyarch site invite shop-kiosk
+    polyarch site invite shop-kiosk --schema shop.toml
     expect 78 'has expired' on stranger faketime '+8 days' "${start[@]}" "$PWD/shop-kiosk.invitation"
     site_has shop-kiosk '.state == "invited"'
     polyarch site revoke shop-kiosk
@@ -134,8 +134,12 @@ lose_boxes() {
     replace_box shop-3
     sell shop-3
     eventually is_converged
+    local stolen_at
+    sleep 2
+    stolen_at=$(date --utc +%FT%TZ)
     steal_box
     expect 0 'restored the members of .shop-4.' at_desk 'Revoke a stolen machine' 1 shop-4
+    polyarch undo --from-node 6 --since "$stolen_at" --placement shop-4 --yes
     eventually has_takings --allow-partial
     eventually site_has shop-4 '.reachable | not'
     eventually site_has shop-4 '.state == "revoked" and .alarms == ["revoked-machine"]'
@@ -148,23 +152,30 @@ lose_boxes() {
     TILL=shop-3 expect 22 401 till shop-4 orders/keys
 }
 
-# The thief makes the node trust a CA of their own, and runs the ordinary commands there.
+# trust_own_ca SHOP: a thief adds a CA to the node's, and gets the administrator's profile thief/client.toml.
+trust_own_ca() {
+    local own=$work/$1/polyarch-site/certs
+    on "$1" polyarch certs cluster --cluster shops --dir thief --nodes 1 --address 127.0.0.1:7400 > /dev/null 2>&1
+    cp "$own/ca.pem" "$work/$1/real.pem"
+    cat "$work/$1/thief/ca.pem" >> "$own/ca.pem"
+    cp "$own/ca.pem" "$work/$1/thief/ca.pem"
+}
+
 steal_box() {
     local own=$work/shop-4/polyarch-site/certs command
-    on shop-4 polyarch certs cluster --cluster shops --dir thief --nodes 1 --address 127.0.0.1:7400 > /dev/null 2>&1
-    cp "$own/ca.pem" "$work/shop-4/real.pem"
-    cat "$work/shop-4/thief/ca.pem" >> "$own/ca.pem"
-    cp "$own/ca.pem" "$work/shop-4/thief/ca.pem"
+    trust_own_ca shop-4
     local thief=(on shop-4 env POLYARCH_PROFILE=thief/client.toml polyarch --timeout 5s)
     eventually "${thief[@]}" get catalogue tea
     for command in 'put catalogue tea {}' 'keyspace drop catalogue --yes' 'user add mallory --role admin' \
-        'node remove 1 --force' 'topology set ring' 'quiesce --all' 'user remove shop-2'; do
+        'topology set ring' 'quiesce --all --allow-partial' 'user remove shop-2'; do
         # shellcheck disable=SC2086
         expect 3 'restricted site' "${thief[@]}" $command
     done
     ! "${thief[@]}" get orders 1 --placement shop-2 || fail 'the thief has read another shop'
+    "${thief[@]}" put orders forged '{"total": 99}' --placement shop-4
     "${thief[@]}" user add mallory --role admin --placement shop-4
-    "${thief[@]}" node remove 1 --force --placement shop-4
+    eventually polyarch get orders forged --placement shop-4
+    ! "${thief[@]}" node remove 1 --force --allow-partial || fail 'the thief has removed a hub from the root'
     "${thief[@]}" node remove 2 --force --placement shop-4
     eventually expect 6 'shop-4.*removed' polyarch export orders stolen-exports --placement 'shop-*'
     sell shop-{1,2,3,5}
@@ -294,6 +305,10 @@ restore_hubs() {
     at_desk 'Add a shop' 1 shop-7
     start_shop shop-7
     shops+=(shop-7)
+    add_shop_machine 8
+    at_desk 'Add a shop' 1 shop-8
+    start_shop shop-8
+    eventually site_has shop-8 '.reachable and .state == "active"'
     sell "${shops[@]}"
     eventually is_converged
     expect 0 '9.99' till shop-2 catalogue/keys/tea
@@ -304,8 +319,18 @@ restore_hubs() {
         on "hub-$id" polyarch restore "$PWD/monday" --config node.toml
     done
     sell "${shops[@]}"
+    # This shop returns no data, because it has removed the hubs from its placement.
+    trust_own_ca shop-8
+    for id in 1 2; do
+        eventually on shop-8 env POLYARCH_PROFILE=thief/client.toml polyarch node remove "$id" --force --placement shop-8
+    done
     start_hub 1
     start_hub 2
+    eventually expect 1 'not-joined' polyarch alarms
+    eventually expect 0 'no hub has a copy' at_desk 'Revoke a stolen machine' 1 shop-8
+    stop shop-8
+    for id in 1 2; do eventually polyarch placement erase shop-8 --force --node "192.0.2.$id:7400"; done
+    confirmed_at_desk 'Close a shop' 1 shop-8
     eventually polyarch put catalogue coffee '{"price": "2.02"}'
     eventually is_converged
     for shop in shop-{1..5}; do

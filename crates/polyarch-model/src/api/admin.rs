@@ -317,8 +317,8 @@ pub enum Command {
         placement: String,
         /// The site.
         server_id: u32,
-        /// Its status.
-        status: MemberStatus,
+        /// Its status, or `None` to delete the record.
+        status: Option<MemberStatus>,
     },
     /// Undoes a revoked site's changes of the members of a placement. A node that it has removed accepts the command too.
     Reclaim {

@@ -159,8 +159,9 @@ impl RequestClass {
             | Command::RecordRevokedMachine(_)
             | Command::Restrict(_)
             | Command::AdvertiseSite { .. }
-            | Command::Reclaim { .. }
             | Command::AbandonMachines(_) => class(7, Execution::Direct),
+            // It is for a node that was removed.
+            Command::Reclaim { .. } => class(7, Execution::Direct).without_data(),
             Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
             Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
             Command::FinishUpgrade

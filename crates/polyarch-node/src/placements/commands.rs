@@ -6,13 +6,14 @@ use polyarch_protocol::Feature;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::placements::PlacementView;
+use polyarch_protocol::placements::{HolderView, PlacementView};
 use polyarch_transport::PlacementName;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::supervisor::{POLL_INTERVAL, Supervisor};
+use super::supervisor::{POLL_INTERVAL, Supervisor, has_data};
+use crate::config::derived::now;
 use crate::lifecycle::placements::{Beginning, erase, is_drained};
 
 /// How long an erasure waits for the last users of the store.
@@ -38,6 +39,9 @@ impl Supervisor {
         if !facts.is_permitted {
             return Err(Refusal::PlacementNotPermitted(placement.to_string()));
         }
+        if self.is_restricted() {
+            return Err(Refusal::Restricted);
+        }
         match catalog.member(self.process.server_id).map(|own| own.status) {
             Some(MemberStatus::Active) => {}
             // Its directory may be incomplete.
@@ -58,7 +62,20 @@ impl Supervisor {
         // The certificate may just have changed.
         self.reconcile().await;
         let facts = self.facts(placement);
-        if facts.is_permitted && facts.has_source && (facts.is_stored || !facts.is_leaving) {
+        let catalog = self.catalog();
+        let is_site = |holder: &HolderView| catalog.restriction(holder.server_id).is_some();
+        let is_lost = |holder: &HolderView| {
+            is_site(holder) && catalog.site_state(holder.server_id, false, now().wall_ms).has_no_machine()
+        };
+        let sources = self.other_holders(placement).into_iter().filter(has_data);
+        let (lost, sources): (Vec<_>, Vec<_>) = sources.partition(|holder| force && is_lost(holder));
+        if facts.is_permitted && !sources.is_empty() && (facts.is_stored || !facts.is_leaving) {
+            if sources.iter().all(is_site) && self.advertised(placement) == Some(MemberStatus::Joining) {
+                return Err(Refusal::Placement(format!(
+                    "a site has the only copy of placement `{placement}`. If its machine is gone, run `polyarch site \
+                     revoke`, and repeat this command with --force"
+                )));
+            }
             return Err(Refusal::Placement(format!(
                 "this node's certificate permits placement `{placement}`, so the node would join it again. Drain and remove \
                  the node in the placement, install a certificate without it, and give the node a few seconds to reload that"
@@ -83,6 +100,10 @@ impl Supervisor {
             info!(%placement, "erased a placement");
         }
         self.forget(placement);
+        for HolderView { server_id, .. } in lost.into_iter().filter(|_| sources.is_empty()) {
+            self.administer(Command::AdvertiseSite { placement: placement.to_string(), server_id, status: None })
+                .await?;
+        }
         self.advertise(placement, None).await
     }
 

@@ -53,6 +53,10 @@ pub(super) struct Supervisor {
     sites: SiteStatuses,
 }
 
+pub(super) fn has_data(holder: &HolderView) -> bool {
+    !matches!(holder.status, MemberStatus::Joining | MemberStatus::Removed)
+}
+
 impl Supervisor {
     pub(super) fn new(
         process: Arc<Process>,
@@ -148,7 +152,6 @@ impl Supervisor {
     }
 
     pub(super) fn facts(&self, placement: &PlacementName) -> Facts {
-        let has_data = |holder: &HolderView| !matches!(holder.status, MemberStatus::Joining | MemberStatus::Removed);
         // Read first: the driver publishes it after the catalog.
         let root = self.root.view.availability.get();
         Facts {
@@ -168,7 +171,7 @@ impl Supervisor {
         self.catalog().directory().status(placement.as_str(), self.process.server_id)
     }
 
-    fn other_holders(&self, placement: &PlacementName) -> Vec<HolderView> {
+    pub(super) fn other_holders(&self, placement: &PlacementName) -> Vec<HolderView> {
         let mut holders = PlacementView::of(placement.as_str(), &self.catalog()).holders;
         holders.retain(|holder| holder.server_id != self.process.server_id);
         holders
@@ -248,25 +251,29 @@ impl Supervisor {
             instance.seeds.send_replace(seeds);
         }
         self.follow_level(instance);
-        let status = Some(own_status(instance));
+        let status = own_status(instance);
         self.record_drain(placement, instance).await;
         if self.is_restricted() {
             return;
         }
+        let now = Instant::now();
         for (server_id, status) in self.sites.changes(placement, &instance.service, &self.catalog()) {
-            let command = Command::AdvertiseSite { placement: placement.to_string(), server_id, status };
-            if self.administer(command).await.is_ok() {
-                self.sites.note(placement, server_id, status);
+            let command = Command::AdvertiseSite { placement: placement.to_string(), server_id, status: Some(status) };
+            if self.sites.may_record(placement, server_id, now) && self.administer(command).await.is_ok() {
+                self.sites.note(placement, server_id, status, now);
             }
         }
-        if status != self.advertised(placement)
-            && let Err(refusal) = self.advertise(placement, status).await
-        {
-            debug!(%placement, %refusal, "cannot advertise a placement; retrying");
+        let own = self.process.server_id;
+        if Some(status) != self.advertised(placement) && self.sites.may_record(placement, own, now) {
+            match self.advertise(placement, Some(status)).await {
+                Ok(_) => self.sites.note(placement, own, status, now),
+                Err(refusal) => debug!(%placement, %refusal, "cannot advertise a placement; retrying"),
+            }
         }
     }
 
-    /// Every holder is a member of the root, so the barrier that raised the root's level covers the placement too.
+    /// The barrier that raised the root's level covers every holder but the restricted sites, which need level 9 to exist.
+    /// A later level has to wait here for their upgrade.
     fn follow_level(&self, instance: &Instance) {
         let level = self.catalog().schema().level();
         let is_behind = instance.service.scope.catalog.borrow().schema().level() < level;
@@ -305,12 +312,12 @@ impl Supervisor {
     }
 
     /// The hubs advertise the placements of a restricted site.
-    fn is_restricted(&self) -> bool {
+    pub(super) fn is_restricted(&self) -> bool {
         self.process.certificates.credentials().current().certificate().is_restricted
             || self.catalog().restriction(self.process.server_id).is_some()
     }
 
-    async fn administer(&self, command: Command) -> Result<Response, Refusal> {
+    pub(super) async fn administer(&self, command: Command) -> Result<Response, Refusal> {
         let client = Principal::trusted(Arc::new(Client::new("placements", Some(Verb::Administer))), &self.root);
         let connection = LocalConnection::open(self.root.clone(), client, &Handle::current());
         connection.call(Request::Administer { command, timeout_ms: 0 }).await

@@ -33,9 +33,10 @@ fn described(key: &str) -> (String, String) {
     let word = shell_word(subject.as_ref() as &std::path::Path);
     let id = subject.trim_start_matches('0');
     let (what, remedy) = match kind {
-        "user" => {
-            (format!("user {subject}"), format!("check `polyarch user list`, or run `polyarch user remove {word}`"))
-        }
+        "user" => (
+            format!("user {subject}"),
+            format!("check `polyarch user list`. If you do not know the user, run `polyarch user remove {word}`"),
+        ),
         "blocked" => (format!("the block of {subject}"), format!("run `polyarch user unblock {word}`")),
         "member" => {
             (format!("member {id}"), format!("run `polyarch node rejoin {id}` or `polyarch node remove {id} --force`"))

@@ -1,14 +1,16 @@
 //! The conversion of a running site with full trust to a restricted one.
 
-use polyarch_client::{Client, SiteRow};
+use polyarch_client::{Client, PeerView, SiteRow};
 use polyarch_crdt::AppliedSet;
 use polyarch_transport::certs::CertificateFiles;
 use polyarch_transport::describe_all;
 
 use super::invitation::restriction;
 use super::{SiteArguments, changes};
+use crate::commands::certs::revoke::await_all_but;
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::fan_out::FanOut;
 use crate::waiting::wait_until;
 
 /// The site first stops writing in the root, and stays a member until a hub has all that it wrote. Each step can be repeated.
@@ -19,16 +21,23 @@ pub(super) async fn convert(connection: &Connection, site: &SiteArguments, row: 
         return Err(Failure::refused(format_args!(
             "`{name}` has full trust and is away, so the hubs may be missing its writes of the root; nothing was changed"
         ))
-        .hint(format_args!("repeat the command when it is back. If its machine is gone, first run `polyarch site revoke {name}`")));
+        .hint(format_args!(
+            "repeat the command when it is back. If its machine has failed, first replace it with `polyarch site add {name} \
+             --replace`. If it was stolen, first run `polyarch site revoke {name}`, which gives up those writes"
+        )));
     }
-    let (node, _) = connection.member_status().await?;
-    let hub = connection.client.only(&node);
+    let hub = linked_hub(connection, server_id).await?;
     let certificate = CertificateFiles::of(&site.dir, &site.identity(server_id)?).certificate;
     let patterns = describe_all(certificate)?.swap_remove(0).placements;
     if patterns.iter().any(|pattern| pattern.is_prefix()) {
         return Err(Failure::refused(format_args!(
             "`{name}` holds placements by a pattern, as a hub does; nothing was changed"
         )));
+    }
+    if patterns.is_empty() {
+        return Err(Failure::refused(format_args!("`{name}` has no placement to write in; nothing was changed")).hint(
+            format_args!("stop it, run `polyarch site revoke {name}`, and repeat this command with --also {name}"),
+        ));
     }
     let mut wanted = restriction(server_id, &patterns);
     wanted.is_pending = true;
@@ -47,8 +56,22 @@ pub(super) async fn convert(connection: &Connection, site: &SiteArguments, row: 
     }
     changes::warn_of(&hub, name, server_id).await?;
     wanted.is_pending = false;
-    hub.restrict(wanted).await?;
+    let session = hub.session();
+    session.restrict(wanted).await?;
+    // A member trusts the site until it has the record.
+    let excepted = super::revoke::undiallable(&hub.status().await?, server_id);
+    await_all_but(&session, &excepted, connection.timeout).await?;
     Ok(())
+}
+
+/// A node of the profile that has a link to the site.
+async fn linked_hub(connection: &Connection, server_id: u32) -> Result<Client, Failure> {
+    let is_linked = |peer: &PeerView| peer.server_id == server_id && peer.linked;
+    let mut nodes = FanOut::of_profile(connection).await.answered.into_values();
+    match nodes.find(|node| node.status.peers.iter().any(is_linked)) {
+        Some(node) => Ok(node.client),
+        None => Ok(connection.client.only(&connection.member_status().await?.0)),
+    }
 }
 
 async fn applied(client: &Client) -> Result<AppliedSet, Failure> {

@@ -23,7 +23,7 @@ With --till or --read, the command also writes NAME.till. That file has `url`, `
 `ca`. It is valid as TOML, as a shell script and as a CA file.
 
 --replace also replaces an invitation that has expired. Repeat any --peer with it. If the old machine recovers first, \
-it can use the new invitation instead, and keeps its writes. For a running site that has full trust, --replace writes no \
+it can use the new invitation instead, and keeps the writes of its placements. For a running site that has full trust, --replace writes no \
 invitation: it fetches the site's writes of the root, and restricts the site without a restart.
 
 With --json: {\"name\", \"server_id\", \"invitation\", \"till\"}
@@ -94,9 +94,14 @@ impl Invite {
     }
 }
 
-/// Whether a machine with a valid key may have writes of the root.
+/// Whether a machine may have writes of the root that nobody has given up.
 fn has_trusted_machine(row: &SiteRow) -> bool {
-    !row.is_restricted && matches!(row.state, Some(SiteState::Member(status)) if !status.has_left())
+    match row.state {
+        _ if row.is_restricted => false,
+        Some(SiteState::Member(status)) => !status.has_left(),
+        Some(SiteState::Invited | SiteState::Expired) => true,
+        _ => false,
+    }
 }
 
 impl Add {

@@ -1,9 +1,11 @@
 //! `polyarch site revoke`: lock out a stolen machine, or an invitation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use polyarch_client::{Error, PlacementName, Refusal, Revocation, Session, UserChange};
+use polyarch_client::{
+    Error, HolderView, MemberStatus, PlacementName, Refusal, Revocation, Session, StatusView, UserChange,
+};
 use polyarch_protocol::enrolment::SiteRecord;
 use polyarch_transport::certs::CertificateFiles;
 use polyarch_transport::{PlacementPattern, describe_all};
@@ -22,7 +24,7 @@ The site's users are all users of its own placement, and the root's user of its 
 stays. `polyarch site invite --replace` invites a new machine. If the old machine dials again, the hubs raise the alarm \
 revoked-machine, because it may have writes that they are missing.
 
-The command readmits the profile's hubs to the site's placements, if the site has removed them. It then warns of each \
+The command readmits the profile's hubs to the site's placements, whoever has drained or removed them. It warns of each \
 user, member and setting that the site has changed there or in the root, and names the way to revert it.
 
 The command waits for the other members. If a hub is away, it exits with status 5, and that member receives the \
@@ -74,14 +76,32 @@ impl Revoke {
             root.revoke(Revocation { key_sha256: describe_all(gateway)?[0].key.0, ..revocation }).await?;
         }
         if is_suspect {
-            recover(connection, &self.site, server_id, &describe_all(&file)?[0].placements).await?;
+            // The end of its logins would hide some changes.
+            changes::warn_of(&connection.client, name, server_id).await?;
         }
         self.end_logins(&root).await?;
-        let mut sessions = vec![root];
+        let excepted = undiallable(&status, server_id);
+        // The site can remove a hub from its placements again until every hub rejects it.
+        let announced = revoke::await_all_but(&root, &excepted, connection.timeout).await;
+        let permitted = if is_suspect { describe_all(&file)?.swap_remove(0).placements } else { Vec::new() };
+        for placement in reclaim(connection, server_id, &permitted).await? {
+            changes::warn_of(&connection.client.placement(&placement), name, server_id).await?;
+        }
         for view in connection.placements().await? {
-            if view.name == name.as_str() {
-                sessions.insert(0, connection.client.placement(name).session());
-                self.end_logins(&sessions[0]).await?;
+            let has_copy =
+                |holder: &HolderView| holder.server_id != server_id && holder.status != MemberStatus::Joining;
+            if view.name == name.as_str() && !view.holders.iter().any(has_copy) {
+                warn(&format!(
+                    "no hub has a copy of `{name}`. To give it up, run `polyarch placement erase {name} --force` for each hub"
+                ));
+            } else if view.name == name.as_str() {
+                let session = connection.client.placement(name).session();
+                self.end_logins(&session).await?;
+                // Those logins could remove a hub too.
+                reclaim(connection, server_id, &permitted).await?;
+                if announced.is_ok() {
+                    revoke::await_all_but(&session, &excepted, connection.timeout).await?;
+                }
             } else if view.holders.iter().any(|holder| holder.server_id == server_id) {
                 note(&format!(
                     "the site also holds `{}`; revoke its tokens there with `polyarch user token`",
@@ -89,11 +109,12 @@ impl Revoke {
                 ));
             }
         }
-        // Nobody can dial a site without an address, so it can get the revocation later.
-        let away = status.peers.iter().filter(|peer| !peer.reachable && peer.addresses.is_empty());
-        let excepted: Vec<u32> = away.map(|peer| peer.server_id).chain([server_id]).collect();
-        for session in sessions {
-            revoke::await_all_but(&session, &excepted, connection.timeout).await?;
+        announced?;
+        if is_suspect && SiteArguments::row(&connection.client, server_id).await?.is_some_and(|row| !row.is_restricted)
+        {
+            note(&format!(
+                "commands wait for {name} as a member until you run `polyarch site invite {name} --replace`"
+            ));
         }
         note(&format!(
             "the other members reject the key of {name}; a site that is away learns that with its next link"
@@ -126,14 +147,18 @@ impl Revoke {
     }
 }
 
-/// Readmits the hubs to the site's placements, and lists its changes. The end of its logins would hide some of those.
-async fn recover(
+/// The site, and the absent members without an address. Nobody can dial those, so they can learn of the site later.
+pub(super) fn undiallable(status: &StatusView, site: u32) -> Vec<u32> {
+    let away = status.peers.iter().filter(|peer| !peer.reachable && peer.addresses.is_empty());
+    away.map(|peer| peer.server_id).chain([site]).collect()
+}
+
+/// Readmits the hubs to the site's placements, and returns those of which they have a copy.
+async fn reclaim(
     connection: &Connection,
-    site: &SiteArguments,
     server_id: u32,
     permitted: &[PlacementPattern],
-) -> Result<(), Failure> {
-    changes::warn_of(&connection.client, &site.name, server_id).await?;
+) -> Result<BTreeSet<PlacementName>, Failure> {
     let mut nodes = FanOut::of_profile(connection).await.answered;
     nodes.remove(&server_id);
     let mut holders: BTreeMap<PlacementName, (Vec<u32>, Vec<u32>)> = BTreeMap::new();
@@ -147,21 +172,24 @@ async fn recover(
             }
         }
     }
+    let mut names = BTreeSet::new();
     for (name, (hubs, mut others)) in holders {
         others.retain(|id| !hubs.contains(id));
         // The first hubs may have learned of their removal again from the last.
         for id in hubs.iter().chain(&hubs) {
             match nodes[id].client.placement(&name).reclaim(hubs.clone(), others.clone()).await {
-                Ok(written) if written.dot.is_some() => {
-                    note(&format!("member {id} has restored the members of `{name}`"))
+                Ok(written) => {
+                    if written.dot.is_some() {
+                        note(&format!("member {id} has restored the members of `{name}`"));
+                    }
+                    names.insert(name.clone());
                 }
-                Ok(_) | Err(Error::Refused(Refusal::UpgradeNotFinished { .. } | Refusal::NotJoined)) => {}
+                Err(Error::Refused(Refusal::UpgradeNotFinished { .. } | Refusal::NotJoined)) => {}
                 Err(error) => {
                     return Err(Failure::from(error).after("the key is revoked").or_hint("repeat the command"));
                 }
             }
         }
-        changes::warn_of(&connection.client.placement(&name), &site.name, server_id).await?;
     }
-    Ok(())
+    Ok(names)
 }

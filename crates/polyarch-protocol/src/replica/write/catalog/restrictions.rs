@@ -58,16 +58,20 @@ impl<S: Storage> CatalogEditor<'_, S> {
         &mut self,
         placement: &str,
         server_id: u32,
-        status: MemberStatus,
+        status: Option<MemberStatus>,
     ) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
         let catalog = self.view.catalog;
         let is_permitted =
             catalog.restriction(server_id).is_some_and(|site| site.placements.iter().any(|own| own == placement));
-        if !is_permitted || catalog.directory().status(placement, server_id) == Some(status) {
+        if !is_permitted || catalog.directory().status(placement, server_id) == status {
             return Ok(Decision::Nothing);
         }
-        self.put(holder_key(placement, server_id), &SystemRecord::Holder(status))
+        let key = holder_key(placement, server_id);
+        match status {
+            Some(status) => self.put(key, &SystemRecord::Holder(status)),
+            None => self.system_deletes([key]).map(Decision::write),
+        }
     }
 
     pub(in crate::replica) fn reclaim(&mut self, hubs: &[u32], others: &[u32]) -> Result<Decision, Refusal> {
