@@ -70,7 +70,8 @@ impl Supervisor {
         let sources = self.other_holders(placement).into_iter().filter(has_data);
         let (lost, sources): (Vec<_>, Vec<_>) = sources.partition(|holder| force && is_lost(holder));
         if facts.is_permitted && !sources.is_empty() && (facts.is_stored || !facts.is_leaving) {
-            if sources.iter().all(is_site) && self.advertised(placement) == Some(MemberStatus::Joining) {
+            let is_empty = matches!(self.advertised(placement), Some(MemberStatus::Joining | MemberStatus::Removed));
+            if is_empty && sources.iter().all(is_site) {
                 return Err(Refusal::Placement(format!(
                     "a site has the only copy of placement `{placement}`. If its machine is gone, run `polyarch site \
                      revoke`, and repeat this command with --force"

@@ -1,10 +1,12 @@
 //! `polyarch site abandon`: give up the unsent writes of a revoked or copied machine.
 
 use clap::Args;
-use polyarch_client::{Client, SiteRow};
+use polyarch_client::{MemberStatus, SiteRow};
 
 use crate::commands::{confirm_by_name, print_written};
+use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::fan_out::FanOut;
 use crate::terminal::{note, printable_line};
 
 /// Give up the unsent writes of a site's revoked machines and copies
@@ -29,7 +31,8 @@ pub(crate) struct Abandon {
 }
 
 impl Abandon {
-    pub(super) async fn run(&self, client: &Client) -> Result<(), Failure> {
+    pub(super) async fn run(&self, connection: &Connection) -> Result<(), Failure> {
+        let client = &connection.client;
         let name = printable_line(&self.name);
         let mut rows = client.site_table().await?;
         rows.retain(|row| row.site.name == self.name || row.site.server_id.to_string() == self.name);
@@ -42,7 +45,16 @@ impl Abandon {
                 format!("this gives up the writes that only the revoked machines and copies of `{name}` have");
             confirm_by_name(&warning, &self.name).await?;
         }
-        let written = client.abandon_machines(site.server_id).await?;
+        let mut written = client.abandon_machines(site.server_id).await?;
+        // A hub that still counts two machines records the copy again.
+        for node in FanOut::of_profile(connection).await.answered.into_values() {
+            if node.status.status.is_some_and(MemberStatus::takes_writes) {
+                let later = node.client.abandon_machines(site.server_id).await?;
+                if written.dot.is_none() {
+                    written = later;
+                }
+            }
+        }
         if written.dot.is_none() {
             note(&format!("`{name}` has no alarm revoked-machine or site-copied; nothing was changed"));
         }

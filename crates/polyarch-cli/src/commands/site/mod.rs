@@ -106,7 +106,7 @@ impl Site {
                 Self::Add(add) => add.run(&root).await,
                 Self::Revoke(revoke) => revoke.run(&root).await,
                 Self::Update(update) => update.run(&root).await,
-                Self::Abandon(abandon) => abandon.run(&root.client).await,
+                Self::Abandon(abandon) => abandon.run(&root).await,
                 Self::Close(close) => close.run(&root).await,
                 Self::List(list) => list.run(&root.client).await,
             }

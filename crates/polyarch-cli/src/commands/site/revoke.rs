@@ -84,13 +84,15 @@ impl Revoke {
         // The site can remove a hub from its placements again until every hub rejects it.
         let announced = revoke::await_all_but(&root, &excepted, connection.timeout).await;
         let permitted = if is_suspect { describe_all(&file)?.swap_remove(0).placements } else { Vec::new() };
-        for placement in reclaim(connection, server_id, &permitted).await? {
-            changes::warn_of(&connection.client.placement(&placement), name, server_id).await?;
+        let reclaimed = reclaim(connection, server_id, &permitted).await?;
+        for placement in &reclaimed {
+            changes::warn_of(&connection.client.placement(placement), name, server_id).await?;
         }
         for view in connection.placements().await? {
-            let has_copy =
-                |holder: &HolderView| holder.server_id != server_id && holder.status != MemberStatus::Joining;
-            if view.name == name.as_str() && !view.holders.iter().any(has_copy) {
+            let has_copy = |holder: &HolderView| {
+                holder.server_id != server_id && !matches!(holder.status, MemberStatus::Joining | MemberStatus::Removed)
+            };
+            if view.name == name.as_str() && !reclaimed.contains(name) && !view.holders.iter().any(has_copy) {
                 warn(&format!(
                     "no hub has a copy of `{name}`. To give it up, run `polyarch placement erase {name} --force` for each hub"
                 ));
