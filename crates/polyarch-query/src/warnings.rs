@@ -153,6 +153,9 @@ fn cause(path: &QueryPath, usage: Usage<'_>, key: &[u8]) -> Option<WarningCause>
     match own {
         _ if !path.fits_key(key) => Some(WarningCause::Mistyped),
         kind::STRING if is_untyped && let Some(cause) = string_cause(usage, key, wants(kind::NUMBER)) => Some(cause),
+        _ if matches!(usage, Usage::Test(test) if test.orders_date_as_text(path, key)) => {
+            Some(WarningCause::DateAndText)
+        }
         _ if wants(own) => None,
         kind::ARRAY => Some(WarningCause::Array),
         ..=kind::STRING if wants(kind::ARRAY) || wants(kind::OBJECT) => Some(WarningCause::NestedOperand),

@@ -84,9 +84,7 @@ impl Test {
 
     fn of_prefix(prefix: String, path: &QueryPath) -> Self {
         let may_pass_seconds = matches!(prefix.as_bytes().get(10..), Some([b'T', _, _, b':', _, _, b':', _, _, _, ..]));
-        let is_respelled = path
-            .value_type()
-            .map_or(may_pass_seconds, |own| own.is_numeric() || (own == ValueType::Time && may_pass_seconds));
+        let is_respelled = path.value_type().map_or(may_pass_seconds, |own| own.is_numeric() || own == ValueType::Time);
         if is_respelled {
             return Self::Spelled(prefix);
         }

@@ -8,11 +8,13 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use serde_json::Value;
 
 use super::steps::{self, BYTES_PER_STEP};
-use super::{DocumentSource, QueryPath, Steps};
+use super::{Document, DocumentSource, QueryPath, Steps};
+use crate::Record;
 use crate::document::ValueType;
 
 /// After this many lookups of single members, or this many steps, the complete document is parsed once.
@@ -40,6 +42,13 @@ impl<'a> Evaluation<'a> {
         Self { document, steps, lookups: Cell::new(0), complete: OnceCell::new(), keys: RefCell::default() }
     }
 
+    /// The evaluation of a document as a read has returned it. Its steps have no limit.
+    pub fn of_value(document: Value) -> Self {
+        static EMPTY: LazyLock<Record> = LazyLock::new(Record::default);
+        let source = DocumentSource::Decoded(Document { kept: &EMPTY, merge: &|_, _| Value::Null });
+        Self { lookups: Cell::new(LOOKUPS_MAX), complete: Some(document).into(), ..Self::new(source, usize::MAX) }
+    }
+
     /// Its steps.
     pub fn steps(&self) -> &Steps {
         &self.steps
@@ -47,7 +56,7 @@ impl<'a> Evaluation<'a> {
 
     /// Whether a read returns the document.
     pub fn exists(&self) -> bool {
-        self.document.exists()
+        self.document.exists() || self.complete.get().is_some_and(Option::is_some)
     }
 
     /// Whether the document has a value at a path.

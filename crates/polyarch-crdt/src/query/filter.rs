@@ -97,6 +97,19 @@ impl Filter {
         document.exists() && self.holds(document, &[], None, observe)
     }
 
+    /// The first value that meets a condition although it is [unlike](Test::is_unlike) the condition's value, with its
+    /// path. `None` also if the document does not match.
+    pub fn unlike_match(&self, document: &Evaluation<'_>) -> Option<(String, Value)> {
+        let mut found = None;
+        let is_match = self.matches_observed(document, &mut |path, test, value, key| {
+            let Some(value) = value.filter(|_| found.is_none() && test.is_unlike(path, key)) else { return };
+            if test.holds_for(value, key) && !test.excludes_misfit(path, key) {
+                found = Some((path.as_str().to_owned(), value.clone()));
+            }
+        });
+        found.filter(|_| is_match)
+    }
+
     /// Whether a matching document still matches if each of some nested lists has only its chosen element.
     pub fn matches_elements(&self, document: &Evaluation<'_>, chosen: &[Element<'_>]) -> bool {
         let still_passes = self.tests.iter().all(|(path, test)| {
@@ -251,7 +264,7 @@ fn passes(
             document.steps().take(periods.steps());
         }
         observe(path, test, Some(value), key);
-        test.holds_for(value, key) == decisive
+        (test.holds_for(value, key) && !test.excludes_misfit(path, key)) == decisive
     });
     if is_absent {
         observe(path, test, None, ABSENT);

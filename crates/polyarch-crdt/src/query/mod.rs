@@ -13,6 +13,7 @@ mod period;
 mod screen;
 mod source;
 mod steps;
+mod unlike;
 mod written;
 
 pub use calendar::{Period, Zone, unix_nanos};

@@ -82,7 +82,7 @@ impl Periods {
         8 + self.intervals.len()
     }
 
-    fn excludes(&self) -> bool {
+    pub(super) fn excludes(&self) -> bool {
         matches!(self.operator, Operator::NotEqual | Operator::NoneOf)
     }
 }

@@ -52,6 +52,12 @@ impl NodeCodec {
                 page.warnings.retain(|warning| self.version == 5 && warning.cause <= WarningCause::Mistyped);
                 return v3::encode_response(response.id, ResponseV3::Query(page));
             }
+            Ok(ResponseV3::Query(mut page)) if self.version == 6 => {
+                for warning in page.warnings.iter_mut().filter(|warning| warning.cause == WarningCause::DateAndText) {
+                    warning.cause = WarningCause::OtherType;
+                }
+                return v3::encode_response(response.id, ResponseV3::Query(page));
+            }
             Ok(ResponseV3::State(mut page)) if (V3..6).contains(&self.version) => {
                 page.position = None;
                 return v3::encode_response(response.id, ResponseV3::State(page));

@@ -49,6 +49,8 @@ pub enum WarningCause {
     MissingZone,
     /// A report omits a list of a matching document, because no single element meets all conditions.
     NoElement,
+    /// A range has compared a date with text in another form. This cause needs client protocol 7.
+    DateAndText,
 }
 
 impl WarningCause {
@@ -68,6 +70,7 @@ impl WarningCause {
             Self::NotATime => "not-a-time",
             Self::MissingZone => "missing-zone",
             Self::NoElement => "no-element",
+            Self::DateAndText => "date-and-text",
         }
     }
 }
@@ -126,6 +129,11 @@ impl QueryWarning {
             WarningCause::NoElement => format!(
                 "a document met the conditions only with different elements at `{path}`, so the report has none of \
                  them; to require one element, use the operator `element` (`has` on the command line)"
+            ),
+            WarningCause::DateAndText => format!(
+                "{values} and the condition are not both dates such as 2026-03-31, and were compared as text; convert \
+                 them with `polyarch update --convert`, and run {}",
+                declare("time")
             ),
             WarningCause::Mistyped => format!(
                 "{values} did not fit the declared type; `polyarch find{}` lists the documents",

@@ -146,7 +146,10 @@ impl Plan {
                 if column != ABSENT {
                     warnings.observe(path, Usage::Test(test), stem(column));
                 }
-                match decide_column(test, column) {
+                let is_misfit = column.len() <= STEM_BYTES_MAX && test.excludes_misfit(path, column);
+                // A long column does not show whether its value fits.
+                let is_known = column.len() <= STEM_BYTES_MAX || !test.excludes_misfit(path, stem(column));
+                match if is_misfit { Some(false) } else { decide_column(test, column).filter(|_| is_known) } {
                     Some(own) if own == decisive => return Some(own),
                     own => result = result.and(own),
                 }

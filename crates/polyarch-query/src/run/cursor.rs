@@ -28,6 +28,8 @@ const CURRENT: u8 = 2;
 const SKIPPING: u8 = 3;
 /// The form of a report's cursor: its position, and then its rows.
 const REPORTING: u8 = 4;
+/// It ends the body of a cursor, which can then not be mistaken for a key. Earlier releases ignore it, except in a report.
+const MARK: &[u8; 8] = b"\xffcursor\xff";
 /// The longest window of release 0.6.
 const RELEASED_WINDOW_BYTES_MAX: usize = 63;
 /// The size of the positions that a ranking keeps. With long values, a page gets shorter.
@@ -89,7 +91,9 @@ impl Cursor {
         let cursor = if let Some(body) = body_of(SKIPPING) {
             postcard::from_bytes::<(Self, u32)>(body).ok().map(|(cursor, skip)| Self { skip, ..cursor })
         } else if is_key(query) {
-            Some(Self { after: Some(Position { value: Vec::new(), key: after.clone() }), ..Self::default() })
+            let is_of_other_query = after.split_last_chunk::<8>().is_some_and(|(body, _)| body.ends_with(MARK));
+            let position = Position { value: Vec::new(), key: after.clone() };
+            (!is_of_other_query).then(|| Self { after: Some(position), ..Self::default() })
         } else {
             body_of(RELEASED).or_else(|| body_of(CURRENT)).and_then(|body| postcard::from_bytes(body).ok())
         };
@@ -120,6 +124,7 @@ impl Cursor {
             0 => (if self.suits_released_nodes() { RELEASED } else { CURRENT }, encode_unframed(&self)),
             skip => (SKIPPING, encode_unframed(&(&self, skip))),
         };
+        let body = [&body[..], if form == REPORTING { &[] } else { MARK }].concat();
         [&body[..], &checksum(form, query, keyspace, types, &body)].concat().into()
     }
 

@@ -1,0 +1,140 @@
+//! Comparisons whose result says nothing about the values, such as that of a date with other text.
+
+use super::order::{ABSENT, kind};
+use super::{QueryPath, Test};
+
+/// The beginning of a date, in which 0 is any digit.
+const DATE: &[u8] = b"0000-00-00";
+const YEAR_BYTES: usize = "2026".len();
+const MONTH_BYTES: usize = "2026-03".len();
+
+impl Test {
+    /// Whether it compares the value that has this key with one of another type or meaning.
+    pub fn is_unlike(&self, path: &QueryPath, key: &[u8]) -> bool {
+        if key == ABSENT || key[0] == kind::NULL || self.is_about_presence() {
+            return false;
+        }
+        let reads_spelling = matches!(self, Self::Spelled(_) | Self::Contains(..));
+        (!reads_spelling && !path.fits_key(key)) || !self.compares(key[0]) || self.orders_date_as_text(path, key)
+    }
+
+    /// Whether it is a range over untyped strings, and the order of their text is not that of their dates.
+    pub fn orders_date_as_text(&self, path: &QueryPath, key: &[u8]) -> bool {
+        let Self::Within(range) = self else { return false };
+        if !self.is_range() || path.value_type().is_some() {
+            return false;
+        }
+        let bound = if range.start.len() == 1 { &range.end } else { &range.start };
+        let ([kind::STRING, bound @ .., _], [kind::STRING, value @ .., _]) = (&bound[..], key) else { return false };
+        let [bound, value] = [bound, value].map(Beginning::of);
+        bound.has_local_date()
+            || (bound.date_bytes() >= Some(MONTH_BYTES) && value.date_bytes() < Some(YEAR_BYTES))
+            || (value.date_bytes() >= Some(MONTH_BYTES) && bound.date_bytes().is_none() && bound.has_digit())
+    }
+
+    /// Whether it is a range of times, and the value with this key is no time.
+    pub fn excludes_misfit(&self, path: &QueryPath, key: &[u8]) -> bool {
+        let is_range = match self {
+            Self::During(periods) => !periods.excludes(),
+            _ => self.is_range() && !self.is_about_presence(),
+        };
+        is_range && key.first() == Some(&kind::STRING) && !path.fits_key(key)
+    }
+}
+
+/// The first bytes of a string, with 0 for each digit.
+struct Beginning {
+    bytes: [u8; DATE.len()],
+    len: usize,
+}
+
+impl Beginning {
+    /// An order key has each byte of its string plus 1.
+    fn of(key_text: &[u8]) -> Self {
+        let mut bytes = [0; DATE.len()];
+        for (own, stored) in bytes.iter_mut().zip(key_text) {
+            let byte = stored.wrapping_sub(1);
+            *own = if byte.is_ascii_digit() { b'0' } else { byte };
+        }
+        Self { bytes, len: key_text.len().min(DATE.len()) }
+    }
+
+    /// Its length, if a date of RFC 3339 begins like it.
+    fn date_bytes(&self) -> Option<usize> {
+        DATE.starts_with(&self.bytes[..self.len]).then_some(self.len)
+    }
+
+    fn has_digit(&self) -> bool {
+        self.bytes.contains(&b'0')
+    }
+
+    /// Whether it is a date that ends with its year, such as 1/3/2026.
+    fn has_local_date(&self) -> bool {
+        let mut parts = self.bytes[..self.len].split(|byte| b"./-".contains(byte));
+        let is_short = |part: &[u8]| part == b"0" || part == b"00";
+        parts.next().is_some_and(is_short)
+            && parts.next().is_some_and(is_short)
+            && parts.next().is_some_and(|year| year.starts_with(b"0000"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::document::{Declarations, ValueType};
+    use crate::query::{Condition, Evaluation, Operator, Parser};
+
+    /// Whether `/a OPERATOR operand` selects the value, and whether that compares unlike values.
+    fn result(declared: Option<ValueType>, operator: Operator, operand: Value, value: Value) -> (bool, bool) {
+        let mut declarations = Declarations::NONE;
+        declarations.types = declared.map(|declared| ("/a".parse().unwrap(), declared)).into_iter().collect();
+        let filter = Parser::new(&declarations, &[]).unwrap().filter(&[Condition::new("/a", operator, &operand)]);
+        let filter = filter.unwrap();
+        let document = Evaluation::of_value(json!({"a": value}));
+        (filter.matches_observed(&document, &mut |_, _, _, _| {}), filter.unlike_match(&document).is_some())
+    }
+
+    #[test]
+    fn a_date_and_other_text_are_unlike() {
+        for (operand, value, is_unlike) in [
+            ("2026-01-01", "01/03/2027", true),
+            ("2026-01-01", "", true),
+            ("2026-01", "2025-3-1", true),
+            ("31.12.2026", "01.03.2027", true),
+            ("3/1/26", "2027-01-01", true),
+            ("2026-01-01", "2025-12-31T23:00:00+01:00", false),
+            ("2026-01-01", "2025", false),
+            ("2027", "2026-01-01", false),
+            ("m", "ada", false),
+        ] {
+            assert_eq!(result(None, Operator::Less, json!(operand), json!(value)), (true, is_unlike), "{value}");
+        }
+    }
+
+    #[test]
+    fn only_a_comparison_that_selects_counts() {
+        assert_eq!(result(None, Operator::NotEqual, json!(1), json!("1")), (true, true));
+        assert_eq!(result(None, Operator::NotEqual, json!(1), json!(null)), (true, false));
+        assert_eq!(result(None, Operator::Less, json!("2026-01-01"), json!("never")), (false, false));
+    }
+
+    #[test]
+    fn text_that_is_no_time_is_in_no_range_of_times() {
+        for operand in ["2026-01-01", "2026-01-01T10:00:00Z"] {
+            for (operator, value) in [(Operator::Less, "01/03/2027"), (Operator::AtMost, ""), (Operator::Greater, "x")]
+            {
+                assert_eq!(result(Some(ValueType::Time), operator, json!(operand), json!(value)), (false, false));
+            }
+        }
+        assert!(!result(Some(ValueType::Time), Operator::Equal, json!("2026-02"), json!("2026-02-30")).0);
+    }
+
+    #[test]
+    fn a_prefix_that_is_no_period_is_that_of_the_stored_text() {
+        for prefix in ["2026-03-01T00:3", "2026-03-01T00:30", "2026-03-01T00:30:00"] {
+            let stored = json!("2026-03-01T00:30:00+01:00");
+            assert!(result(Some(ValueType::Time), Operator::StartsWith, json!(prefix), stored).0, "{prefix}");
+        }
+    }
+}
