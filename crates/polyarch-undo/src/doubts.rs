@@ -21,9 +21,14 @@ use crate::transactions::is_certified;
 /// How many wrong elements of an array are looked for at other positions.
 const MOVED_MAX: usize = 64;
 
-/// The doubts about one key, by record key and by the path in a document.
+/// The doubts about one key.
 #[derive(Default)]
-pub(crate) struct Doubts(BTreeMap<(Bytes, FieldPath), Doubt>);
+pub(crate) struct Doubts {
+    /// By record key, and by the path in a document.
+    open: BTreeMap<(Bytes, FieldPath), Doubt>,
+    /// Whether only the sign or the size of an increment has shown that it is no correction.
+    pub(crate) has_guessed: bool,
+}
 
 enum Doubt {
     /// A write may have corrected the value in a way that adds to a revert. The revert can have missed a concurrent one.
@@ -66,10 +71,13 @@ impl KeyHistory {
                 form if is_increment && compensates(form, cell, *stamp, &changes, is_absent) => {
                     vec![(FieldPath::opaque(), Doubt::Repaired { is_concurrent })]
                 }
-                _ => continue,
+                form => {
+                    self.doubts.has_guessed |= is_increment && form.values(&cell.live) != cell.wanted_values(form);
+                    continue;
+                }
             };
             for (path, doubt) in found {
-                self.doubts.0.entry((record_key.clone(), path)).or_insert(doubt);
+                self.doubts.open.entry((record_key.clone(), path)).or_insert(doubt);
             }
         }
     }
@@ -77,7 +85,7 @@ impl KeyHistory {
     /// Fails if a doubt still matters. A further overwrite can have ended it.
     pub(crate) fn check_doubts(&self, needs_write: bool) -> Result<(), Unsafe> {
         let mut documents = None;
-        for ((record_key, path), doubt) in &self.doubts.0 {
+        for ((record_key, path), doubt) in &self.doubts.open {
             let Some(cell) = self.cells.get(record_key) else { continue };
             let Some(wanted) = &cell.wanted else { continue };
             let is_reverted_too =

@@ -47,6 +47,11 @@ impl KeyOutcome {
         matches!(self, Self::Reverted | Self::Merged | Self::Kept { is_partly: true })
     }
 
+    /// Whether the result is right only if no later increment was meant to correct the mistake.
+    pub fn is_guess(&self, key: &KeyHistory) -> bool {
+        self.has_write() && key.doubts.has_guessed
+    }
+
     /// The name in the output.
     pub fn name(&self) -> &'static str {
         match self {
@@ -60,6 +65,9 @@ impl KeyOutcome {
     /// Why a key is not simply reverted.
     pub fn reason(&self, key: &KeyHistory) -> Option<&str> {
         match self {
+            _ if self.is_guess(key) => {
+                Some("later increments stay, because their sign or size suggests no correction; check the value")
+            }
             Self::Reverted => None,
             Self::Merged | Self::Kept { .. } if key.deadlines.is_uncertain => {
                 Some("its deadline is uncertain; check the value and `polyarch ttl`")

@@ -113,7 +113,9 @@ pub(crate) fn plan(
     if key.later.has_edited_converted && (revert.is_some() || key.deadline(now_ms).is_some()) {
         return Err(Unsafe::Converted);
     }
-    if !selection.trusts_other_writes {
+    if selection.trusts_other_writes {
+        key.doubts.has_guessed = false;
+    } else {
         key.check_doubts(revert.is_some())?;
     }
     key.is_planned = true;

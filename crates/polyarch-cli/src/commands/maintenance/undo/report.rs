@@ -34,6 +34,9 @@ pub(super) fn print_plan(outcomes: &Outcomes, replay: &mut Replay) {
         let mut steps: Vec<String> = keyspace.missing_settings.iter().map(|setting| setting.step()).collect();
         steps.extend(keys(KeyOutcome::has_write).map(|keys| format!("revert {keys}")));
         steps.extend(summary(removing).map(|keys| format!("that removes the new fields or values of {keys}")));
+        let guessed = outcomes.iter().filter(|(name, outcome)| outcome.is_guess(&replay.keys[*name]));
+        let guessed = summary(guessed.map(|(name, _)| name).collect());
+        steps.extend(guessed.map(|keys| format!("assume that no later increment of {keys} was a correction")));
         steps.extend(
             keys(|one| matches!(one, KeyOutcome::Kept { is_partly: false })).map(|keys| format!("keep {keys}")),
         );
@@ -47,7 +50,7 @@ pub(super) fn print_plan(outcomes: &Outcomes, replay: &mut Replay) {
 /// Prints the keys. Without `has_all`, it omits those that are simply reverted.
 pub(super) fn print_keys(outcomes: &Outcomes, replay: &Replay, has_all: bool, json: bool) -> Result<(), Failure> {
     let mut output = Output::stdout();
-    let listed = outcomes.iter().filter(|(_, outcome)| has_all || **outcome != KeyOutcome::Reverted);
+    let listed = outcomes.iter().filter(|(name, outcome)| has_all || outcome.reason(&replay.keys[*name]).is_some());
     for (number, (name @ (index, key), outcome)) in listed.enumerate() {
         let keyspace = &replay.keyspaces[*index].name;
         let reason = outcome.reason(&replay.keys[name]);

@@ -1,6 +1,6 @@
 //! The writes that `--run` selects.
 
-use polyarch_client::Dot;
+use polyarch_client::{Dot, KeyspaceId};
 use polyarch_protocol::WriteSet;
 use polyarch_transfer::bulk::RunId;
 use polyarch_undo::History as _;
@@ -22,7 +22,9 @@ pub(super) async fn writes_of(runs: &[RunId], history: &History) -> Result<Vec<D
         let mut select = |write_set: WriteSet| {
             if let Some(number) = run.number_of(&write_set) {
                 has_first |= number == 1;
-                dots.push(write_set.dot);
+                // An import also writes the keys that it does not change.
+                let has_data = write_set.changes.iter().any(|change| change.keyspace != KeyspaceId::RECEIPTS);
+                dots.extend(has_data.then_some(write_set.dot));
             }
         };
         history.read_log(&mut select).await?;
