@@ -82,8 +82,8 @@ Each rule has the form FIELDS=RULE. FIELDS is a JSON Pointer in which `*` matche
 nested fields. The first matching rule applies. A field without a rule keeps all concurrent values, and reads return the \
 latest. `polyarch merge list KEYSPACE` shows the available rules.
 
-Types and forms are assignments too, such as /amount=@number, so the command also replaces them. It replaces only \
-the assignments that its node has, and names those that it removes. `polyarch merge add` keeps them.
+Forms are assignments too, such as /stock=@sum, so the command also replaces them. Types stay, unless you name another \
+for their path; `polyarch keyspace type` removes one. The command replaces only the assignments that its node has, and names those that it removes. `polyarch merge add` keeps them.
 
 A custom rule in Rust must pass `polyarch merge check`. For a rule in Lua, a finding is only a warning.
 
@@ -169,13 +169,20 @@ impl Merge {
                 // The node clears the flag of rules that pass the check.
                 rules.iter_mut().for_each(|rule| rule.is_unlawful = accept_unlawful);
                 let set = async |client: &Client| {
-                    let written = client.set_field_rules(&keyspace, FieldRules { rules: rules.clone() }).await?;
+                    let held = client.field_rules(&keyspace).await?.rules.rules;
+                    let is_type = |rule: &FieldRule| rule.value_type().is_some() || rule.removes_type();
+                    let is_named = |old: &FieldRule| rules.iter().any(|new| is_type(new) && new.pattern == old.pattern);
+                    let kept = held.into_iter().filter(|old| is_type(old) && !is_named(old));
+                    let all = FieldRules { rules: rules.iter().cloned().chain(kept).collect() };
+                    let written = client.set_field_rules(&keyspace, all).await?;
                     print_warnings(client, &keyspace, &rules).await;
                     Ok(written)
                 };
                 let (written, removed) = removed_by(&connection.client, &keyspace, set).await?;
                 if let Some(removed) = removed {
-                    note(&format!("removed {removed}; `merge set` replaces all assignments, and `merge add` only one"));
+                    note(&format!(
+                        "removed {removed}; `merge set` replaces all rules and forms, and `merge add` only one"
+                    ));
                 }
                 print_written(&written, json)
             }),

@@ -10,7 +10,7 @@ use crate::terminal::{counted, escaped, note, shortened};
 const FIELDS_NAMED_MAX: usize = 5;
 /// The longest remnant that a note quotes completely.
 const REMNANT_CHARS_MAX: usize = 200;
-const CONFLICTS_EXAMINED_MAX: u32 = 1_000;
+const PAGE_CONFLICTS: u32 = 1_000;
 
 /// Notes the conflicts of a document that was printed.
 pub(super) fn note_read(record: &Record) {
@@ -60,21 +60,26 @@ pub(super) async fn note_unresolved_among(session: &Client, keys: &[(&str, &[u8]
     join_all(documents.map(|(keyspace, key)| note_unresolved(session, keyspace, key))).await;
 }
 
-/// The key and the field of an open conflict whose field `is_relevant`, among the first of a keyspace. It only serves a
-/// warning, so a failed read is no error.
+/// The key and the field of an open conflict whose field `is_relevant`. It only serves a warning, so a failed read is no
+/// error.
 pub(super) async fn first_open(client: &Client, keyspace: &str, is_relevant: impl Fn(&str) -> bool) -> Option<String> {
-    let query = ConflictQuery {
+    let mut query = ConflictQuery {
         keyspace: Some(keyspace.to_owned()),
         key: None,
         states: vec![ConflictState::Open, ConflictState::Claimed],
         since_ms: 0,
-        limit: CONFLICTS_EXAMINED_MAX,
+        limit: PAGE_CONFLICTS,
         order: ConflictOrder::Ledger,
         after: None,
     };
-    let page = client.conflicts(query).await.ok()?;
-    let found = page.conflicts.iter().find(|one| !one.is_remnant() && is_relevant(one.field.as_str()))?;
-    Some(format!("`{}` {}", escaped(&found.key), escaped(found.field.as_str().as_bytes())).trim_end().to_owned())
+    loop {
+        let page = client.conflicts(query.clone()).await.ok()?;
+        if let Some(found) = page.conflicts.iter().find(|one| !one.is_remnant() && is_relevant(one.field.as_str())) {
+            let place = format!("`{}` {}", escaped(&found.key), escaped(found.field.as_str().as_bytes()));
+            return Some(place.trim_end().to_owned());
+        }
+        query.after = Some(page.next?);
+    }
 }
 
 /// The conflicting fields, if there are any.

@@ -7,7 +7,10 @@ use std::path::Path;
 
 use clap::Args;
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Client, Error, KeyspaceKind, Refusal, RuleRef, Survey, SurveySubject};
+use polyarch_client::{
+    Client, Error, FieldRule, Filter, KeyspaceKind, Misfits, Refusal, RuleRef, Survey, SurveySubject,
+};
+use polyarch_crdt::document::{self, Types, ValueType};
 use polyarch_protocol::catalog::{Aspect, FieldSetting};
 use polyarch_schema::{Change, KeyspaceSchema, Part, Schema, applied, plan, samples_of};
 use serde::Serialize;
@@ -157,6 +160,27 @@ async fn create(client: &Client, name: &str, keyspace: &KeyspaceSchema) -> Resul
     Ok(())
 }
 
+/// The documents that would not fit a type. No node can select them before it is declared.
+async fn future_misfits(
+    client: &Client,
+    name: &str,
+    setting: &FieldSetting,
+    wanted: ValueType,
+) -> Result<Misfits, Error> {
+    let types: Types = [(setting.pattern.clone(), wanted)].into_iter().collect();
+    let mut misfits = Misfits::default();
+    let mut find = client.find(name, Filter::new()).without_contexts();
+    while let Some((key, record)) = find.next().await? {
+        if types.check("", &document::read(record.single_value()?)).is_err() {
+            misfits.count += 1;
+            if misfits.keys.len() < Misfits::KEYS_MAX as usize {
+                misfits.keys.push(key);
+            }
+        }
+    }
+    Ok(misfits)
+}
+
 impl Applying<'_> {
     /// Prints a difference, and returns whether to remove it.
     fn announce(&mut self, change: &'static str, keyspace: Option<&str>, setting: &str) -> Result<bool, Failure> {
@@ -227,11 +251,16 @@ impl Applying<'_> {
     }
 
     async fn note_effects(&self, name: &str, added: Vec<&FieldSetting>) -> Result<(), Failure> {
-        if !self.options.dry_run {
-            for path in added.iter().filter(|new| new.aspect() == Aspect::Type).map(|new| new.pattern.as_str()) {
-                note_misfits(name, path, &self.client.misfits(name, path).await?);
-            }
-        } else if added.iter().any(|new| new.aspect() == Aspect::Form) {
+        for new in added.iter().filter(|new| new.aspect() == Aspect::Type) {
+            let path = new.pattern.as_str();
+            let misfits = match FieldRule::from((*new).clone()).value_type() {
+                Some(wanted) if self.options.dry_run => future_misfits(self.client, name, new, wanted).await?,
+                Some(_) => self.client.misfits(name, path).await?,
+                None => continue,
+            };
+            note_misfits(name, path, &misfits);
+        }
+        if self.options.dry_run && added.iter().any(|new| new.aspect() == Aspect::Form) {
             note(&format!("the documents of `{name}` would be converted to the new forms"));
         }
         Ok(())
