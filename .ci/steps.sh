@@ -96,6 +96,7 @@ prepare_tests() {
         python3:python3 node:nodejs kill:procps
     need_nginx
     need_postgresql
+    [ -x /usr/sbin/pgbouncer ] || need pgbouncer:pgbouncer
     [ -e /usr/include/stdio.h ] || install_packages libc6-dev
     # The tests of full disks mount file systems in their own namespaces.
     if ! unshare -rm mount -t tmpfs tmpfs /tmp && ! unshare -m mount -t tmpfs tmpfs /tmp; then

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use polyarch_client::{Bytes, Client, Error, Filter, PlacementName, Record, Refusal};
+use polyarch_client::{Batch, Bytes, Client, Error, Filter, PlacementName, Record, Refusal};
 
 use crate::error::MirrorError;
 use crate::postgres::catalog::{DOCUMENT_COLUMNS, Relation};
@@ -11,7 +11,7 @@ use crate::postgres::database::{Connection, Database};
 use crate::rows::{Rows, conflicts_json, key_text};
 use crate::source::check_kind;
 
-const PAGE_DOCUMENTS: u32 = 250;
+type Mark<'a> = &'a (dyn Fn(Batch) -> Batch + Sync);
 
 /// The table `KEYSPACE_archive`.
 pub struct Archive {
@@ -33,6 +33,9 @@ pub enum Archived {
 }
 
 impl Archive {
+    /// The size of a page that [`Archive::move_documents`] stores in bounded memory.
+    pub const PAGE_DOCUMENTS: u32 = 250;
+
     /// Connects, and changes nothing.
     ///
     /// # Errors
@@ -97,35 +100,57 @@ impl Archive {
     ) -> Result<(), MirrorError> {
         self.check(client).await?;
         self.prepare().await?;
-        let placement = client.placement_name().map_or("", PlacementName::as_str);
         let session = client.session();
-        let mut find = session.find(&self.table.keyspace, filter).page_records(PAGE_DOCUMENTS);
-        let has_nested = client.required(&self.table.keyspace).await?.iter().any(|path| path.rfind('/') != Some(0));
-        while let Some(mut page) = find.next_page().await? {
-            if has_nested {
-                page.records = self.without_remnants(&session, page.records, &mut count).await?;
-            }
-            let added = self.append(placement, &page.records).await?;
-            // One write for each, because keys can have different owners, and one change must not keep the others.
-            let outcomes = join_all(page.records.iter().map(|(key, record)| self.delete(&session, key, record))).await;
-            let mut result = Ok(());
-            for ((key, record), outcome) in page.records.iter().zip(outcomes) {
-                let is_forbidden = matches!(
-                    outcome,
-                    Err(MirrorError::Polyarch(Error::Refused(Refusal::Guarded(_) | Refusal::HistoryEntry(_))))
-                );
-                // The row of a changed document stays, because its key may now belong to another one.
-                if is_forbidden && added.contains(&*key_text(key)) {
-                    self.withdraw(placement, key, record).await?;
-                }
-                result = result.and(outcome.map(&mut count));
-            }
-            result?;
+        let mut find = session.find(&self.table.keyspace, filter).page_records(Self::PAGE_DOCUMENTS);
+        while let Some(page) = find.next_page().await? {
+            self.move_documents(&session, page.records, 1, &|batch| batch, &mut count).await?;
         }
         Ok(())
     }
 
-    async fn prepare(&mut self) -> Result<(), MirrorError> {
+    /// Moves documents that `client` has read, after [`Archive::check`] and [`Archive::prepare`]. `mark` completes each
+    /// write that deletes some.
+    ///
+    /// # Errors
+    /// As for [`Archive::run`].
+    pub async fn move_documents(
+        &mut self,
+        client: &Client,
+        mut records: Vec<(Bytes, Record)>,
+        keys_per_write: usize,
+        mark: Mark<'_>,
+        count: &mut impl FnMut(Archived),
+    ) -> Result<(), MirrorError> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let placement = client.placement_name().map_or("", PlacementName::as_str);
+        if client.required(&self.table.keyspace).await?.iter().any(|path| path.rfind('/') != Some(0)) {
+            records = self.without_remnants(client, records, count).await?;
+        }
+        let added = self.append(placement, &records).await?;
+        let chunks =
+            join_all(records.chunks(keys_per_write.max(1)).map(|chunk| self.delete_all(client, chunk, mark))).await;
+        let mut result = Ok(());
+        for ((key, record), outcome) in records.iter().zip(chunks.into_iter().flatten()) {
+            let is_forbidden = matches!(
+                outcome,
+                Err(MirrorError::Polyarch(Error::Refused(Refusal::Guarded(_) | Refusal::HistoryEntry(_))))
+            );
+            // The row of a changed document stays, because its key may now belong to another one.
+            if is_forbidden && added.contains(&*key_text(key)) {
+                self.withdraw(placement, key, record).await?;
+            }
+            result = result.and(outcome.map(&mut *count));
+        }
+        result
+    }
+
+    /// Waits for other runs on this table, and creates the table.
+    ///
+    /// # Errors
+    /// As for [`Archive::open`].
+    pub async fn prepare(&mut self) -> Result<(), MirrorError> {
         let Self { postgres, table, .. } = self;
         // Without the lock, one run could withdraw a row that another relies on.
         postgres.execute("SELECT pg_advisory_lock($1)", &[&table.lock_key()]).await?;
@@ -191,19 +216,44 @@ impl Archive {
         added.iter().map(|row| Ok(row.try_get(0)?)).collect()
     }
 
-    async fn delete(&self, client: &Client, key: &[u8], record: &Record) -> Result<Archived, MirrorError> {
-        let keyspace = &self.table.keyspace;
-        let context = record.context().ok_or(MirrorError::NoContext)?.clone();
-        let batch = client.batch().local().if_unchanged(keyspace, key, context);
-        match batch.delete_with(keyspace, key, record.shown()).commit().await {
-            Ok(_) => Ok(Archived::Moved),
-            // If another client has deleted the document, the table has its only copy.
-            Err(Error::Refused(Refusal::Changed { .. })) => match client.get(keyspace, key).await? {
-                Some(_) => Ok(Archived::Changed),
-                None => Ok(Archived::Moved),
-            },
-            Err(error) => Err(error.into()),
+    /// If one write fails for all, each gets its own: keys can have different owners, and one change must not keep the rest.
+    async fn delete_all(
+        &self,
+        client: &Client,
+        records: &[(Bytes, Record)],
+        mark: Mark<'_>,
+    ) -> Vec<Result<Archived, MirrorError>> {
+        if self.delete(client, records, mark).await.is_ok() {
+            return records.iter().map(|_| Ok(Archived::Moved)).collect();
         }
+        join_all(records.chunks(1).map(|one| self.delete_one(client, one, mark))).await
+    }
+
+    async fn delete_one(
+        &self,
+        client: &Client,
+        one: &[(Bytes, Record)],
+        mark: Mark<'_>,
+    ) -> Result<Archived, MirrorError> {
+        match self.delete(client, one, mark).await {
+            // If another client has deleted the document, the table has its only copy.
+            Err(MirrorError::Polyarch(Error::Refused(Refusal::Changed { .. }))) => {
+                let is_present = client.get(&self.table.keyspace, &one[0].0).await?.is_some();
+                Ok(if is_present { Archived::Changed } else { Archived::Moved })
+            }
+            result => result.map(|()| Archived::Moved),
+        }
+    }
+
+    async fn delete(&self, client: &Client, records: &[(Bytes, Record)], mark: Mark<'_>) -> Result<(), MirrorError> {
+        let keyspace = &self.table.keyspace;
+        let mut batch = client.batch().local();
+        for (key, record) in records {
+            let context = record.context().ok_or(MirrorError::NoContext)?.clone();
+            batch = batch.if_unchanged(keyspace, key, context).delete_with(keyspace, key, record.shown());
+        }
+        mark(batch).commit().await?;
+        Ok(())
     }
 
     /// Removes the row of a document that stays in the keyspace, so that no report counts it twice.

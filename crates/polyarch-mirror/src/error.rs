@@ -17,6 +17,12 @@ pub enum MirrorError {
     /// A connection to these hosts has failed.
     #[error("PostgreSQL at {}: {}", .0, describe(.1))]
     Connect(String, tokio_postgres::Error),
+    /// A pooler at these hosts gives each transaction another session.
+    #[error(
+        "{0} is a pooler in transaction or statement mode, which would pass the mirror's locks and settings to other \
+         clients; connect to PostgreSQL directly, or use pool_mode = session"
+    )]
+    SharedSessions(String),
     /// PostgreSQL has not completed a login.
     #[error("PostgreSQL did not respond to a new connection in time")]
     ConnectTimeout,
@@ -75,6 +81,12 @@ pub enum MirrorError {
 }
 
 impl MirrorError {
+    /// Whether a login could succeed with TLS if it had none, or the reverse.
+    pub(crate) fn may_depend_on_tls(&self) -> bool {
+        let Self::Connect(_, error) = self else { return false };
+        error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION) || error.to_string().contains("TLS")
+    }
+
     /// Whether the failure can end without a change of settings.
     pub fn is_transient(&self) -> bool {
         match self {

@@ -11,6 +11,7 @@
 mod archive;
 mod error;
 mod metrics;
+mod permits;
 mod postgres;
 mod progress;
 mod rows;

@@ -59,6 +59,8 @@ pub(crate) struct StreamProgress {
     behind_since: Option<Instant>,
     is_synced: bool,
     pub(crate) error: Option<String>,
+    /// Why the nodes may be missing writes.
+    pub(crate) gap: Option<String>,
     pub(crate) columns: Columns,
     pub(crate) keys: u64,
     pub(crate) listings: u64,
@@ -92,13 +94,20 @@ impl StreamProgress {
         self.behind_since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
+    /// Whether it has all writes of its node.
+    pub(crate) fn is_current(&self) -> bool {
+        self.error.is_none() && self.is_synced && self.lag() < CURRENT_LAG_MAX
+    }
+
     pub(crate) fn state(&self) -> &'static str {
         if self.error.is_some() {
             "failing"
-        } else if self.is_synced && self.lag() < CURRENT_LAG_MAX {
-            "current"
-        } else {
+        } else if !self.is_current() {
             "behind"
+        } else if self.gap.is_some() {
+            "incomplete"
+        } else {
+            "current"
         }
     }
 }

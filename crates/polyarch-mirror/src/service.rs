@@ -14,12 +14,13 @@ use tracing::{info, warn};
 
 use crate::error::MirrorError;
 use crate::metrics;
+use crate::permits::Permits;
 use crate::postgres::catalog::Relation;
 use crate::postgres::database::{Database, promptly};
 use crate::postgres::pool::Pool;
 use crate::postgres::table::{self, Position};
 use crate::postgres::{status, view};
-use crate::progress::TableProgress;
+use crate::progress::{StreamProgress, TableProgress};
 use crate::source::Source;
 use crate::stream::Stream;
 
@@ -27,6 +28,8 @@ use crate::stream::Stream;
 const TICK: Duration = Duration::from_secs(1);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 const VIEW_INTERVAL: Duration = Duration::from_secs(60);
+/// Fewer than a pool has connections, so that large updates do not wait for listings.
+const SHARED_LISTINGS: usize = 1;
 
 /// The mirror of some keyspaces. All its work runs in the task that awaits it.
 pub struct Mirror {
@@ -34,6 +37,7 @@ pub struct Mirror {
     database: Database,
     updates: Pool,
     listings: Pool,
+    full_listings: Permits,
     targets: Vec<Target>,
 }
 
@@ -61,9 +65,10 @@ impl Mirror {
                 has_started: Cell::new(false),
             });
         }
-        let updates = Pool::new(database.clone());
-        let listings = Pool::new(database.clone());
-        Ok(Self { source, database, updates, listings, targets })
+        let updates = Pool::new(database.clone(), keyspaces);
+        let listings = Pool::new(database.clone(), keyspaces);
+        let full_listings = Permits::new(SHARED_LISTINGS, keyspaces);
+        Ok(Self { source, database, updates, listings, full_listings, targets })
     }
 
     /// Keeps the tables current, and serves metrics at the listener. It returns only an error of the start that
@@ -134,13 +139,13 @@ impl Mirror {
             sleep(delay).await;
             Some((self.source.placements().await, DISCOVERY_INTERVAL))
         }));
-        let Self { source, updates, listings, .. } = self;
+        let Self { source, updates, listings, full_listings, .. } = self;
         let Target { table, progress, .. } = target;
         let mut started = BTreeSet::new();
         let mut running = FuturesUnordered::new();
         loop {
             for placement in placements.drain(..).filter(|placement| started.insert(placement.clone())) {
-                running.push(Stream { source, updates, listings, table, progress, placement }.run());
+                running.push(Stream { source, updates, listings, full_listings, table, progress, placement }.run());
             }
             tokio::select! {
                 Some(found) = discoveries.next() => {
@@ -186,7 +191,7 @@ impl Target {
             let disagreement = disagreements.values().next().cloned();
             let wanted = Some((columns.clone(), disagreements.clone()));
             // Before any stream has read its declarations, the view would lose its columns.
-            let is_known = progress.streams.values().any(|stream| stream.state() == "current");
+            let is_known = progress.streams.values().any(StreamProgress::is_current);
             if is_known && (defined != wanted || defined_at.elapsed() > VIEW_INTERVAL) {
                 let result = promptly(view::define(client, &self.view, &self.table, &columns, &disagreements)).await?;
                 view_error = result.err().map(|error| format!("the view {} is outdated: {error}", self.view));

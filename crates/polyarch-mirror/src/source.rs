@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_client::{Client, KeyspaceId, KeyspaceKind, PlacementName, ValueType};
+use polyarch_client::{Client, Error, KeyspaceId, KeyspaceKind, PlacementName, Refusal, ValueType};
 use polyarch_transport::PlacementPattern;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -11,8 +11,6 @@ use crate::error::MirrorError;
 
 /// A running stream needs a second connection to read its declarations, within the node's limit for a client name.
 const REFRESHES_MAX: usize = 8;
-/// Fewer than a pool has connections, so that large updates do not wait for listings.
-const LISTINGS_MAX: usize = 2;
 
 /// The types of paths without wildcards.
 pub(crate) type Columns = BTreeMap<String, ColumnType>;
@@ -32,15 +30,13 @@ pub struct Source {
     client: Client,
     patterns: Vec<PlacementPattern>,
     pub(crate) refreshes: Semaphore,
-    pub(crate) listings: Semaphore,
 }
 
 impl Source {
     /// Without patterns, the source is the client's own placement, or the root.
     pub fn new(client: &Client, patterns: Vec<PlacementPattern>) -> Self {
         let refreshes = Semaphore::new(REFRESHES_MAX);
-        let listings = Semaphore::new(LISTINGS_MAX);
-        Self { client: client.with_stale_reads(), patterns, refreshes, listings }
+        Self { client: client.with_stale_reads(), patterns, refreshes }
     }
 
     fn own_placement(&self) -> &str {
@@ -85,6 +81,32 @@ impl Source {
             }
         }
         Err(errors.into_iter().max_by_key(MirrorError::is_transient).unwrap_or(MirrorError::NoPlacement))
+    }
+
+    /// Why the nodes may be missing writes of a placement. As for a report, the root waits for no member.
+    pub(crate) async fn gap(&self, placement: &str) -> Result<Option<String>, MirrorError> {
+        if placement.is_empty() {
+            return Ok(None);
+        }
+        let client = self.client(placement);
+        let status = client.status().await?;
+        let mut peers = status.peers;
+        let alarms = match client.gaps().await {
+            Ok(gaps) => {
+                peers.retain(|peer| gaps.missing.contains(&peer.server_id));
+                gaps.alarms
+            }
+            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {
+                peers.retain(|peer| !peer.reachable && !peer.status.has_left());
+                Vec::new()
+            }
+            Err(error) => return Err(error.into()),
+        };
+        // A site's own writes are all that a reader there expects.
+        let away = peers.first().filter(|_| status.name != placement);
+        let away = away
+            .map(|peer| format!("{} (member {}) is away, so its later writes are missing", peer.name, peer.server_id));
+        Ok(away.or(alarms.into_iter().next()))
     }
 
     pub(crate) async fn columns(&self, placement: &str, keyspace: &str) -> Result<Columns, MirrorError> {

@@ -4,6 +4,7 @@
 //! only if the stored cursor is unchanged.
 
 use std::cell::{RefCell, RefMut};
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use tokio_postgres::Client;
 use tracing::{info, warn};
 
 use crate::error::MirrorError;
+use crate::permits::Permits;
 use crate::postgres::catalog::Relation;
 use crate::postgres::pool::Pool;
 use crate::postgres::table::{Change, Position};
@@ -26,6 +28,9 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 /// How long a transaction waits for a node. PostgreSQL ends an idle one after five minutes.
 const OUTAGE_MAX: Duration = Duration::from_secs(180);
 const COLUMNS_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a stream asks whether a site is away. Each request needs a connection.
+const GAP_INTERVAL_MIN: Duration = Duration::from_secs(5);
+const GAP_INTERVAL_PER_STREAM: Duration = Duration::from_millis(100);
 /// A quiet stream is opened again for a new cursor. The node's log would otherwise move past the stored one.
 const QUIET_MAX: Duration = Duration::from_secs(3_600);
 
@@ -34,6 +39,7 @@ pub(crate) struct Stream<'a> {
     pub(crate) updates: &'a Pool,
     /// For transactions with several pages, so that they delay no ordinary update.
     pub(crate) listings: &'a Pool,
+    pub(crate) full_listings: &'a Permits,
     pub(crate) table: &'a Relation,
     pub(crate) progress: &'a RefCell<TableProgress>,
     pub(crate) placement: String,
@@ -105,12 +111,27 @@ impl Stream<'_> {
         tokio::select! {
             result = self.copy(feed) => result,
             error = columns => Err(error),
+            never = self.watch_gap() => match never {},
+        }
+    }
+
+    async fn watch_gap(&self) -> Infallible {
+        loop {
+            let permit = self.source.refreshes.acquire().await.expect("the semaphore is never closed");
+            // An outage is left to the watch.
+            if let Ok(gap) = self.source.gap(&self.placement).await {
+                self.progress().gap = gap;
+            }
+            drop(permit);
+            let streams = self.progress.borrow().streams.len() as u32;
+            sleep(GAP_INTERVAL_MIN.max(GAP_INTERVAL_PER_STREAM * streams)).await;
         }
     }
 
     async fn open(&self) -> Result<Feed, MirrorError> {
         let keyspace = &self.table.keyspace;
-        let stored = self.updates.with(async |client| Position::load(client, keyspace, &self.placement).await).await?;
+        let stored =
+            self.updates.with(keyspace, async |client| Position::load(client, keyspace, &self.placement).await).await?;
         // Before the watch, so that a stream can start with the last connection that the node permits.
         self.read_columns().await?;
         let session = self.source.client(&self.placement).session();
@@ -133,12 +154,12 @@ impl Stream<'_> {
             let event = event?;
             self.progress().begin_change();
             let _permit = if matches!(event, StateEvent::Reset) && !feed.has_committed {
-                Some(self.source.listings.acquire().await.expect("the semaphore is never closed"))
+                Some(self.full_listings.acquire(&self.table.keyspace).await)
             } else {
                 None
             };
             let pool = if feed.is_complete(&event) { self.updates } else { self.listings };
-            if !pool.with(async |client| self.store(client, &mut feed, event).await).await? {
+            if !pool.with(&self.table.keyspace, async |client| self.store(client, &mut feed, event).await).await? {
                 break;
             }
             if self.progress().commit() {
@@ -162,7 +183,7 @@ impl Stream<'_> {
 
     /// Stores the events up to the next cursor in one transaction. Returns whether it has committed.
     async fn store(&self, client: &mut Client, feed: &mut Feed, mut event: StateEvent) -> Result<bool, MirrorError> {
-        let mut change = Change::new(client.transaction().await?, self.table, &self.placement);
+        let mut change = Change::begin(client, self.table, &self.placement).await?;
         let mut token = None;
         let cursor = loop {
             event = match event {

@@ -6,6 +6,7 @@
 
 mod archive;
 mod faults;
+mod guest;
 mod large;
 mod logins;
 mod postgres;

@@ -55,6 +55,10 @@ impl Postgres {
         self.directory.path()
     }
 
+    pub(super) fn port(&self) -> u16 {
+        self.ports.address(2).port()
+    }
+
     pub(super) fn serve(&mut self) {
         let mut server = self.as_owner("postgres");
         // The time zone is far from UTC, so that a view that depends on it fails.
@@ -76,7 +80,7 @@ impl Postgres {
 
     /// Replaces the settings of the user who runs the tests.
     pub(super) fn configure(&self, command: &mut Command) {
-        command.env_clear().env("HOME", self.directory()).env("PGPORT", self.ports.address(2).port().to_string());
+        command.env_clear().env("HOME", self.directory()).env("PGPORT", self.port().to_string());
         command.envs([("PGHOST", "127.0.0.1"), ("PGUSER", "reports"), ("PGPASSWORD", PASSWORD)]);
     }
 
@@ -84,14 +88,15 @@ impl Postgres {
     pub(super) fn program(&self, name: &str) -> Command {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let folder = versions.map(|entry| entry.path().join("bin")).filter(|bin| bin.join("initdb").exists()).max();
-        let mut command = Command::new(folder.map_or(PathBuf::from(name), |folder| folder.join(name)));
+        let mut paths = folder.into_iter().chain([PathBuf::from("/usr/sbin")]).map(|folder| folder.join(name));
+        let mut command = Command::new(paths.find(|path| path.exists()).unwrap_or_else(|| name.into()));
         self.configure(&mut command);
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.env("PGHOST", self.directory()).env("PGTZ", "UTC").current_dir(self.directory());
         command
     }
 
-    fn as_owner(&self, name: &str) -> Command {
+    pub(super) fn as_owner(&self, name: &str) -> Command {
         let mut command = self.program(name);
         if let Some(owner) = self.owner {
             command.uid(owner).gid(owner);

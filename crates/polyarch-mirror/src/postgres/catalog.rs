@@ -12,6 +12,10 @@ use crate::error::MirrorError;
 pub(crate) const DOCUMENT_COLUMNS: &str = r#"placement text COLLATE "C" NOT NULL, key text COLLATE "C" NOT NULL,
     doc jsonb, conflicts jsonb, raw text, long_key bytea"#;
 
+/// A date is midnight in the reader's time zone, as PostgreSQL's own dates are. No index can have such a function.
+const LOCAL_TIME: &str = "CREATE FUNCTION polyarch_local_time(value text) RETURNS timestamptz STABLE RETURN CASE
+    WHEN length(value) = 10 THEN (polyarch_time(value) AT TIME ZONE 'UTC')::timestamptz ELSE polyarch_time(value) END";
+
 /// A table or view of a keyspace. It prints as its quoted name, with the schema.
 pub(crate) struct Relation {
     pub(crate) keyspace: String,
@@ -55,13 +59,23 @@ impl Relation {
         client: &'a mut Client,
         statements: &str,
     ) -> Result<Transaction<'a>, MirrorError> {
-        self.install(client).await?;
-        let transaction = client.transaction().await?;
+        let transaction = self.begin(client).await?;
         transaction.batch_execute(statements).await?;
+        self.record(&transaction).await?;
+        Ok(transaction)
+    }
+
+    /// Begins the transaction that creates it.
+    pub(crate) async fn begin<'a>(&self, client: &'a mut Client) -> Result<Transaction<'a>, MirrorError> {
+        self.install(client).await?;
+        Ok(client.transaction().await?)
+    }
+
+    pub(crate) async fn record(&self, transaction: &Transaction<'_>) -> Result<(), MirrorError> {
         let record = "INSERT INTO polyarch_relations VALUES ($1, $2, to_regclass($3))
             ON CONFLICT (keyspace, suffix) DO UPDATE SET relation = excluded.relation";
         transaction.execute(record, &[&self.keyspace, &self.suffix, &self.to_string()]).await?;
-        Ok(transaction)
+        Ok(())
     }
 
     /// Creates the schema and the mirror's own tables.
@@ -75,6 +89,10 @@ impl Relation {
                 client.batch_execute(&format!("CREATE SCHEMA {}", self.schema)).await?;
             }
             client.batch_execute(include_str!("catalog.sql")).await?;
+        }
+        // Release 0.8 has no such function.
+        if client.execute("SELECT WHERE to_regprocedure('polyarch_local_time(text)') IS NULL", &[]).await? == 1 {
+            client.batch_execute(LOCAL_TIME).await?;
         }
         client.execute("SELECT pg_advisory_unlock($1)", &[&key]).await?;
         Ok(())

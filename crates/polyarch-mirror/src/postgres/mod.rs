@@ -4,6 +4,7 @@
 //! `quoting`.
 
 pub(crate) mod catalog;
+mod conninfo;
 pub(crate) mod database;
 pub(crate) mod pool;
 mod quoting;
@@ -12,4 +13,5 @@ mod settings;
 pub(crate) mod status;
 pub(crate) mod table;
 mod tls;
+mod verifier;
 pub(crate) mod view;

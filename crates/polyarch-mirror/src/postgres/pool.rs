@@ -2,23 +2,24 @@
 
 use std::cell::RefCell;
 
-use tokio::sync::Semaphore;
 use tokio_postgres::Client;
 
 use super::database::{Connection, Database};
 use crate::error::MirrorError;
+use crate::permits::Permits;
 
-const CONNECTIONS_MAX: usize = 4;
+/// Each table has one more.
+const SHARED_CONNECTIONS: usize = 3;
 
 pub(crate) struct Pool {
     database: Database,
-    permits: Semaphore,
+    permits: Permits,
     idle: RefCell<Vec<Connection>>,
 }
 
 impl Pool {
-    pub(crate) fn new(database: Database) -> Self {
-        Self { database, permits: Semaphore::new(CONNECTIONS_MAX), idle: RefCell::default() }
+    pub(crate) fn new(database: Database, keyspaces: &[String]) -> Self {
+        Self { database, permits: Permits::new(SHARED_CONNECTIONS, keyspaces), idle: RefCell::default() }
     }
 
     pub(crate) fn close_idle(&self) {
@@ -28,9 +29,10 @@ impl Pool {
     /// The connection is closed if `work` fails or is cancelled.
     pub(crate) async fn with<T>(
         &self,
+        keyspace: &str,
         work: impl AsyncFnOnce(&mut Client) -> Result<T, MirrorError>,
     ) -> Result<T, MirrorError> {
-        let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
+        let _permit = self.permits.acquire(keyspace).await;
         self.idle.borrow_mut().retain(|client| !client.is_closed());
         let idle = self.idle.borrow_mut().pop();
         let mut client = match idle {

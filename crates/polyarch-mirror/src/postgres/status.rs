@@ -22,13 +22,13 @@ pub struct StreamStatus {
     pub keyspace: String,
     /// Empty for the root.
     pub placement: String,
-    /// `current`, `behind`, `failing`, `stopped` or `unselected`.
+    /// `current`, `incomplete`, `behind`, `failing`, `stopped` or `unselected`.
     pub state: String,
     /// For how long the rows have not been known to be current. `None` if the placement is not selected.
     pub lag_seconds: Option<i64>,
     /// The number of documents that `jsonb` cannot store completely.
     pub raw_rows: i64,
-    /// The cause of a failure.
+    /// The cause of a failure, or of missing writes.
     pub error: Option<String>,
     /// A problem of the whole table, such as an outdated view.
     pub warning: Option<String>,
@@ -55,7 +55,7 @@ pub async fn status(database: &Database) -> Result<Vec<StreamStatus>, MirrorErro
                      AND (classid::bigint << 32) | objid::bigint = $2)
              SELECT coalesce(placement, ''),
                  CASE WHEN silence >= 15 OR NOT EXISTS (TABLE lock) THEN 'stopped'
-                     WHEN state IS NULL OR (state = 'current' AND cursor IS NULL) THEN 'behind'
+                     WHEN state IS NULL OR (state IN ('current', 'incomplete') AND cursor IS NULL) THEN 'behind'
                      ELSE state END,
                  CASE WHEN state <> 'unselected' THEN lag_seconds + silence END,
                  (SELECT count(*) FROM {table} WHERE raw IS NOT NULL AND placement = polyarch_streams.placement),
@@ -96,7 +96,7 @@ pub(crate) async fn report(client: &Client, table: &Relation, progress: &TablePr
             "placement": placement,
             "state": stream.state(),
             "lag": stream.lag().as_secs(),
-            "error": stream.error.as_ref().map(|error| error.replace('\0', "")),
+            "error": stream.error.as_ref().or(stream.gap.as_ref()).map(|error| error.replace('\0', "")),
             "columns": stream.columns,
         })
     };

@@ -3,14 +3,14 @@
 use polyarch_client::{Bytes, Record};
 use tokio_postgres::{Client, Transaction};
 
-use super::catalog::{DOCUMENT_COLUMNS, Relation};
+use super::catalog::{DOCUMENT_COLUMNS, Relation, is_installed};
 use super::quoting::literal;
 use crate::error::MirrorError;
 use crate::rows::{Rows, key_text};
 
 /// Creates the table. The positions of a dropped one no longer apply.
 pub(crate) async fn create(client: &mut Client, table: &Relation) -> Result<(), MirrorError> {
-    let statements = format!(
+    let mut statements = format!(
         "CREATE TABLE {table} ({DOCUMENT_COLUMNS},
              mirrored_at timestamptz NOT NULL DEFAULT statement_timestamp(), PRIMARY KEY (placement, key));
          CREATE INDEX ON {table} (placement) WHERE raw IS NOT NULL;
@@ -19,6 +19,12 @@ pub(crate) async fn create(client: &mut Client, table: &Relation) -> Result<(), 
              ON {table} EXECUTE FUNCTION polyarch_read_only({})",
         literal(&table.keyspace)
     );
+    // Default privileges would otherwise show all rows to those whom the policies of a renamed table have limited.
+    let was_secured = "SELECT FROM polyarch_relations JOIN pg_class ON oid = relation
+        WHERE keyspace = $1 AND suffix = '' AND relrowsecurity";
+    if is_installed(client).await? && client.execute(was_secured, &[&table.keyspace]).await? == 1 {
+        statements += &format!("; ALTER TABLE {table} ENABLE ROW LEVEL SECURITY");
+    }
     let transaction = table.create(client, &statements).await?;
     transaction.execute("DELETE FROM polyarch_streams WHERE keyspace = $1", &[&table.keyspace]).await?;
     Ok(transaction.commit().await?)
@@ -78,8 +84,14 @@ pub(crate) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    pub(crate) fn new(transaction: Transaction<'a>, table: &'a Relation, placement: &'a str) -> Self {
-        Self { transaction, table, placement, is_replacing: false }
+    pub(crate) async fn begin(
+        client: &'a mut Client,
+        table: &'a Relation,
+        placement: &'a str,
+    ) -> Result<Self, MirrorError> {
+        let transaction = client.transaction().await?;
+        transaction.batch_execute("SET LOCAL polyarch.may_write = on").await?;
+        Ok(Self { transaction, table, placement, is_replacing: false })
     }
 
     pub(crate) async fn begin_listing(&mut self) -> Result<(), MirrorError> {

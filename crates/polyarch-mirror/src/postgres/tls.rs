@@ -4,48 +4,52 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, SupportedProtocolVersion, crypto};
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::settings::{Settings, invalid};
+use super::verifier::Verifier;
 use crate::error::MirrorError;
 
-pub(super) fn configure(settings: &Settings) -> Result<(SslMode, MakeRustlsConnect), MirrorError> {
+/// The modes to try in turn, and the connector. It reads the files of the certificates.
+pub(super) fn configure(settings: &Settings) -> Result<(&'static [SslMode], MakeRustlsConnect), MirrorError> {
     let is_system = settings.get("sslrootcert") == Some("system");
     let name = settings.get("sslmode").unwrap_or(if is_system { "verify-full" } else { "prefer" });
-    let mode = match name {
+    let modes: &[SslMode] = match name {
         _ if is_system && name != "verify-full" => return Err(invalid("sslrootcert=system needs sslmode=verify-full")),
-        "disable" => SslMode::Disable,
-        "allow" | "prefer" => SslMode::Prefer,
-        "require" | "verify-ca" | "verify-full" => SslMode::Require,
+        "disable" => &[SslMode::Disable],
+        "allow" => &[SslMode::Disable, SslMode::Require],
+        "prefer" => &[SslMode::Prefer, SslMode::Disable],
+        "require" | "verify-ca" | "verify-full" => &[SslMode::Require],
         _ => return Err(invalid("sslmode must be disable, allow, prefer, require, verify-ca or verify-full")),
     };
     let roots = match settings.file("sslrootcert", ".postgresql/root.crt") {
-        _ if is_system => Some(root_store(rustls_native_certs::load_native_certs().certs)),
-        Some(path) if mode == SslMode::Require => Some(root_store(certificates(&path)?)),
+        _ if is_system => Some(rustls_native_certs::load_native_certs().certs),
+        Some(path) if modes == [SslMode::Require] => Some(certificates(&path)?),
         None if name.starts_with("verify") => {
             return Err(invalid(format!("sslmode={name} needs PGSSLROOTCERT: the file of the CA, or `system`")));
         }
         _ => None,
     };
-    if roots.as_ref().is_some_and(RootCertStore::is_empty) {
+    if roots.as_ref().is_some_and(Vec::is_empty) {
         return Err(invalid("sslrootcert has no certificate of a CA; `system` needs the package ca-certificates"));
     }
+    if let Some(path) = settings.file("sslcrl", ".postgresql/root.crl").filter(|_| roots.is_some()) {
+        return Err(unusable(&path, "revocation lists are not supported; move it to connect without it"));
+    }
     let provider = Arc::new(crypto::ring::default_provider());
-    let algorithms = provider.signature_verification_algorithms;
+    let verifier = Verifier::new(roots, name == "verify-full", provider.signature_verification_algorithms);
     let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default versions")
+        .with_protocol_versions(&versions(settings))
+        .map_err(|_| invalid("ssl_min_protocol_version and ssl_max_protocol_version must permit TLSv1.2 or TLSv1.3"))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { roots, checks_name: name == "verify-full", algorithms }));
-    let config = match settings.file("sslcert", ".postgresql/postgresql.crt") {
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let own = settings.file("sslcert", ".postgresql/postgresql.crt");
+    let mut config = match own.filter(|_| settings.get("sslcertmode") != Some("disable")) {
         Some(chain) => {
             let path = settings.file("sslkey", ".postgresql/postgresql.key");
             let path = path.ok_or_else(|| invalid("sslcert needs sslkey"))?;
@@ -54,69 +58,22 @@ pub(super) fn configure(settings: &Settings) -> Result<(SslMode, MakeRustlsConne
         }
         None => builder.with_no_client_auth(),
     };
-    Ok((mode, MakeRustlsConnect::new(config)))
+    config.enable_sni = settings.get("sslsni") != Some("0");
+    config.alpn_protocols = vec![b"postgresql".to_vec()];
+    Ok((modes, MakeRustlsConnect::new(config)))
+}
+
+fn versions(settings: &Settings) -> Vec<&'static SupportedProtocolVersion> {
+    let limit = |parameter, default| settings.get(parameter).unwrap_or(default).to_ascii_lowercase();
+    let permitted = limit("ssl_min_protocol_version", "TLSv1.2")..=limit("ssl_max_protocol_version", "TLSv1.3");
+    let all = [("tlsv1.3", &TLS13), ("tlsv1.2", &TLS12)].into_iter();
+    all.filter(|(name, _)| permitted.contains(&(*name).to_owned())).map(|(_, version)| version).collect()
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, MirrorError> {
     CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|error| unusable(path, error))
 }
 
-fn root_store(certificates: Vec<CertificateDer<'static>>) -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates);
-    roots
-}
-
 fn unusable(path: &Path, error: impl Display) -> MirrorError {
     invalid(format!("{}: {error}", path.display()))
-}
-
-/// The verifier of rustls always checks both the CA and the name, which only `verify-full` does.
-#[derive(Debug)]
-struct Verifier {
-    roots: Option<RootCertStore>,
-    checks_name: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        if let Some(roots) = &self.roots {
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
-        }
-        if self.checks_name {
-            verify_server_name(&parsed, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }

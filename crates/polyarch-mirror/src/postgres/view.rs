@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tokio_postgres::Client;
+use tokio_postgres::{Client, Row, Transaction};
 
 use super::catalog::Relation;
 use super::quoting::{NAME_BYTES_MAX, identifier, literal};
@@ -11,8 +11,17 @@ use crate::source::{ColumnType, Columns};
 
 const FIXED_COLUMNS: [&str; 3] = ["placement", "key", "doc"];
 const TYPES: [ColumnType; 4] = [ColumnType::Number, ColumnType::Time, ColumnType::Boolean, ColumnType::Text];
+/// The grants of a view and of its columns, except those of its owner.
+const GRANTS: &str = r#"
+    SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END AS grantee, privilege_type AS privilege,
+        is_grantable, lists.name AS "column"
+    FROM pg_class, LATERAL (
+        SELECT relacl AS acl, NULL::text AS name
+        UNION ALL SELECT attacl, attname::text FROM pg_attribute WHERE attrelid = pg_class.oid
+    ) AS lists, aclexplode(acl)
+    WHERE oid = to_regclass($1) AND grantee <> relowner"#;
 
-/// Creates or changes the view. It keeps its grants and dependent views while columns are only added.
+/// Creates or changes the view. It keeps its options and grants, and its dependent views while columns are only added.
 /// The column of a path in `disagreements` keeps its type.
 pub(crate) async fn define(
     client: &mut Client,
@@ -45,7 +54,11 @@ pub(crate) async fn define(
         "SELECT FROM pg_rewrite JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = pg_rewrite.oid
         WHERE ev_class = to_regclass($1) AND refobjid = to_regclass($2)";
     let reads_table = client.execute(dependency, &[&view.to_string(), &table.to_string()]).await? > 0;
-    if reads_table && added.is_empty() && removal.is_empty() {
+    let has_utc_dates =
+        "SELECT FROM pg_rewrite JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = pg_rewrite.oid
+        WHERE ev_class = to_regclass($1) AND refobjid = to_regprocedure('polyarch_time(text)')";
+    let is_outdated = client.execute(has_utc_dates, &[&view.to_string()]).await? > 0;
+    if reads_table && !is_outdated && added.is_empty() && removal.is_empty() {
         return Ok(());
     }
     let mut list = FIXED_COLUMNS.join(", ");
@@ -53,11 +66,51 @@ pub(crate) async fn define(
         list += &format!(", {} AS {}", expression(path, kind), identifier(&name)?);
     }
     // While this waits for a long report, all other readers of the view wait too.
-    let statements = format!(
-        "SET LOCAL lock_timeout = '1s'; {removal}
-         CREATE OR REPLACE VIEW {view} AS SELECT {list} FROM {table}"
-    );
-    Ok(view.create(client, &statements).await?.commit().await?)
+    let transaction = view.begin(client).await?;
+    transaction.batch_execute("SET LOCAL lock_timeout = '1s'").await?;
+    let name = view.to_string();
+    // A replacement resets options such as security_invoker.
+    let options = "SELECT (SELECT coalesce('WITH (' || array_to_string(reloptions, ', ') || ')', '')
+        FROM pg_class WHERE oid = to_regclass($1))";
+    let options: Option<String> = transaction.query_one(options, &[&name]).await?.try_get(0)?;
+    let grants = transaction.query(GRANTS, &[&name]).await?;
+    let mut handover = String::new();
+    if !removal.is_empty() {
+        // The owner's privileges and policies apply to its readers.
+        let owner = "SELECT relowner::regrole::text FROM pg_class WHERE oid = to_regclass($1)";
+        let owner: String = transaction.query_one(owner, &[&name]).await?.try_get(0)?;
+        handover = format!("ALTER VIEW {view} OWNER TO {owner}");
+    }
+    let options = options.unwrap_or_default();
+    let statements =
+        format!("{removal} CREATE OR REPLACE VIEW {view} {options} AS SELECT {list} FROM {table}; {handover}");
+    transaction.batch_execute(&statements).await?;
+    if !removal.is_empty() {
+        restore_grants(&transaction, &name, &grants).await?;
+    }
+    view.record(&transaction).await?;
+    Ok(transaction.commit().await?)
+}
+
+/// Gives a new view exactly the grants of the dropped one, whatever the default privileges are.
+async fn restore_grants(transaction: &Transaction<'_>, view: &str, earlier: &[Row]) -> Result<(), MirrorError> {
+    let mut statements = String::new();
+    for row in transaction.query(GRANTS, &[&view]).await? {
+        statements += &format!("REVOKE ALL ON {view} FROM {};", row.try_get::<_, &str>("grantee")?);
+    }
+    let has_column = "SELECT FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname::text = $2";
+    for row in earlier {
+        let mut privilege: String = row.try_get("privilege")?;
+        if let Some(column) = row.try_get::<_, Option<&str>>("column")? {
+            if transaction.execute(has_column, &[&view, &column]).await? == 0 {
+                continue;
+            }
+            privilege += &format!(" ({})", identifier(column)?);
+        }
+        let option = if row.try_get("is_grantable")? { "WITH GRANT OPTION" } else { "" };
+        statements += &format!("GRANT {privilege} ON {view} TO {} {option};", row.try_get::<_, &str>("grantee")?);
+    }
+    Ok(transaction.batch_execute(&statements).await?)
 }
 
 /// Different paths have different names, so that no new declaration changes the meaning of a column.
@@ -91,7 +144,7 @@ fn expression(path: &str, kind: ColumnType) -> String {
     let text = format!("doc {operator}> {operand}");
     match kind {
         ColumnType::Number => format!("polyarch_number({text})"),
-        ColumnType::Time => format!("polyarch_time({text})"),
+        ColumnType::Time => format!("polyarch_local_time({text})"),
         ColumnType::Boolean => {
             format!("CASE doc {operator} {operand} WHEN 'true' THEN true WHEN 'false' THEN false END")
         }

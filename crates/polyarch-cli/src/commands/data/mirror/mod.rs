@@ -38,8 +38,8 @@ impl MirrorCommand {
 
 #[derive(Args)]
 struct DatabaseArguments {
-    /// Such as postgresql://USER@HOST/DATABASE?sslmode=verify-full [default: $PGHOST, $PGDATABASE and libpq's other
-    /// variables]. Keep the password in $PGPASSWORD or ~/.pgpass
+    /// As for psql, such as postgresql://USER@HOST/DATABASE?sslmode=verify-full or 'host=HOST dbname=DATABASE' [default:
+    /// $PGHOST, $PGDATABASE and libpq's other variables]. Keep the password in $PGPASSWORD or ~/.pgpass
     #[arg(long, value_name = "URL")]
     database: Option<String>,
     /// The PostgreSQL schema of the tables
