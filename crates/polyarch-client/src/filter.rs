@@ -29,6 +29,11 @@ impl Filter {
         Self::default()
     }
 
+    #[doc(hidden)]
+    pub fn conditions(&self) -> &[Condition] {
+        &self.conditions
+    }
+
     /// Starts a condition with a value of any serializable type, as in `.field("stage").equal(Stage::Paid)`.
     pub fn field(self, path: &str) -> FieldFilter {
         FieldFilter { filter: self, path: path.to_owned() }

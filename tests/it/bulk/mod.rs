@@ -3,6 +3,7 @@
 mod guards;
 mod rename;
 mod runs;
+mod selection;
 
 use std::collections::BTreeMap;
 

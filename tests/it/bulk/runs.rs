@@ -123,7 +123,7 @@ fn a_mistaken_command_changes_nothing_and_names_the_mistake() {
     load(&cluster, "shop", &documents);
     cluster.at(1, "update shop --set /a=1 --zone Europe/Paris --yes").exits(2).says("[Europe/Paris]");
     for condition in ["/id none-of 1,2", "/di none-of a", "/id!=1"] {
-        cluster.polyarch(["delete", "shop", "--where", condition, "--yes"]).exits(2).says("can select every document");
+        cluster.polyarch(["delete", "shop", "--where", condition, "--yes"]).exits(2).says("--allow-unlike");
     }
     cluster.at(1, "update shop --rename /di=/x --yes").ok().says("found no `/di`");
     for operation in ["--unset /id,/a", "--set /a=1,/b=2"] {

@@ -23,9 +23,10 @@ fn no_order_line_is_dropped() {
     node.run("import doc - --generate-keys m-", table).ok().says("4 unchanged");
     node.run("import doc - --generate-keys m-", "other,file\n1,2\n").exits(6);
     node.run("import doc - --key-field a --key-field b", "a,b,c\n1,,2\n").exits(2).says("`b` of the key is empty");
-    node.run("import doc - --generate-keys z-", "tea,1\njam,2\n").ok().says("add a header");
+    node.run("import doc - --generate-keys z-", "tea,1\njam,2\n").ok().says("use --columns");
     node.run("import doc - --generate-keys n- --prune --yes", table).exits(2).says("cannot be used with");
-    node.run("import doc - --generate-keys n-", format!("Sales\n{table}")).exits(2).says("--header-line");
+    node.run("import doc - --generate-keys n-", format!("Sales\n{table}")).ok().says("imported 4 records");
+    node.run("import doc - --generate-keys o-", "id,name\n1,a\n2,b\n3,c,x\n4,d,y\n").exits(2).says("--header-line");
 }
 
 #[test]
@@ -91,10 +92,10 @@ fn only_a_complete_and_confirmed_import_prunes() {
         }
         assert_eq!(prune(" --yes --json", "key,value\n").exits(2).json()["records"], 0);
         assert_eq!(node.contents(kind), ["a=1", "b=2"]);
-        let report = prune(" --yes --json", file).ok().says("but not the replaced values").json();
+        let report = prune(" --yes --json", file).ok().says("and the replaced values").json();
         assert_eq!(node.contents(kind), ["a=5", "c=3"]);
         node.run(&format!("undo --yes --run {}", report["pruned"]["run"].as_str().unwrap()), "").ok();
-        assert_eq!(node.contents(kind), ["a=5", "b=2", "c=3"]);
+        assert_eq!(node.contents(kind), ["a=1", "b=2"]);
     }
 }
 

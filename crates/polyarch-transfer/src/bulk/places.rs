@@ -1,12 +1,13 @@
 //! The places in a document that a path with `*` names.
 
 use polyarch_crdt::document::{Declarations, Form, member_path, unescaped};
+use polyarch_crdt::query::{Element, Evaluation, Filter, QueryPath};
 use serde_json::{Map, Value};
 
 use crate::text::quoted;
 
 /// Whether two paths can name the same value, or one a value inside the other.
-pub(super) fn overlap(one: &str, other: &str) -> bool {
+pub(crate) fn overlap(one: &str, other: &str) -> bool {
     let is_wildcard = |name: &str| matches!(name, "*" | "**");
     one.split('/').zip(other.split('/')).all(|(a, b)| a == b || is_wildcard(a) || is_wildcard(b))
 }
@@ -41,6 +42,29 @@ pub(super) fn expand<'a>(
     found
 }
 
+/// For each value of [`expand`], whether the document would match if it had only that element.
+pub(super) fn selected(document: &Value, path: &str, filter: &Filter) -> Vec<bool> {
+    let names: Vec<&str> = path.split('/').collect();
+    let list = |end: usize| QueryPath::parse(&names[..=end].join("/")).ok().filter(|_| names[end] == "*");
+    let lists: Vec<Option<QueryPath>> = (0..names.len()).map(list).collect();
+    let mut found: Vec<(&Value, Vec<Element<'_>>)> = vec![(document, Vec::new())];
+    for (part, list) in names.iter().zip(&lists).skip(1) {
+        for (value, chosen) in std::mem::take(&mut found) {
+            let inner: Vec<&Value> = match value {
+                Value::Object(members) if *part == "*" => members.values().collect(),
+                Value::Object(members) => members.get(&unescaped(part)).into_iter().collect(),
+                Value::Array(items) if *part == "*" => items.iter().collect(),
+                _ => Vec::new(),
+            };
+            for value in inner {
+                found.push((value, chosen.iter().copied().chain(list.iter().map(|list| (list, value))).collect()));
+            }
+        }
+    }
+    let evaluation = Evaluation::of_value(document.clone());
+    found.iter().map(|(_, chosen)| filter.matches_elements(&evaluation, chosen)).collect()
+}
+
 fn element_path(array: &str, item: &Value, declarations: &Declarations) -> String {
     match declarations.form(array) {
         Some(Form::Array(form)) if let Some(id) = form.id_of(item) => form.element(array, id),
@@ -54,7 +78,7 @@ pub(super) fn has_parent(value: &Value, path: &str) -> bool {
 }
 
 /// Removes the value at a path without `*`.
-pub(super) fn take(value: &mut Value, path: &str) -> Result<Option<Value>, String> {
+pub(crate) fn take(value: &mut Value, path: &str) -> Result<Option<Value>, String> {
     let Some((outer, name)) = path.rsplit_once('/') else { return Ok(Some(value.take())) };
     let mut value = value;
     for part in outer.split('/').skip(1) {
@@ -75,7 +99,7 @@ fn check_is_no_array(value: &Value, path: &str) -> Result<(), String> {
 }
 
 /// Sets the value at a path without `*`, and creates the objects above it.
-pub(super) fn put(mut value: &mut Value, path: &str, new: Value) -> Result<(), String> {
+pub(crate) fn put(mut value: &mut Value, path: &str, new: Value) -> Result<(), String> {
     for part in path.split('/').skip(1) {
         if value.is_null() {
             *value = Map::new().into();

@@ -8,7 +8,7 @@
 //! conditions. Removing the old path resets exactly the totals that were moved, and later changes remain there without
 //! a base.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,13 +17,16 @@ use polyarch_client::{
     Action, Edit, Error, Filter, Find, Record, Refusal, RefusalKind, SealedContext, Session, Supersede,
 };
 use polyarch_crdt::document;
+use polyarch_crdt::query::{self, Evaluation};
 
 use super::omitted::Omitted;
 use super::places::overlap;
+use super::preview::{Preview, described};
 use super::rename::{Obstacle, only_additions};
-use super::run_id::RunId;
+use super::run_id::{RunId, RunMarks};
 use super::update::{Update, conflict_cause};
 use crate::error::TransferError;
+use crate::text::quoted;
 
 const KEYS_PER_WRITE: usize = 100;
 const ATTEMPTS_MAX: u32 = 12;
@@ -76,7 +79,32 @@ pub struct Run {
     pub prefix: Bytes,
     /// Whether each key needs its own write, because an undo reverts a certified write completely or not at all.
     pub is_certified: bool,
-    writes: Cell<u32>,
+    /// The conditions as the node reads them. A document that they select by comparing unlike values is skipped, unless
+    /// that is allowed.
+    pub checked: query::Filter,
+    /// Whether such a document changes too.
+    pub allows_unlike: Cell<bool>,
+    /// The idempotency keys of its writes.
+    pub marks: RunMarks,
+    findings: RefCell<Findings>,
+}
+
+/// What the passes of a run have seen, for the person who confirms it.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Findings {
+    /// The number of documents that were selected by comparing unlike values.
+    pub unlike: u64,
+    /// The first of them, with its value.
+    pub first_unlike: String,
+    preview: Preview,
+}
+
+impl Findings {
+    /// Some old and new values, one line for each.
+    pub fn preview(&self) -> &[String] {
+        self.preview.lines()
+    }
 }
 
 struct Write {
@@ -98,13 +126,41 @@ impl Run {
             condition_paths: Vec::new(),
             prefix: Bytes::new(),
             is_certified: false,
-            writes: Cell::new(0),
+            checked: query::Filter::default(),
+            allows_unlike: Cell::new(false),
+            marks: RunMarks::new(id),
+            findings: RefCell::default(),
         }
     }
 
     /// The query of its documents.
     pub fn query(&self) -> Find {
         self.session.find(&self.keyspace, self.filter.clone()).prefix(&self.prefix)
+    }
+
+    /// The most keys in one of its writes.
+    pub fn keys_per_write(&self) -> usize {
+        if self.is_certified { 1 } else { KEYS_PER_WRITE }
+    }
+
+    /// Returns what the passes have seen since the last call.
+    pub fn take_findings(&self) -> Findings {
+        self.findings.take()
+    }
+
+    /// The documents of a page that a pass would change, for a caller that writes itself. It reports the others.
+    pub async fn select(
+        &self,
+        records: Vec<(Bytes, Record)>,
+        report: Report<'_>,
+    ) -> Result<Vec<(Bytes, Record)>, TransferError> {
+        let mut selected = Vec::new();
+        for (key, record) in records {
+            if self.plan(&key, &record, report).await?.is_some() {
+                selected.push((key, record));
+            }
+        }
+        Ok(selected)
     }
 
     /// Makes one pass over the keys.
@@ -125,7 +181,7 @@ impl Run {
                     writes.iter().try_for_each(|write| report(&write.key, Outcome::Changed))?;
                     continue;
                 }
-                let chunks = writes.chunks(if self.is_certified { 1 } else { KEYS_PER_WRITE });
+                let chunks = writes.chunks(self.keys_per_write());
                 // All writes in flight end before an error is returned, so that they are counted.
                 join_all(chunks.map(|chunk| self.write_together(chunk, report)))
                     .await
@@ -150,9 +206,47 @@ impl Run {
             },
         };
         let read = record.context().cloned().ok_or(Error::Refused(Refusal::NotJoined))?;
-        match action {
-            Ok(action) => Ok(Some(Write { key: key.clone(), action, read })),
+        match action.and_then(|action| self.check_comparisons(key, record).map(|()| action)) {
+            Ok(action) => {
+                self.add_to_preview(key, record);
+                Ok(Some(Write { key: key.clone(), action, read }))
+            }
             Err(outcome) => report(key, outcome).map(|()| None),
+        }
+    }
+
+    fn check_comparisons(&self, key: &[u8], record: &Record) -> Result<(), Outcome> {
+        let Some(text) = record.values().next().filter(|_| !self.checked.is_empty()) else { return Ok(()) };
+        let document = Evaluation::of_value(document::read(text));
+        if !self.checked.matches_observed(&document, &mut |_, _, _, _| {}) {
+            // Release 0.8 has text that is no time in ranges of times.
+            return Err(Outcome::Skipped("the node has selected it, but it does not meet the conditions".to_owned()));
+        }
+        let Some((path, value)) = self.checked.unlike_match(&document) else { return Ok(()) };
+        let found = format!("{} at {}", described(Some(&value)), quoted(path));
+        let mut findings = self.findings.borrow_mut();
+        findings.unlike += 1;
+        if findings.unlike == 1 {
+            findings.first_unlike = format!("{}, which has {found}", quoted(key));
+        }
+        if self.allows_unlike.get() {
+            return Ok(());
+        }
+        Err(Outcome::Skipped(format!("it has {found}, which is unlike the condition's value")))
+    }
+
+    fn add_to_preview(&self, key: &[u8], record: &Record) {
+        let preview = &mut self.findings.borrow_mut().preview;
+        let Some(text) = record.values().next().filter(|_| !preview.is_full()) else { return };
+        let old = document::parse(text).unwrap_or_else(|_| String::from_utf8_lossy(text).into());
+        match &self.task {
+            Task::Update(update) => {
+                // A rename that joins sums needs another request, and is not shown.
+                if let Ok(new) = update.applied(&old, None) {
+                    preview.add(key, Some(&old), Some(&new));
+                }
+            }
+            Task::Delete | Task::Prune(_) => preview.add(key, Some(&old), None),
         }
     }
 
@@ -233,8 +327,7 @@ impl Run {
             };
             batch = batch.edit(edit).if_unchanged(&self.keyspace, key, read.clone());
         }
-        self.writes.update(|writes| writes.wrapping_add(1));
-        let key = self.id.idempotency_key(self.writes.get());
+        let key = self.marks.issue();
         batch = if self.needs_deciding_member() { batch.idempotency_key(key) } else { batch.first_attempt(key) };
         batch.commit().await.map(drop)
     }

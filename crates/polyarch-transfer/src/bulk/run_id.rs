@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use jiff::Timestamp;
 use polyarch_client::Uuid;
@@ -37,7 +38,7 @@ impl RunId {
     }
 
     /// The time (6 bytes), the mark (6) and the number of the write (4).
-    pub(super) fn idempotency_key(self, write: u32) -> Uuid {
+    fn idempotency_key(self, write: u32) -> Uuid {
         let mut bytes = Uuid::now_v7().into_bytes();
         bytes[6..12].copy_from_slice(&self.mark());
         bytes[12..].copy_from_slice(&write.to_be_bytes());
@@ -47,6 +48,25 @@ impl RunId {
     fn mark(self) -> [u8; 6] {
         let [a, b, c, d] = ((self.0 >> 32) as u32 ^ self.0 as u32).to_be_bytes();
         [MARK[0], MARK[1], a, b, c, d]
+    }
+}
+
+/// The idempotency keys of one run's writes.
+#[derive(Debug)]
+pub struct RunMarks {
+    id: RunId,
+    issued: AtomicU32,
+}
+
+impl RunMarks {
+    /// The keys of a run that has not written yet.
+    pub fn new(id: RunId) -> Self {
+        Self { id, issued: AtomicU32::new(0) }
+    }
+
+    /// The key of the next write.
+    pub fn issue(&self) -> Uuid {
+        self.id.idempotency_key(self.issued.fetch_add(1, Ordering::Relaxed).wrapping_add(1))
     }
 }
 

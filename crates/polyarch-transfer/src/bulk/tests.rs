@@ -1,5 +1,6 @@
 use polyarch_client::{Controls, OpenConflict};
 use polyarch_crdt::document::{Declarations, ValueType};
+use polyarch_crdt::query::{Condition, Filter, Operator};
 use serde_json::{Value, json};
 
 use super::Operation::{self, Convert, Fill, Set, Unset};
@@ -126,4 +127,39 @@ fn a_guarded_path_is_renamed_only_to_a_guarded_one() {
         assert_eq!(check(old, "/c"), Ok(()));
     }
     assert_eq!(check("/a/other", "/new"), Ok(()));
+}
+
+fn selecting(path: &str, conditions: &[Condition]) -> Update {
+    let mut update = update(&[(path, Set(json!(5)))]).unwrap();
+    update.elements = Filter::new(conditions).unwrap();
+    update
+}
+
+#[test]
+fn a_condition_on_elements_selects_elements() {
+    let equal = |path: &str, value: &str| Condition::new(path, Operator::Equal, &json!(value));
+    let tea = || equal("/l/*/sku", "tea");
+    let order = json!({"shop": "a", "l": [{"sku": "tea", "m": {"x": {}}}, {"sku": "mug", "m": {"x": {}}}], "o": [{}]});
+    for (path, conditions, changed) in [
+        ("/l/*/p", vec![tea(), equal("/shop", "a")], &["/l/0/p"][..]),
+        ("/l/*/p", vec![Condition::element("/l", &[equal("/sku", "mug")])], &["/l/1/p"]),
+        ("/l/*/p", vec![Condition::any_of(&[vec![tea()], vec![equal("/shop", "b")]])], &["/l/0/p"]),
+        ("/l/*/p", vec![Condition::any_of(&[vec![tea()], vec![equal("/shop", "a")]])], &["/l/0/p", "/l/1/p"]),
+        ("/l/*/m/*/p", vec![tea()], &["/l/0/m/x/p"]),
+        ("/o/*/p", vec![tea()], &["/o/0/p"]),
+    ] {
+        let mut expected = order.clone();
+        for (outer, name) in changed.iter().filter_map(|path| path.rsplit_once('/')) {
+            expected.pointer_mut(outer).unwrap()[name] = json!(5);
+        }
+        assert_eq!(selecting(path, &conditions).applied(&order, None), Ok(expected), "{changed:?}");
+    }
+    assert!(selecting("/l/*/p", &[tea(), equal("/l/*/sku", "mug")]).applied(&order, None).is_err());
+}
+
+#[test]
+fn only_a_filled_value_is_a_default() {
+    let update = update(&[("/a", Fill(json!({"b": 1}))), ("/l/*/c", Fill(json!(2))), ("/d", Set(json!(3)))]).unwrap();
+    let edits = update.edits(&json!({"l": [{}]}), &[], None).unwrap();
+    assert_eq!(Vec::from_iter(edits.iter().map(|edit| edit.path.as_str())), ["/a/b", "/d", "/l", "?/a/b"]);
 }

@@ -1,7 +1,8 @@
 //! The operations of `polyarch update`, and their effect on one document. A second application changes nothing.
 
 use polyarch_client::{FieldEdit, OpenConflict};
-use polyarch_crdt::document::{self, ArrayForm, Declarations, Form, ValueType, member_at};
+use polyarch_crdt::document::{self, ArrayForm, Declarations, Directive, Form, ValueType, member_at};
+use polyarch_crdt::query::Filter;
 use serde_json::Value;
 
 use super::forms;
@@ -16,7 +17,7 @@ use crate::text::quoted;
 pub enum Operation {
     /// Writes this value. A sum is overwritten.
     Set(Value),
-    /// Writes this value if the path is absent from an object that exists.
+    /// Writes this value if the path is absent from an object that exists. It yields to a concurrent value.
     Fill(Value),
     /// Removes the value.
     Unset,
@@ -41,6 +42,8 @@ pub struct Update {
     pub typing: Typing,
     /// The currency sign that conversions drop. An amount with another is skipped.
     pub currency: Option<char>,
+    /// An operation on a path with `*` changes only the elements that meet these conditions.
+    pub elements: Filter,
 }
 
 impl Update {
@@ -53,6 +56,7 @@ impl Update {
             existing: None,
             typing: Typing::default(),
             currency: None,
+            elements: Filter::default(),
         };
         update.check_paths()?;
         for (path, operation) in &update.operations {
@@ -137,30 +141,48 @@ impl Update {
         if self.declarations.is_same("", before, &after) {
             return Ok(Vec::new());
         }
-        for OpenConflict { path, .. } in conflicts {
-            // A hidden shape is replaced with the value above it.
-            let mut paths = std::iter::once(path.as_str()).chain(path.ancestors());
-            let shown = paths.find(|path| member_at(before, path).is_some()).unwrap_or_default();
-            if member_at(before, shown) != member_at(&after, shown) {
-                return Err(conflict_cause(path.as_str()).into());
-            }
-        }
-        if let Some(path) = self.declarations.required.missing("", &after) {
-            return Err(format!("{} is required", quoted(path.as_str())).into());
-        }
-        let edits = document::difference(before, &after).map_err(|error| error.to_string())?;
-        for FieldEdit { path, put } in &edits {
-            let Some(text) = put else { continue };
-            self.declarations.types.check_field(path.as_str(), text, || before).map_err(|error| error.to_string())?;
-        }
+        let mut edits = checked_edits(&self.declarations, before, &after, conflicts)?;
+        let defaults: Vec<FieldEdit> = edits.iter().filter_map(|edit| self.as_default(edit)).collect();
+        edits.extend(defaults);
         Ok(edits)
+    }
+
+    /// The directive that makes a filled value yield to a concurrent one.
+    fn as_default(&self, edit: &FieldEdit) -> Option<FieldEdit> {
+        let path = edit.path.as_str();
+        let fills = |(own, operation): &(String, Operation)| {
+            // The edit of an array has other values too.
+            let is_inside = path.matches('/').count() >= own.matches('/').count();
+            matches!(operation, Operation::Fill(_)) && is_inside && overlap(own, path)
+        };
+        let text = edit.put.as_ref().filter(|_| self.operations.iter().any(fills))?;
+        Some(Directive::Default { path, text }.into())
+    }
+
+    /// Whether each value of [`places::expand`] is to change. It is empty if no condition is about elements.
+    fn selected(&self, document: &Value, pattern: &str) -> Result<Vec<bool>, String> {
+        if pattern.is_empty() || !self.elements.has_test(&|path, _| path.has_wildcard()) {
+            return Ok(Vec::new());
+        }
+        let selected = places::selected(document, pattern, &self.elements);
+        if !selected.is_empty() && !selected.contains(&true) {
+            let pattern = quoted(pattern);
+            return Err(format!("no single element at {pattern} meets all conditions; --all-elements changes each"));
+        }
+        Ok(selected)
     }
 
     pub(super) fn applied(&self, before: &Value, additions: Option<&[String]>) -> Result<Value, Obstacle> {
         let mut document = before.clone();
         for (path, operation) in &self.operations {
             let (pattern, rest) = split_wildcards(path);
-            for (outer, parent) in places::expand(&mut document, pattern, &self.declarations) {
+            let mut selected = self.selected(before, pattern)?.into_iter();
+            let mut found = places::expand(&mut document, pattern, &self.declarations);
+            if ![0, found.len()].contains(&selected.len()) {
+                return Err(format!("another operation adds an element at {}; use two runs", quoted(pattern)).into());
+            }
+            found.retain(|_| selected.next().unwrap_or(true));
+            for (outer, parent) in found {
                 match (operation, places::take(parent, rest)?) {
                     (Operation::Fill(_), None) if !places::has_parent(parent, rest) => {}
                     (Operation::Set(value), _) | (Operation::Fill(value), None) => {
@@ -191,6 +213,32 @@ impl Update {
         }
         Ok(document)
     }
+}
+
+/// The edits from one version of a document to another, unless they hide a conflict or contradict a declaration.
+pub(crate) fn checked_edits(
+    declarations: &Declarations,
+    before: &Value,
+    after: &Value,
+    conflicts: &[OpenConflict],
+) -> Result<Vec<FieldEdit>, String> {
+    for OpenConflict { path, .. } in conflicts {
+        // A hidden shape is replaced with the value above it.
+        let mut paths = std::iter::once(path.as_str()).chain(path.ancestors());
+        let shown = paths.find(|path| member_at(before, path).is_some()).unwrap_or_default();
+        if member_at(before, shown) != member_at(after, shown) {
+            return Err(conflict_cause(path.as_str()));
+        }
+    }
+    if let Some(path) = declarations.required.missing("", after) {
+        return Err(format!("{} is required", quoted(path.as_str())));
+    }
+    let edits = document::difference(before, after).map_err(|error| error.to_string())?;
+    for FieldEdit { path, put } in &edits {
+        let Some(text) = put else { continue };
+        declarations.types.check_field(path.as_str(), text, || before).map_err(|error| error.to_string())?;
+    }
+    Ok(edits)
 }
 
 pub(super) fn conflict_cause(path: &str) -> String {

@@ -69,7 +69,7 @@ pub(crate) fn read(input: impl BufRead, options: &ReadOptions, sink: &mut impl S
     let ReadOptions { format, dialect, selection, typing, .. } = options;
     let mut lookahead = Lookahead { input, seen: Vec::new(), position: 0 };
     let format = match format {
-        None if *dialect != Dialect::default() => Format::Csv,
+        None if *dialect != Dialect::default() || !selection.columns.is_empty() => Format::Csv,
         None | Some(Format::Json) => recognize(&mut lookahead, selection, format.is_some())?,
         Some(format) => *format,
     };

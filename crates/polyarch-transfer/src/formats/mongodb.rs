@@ -35,6 +35,8 @@ enum Wrapper {
 #[serde(untagged)]
 enum Date {
     Relaxed(String),
+    /// Unix milliseconds, from `mongoexport` before version 2.6.
+    Legacy(i64),
     Canonical {
         #[serde(rename = "$numberLong")]
         unix_ms: String,
@@ -160,9 +162,8 @@ fn date_text(date: Date) -> Option<String> {
             let offset = SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
             DateTime::from_parts(pieces.date(), pieces.time()?).checked_sub(offset).ok()?
         }
-        Date::Canonical { unix_ms } => {
-            UNIX_EPOCH.checked_add(SignedDuration::from_millis(unix_ms.parse().ok()?)).ok()?
-        }
+        Date::Legacy(unix_ms) => UNIX_EPOCH.checked_add(SignedDuration::from_millis(unix_ms)).ok()?,
+        Date::Canonical { unix_ms } => return date_text(Date::Legacy(unix_ms.parse().ok()?)),
     };
     (utc.year() >= 0).then(|| format!("{utc}Z"))
 }
@@ -186,6 +187,8 @@ mod tests {
             (r#""2020-01-01T00:30:00.500+01:00""#, Some("2019-12-31T23:30:00.5Z")),
             (r#""9999-12-31T23:59:59Z""#, Some("9999-12-31T23:59:59Z")),
             (r#""2020-01-01T00:00:00""#, None),
+            (r#""2014-03-03T01:00:00.000+0100""#, Some("2014-03-03T00:00:00Z")),
+            ("1393804800000", Some("2014-03-03T00:00:00Z")),
             (r#"{"$numberLong": "-1"}"#, Some("1969-12-31T23:59:59.999Z")),
             (r#"{"$numberLong": "253402300799999"}"#, Some("9999-12-31T23:59:59.999Z")),
             (r#"{"$numberLong": "253402300800000"}"#, None),

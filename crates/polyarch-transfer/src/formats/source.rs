@@ -1,7 +1,10 @@
 //! What the readers of all import formats share.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use polyarch_crdt::document::escaped;
+use serde_json::Value;
 
 use crate::error::InputError;
 use crate::json::input::Entry;
@@ -16,6 +19,8 @@ pub struct Selection {
     pub generated: Option<String>,
     /// The name of the value. Default: `value`, or the entire row or object if a key is selected.
     pub value: Option<String>,
+    /// The names of the columns, if a table has no header.
+    pub columns: Vec<String>,
 }
 
 impl Selection {
@@ -64,12 +69,22 @@ pub struct Dialect {
     pub has_quotes: Option<bool>,
     /// The line of the header, counted from 1.
     pub header_line: Option<u64>,
+    /// The number of rows after the last record. Empty lines do not count.
+    pub footer_rows: Option<usize>,
 }
+
+/// The path of each column, with the value of a row's cell unless that is empty.
+pub(crate) type Cells = Vec<(Arc<str>, Option<Value>)>;
 
 /// The receiver of a reader's output.
 pub(crate) trait Sink {
     /// Accepts the record that starts on `line`.
     fn record(&mut self, line: u64, entry: Entry) -> Result<(), InputError>;
+
+    /// Accepts a row that has the cell `~base`, which can be empty.
+    fn exported_row(&mut self, line: u64, entry: Entry, _base: &str, _cells: Cells) -> Result<(), InputError> {
+        self.record(line, entry)
+    }
 
     /// Reports how the file was interpreted.
     fn note(&mut self, message: String);

@@ -2,11 +2,12 @@
 //!
 //! - `shape`: converts each record for the kind of the keyspace.
 //! - `pipeline`: keeps a bounded number of records in flight, in file order for each key. `repeats` finds repeated keys.
-//! - `target`: the rules for keys that already exist, and `merge` those of `--merge`.
+//! - `target`: the rules for keys that already exist, `merge` those of `--merge`, and `edited` those of a spreadsheet.
 //! - `summary`: counts the outcomes.
 //!
 //! `stream` imports one Redis stream without a file.
 
+mod edited;
 mod merge;
 mod pipeline;
 mod repeats;

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::io::BufRead;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use polyarch_client::KeyspaceKind;
@@ -13,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use super::Progress;
+use super::edited::EditedRow;
 use super::repeats::{EarlierRecords, KEYS_REMEMBERED_MAX, Repeated};
 use super::shape::{Shaped, exceeds_default_limits, shape};
 use super::summary::Summary;
@@ -22,10 +24,11 @@ use crate::database::lines::{JoinedKey, Joiner};
 use crate::deadlines;
 use crate::error::{InputError, TransferError};
 use crate::formats::mongodb::Unwrapper;
-use crate::formats::source::Sink;
+use crate::formats::source::{Cells, Sink};
 use crate::formats::{self, ReadOptions};
 use crate::json::input::{Entry, InputRecord};
 use crate::json::redis::RedisPage;
+use crate::sheet::base::{Base, Origin};
 use crate::text::{self, Charset, quoted};
 
 const IN_FLIGHT_MAX: usize = 512;
@@ -58,9 +61,18 @@ pub(super) struct Job {
     record: InputRecord,
     /// The content of a Redis key, whose record has no values.
     redis: Option<Box<JoinedKey>>,
+    row: Row,
     first_line: u64,
     last_line: u64,
     memory: OwnedSemaphorePermit,
+}
+
+/// The relation of a record to an export of the keyspace.
+enum Row {
+    Other,
+    /// The user has added it to an exported table, or has separated it from its cell `~base`.
+    Added,
+    Exported(Box<EditedRow>),
 }
 
 /// Reads the file on its own thread, so that a slow input does not delay the writes in flight.
@@ -76,6 +88,9 @@ pub(super) fn read_ahead(
         documents: Unwrapper::new(options.typing.clone()),
         sender,
         kind: target.kind,
+        origin: target.origin,
+        writes_edits: !target.replaces && !target.merges,
+        has_exported_rows: false,
         needs_all_keys: target.present.is_some(),
         database: target.database,
         joiner: Joiner::default(),
@@ -103,6 +118,9 @@ struct Queue {
     documents: Unwrapper,
     sender: mpsc::Sender<Message>,
     kind: KeyspaceKind,
+    origin: Option<Origin>,
+    writes_edits: bool,
+    has_exported_rows: bool,
     needs_all_keys: bool,
     database: Option<DatabaseId>,
     joiner: Joiner,
@@ -111,7 +129,7 @@ struct Queue {
 }
 
 impl Queue {
-    fn send_record(&mut self, line: u64, mut entry: Entry) -> Result<(), InputError> {
+    fn send_record(&mut self, line: u64, mut entry: Entry, row: Row) -> Result<(), InputError> {
         self.joiner.check_is_finished()?;
         if let Entry::Siblings(InputRecord { key, values, .. }) = &mut entry {
             let expired = values.extract_if(.., |value| value.deadline_ms.is_some_and(has_passed)).count() as u64;
@@ -124,7 +142,9 @@ impl Queue {
         }
         let is_plain = matches!(entry, Entry::Plain { .. });
         let Shaped { mut record, dropped } = shape(entry, self.kind).map_err(|cause| InputError::new(line, cause))?;
-        let typed = self.documents.apply(&mut record, is_plain);
+        // A value that nobody has edited need not fit its type.
+        let typed =
+            if matches!(row, Row::Exported(_)) { Ok(None) } else { self.documents.apply(&mut record, is_plain) };
         if let Some(message) =
             typed.map_err(|cause| InputError::new(line, format_args!("key {}: {cause}", quoted(&record.key))))?
         {
@@ -132,8 +152,10 @@ impl Queue {
         }
         let value_bytes: usize = record.values.iter().map(|value| value.value.len() + VALUE_OVERHEAD_BYTES).sum();
         let context_bytes = record.context.as_ref().map_or(0, |context| context.as_bytes().len());
-        let memory = self.reserve(record.key.len() + value_bytes + context_bytes);
-        let job = Job { record, redis: None, first_line: line, last_line: line, memory };
+        let row_bytes =
+            if let Row::Exported(row) = &row { value_bytes + row.cells.len() * VALUE_OVERHEAD_BYTES } else { 0 };
+        let memory = self.reserve(record.key.len() + value_bytes + context_bytes + row_bytes);
+        let job = Job { record, redis: None, row, first_line: line, last_line: line, memory };
         self.send(line, Message::Record { job, dropped })
     }
 
@@ -146,7 +168,7 @@ impl Queue {
         }
         let memory = self.reserve(key.len() + joined.elements.memory_bytes());
         let record = InputRecord { key, values: Vec::new(), context: None };
-        let job = Job { record, redis: Some(Box::new(joined)), first_line, last_line: line, memory };
+        let job = Job { record, redis: Some(Box::new(joined)), row: Row::Other, first_line, last_line: line, memory };
         self.send(line, Message::Record { job, dropped: 0 })
     }
 
@@ -173,8 +195,34 @@ impl Sink for Queue {
     fn record(&mut self, line: u64, entry: Entry) -> Result<(), InputError> {
         match (entry, self.database) {
             (Entry::Redis(page), Some(database)) => self.send_redis_key(line, database, page),
-            (entry, _) => self.send_record(line, entry),
+            (entry, _) => self.send_record(line, entry, Row::Other),
         }
+    }
+
+    fn exported_row(&mut self, line: u64, entry: Entry, base: &str, mut cells: Cells) -> Result<(), InputError> {
+        let Some(origin) = self.origin.filter(|origin| base.is_empty() || origin.has_written(base)) else {
+            return self.record(line, entry);
+        };
+        if !self.writes_edits {
+            if !base.is_empty() && !std::mem::replace(&mut self.has_exported_rows, true) {
+                self.note("without --replace and --merge, only the edited cells of this export are written".to_owned());
+            }
+            return self.record(line, entry);
+        }
+        if self.needs_all_keys && !base.is_empty() {
+            let error = InputError::new(line, "--prune would also delete the keys that are newer than this export");
+            return Err(error.hint("omit --prune, or add --replace to return the keyspace to the file's state"));
+        }
+        let Some(base) = Base::parse(origin, entry.key(), base) else {
+            return self.send_record(line, entry, Row::Added);
+        };
+        if self.kind != KeyspaceKind::Doc {
+            // Such a keyspace stores text.
+            for value in cells.iter_mut().filter_map(|(_, value)| value.as_mut()).filter(|value| !value.is_string()) {
+                *value = value.to_string().into();
+            }
+        }
+        self.send_record(line, entry, Row::Exported(Box::new(EditedRow { base, cells })))
     }
 
     fn note(&mut self, message: String) {
@@ -188,6 +236,7 @@ struct Done {
     key: Bytes,
     lines: (u64, u64),
     records: u64,
+    is_of_export: bool,
     outcome: Result<(Outcome, bool), TransferError>,
 }
 
@@ -255,6 +304,7 @@ impl<'a> Pipeline<'a> {
     pub(super) async fn finish(mut self, ended: Result<(), TransferError>) -> (Summary, Result<(), TransferError>) {
         self.start_gathered().await;
         while self.complete_one().await {}
+        self.summary.add_findings(std::mem::take(&mut self.target.findings()));
         (self.summary, self.failed.map_or(ended, |(_, failure)| Err(failure)))
     }
 
@@ -304,20 +354,26 @@ impl<'a> Pipeline<'a> {
         }
         let ControlFlow::Continue(if_repeated) = self.check_repetition(&job) else { return };
         self.keys_in_flight.insert(job.record.key.clone());
+        self.target.has_exported_rows.fetch_or(!matches!(job.row, Row::Other), Ordering::Relaxed);
         let target = Arc::clone(&self.target);
         self.jobs.spawn(async move {
-            let Job { record, redis, first_line, last_line, memory } = job;
-            let outcome = match redis {
-                Some(joined) => target.import_redis(*joined).await.map(|outcome| (outcome, false)),
-                None => target.import(&record).await.map_err(TransferError::of_one_key),
+            let Job { record, redis, row, first_line, last_line, memory } = job;
+            let outcome = match (redis, &row) {
+                (Some(joined), _) => target.import_redis(*joined).await.map(|outcome| (outcome, false)),
+                (None, Row::Exported(row)) => {
+                    let outcome = target.import_edits(&record.key, row).await;
+                    outcome.map(|outcome| (outcome, false)).map_err(TransferError::of_one_key)
+                }
+                (None, _) => target.import(&record).await.map_err(TransferError::of_one_key),
             };
+            let is_of_export = !matches!(row, Row::Other);
             drop(memory);
             let records = if target.kind == KeyspaceKind::Set { record.values.len() as u64 } else { 1 };
             let outcome = outcome.map(|(outcome, is_foreign)| match outcome {
                 Outcome::Put | Outcome::Replaced => (if_repeated.unwrap_or(outcome), is_foreign),
                 _ => (outcome, is_foreign),
             });
-            Done { key: record.key, lines: (first_line, last_line), records, outcome }
+            Done { key: record.key, lines: (first_line, last_line), records, is_of_export, outcome }
         });
     }
 
@@ -328,7 +384,8 @@ impl<'a> Pipeline<'a> {
         let Target { kind, replaces, repeated, .. } = *self.target;
         // Exported records merge as concurrent writes.
         let is_merged = record.context.is_some() && !replaces && repeated.is_none();
-        if kind == KeyspaceKind::Set || redis.is_some() || is_merged || self.target.missing_member(record).is_some() {
+        let is_rejected = || !matches!(job.row, Row::Exported(_)) && self.target.missing_member(record).is_some();
+        if kind == KeyspaceKind::Set || redis.is_some() || is_merged || is_rejected() {
             return ControlFlow::Continue(None);
         }
         if self.earlier.clear_if_full() {
@@ -362,13 +419,22 @@ impl<'a> Pipeline<'a> {
         true
     }
 
-    fn complete(&mut self, Done { key, lines, records, outcome }: Done) {
+    fn complete(&mut self, Done { key, lines, records, is_of_export, outcome }: Done) {
         self.keys_in_flight.remove(&key);
         match outcome {
             Ok((outcome, is_foreign)) => {
-                if self.target.merges && outcome == Outcome::Skipped {
-                    let message = format!("key {} (line {}) keeps another value", quoted(&key), lines.0);
-                    self.progress.note(&message);
+                let remark = match &outcome {
+                    Outcome::Skipped if self.target.merges => Some("keeps another value".to_owned()),
+                    Outcome::Skipped if is_of_export => {
+                        Some("is skipped: it has another value, and the row's cell ~base is not its own".to_owned())
+                    }
+                    Outcome::Conflict(cause) => Some(format!("is skipped: {cause}")),
+                    _ => None,
+                };
+                self.summary.has_exported_rows |= is_of_export;
+                if let Some(remark) = remark {
+                    self.summary.has_skipped_edits |= is_of_export;
+                    self.progress.note(&format!("key {} (line {}) {remark}", quoted(&key), lines.0));
                 }
                 self.summary.count(outcome, records, lines.0, &key);
                 self.summary.invalid_contexts.add(u64::from(is_foreign), lines.0, &key);

@@ -5,7 +5,7 @@ use polyarch_model::plural;
 use serde::Serialize;
 
 use super::repeats::Repeated;
-use super::target::{Outcome, Target};
+use super::target::{Findings, Outcome, Target};
 use crate::bulk::omitted::Omitted;
 use crate::error::TransferError;
 use crate::text::quoted;
@@ -54,6 +54,9 @@ pub struct Summary {
     unchanged: u64,
     newer: u64,
     skipped: Cases,
+    /// Those of the skipped rows whose edits conflict with a later change or a declaration.
+    #[serde(skip_serializing_if = "Cases::is_empty")]
+    conflicts: Cases,
     /// Documents that are missing a required field.
     #[serde(skip_serializing_if = "Cases::is_empty")]
     rejected: Cases,
@@ -80,6 +83,16 @@ pub struct Summary {
     merges: bool,
     #[serde(skip)]
     keeps_first: bool,
+    #[serde(skip)]
+    pub(super) has_exported_rows: bool,
+    /// Whether a key of an exported table was skipped, so that its edits are missing.
+    #[serde(skip)]
+    pub(super) has_skipped_edits: bool,
+    /// Whether a write has the mark of the run, by which an undo finds it.
+    #[serde(skip)]
+    pub is_revertible: bool,
+    #[serde(skip)]
+    findings: Findings,
     /// Those of [`Target::present`] that the file has not had.
     #[serde(skip)]
     pub omitted: Option<Omitted>,
@@ -101,6 +114,11 @@ impl Summary {
         }
     }
 
+    pub(super) fn add_findings(&mut self, findings: Findings) {
+        self.is_revertible = findings.marked > 0;
+        self.findings = findings;
+    }
+
     pub(super) fn noun(&self) -> &'static str {
         if self.is_set { "set element" } else { "record" }
     }
@@ -116,6 +134,10 @@ impl Summary {
             Outcome::Unchanged => self.unchanged += records,
             Outcome::Newer => self.newer += records,
             Outcome::Skipped => self.skipped.add(records, line, key),
+            Outcome::Conflict(_) => {
+                self.skipped.add(records, line, key);
+                self.conflicts.add(records, line, key);
+            }
             Outcome::Rejected | Outcome::Misfit => {
                 self.has_misfits |= outcome == Outcome::Misfit;
                 self.rejected.add(records, line, key);
@@ -149,6 +171,12 @@ impl Summary {
     pub fn notes(&self) -> impl Iterator<Item = String> {
         let verb = if self.dry_run { "would be" } else { "was" };
         let yielded = if self.keeps_first { "ignored after an earlier" } else { "overwritten by a later" };
+        let Findings { preview, rounded, first_rounded, unmarked, .. } = &self.findings;
+        let rejection = if self.has_misfits {
+            "by a declaration; restoring a value that does not fit needs the role admin and a finished upgrade"
+        } else {
+            "because a required field is missing"
+        };
         let notes = [
             self.replaced.as_ref().and_then(|keys| keys.note("key", |n| format!("the value of {n} {verb} replaced"))),
             self.invalid_contexts.note("record", |n| {
@@ -158,16 +186,23 @@ impl Summary {
                 .note("record", |n| {
                     format!("{n} skipped because the key has another value or deadline (--replace overwrites it)")
                 })
-                .filter(|_| !self.merges),
-            self.rejected.note("document", |n| if self.has_misfits {
-format!("{n} rejected by a declaration; restoring a value that does not fit needs the role admin and a finished upgrade")
-} else { format!("{n} rejected because a required field is missing") }),
+                .filter(|_| !self.merges && !self.has_skipped_edits),
+            self.rejected.note("document", |n| format!("{n} rejected {rejection}")),
             self.repeated.note("record", |n| format!("{n} {yielded} record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),
             self.expired.note("value", |n| format!("{n} omitted because the deadline has passed")),
             self.oversized.note("record", |n| format!("{n} too large for a node with the default limits")),
+            first_rounded.as_ref().map(|key| {
+                let rows = plural(*rounded, "row");
+                format!("ignored values that a spreadsheet seems to have rounded in {rows}, such as {key}")
+            }),
+            (self.has_exported_rows && self.unchanged == self.records)
+                .then(|| "no cell needs a write; to restore the exported values, pass --replace".to_owned()),
+            (*unmarked > 0).then(|| {
+                format!("`polyarch undo --run` cannot find {}; select them with --since", plural(*unmarked, "write"))
+            }),
         ];
-        notes.into_iter().flatten()
+        preview.lines().to_vec().into_iter().chain(notes.into_iter().flatten())
     }
 
     /// Fails if keys were left out. Without `--replace`, a file is meant to leave existing keys alone.
@@ -178,6 +213,12 @@ format!("{n} rejected by a declaration; restoring a value that does not fit need
                 "the file and the cluster have different values for {keys}"
             ))
             .hint("decide for each key named above; its missing fields and members are merged"));
+        }
+        if self.has_skipped_edits && !allows_partial {
+            let rows = plural(self.skipped.count, "row");
+            let verb = if self.dry_run { "would skip" } else { "skipped" };
+            return Err(TransferError::Incomplete(format!("the import {verb} {rows}"))
+                .hint("export again, and repeat the edits of the keys above"));
         }
         let left_out = self.rejected.count + if replaces { self.skipped.count } else { 0 };
         if allows_partial { Ok(()) } else { check_none_left_out(left_out, self.dry_run) }

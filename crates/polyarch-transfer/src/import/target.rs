@@ -1,17 +1,24 @@
 //! The keyspace that an import writes to, and the rules for keys that already exist.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
+
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{
     Action, Batch, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Lifetime, Record, Refusal, SealedContext,
     Session, SiblingView, Supersede,
 };
 use polyarch_crdt::document::{self, Declarations};
+use serde_json::Value;
 
 use super::repeats::Repeated;
+use crate::bulk::RunMarks;
 use crate::bulk::omitted::Omitted;
+use crate::bulk::preview::Preview;
 use crate::database::lines::JoinedKey;
 use crate::error::TransferError;
 use crate::json::input::{InputRecord, InputValue};
+use crate::sheet::Origin;
 use crate::{database, deadlines};
 
 /// The most elements of a set in one write.
@@ -40,10 +47,29 @@ pub struct Target {
     pub repeated: Option<Repeated>,
     /// The keys before the import, if the summary is to have those that the file omits.
     pub present: Option<Omitted>,
+    /// The keyspace as its exported tables name it. Without `replaces` and `merges`, only their edited cells are written.
+    pub origin: Option<Origin>,
+    /// The marks of the writes that overwrite values, by which an undo finds them.
+    pub marks: Option<RunMarks>,
+    /// Whether the file is an edited export, whose added rows get marks too.
+    pub(super) has_exported_rows: AtomicBool,
+    findings: Mutex<Findings>,
+}
+
+/// What the writes have seen in addition to their outcomes.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    pub(super) preview: Preview,
+    /// The rows with a number that a spreadsheet seems to have rounded.
+    pub(super) rounded: u64,
+    pub(super) first_rounded: Option<String>,
+    /// The writes with and without a mark.
+    pub(super) marked: u64,
+    pub(super) unmarked: u64,
 }
 
 /// The result of importing a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     Put,
     /// The record was put, and the key had another value.
@@ -58,6 +84,8 @@ pub(super) enum Outcome {
     Rejected,
     /// The exported document contradicts a declaration, and the client cannot restore it.
     Misfit,
+    /// An edited row was not written, for this reason.
+    Conflict(String),
 }
 
 impl Target {
@@ -75,7 +103,37 @@ impl Target {
             is_dry_run: false,
             repeated: None,
             present: None,
+            origin: None,
+            marks: None,
+            has_exported_rows: AtomicBool::new(false),
+            findings: Mutex::default(),
         }
+    }
+
+    pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
+        self.findings.lock().expect("no holder panics")
+    }
+
+    /// A value as an exported table has it.
+    pub(super) fn value_of(&self, stored: &[u8]) -> Value {
+        if self.kind == KeyspaceKind::Doc { document::read(stored) } else { String::from_utf8_lossy(stored).into() }
+    }
+
+    /// A mark is an idempotency key, which a node can reject. The import then goes ahead without it.
+    pub(super) async fn commit_marked(&self, fill: &impl Fn(Batch) -> Batch) -> Result<(), Error> {
+        if let Some(marks) = &self.marks {
+            match fill(self.client.batch()).first_attempt(marks.issue()).commit().await {
+                Err(Error::Refused(Refusal::IdempotencyUnavailable(_) | Refusal::UpgradeNotFinished { .. })) => {}
+                written => {
+                    // An unknown outcome can be a write too.
+                    self.findings().marked += u64::from(!matches!(written, Err(Error::Refused(_))));
+                    return written.map(drop);
+                }
+            }
+        }
+        fill(self.client.batch()).commit().await?;
+        self.findings().unmarked += u64::from(self.marks.is_some());
+        Ok(())
     }
 
     /// Returns the outcome, and whether the node rejected the record's context.
@@ -122,7 +180,10 @@ impl Target {
         let siblings = current.as_ref().map(Record::siblings).unwrap_or_default();
         if self.replaces {
             let is_kept = |sibling: &SiblingView| record.values.iter().any(|value| self.is_equal(value, sibling));
-            return Ok((if siblings.iter().all(is_kept) { Outcome::Put } else { Outcome::Replaced }, false));
+            let Some(old) = siblings.iter().find(|sibling| !is_kept(sibling)) else { return Ok((Outcome::Put, false)) };
+            let [old, new] = [&old.value, &record.values[0].value].map(|value| self.value_of(value));
+            self.findings().preview.add(&record.key, Some(&old), Some(&new));
+            return Ok((Outcome::Replaced, false));
         }
         let mut is_context_invalid = false;
         if let Some(context) = &record.context {
@@ -257,11 +318,19 @@ impl Target {
 
     /// Writes a value. An exported document can be older than a declaration, and is then restored as it was.
     pub(super) async fn commit(&self, value: &InputValue, fill: impl Fn(Batch) -> Batch) -> Result<Outcome, Error> {
+        let is_added = self.has_exported_rows.load(Ordering::Relaxed);
         let has_declarations = !self.declarations.types.is_empty() || !self.declarations.forms.is_empty();
-        match fill(self.client.batch()).commit().await {
+        let written = if self.replaces || is_added {
+            self.commit_marked(&fill).await
+        } else {
+            fill(self.client.batch()).commit().await.map(drop)
+        };
+        match written {
             Err(Error::Refused(Refusal::Document(_))) if has_declarations && value.gtid.is_some() => {}
-            written => return written.map(|_| Outcome::Put),
+            written => return written.map(|()| Outcome::Put),
         }
+        // The mark of a restore takes the place of the run's.
+        self.findings().unmarked += u64::from(self.replaces && self.marks.is_some());
         match fill(self.client.batch()).restoring().commit().await {
             Err(Error::Refused(Refusal::Forbidden { .. } | Refusal::UpgradeNotFinished { .. })) => Ok(Outcome::Misfit),
             written => written.map(|_| Outcome::Put),

@@ -8,6 +8,7 @@ use polyarch_crdt::document::member_path;
 use serde_json::Value;
 
 use super::Style;
+use super::base::{BASE_COLUMN, Base, Origin};
 use super::cell::{Cell, is_short_decimal, is_time};
 use crate::error::TransferError;
 use crate::text::quoted;
@@ -27,6 +28,7 @@ pub struct DocumentSheet {
     style: Style,
     columns: BTreeMap<String, Column>,
     order: Vec<String>,
+    origin: Option<Origin>,
     /// Two lines of JSON for each document: its key and its value.
     spool: BufWriter<File>,
 }
@@ -82,12 +84,17 @@ impl DocumentSheet {
     /// An empty table.
     pub fn new(style: Style) -> Result<Self, TransferError> {
         let spool = BufWriter::new(tempfile::tempfile().map_err(spool_error)?);
-        Ok(Self { style, columns: BTreeMap::new(), order: Vec::new(), spool })
+        Ok(Self { style, columns: BTreeMap::new(), order: Vec::new(), origin: None, spool })
     }
 
     /// Orders the columns like these paths, in which `*` is any element or member.
     pub fn ordered_by(self, paths: &[&str]) -> Self {
         Self { order: paths.iter().copied().map(str::to_owned).collect(), ..self }
+    }
+
+    /// Adds the column `~base`, with which an import into that keyspace writes only the edited cells.
+    pub fn set_origin(&mut self, origin: Option<Origin>) {
+        self.origin = origin;
     }
 
     /// Adds a row. Fails if the key is not UTF-8, or the table gets too many columns.
@@ -108,7 +115,7 @@ impl DocumentSheet {
 
     /// Passes the header and each row to `write`, without their line breaks.
     pub fn finish(self, write: &mut dyn FnMut(&str) -> Result<(), TransferError>) -> Result<(), TransferError> {
-        let Self { style, mut columns, order, spool } = self;
+        let Self { style, mut columns, order, origin, spool } = self;
         if columns.is_empty() {
             columns.insert(String::new(), Column::default());
         }
@@ -116,6 +123,9 @@ impl DocumentSheet {
         columns.sort_by_cached_key(|(path, _)| order.iter().position(|field| selects(field, path)));
         let mut names = vec!["key".to_owned()];
         names.extend(columns.iter().map(|(path, column)| column.name(path)));
+        // A table that has all columns of a spreadsheet keeps its fields.
+        let origin = origin.filter(|_| columns.len() < FIELDS_MAX);
+        names.extend(origin.map(|_| BASE_COLUMN.to_owned()));
         write(&style.header(&names))?;
         let mut spool = spool.into_inner().map_err(spool_error)?;
         spool.rewind().map_err(spool_error)?;
@@ -126,6 +136,8 @@ impl DocumentSheet {
             let fields = fields(&document);
             let mut cells = vec![key_cell(&key)];
             cells.extend(columns.iter().map(|(path, column)| column.cell(fields.get(path).copied())));
+            let base = origin.map(|origin| Base::cell(origin, key.as_bytes(), &fields));
+            cells.extend(base.as_deref().map(Cell::Text));
             write(&style.row(cells))?;
         }
         Ok(())
@@ -148,7 +160,7 @@ fn key_cell(key: &str) -> Cell<'_> {
     if is_short_decimal(key) && !key.contains(['.', '-']) { Cell::Number(key) } else { Cell::Text(key) }
 }
 
-fn fields(document: &Value) -> BTreeMap<String, &Value> {
+pub(crate) fn fields(document: &Value) -> BTreeMap<String, &Value> {
     let mut fields = BTreeMap::new();
     let mut open = vec![(String::new(), document)];
     while let Some((path, value)) = open.pop() {

@@ -1,10 +1,12 @@
 //! CSV for spreadsheets, which an import reads back unchanged.
 //!
-//! `cell` has the spelling of values, and `documents` turns documents into rows.
+//! `cell` has the spelling of values, `documents` turns documents into rows, and `base` records what a row had.
 
+pub(crate) mod base;
 pub(crate) mod cell;
 pub(crate) mod documents;
 
+pub use self::base::Origin;
 pub use self::cell::Cell;
 pub use self::documents::DocumentSheet;
 

@@ -1,16 +1,18 @@
-//! What `update`, `delete --where` and `import --prune` share: the question, the progress bar and the report.
+//! What `update`, `delete --where`, `import --prune` and `mirror archive` share: the selection and its checks, the dry run,
+//! the question and the report.
 
 use std::cell::RefCell;
 use std::io::{self, IsTerminal};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::{Controls, QueryWarning, Session, WarningCause, WriteConcern};
+use polyarch_client::{Controls, Error, Filter, QueryWarning, Session, WarningCause, WriteConcern};
+use polyarch_crdt::query::Parser;
 use polyarch_transfer::bulk::{Outcome, Run, RunId, Task};
 use serde::Serialize;
 
-use super::declarations::if_available;
-use super::expression::Term;
+use super::declarations::{declarations_of, if_available};
+use super::expression::{Term, absent_paths, filter_of, paths_of};
 use super::text::view_of;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
@@ -22,7 +24,7 @@ const NOTED_MAX: usize = 10;
 const LISTED_MAX: usize = 1_000;
 /// What an undo does.
 pub(super) const RUN_UNDO: &str = "reverts this run";
-pub(super) const PRUNE_UNDO: &str = "restores the deleted keys, but not the replaced values";
+pub(super) const PRUNE_UNDO: &str = "restores the deleted keys and the replaced values";
 
 /// The flags of a change of many documents.
 #[derive(Debug, Clone, Copy, Args)]
@@ -33,17 +35,28 @@ pub(super) struct BulkOptions {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(super) yes: bool,
+    /// With --yes, also change the documents that a condition selects by comparing unlike values
+    #[arg(long)]
+    pub(super) allow_unlike: bool,
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
 }
 
+/// A checked selection.
+pub(super) struct Plan {
+    /// The number of matching keys.
+    pub(super) total: u64,
+    /// The result of the pass that wrote nothing, if it was shown.
+    pub(super) report: Option<Report>,
+}
+
 /// The result of a pass; also the object that `--json` prints.
 #[derive(Default, Serialize)]
 pub(super) struct Report {
-    changed: u64,
+    pub(super) changed: u64,
     unchanged: u64,
-    skipped: u64,
+    pub(super) skipped: u64,
     skipped_keys: Vec<SkippedKey>,
     /// After a rename, the number of documents that still have an old path.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,6 +77,20 @@ pub(super) async fn new_run(session: Session, keyspace: &str, task: Task) -> Res
     let mut run = Run::new(session, keyspace, task, RunId::starting_at(times::start()));
     run.is_certified = run.session.certification().await.is_ok_and(|state| state.keyspaces.contains(&id));
     Ok(run)
+}
+
+/// Limits a run to the documents that match conditions.
+pub(super) async fn select(run: &mut Run, conditions: &[Term]) -> Result<(), Failure> {
+    run.filter = filter_of(conditions)?;
+    run.condition_paths = paths_of(conditions);
+    let declarations = declarations_of(&run.session, &run.keyspace).await?;
+    let checked = Parser::new(&declarations, &[]).and_then(|mut parser| parser.filter(run.filter.conditions()));
+    run.checked = checked.map_err(|error| Error::Refused(error.into()))?;
+    Ok(())
+}
+
+pub(super) fn note_undo(id: RunId, effect: &str) {
+    note(&format!("`polyarch undo --run {id}` {effect}; it needs the role admin"));
 }
 
 pub(super) fn note_unchecked_guards(controls: &Controls) {
@@ -97,6 +124,65 @@ impl BulkOptions {
         Ok(())
     }
 
+    /// Counts and checks the selection. If it `shows`, it also makes a pass that writes nothing, and prints some values.
+    pub(super) async fn plan(self, run: &Run, conditions: &[Term], shows: bool) -> Result<Plan, Failure> {
+        let (total, has_warnings) = self.count(run, conditions).await?;
+        let needs_flag = self.yes && !self.dry_run && !self.allow_unlike;
+        // Otherwise a person sees the warning, and decides.
+        run.allows_unlike.set(!needs_flag);
+        if !shows && !(needs_flag && has_warnings) {
+            return Ok(Plan { total, report: None });
+        }
+        let report = self.pass(run, total, true).await?;
+        let findings = run.take_findings();
+        if findings.unlike > 0 {
+            let documents = counted(findings.unlike, "document");
+            let cause = format!("comparing unlike values selects {documents}, such as {}", findings.first_unlike);
+            if needs_flag {
+                return Err(Failure::usage(format_args!("{cause}; nothing was changed"))
+                    .hint("correct the condition or the values, or accept that with --allow-unlike"));
+            }
+            warn(&cause);
+        }
+        if self.dry_run || self.asks() {
+            findings.preview().iter().for_each(|line| note(line));
+        }
+        if shows {
+            report.note_skipped();
+        }
+        Ok(Plan { total, report: shows.then_some(report) })
+    }
+
+    /// Returns the number of matching keys, and whether the query has warnings.
+    async fn count(self, run: &Run, conditions: &[Term]) -> Result<(u64, bool), Failure> {
+        if let Task::Prune(omitted) = &run.task {
+            return Ok((omitted.count(), false));
+        }
+        let mut query = run.query();
+        let count = query.count().await?;
+        let warnings = &query.plan().warnings;
+        warnings.iter().for_each(|warning| warn(&warning.message(&run.keyspace)));
+        let selects_all = |warning: &QueryWarning| {
+            warning.cause == WarningCause::MissingPath && conditions.iter().any(|term| term.negates(&warning.path))
+        };
+        // An update can test the marker that it is about to write.
+        let deletes = !matches!(run.task, Task::Update(_)) && count > 0;
+        let mut is_suspect = deletes && warnings.iter().any(selects_all);
+        for path in absent_paths(conditions).iter().filter(|_| deletes) {
+            if run.session.find(&run.keyspace, Filter::new().exists(path)).limit(1).next().await?.is_none() {
+                warn(&QueryWarning::new(path, WarningCause::MissingPath, count).message(&run.keyspace));
+                is_suspect = true;
+            }
+        }
+        if is_suspect && self.yes && !self.dry_run && !self.allow_unlike {
+            return Err(Failure::usage(
+                "with this warning, absent or none-of can select every document; nothing was changed",
+            )
+            .hint("correct the condition, or accept that with --allow-unlike"));
+        }
+        Ok((count, !warnings.is_empty()))
+    }
+
     /// Counts, asks, runs `prepare`, and writes.
     pub(super) async fn execute(
         self,
@@ -106,17 +192,17 @@ impl BulkOptions {
     ) -> Result<Report, Failure> {
         let mut signals = StopSignals::listen()?.and_hang_up()?;
         let (verb, noun) = words(&run.task);
+        let is_prune = matches!(run.task, Task::Prune(_));
         let steps = async {
             let controls = if_available(run.session.controls(&run.keyspace).await)?;
             // An import has printed the note before it prunes.
-            if self.dry_run && !matches!(run.task, Task::Prune(_)) {
+            if self.dry_run && !is_prune {
                 note_unchecked_guards(&controls);
             }
-            let total = count(run, conditions, self).await?;
             // No undo removes a declaration, so it needs a document that changes.
             let declares = matches!(&run.task, Task::Update(update) if !update.new_forms.is_empty());
-            if self.dry_run || !self.yes || declares {
-                let planned = self.pass(run, total, true).await?;
+            let Plan { total, report } = self.plan(run, conditions, self.dry_run || !self.yes || declares).await?;
+            if let Some(planned) = report {
                 note(&format!("would {verb} {}", planned.counts(noun)));
                 if self.dry_run || planned.changed == 0 {
                     return Ok(planned);
@@ -128,8 +214,7 @@ impl BulkOptions {
             prepare().await?;
             let is_revertible = controls.history_of.is_none();
             if total > 0 && is_revertible {
-                let effect = if matches!(run.task, Task::Prune(_)) { PRUNE_UNDO } else { RUN_UNDO };
-                note(&format!("`polyarch undo --run {}` {effect}; it needs the role admin", run.id));
+                note_undo(run.id, if is_prune { PRUNE_UNDO } else { RUN_UNDO });
             }
             let mut report = self.pass(run, total, false).await?;
             report.run = (report.changed > 0 && is_revertible).then(|| run.id.to_string());
@@ -161,8 +246,8 @@ impl BulkOptions {
         let ended = run.pass(only_plans, &record).await;
         drop(progress);
         let report = report.into_inner();
-        for SkippedKey { key, reason } in report.skipped_keys.iter().take(NOTED_MAX) {
-            note(&printable_line(&format!("skipped {}: {reason}", quoted(key))));
+        if !only_plans {
+            report.note_skipped();
         }
         if only_plans || report.changed == 0 {
             return Ok(ended.map(|()| report)?);
@@ -191,7 +276,13 @@ impl BulkOptions {
 }
 
 impl Report {
-    fn count(&mut self, key: &[u8], outcome: Outcome) {
+    pub(super) fn note_skipped(&self) {
+        for SkippedKey { key, reason } in self.skipped_keys.iter().take(NOTED_MAX) {
+            note(&printable_line(&format!("skipped {}: {reason}", quoted(key))));
+        }
+    }
+
+    pub(super) fn count(&mut self, key: &[u8], outcome: Outcome) {
         match outcome {
             Outcome::Changed => self.changed += 1,
             Outcome::Skipped(reason) => {
@@ -225,25 +316,6 @@ fn words(task: &Task) -> (&'static str, &'static str) {
         Task::Prune(_) => ("delete", "omitted key"),
         _ => ("delete", "document"),
     }
-}
-
-async fn count(run: &Run, conditions: &[Term], options: BulkOptions) -> Result<u64, Failure> {
-    if let Task::Prune(omitted) = &run.task {
-        return Ok(omitted.count());
-    }
-    let mut query = run.query();
-    let count = query.count().await?;
-    query.plan().warnings.iter().for_each(|warning| warn(&warning.message(&run.keyspace)));
-    let selects_too_many = |warning: &QueryWarning| {
-        // An update can test the marker that it is about to write.
-        let is_marker = warning.cause == WarningCause::MissingPath && matches!(run.task, Task::Update(_));
-        !is_marker && conditions.iter().any(|term| term.negates(&warning.path))
-    };
-    if options.yes && !options.dry_run && count > 0 && query.plan().warnings.iter().any(selects_too_many) {
-        return Err(Failure::usage("with this warning, != or none-of can select every document; nothing was changed")
-            .hint("correct the condition, or omit --yes and confirm the count"));
-    }
-    Ok(count)
 }
 
 async fn confirm(verb: &str) -> Result<(), Failure> {

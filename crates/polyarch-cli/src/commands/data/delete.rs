@@ -7,7 +7,7 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_transfer::bulk::Task;
 
-use super::bulk::{BulkOptions, new_run};
+use super::bulk::{BulkOptions, new_run, select};
 use super::conditions::ConditionArguments;
 use super::expression::{Term, filter_of};
 use super::record::{Seen, key_not_found, not_empty};
@@ -64,6 +64,9 @@ pub(crate) struct Delete {
     /// Confirm --where, or an empty --prefix, which deletes every key
     #[arg(long, conflicts_with = "key")]
     yes: bool,
+    /// With --yes, also delete the documents that --where selects by comparing unlike values
+    #[arg(long, requires = "filter", conflicts_with_all = KEY_ARGUMENTS)]
+    allow_unlike: bool,
     #[command(flatten)]
     seen: Seen,
     #[command(flatten)]
@@ -97,15 +100,15 @@ impl Delete {
     }
 
     fn options(&self) -> BulkOptions {
-        BulkOptions { yes: self.yes, dry_run: self.dry_run, json: self.write.json }
+        BulkOptions { yes: self.yes, dry_run: self.dry_run, allow_unlike: self.allow_unlike, json: self.write.json }
     }
 
     fn delete_matches(&self, mut connection: ConnectionArguments) -> Result<(), Failure> {
-        let filter = filter_of(&self.filter)?;
+        filter_of(&self.filter).map(drop)?;
         let concern = connection.take_write_concern();
         connection.run(async |connection| {
             let mut run = new_run(self.write.session(&connection.bulk_client())?, &self.keyspace, Task::Delete).await?;
-            run.filter = filter;
+            select(&mut run, &self.filter).await?;
             run.prefix = self.prefix.as_deref().unwrap_or_default().as_bytes().to_vec().into();
             let report = self.options().execute(&run, &self.filter, async || Ok(())).await?;
             self.options().conclude(&run, &report, concern).await

@@ -83,6 +83,19 @@ pub(super) fn paths_of(terms: &[Term]) -> Vec<String> {
     paths
 }
 
+/// The paths that a condition wants to be absent, except inside `has`.
+pub(super) fn absent_paths(terms: &[Term]) -> Vec<String> {
+    let wants_absence = |path: &String| {
+        terms.iter().any(|term| match term {
+            Term::Condition(written) => {
+                written.condition().operator == Operator::Absent && written.condition().path == *path
+            }
+            _ => false,
+        })
+    };
+    paths_of(terms).into_iter().filter(wants_absence).collect()
+}
+
 /// Reads up to the closing parenthesis, or at depth 0 to the end.
 fn alternatives(terms: &mut std::slice::Iter<'_, Term>, depth: usize) -> Result<Vec<Filter>, &'static str> {
     if depth > DEPTH_MAX {

@@ -10,9 +10,9 @@ use polyarch_crdt::document::{self, UnknownType};
 use polyarch_transfer::bulk::{Existing, Operation, Run, Task, Update};
 use serde_json::Value;
 
-use super::bulk::{BulkOptions, RUN_UNDO, new_run};
+use super::bulk::{BulkOptions, RUN_UNDO, new_run, select};
 use super::declarations::{declarations_of, if_available};
-use super::expression::{Term, ZONE_HINT, filter_of, paths_of};
+use super::expression::{Term, ZONE_HINT, filter_of};
 use super::filter::{json_or_string, parse_path, split_quoted_path};
 use super::spelling::SpellingArguments;
 use crate::connection::{ConnectionArguments, SessionArguments};
@@ -28,12 +28,15 @@ repeated for other paths. The paths of one run must not overlap, because a repea
 =TYPE, --convert converts only the values that do not fit the declared type. --zone applies only to --convert; a \
 condition names its own zone, as in '/paid=2026-03[Europe/Paris]'.
 
-The command prints a count and asks. --dry-run lists the keys, and does not check guards, write permission, or \
-whether an owner or the deciding member responds.
+A condition on elements selects elements, as in a report: '/items/*/sku=tea' --set '/items/*/price=5' changes only the \
+price of the tea.
 
---yes does not confirm a != or none-of that causes a warning, because such a condition can select every document: \
-/id!=1 also matches \"1\". The warning that no document has the path yet does not stop `update`, but it stops `delete \
---where`.
+The command prints a count with some old and new values, and asks. --dry-run also lists the keys. It does not check \
+guards, write permission, or whether an owner or the deciding member responds.
+
+--yes needs --allow-unlike if a condition selects a document by comparing unlike values: /id!=1 matches \"1\", and \
+'/paid<2026-01-01' matches \"01/03/2027\" unless the path has a type. A delete also needs it for `absent` or `none-of` on a path that \
+no document has.
 
 A run is not atomic. You can repeat it, and a finished document is not written again. If a document changes on the \
 node between the read and the write, the command reads it and checks the conditions again.
@@ -48,7 +51,8 @@ an administrator can delete.
 A document is skipped if a changed or tested field has an open conflict, a value cannot be converted, or the node \
 rejects the result, as for a guard. The command names the key and the cause, continues, and exits with status 6.
 
-The rules for confirming, repeating and skipping also apply to `polyarch delete --where`, which changes every field.
+The rules for confirming, repeating and skipping also apply to `polyarch delete --where` and `polyarch mirror archive`, \
+which change every field.
 
 A repeated --set overwrites later writes, such as the sales after a stocktake. To prevent that, mark the finished \
 documents: '/counted none-of 2027' --set /stock=10 --set /counted=2027
@@ -82,7 +86,8 @@ pub(crate) struct UpdateCommand {
     /// Write this value. A sum is overwritten, as by a stocktake
     #[arg(long, value_name = "PATH=VALUE", group = "operation", value_parser = parse_value)]
     set: Vec<(String, Value)>,
-    /// Write this value where the path is absent, if the object above it exists
+    /// Write this value where the path is absent, if the object above it exists. Outside of arrays, it yields to a
+    /// concurrent value
     #[arg(long, value_name = "PATH=VALUE", group = "operation", value_parser = parse_value)]
     fill: Vec<(String, Value)>,
     /// Remove this path
@@ -103,6 +108,9 @@ pub(crate) struct UpdateCommand {
     /// Rename a set or list although members do not respond. Elements that they have removed come back
     #[arg(long, requires = "rename")]
     force: bool,
+    /// Change every element of a matching document, also those that do not meet the conditions
+    #[arg(long)]
+    all_elements: bool,
     #[command(flatten)]
     spelling: SpellingArguments,
     #[command(flatten)]
@@ -117,7 +125,7 @@ impl UpdateCommand {
     }
 
     pub(crate) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {
-        let filter = filter_of(&self.conditions)?;
+        filter_of(&self.conditions).map(drop)?;
         if self.spelling.typing().times.zone.is_some() {
             if self.convert.is_empty() {
                 return Err(Failure::usage("--zone applies only to --convert; nothing was changed").hint(ZONE_HINT));
@@ -151,8 +159,10 @@ impl UpdateCommand {
             let moves_elements = update.moves_elements();
             let forms = update.new_forms.clone();
             let mut run = new_run(session, &self.keyspace, Task::Update(Box::new(update))).await?;
-            run.filter = filter;
-            run.condition_paths = paths_of(&self.conditions);
+            select(&mut run, &self.conditions).await?;
+            if let (Task::Update(update), false) = (&mut run.task, self.all_elements) {
+                update.elements = run.checked.clone();
+            }
             run.prefix = self.prefix.as_bytes().to_vec().into();
             if moves_elements && !self.force && !run.is_certified {
                 let hint = "the rename would bring back elements that another member has removed; --force accepts that";

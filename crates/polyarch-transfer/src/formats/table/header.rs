@@ -1,6 +1,9 @@
 //! Detection of a table's header and delimiter.
 
+use std::cmp::Reverse;
+
 use csv::{ByteRecord, ReaderBuilder};
+use polyarch_crdt::query::is_period;
 
 use super::sheet_columns::is_field;
 use crate::error::InputError;
@@ -10,6 +13,30 @@ use crate::text::quoted;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be within this many rows of the start, unless the user gives its line.
 const SAMPLE_ROWS: usize = 50;
+/// The labels of a row of totals.
+const TOTALS: [&str; 21] = [
+    "balance",
+    "closing balance",
+    "ending balance",
+    "saldo",
+    "endsaldo",
+    "kontostand",
+    "total",
+    "totals",
+    "grand total",
+    "subtotal",
+    "sum",
+    "summe",
+    "gesamt",
+    "gesamtsumme",
+    "gesamtergebnis",
+    "total général",
+    "totale",
+    "totaal",
+    "totalt",
+    "suma",
+    "razem",
+];
 
 /// A row that has the selected columns when it is split at `delimiter`.
 pub(super) struct Header {
@@ -18,6 +45,10 @@ pub(super) struct Header {
     pub(super) is_padded: bool,
     is_single_column: bool,
     names: Vec<String>,
+    /// The number of its cells, including the empty ones.
+    len: usize,
+    /// Whether only its first cell is empty.
+    has_index: bool,
 }
 
 impl Header {
@@ -36,7 +67,10 @@ impl Header {
             }
             [first, others @ ..] => {
                 if dialect.header_line.is_none() && selection.names().next().is_none() {
-                    first.check_is_first(others, sample)?;
+                    if !first.is_first(others, sample) {
+                        return Self::below_title(found, sample, has_quotes);
+                    }
+                    first.check_is_no_record(sample)?;
                 } else if dialect.header_line.is_none() {
                     first.check_is_only(others, sample)?;
                     first.check_title(sample, has_quotes)?;
@@ -98,6 +132,8 @@ impl Header {
                 is_single_column: names().count() == 1,
                 is_padded: names().any(|cell| cell.starts_with(b" ") || cell.ends_with(b" ")),
                 names: names().map(plain).collect(),
+                len: row.len(),
+                has_index: row.len() > 2 && row[0].is_empty() && names().count() + 1 == row.len(),
             })
         };
         first_rows(sample, delimiter, has_quotes).filter_map(candidate).collect()
@@ -128,13 +164,79 @@ impl Header {
     }
 
     /// Without a known name, only a first row that is as wide as the others is certainly the header.
-    fn check_is_first(&self, others: &[Self], sample: &[u8]) -> Result<(), InputError> {
-        let is_wider = |other: &Self| other.delimiter == self.delimiter && other.names.len() > self.names.len();
-        if sample[..self.offset].trim_ascii().is_empty() && !others.iter().any(is_wider) {
-            return Ok(());
-        }
-        let error = InputError::new(1, "the file is ambiguous: its first row is either the header or a title");
-        Err(error.hint("name the header's line with --header-line"))
+    fn is_first(&self, others: &[Self], sample: &[u8]) -> bool {
+        let is_wider = |other: &Self| other.delimiter == self.delimiter && other.span() > self.span();
+        sample[..self.offset].trim_ascii().is_empty() && !others.iter().any(is_wider)
+    }
+
+    /// The number of its names. The column of a data frame's index has none, and counts too.
+    fn span(&self) -> usize {
+        self.names.len() + usize::from(self.has_index)
+    }
+
+    /// The first of the widest rows. The records must have its number of cells.
+    fn below_title(mut rows: Vec<Self>, sample: &[u8], has_quotes: bool) -> Result<Self, InputError> {
+        let like = |one: &Self| rows.iter().filter(|row| (row.delimiter, row.len) == (one.delimiter, one.len)).count();
+        // A decimal comma can split the rows of any table.
+        let rank = |row: &Self| (row.span(), row.delimiter != b',', Reverse(row.offset));
+        let widest = (0..rows.len()).filter(|at| like(&rows[*at]) > 1).max_by_key(|at| rank(&rows[*at]));
+        let Some(header) = widest.map(|at| rows.swap_remove(at)).filter(|row| !row.follows_table(sample, has_quotes))
+        else {
+            let error = InputError::new(1, "the file is ambiguous: its first row is either the header or a title");
+            return Err(error.hint("name the header's line with --header-line"));
+        };
+        header.check_is_no_record(sample)?;
+        header.check_title(sample, has_quotes)?;
+        Ok(header)
+    }
+
+    /// Whether several rows with several cells lead up to it without an empty line. They can be narrower records.
+    fn follows_table(&self, sample: &[u8], has_quotes: bool) -> bool {
+        let title = &sample[..self.offset];
+        let rows: Vec<ByteRecord> = first_rows(title, self.delimiter, has_quotes).collect();
+        let is_adjacent = line_at(title) == line_at(title.trim_ascii_end()) + 1;
+        is_adjacent && rows.len() > 1 && rows.iter().rev().take(2).all(|row| filled(row) > 1)
+    }
+
+    /// Fails if a name is an amount or a date, but not for a year or a month.
+    fn check_is_no_record(&self, sample: &[u8]) -> Result<(), InputError> {
+        let is_value = |name: &&String| {
+            name.contains(|c: char| c.is_ascii_digit())
+                && name.contains(['.', ',', '-', '/'])
+                && !name.contains(char::is_alphabetic)
+                && !(name.len() == "2026-03".len() && is_period(name))
+        };
+        let Some(value) = self.names.iter().find(is_value) else { return Ok(()) };
+        let line = self.line(sample);
+        let cause =
+            format!("the file is ambiguous: this row has {}, so it is either the header or a record", quoted(value));
+        Err(InputError::new(line, cause).hint(format_args!(
+            "if the table has no header, name its columns with --columns; otherwise use --header-line {line}"
+        )))
+    }
+
+    /// Finds the first record of a table that has no header and `len` columns. After `--header-line`, it finds that line.
+    pub(super) fn of_records(sample: &[u8], dialect: Dialect, len: usize) -> Result<Self, InputError> {
+        let any = Selection { generated: Some(String::new()), ..Selection::default() };
+        let mut rows = Self::all(sample, dialect, &any)?;
+        // Some programs end each row with a delimiter.
+        rows.retain(|row| (len..=len + 1).contains(&row.len) && row.names.len() <= len);
+        let count = |delimiter| rows.iter().filter(|row| row.delimiter == delimiter).count();
+        let best = (0..rows.len()).max_by_key(|at| {
+            let row = &rows[*at];
+            let is_title = len > 2 && matches!(&row.names[..], [only] if only.contains(' ') && row.offset == 0);
+            (count(row.delimiter), row.delimiter != b',', !is_title && !row.names.is_empty(), Reverse(row.offset))
+        });
+        let Some(first) = best.map(|at| rows.swap_remove(at)) else {
+            let error = InputError::new(1, format_args!("no row has {len} cells, as --columns has names"));
+            return Err(error.hint("name each column, and use an empty name for one that you do not need"));
+        };
+        let has_quotes = dialect.has_quotes != Some(false);
+        let mut above = first_rows(&sample[..first.offset], first.delimiter, has_quotes);
+        // Such a row may be a record, whose error the reader reports.
+        let record = above.find(|row| dialect.header_line.is_none() && filled(row) > (len / 2).max(2));
+        let offset = record.map_or(first.offset, |row| offset_of(&row, sample));
+        Ok(Self { offset, is_padded: false, ..first })
     }
 
     /// Fails if another row could be the header. A repetition of this row is no alternative.
@@ -150,7 +252,7 @@ impl Header {
     /// Fails if a row above the header fills most of its columns, as a record does.
     fn check_title(&self, sample: &[u8], has_quotes: bool) -> Result<(), InputError> {
         let is_record = |row: &ByteRecord| {
-            let filled = row.iter().filter(|cell| !cell.trim_ascii().is_empty()).count();
+            let filled = filled(row);
             filled > 1 && 2 * filled > self.names.len() && row.len() >= self.names.len()
         };
         let Some(row) = first_rows(&sample[..self.offset], self.delimiter, has_quotes).find(is_record) else {
@@ -163,6 +265,10 @@ impl Header {
             "use --header-line {header} to skip the lines above it, or put the header on the first line to import them"
         )))
     }
+}
+
+fn filled(row: &ByteRecord) -> usize {
+    row.iter().filter(|cell| !cell.trim_ascii().is_empty()).count()
 }
 
 fn delimiters(dialect: &Dialect) -> &[u8] {
@@ -217,7 +323,8 @@ fn no_header(sample: &[u8], delimiters: &[u8], selection: &Selection) -> InputEr
         let cause = format!("the columns are ambiguous: no header has both `key` and `value`; this row has {found}");
         return InputError::new(line, cause).hint(
             "if the row is a header, use --key-field NAME to import each row as a document, and add --value-field NAME \
-             to import only one column. Without a key column, use --generate-keys. Otherwise add the header `key,value`",
+             to import only one column. Without a key column, use --generate-keys. If it is a record, name the \
+             columns, as with --columns key,value",
         );
     }
     let wanted: Vec<String> = selection.names().map(quoted).collect();
@@ -229,7 +336,7 @@ pub(super) fn name_of(cell: &[u8]) -> &str {
 }
 
 pub(super) fn is_total(cell: &[u8]) -> bool {
-    ["total", "grand total", "sum"].iter().any(|word| name_of(cell).trim_end_matches(':').eq_ignore_ascii_case(word))
+    TOTALS.iter().any(|word| name_of(cell).trim_end_matches([':', ' ']).eq_ignore_ascii_case(word))
 }
 
 pub(super) fn is_named(column: &str, name: &str) -> bool {

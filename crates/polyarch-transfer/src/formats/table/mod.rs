@@ -1,6 +1,7 @@
 //! The reader for CSV and TSV: converts rows to records.
 
 pub(crate) mod cells;
+mod footer;
 mod header;
 mod rows;
 mod sheet;
@@ -17,6 +18,7 @@ use polyarch_model::plural;
 use serde::Serializer as _;
 
 use self::cells::{Column, Typing, check_marks, numeric_names, remedy, time_notes};
+use self::footer::Body;
 use self::header::{Header, is_named, is_total, line_at, name_of};
 use self::rows::Rows;
 use super::source::{Dialect, Selection, Sink};
@@ -98,27 +100,50 @@ fn read_rows(
     if sample.trim_ascii().is_empty() && input.fill_buf().is_ok_and(<[u8]>::is_empty) {
         return Ok(Vec::new());
     }
+    let is_named = !selection.columns.is_empty();
     if selection.is_default()
+        && !is_named
         && let Some(header) = Header::of_sheet(&sample, dialect)?
     {
-        return sheet::read(&sample, input, &header, typing, sink).map(|()| Vec::new());
+        return sheet::read(&sample, input, &header, dialect, typing, sink).map(|()| Vec::new());
     }
-    let header = Header::find(&sample, dialect, selection)?;
+    let header = if is_named {
+        Header::of_records(&sample, dialect, selection.columns.len())?
+    } else {
+        Header::find(&sample, dialect, selection)?
+    };
     let (title, rest) = sample.split_at(header.offset);
     let mut rows =
         Rows::new(rest.chain(input), title, header.delimiter, header.is_padded, dialect.has_quotes != Some(false));
     let mut cells = ByteRecord::new();
-    let Some(line) = rows.next(&mut cells)? else { return Ok(Vec::new()) };
+    let mut line = line_at(title);
+    if !is_named || dialect.header_line.is_some() {
+        let Some(own) = rows.next(&mut cells)? else { return Ok(Vec::new()) };
+        line = own;
+    }
+    if is_named {
+        cells = ByteRecord::from(selection.columns.clone());
+    }
     let mut columns = Columns::new(&cells, selection).map_err(|cause| InputError::new(line, cause))?;
     columns.adopt_declared_names(typing, sink);
-    if columns.keys.is_empty() && columns.names.iter().any(|name| name.parse::<serde_json::Number>().is_ok()) {
-        sink.note(format!("line {line} is read as the header, but has a number; if it is a record, add a header"));
+    if is_named {
+        // An unnamed last column has cells too.
+        columns.names.resize(selection.columns.len(), String::new());
+    } else if columns.keys.is_empty() && columns.names.iter().any(|name| name.parse::<serde_json::Number>().is_ok()) {
+        sink.note(format!("line {line} is read as the header, but has a number; if it is a record, use --columns"));
     }
     let typed = |(at, name): (usize, &String)| Column::new(name, columns.keys.contains(&at), header.delimiter, typing);
     columns.types = types.unwrap_or_else(|| columns.names.iter().enumerate().map(typed).collect());
-    header.note_omissions(&sample, sink);
+    if !is_named {
+        header.note_omissions(&sample, sink);
+    } else if !title.trim_ascii().is_empty() {
+        sink.note(format!("the table begins on line {line}; the lines above it are not imported"));
+    }
+    // Any text can be the key of a value.
+    let footer_rows = dialect.footer_rows.or(selection.is_default().then_some(0));
+    let mut rows = Body::new(rows, columns.names.len(), footer_rows);
     let mut is_first = true;
-    while let Some(line) = rows.next(&mut cells)? {
+    while let Some(line) = rows.next(&mut cells, sink)? {
         if std::mem::take(&mut is_first) && is_rule(&cells, header.delimiter) {
             sink.note(format!("line {line} underlines the header and is not imported"));
             continue;

@@ -7,18 +7,20 @@ use polyarch_crdt::document::{self, unescaped};
 use serde_json::{Map, Value};
 
 use super::cells::Typing;
+use super::footer::Body;
 use super::header::{Header, first_rows, is_total, name_of};
 use super::rows::Rows;
 use super::sheet_columns::{SheetColumns, is_field};
 use crate::error::InputError;
-use crate::formats::source::Sink;
+use crate::formats::source::{Cells, Dialect, Sink};
 use crate::json::input::{Content, Entry, checked_key};
+use crate::sheet::base::BASE_COLUMN;
 use crate::sheet::{Style, cell};
 use crate::text::quoted;
 
 /// Rejects the header of such a table in the general reader, which would store its paths as names.
 pub(super) fn check_is_other(names: &[String]) -> Result<(), String> {
-    let plain: Vec<&String> = names.iter().filter(|name| !name.starts_with('/')).collect();
+    let plain: Vec<&String> = names.iter().filter(|name| !name.starts_with('/') && *name != BASE_COLUMN).collect();
     if names.len() > 1 && matches!(plain[..], [only] if only.eq_ignore_ascii_case("key")) {
         return Err("this is a table of --csv; omit --key-field".to_owned());
     }
@@ -30,6 +32,7 @@ pub(super) fn read(
     sample: &[u8],
     input: impl BufRead,
     header: &Header,
+    dialect: Dialect,
     typing: &Typing,
     sink: &mut impl Sink,
 ) -> Result<(), InputError> {
@@ -46,12 +49,21 @@ pub(super) fn read(
     let mark = typing.decimal_mark.unwrap_or_else(|| decimal_mark(rest, header.delimiter, &columns, sink));
     let style = if mark == ',' { Style::Semicolon } else { Style::Comma };
     let mut cells = ByteRecord::new();
-    while let Some(line) = rows.next(&mut cells)? {
-        if cells.get(columns.key).is_some_and(is_total) {
+    // Without that column, nothing shows whether the key `total` was exported.
+    let mut rows = Body::new(rows, columns.width, dialect.footer_rows.or(columns.base.is_none().then_some(0)));
+    rows.proof = columns.base;
+    while let Some(line) = rows.next(&mut cells, sink)? {
+        if cells == names {
+            continue;
+        }
+        let base = columns.base.map(|at| name_of(cells.get(at).unwrap_or_default()));
+        if cells.get(columns.key).is_some_and(is_total) && base.is_none_or(str::is_empty) {
             sink.note(format!("line {line} looks like a row of totals and is imported as a record"));
         }
-        if cells != names {
-            sink.record(line, entry(&columns, &cells, style, typing).map_err(|cause| InputError::new(line, cause))?)?;
+        let (entry, values) = entry(&columns, &cells, style, typing).map_err(|cause| InputError::new(line, cause))?;
+        match base {
+            Some(base) => sink.exported_row(line, entry, base, values)?,
+            None => sink.record(line, entry)?,
         }
     }
     Ok(())
@@ -85,9 +97,11 @@ fn is_header(cells: &ByteRecord, key: usize) -> bool {
     (is_key(&cells[key]) || is_path(&cells[key])) && cells.iter().any(is_key) && cells.iter().any(is_path)
 }
 
-fn entry(columns: &SheetColumns, cells: &ByteRecord, style: Style, typing: &Typing) -> Result<Entry, String> {
+fn entry(columns: &SheetColumns, cells: &ByteRecord, style: Style, typing: &Typing) -> Result<(Entry, Cells), String> {
     let width = columns.width;
-    if cells.len() < width || cells.iter().skip(width).any(|cell| !cell.is_empty()) {
+    // A row that was added in an editor need not have the last cell.
+    let width_min = width - usize::from(columns.base == Some(width - 1));
+    if cells.len() < width_min || cells.iter().skip(width).any(|cell| !cell.is_empty()) {
         return Err(format!("the header has {width} columns, but the row has {}", cells.len()));
     }
     if is_header(cells, columns.key) {
@@ -98,20 +112,27 @@ fn entry(columns: &SheetColumns, cells: &ByteRecord, style: Style, typing: &Typi
     let key = checked_key(Content::Text(cell::text(&key).into()))?;
     let empty = Value::Object(Map::new());
     let mut document = empty.clone();
-    for column in columns.fields.iter().filter(|column| !cells[column.at].is_empty()) {
+    let mut values = Cells::new();
+    for column in &columns.fields {
+        if cells[column.at].is_empty() {
+            values.push((column.path.clone(), None));
+            continue;
+        }
         let text = String::from_utf8_lossy(&cells[column.at]);
-        let in_column = |cause: &str| format!("column {}: {cause}", quoted(&column.path));
+        let in_column = |cause: &str| format!("column {}: {cause}", quoted(&*column.path));
         let value = column.value(&text, style, typing).map_err(|cause| in_column(&cause))?;
+        values.push((column.path.clone(), columns.base.map(|_| value.clone())));
         let place = column.path.split('/').skip(1).try_fold(&mut document, |outer, name| {
             Some(outer.as_object_mut()?.entry(unescaped(name)).or_insert_with(|| empty.clone()))
         });
         let place = place.filter(|place| **place == empty);
         *place.ok_or_else(|| in_column("another column has a value above or inside this one"))? = value;
     }
-    Ok(match document {
-        Value::String(text) => Entry::new(key, Content::String(text.into())),
-        other => Entry::new(key, Content::Json(document::text(&other))),
-    })
+    let content = match document {
+        Value::String(text) => Content::String(text.into()),
+        other => Content::Json(document::text(&other)),
+    };
+    Ok((Entry::new(key, content), values))
 }
 
 #[cfg(test)]
@@ -120,7 +141,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::formats::source::{Dialect, Selection};
+    use crate::formats::source::Selection;
     use crate::formats::table;
     use crate::sheet::DocumentSheet;
 

@@ -1,6 +1,7 @@
 //! The meaning of the columns in a table that `--csv` has written.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use csv::ByteRecord;
 use polyarch_crdt::FieldPath;
@@ -9,6 +10,7 @@ use serde_json::Value;
 
 use super::cells::Typing;
 use super::header::{is_named, name_of};
+use crate::sheet::base::BASE_COLUMN;
 use crate::sheet::documents::{ROOT_COLUMN, STRINGS_SUFFIX, TIMES_SUFFIX};
 use crate::sheet::{Style, cell};
 use crate::text::quoted;
@@ -17,6 +19,7 @@ pub(super) struct SheetColumns {
     /// Up to the last column that has a name.
     pub(super) width: usize,
     pub(super) key: usize,
+    pub(super) base: Option<usize>,
     pub(super) fields: Vec<Field>,
     /// The other columns, as a note names them.
     pub(super) ignored: Vec<String>,
@@ -27,9 +30,10 @@ impl SheetColumns {
         let mut names: Vec<String> = header.iter().map(|name| name_of(name).to_owned()).collect();
         while names.pop_if(|name| name.is_empty()).is_some() {}
         let key = super::column(&names, "key")?;
-        let mut columns = Self { width: names.len(), key, fields: Vec::new(), ignored: Vec::new() };
+        let base = names.iter().position(|name| name.trim_start_matches('\'').eq_ignore_ascii_case(BASE_COLUMN));
+        let mut columns = Self { width: names.len(), key, base, fields: Vec::new(), ignored: Vec::new() };
         let mut paths = BTreeSet::new();
-        for (at, name) in names.iter().enumerate().filter(|(at, _)| *at != key) {
+        for (at, name) in names.iter().enumerate().filter(|(at, _)| *at != key && Some(*at) != base) {
             if !is_field(name) {
                 columns.ignored.push(if name.is_empty() { format!("column {}", at + 1) } else { quoted(name) });
                 continue;
@@ -38,7 +42,7 @@ impl SheetColumns {
             let mut field = Field::new(at, &name)?;
             let has_other_case = names[key] != "key" || !name.ends_with(field.suffix);
             if has_other_case && field.path.contains(char::is_uppercase) {
-                field.path = declared_path(&field.path, typing)?;
+                field.path = declared_path(&field.path, typing)?.into();
             }
             if !paths.insert(field.path.clone()) {
                 return Err(super::duplicate(&field.path));
@@ -71,7 +75,7 @@ fn declared_path(path: &str, typing: &Typing) -> Result<String, String> {
 /// The column of one field.
 pub(super) struct Field {
     pub(super) at: usize,
-    pub(super) path: String,
+    pub(super) path: Arc<str>,
     suffix: &'static str,
 }
 
@@ -84,7 +88,7 @@ impl Field {
         if FieldPath::from(path).check_pointer().is_err() || path.matches('/').count() > DOCUMENT_DEPTH_MAX {
             return Err(format!("column {} is not the path of a field, such as /address/city", quoted(name)));
         }
-        Ok(Self { at, path: path.to_owned(), suffix })
+        Ok(Self { at, path: path.into(), suffix })
     }
 
     /// The value of a cell that is not empty.

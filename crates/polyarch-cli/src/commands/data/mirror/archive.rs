@@ -1,25 +1,28 @@
 //! `polyarch mirror archive`.
 
+use std::cell::RefCell;
+
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::{Client, Filter, PlacementName};
-use polyarch_mirror::{Archive, Archived, MirrorError};
+use polyarch_client::{Batch, PlacementName};
+use polyarch_mirror::{Archive, Archived};
+use polyarch_transfer::bulk::{Run, RunId, Task};
 use serde::Serialize;
 
 use super::{DatabaseArguments, take_patterns};
-use crate::commands::data::bulk::{BulkOptions, can_ask, is_confirmed};
+use crate::commands::data::bulk::{BulkOptions, Plan, Report, can_ask, is_confirmed, new_run, note_undo, select};
 use crate::commands::data::expression::{Term, filter_of};
-use crate::commands::spinner;
 use crate::connection::{Connection, ConnectionArguments};
-use crate::failure::Failure;
+use crate::failure::{Failure, Status};
 use crate::placements::selected;
 use crate::terminal::{Output, counted, note, warn};
+use crate::times;
 
 /// Move the documents that match conditions to the table KEYSPACE_archive
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Counts the matching documents and asks. It also moves documents that begin to match after the count. The command can \
-be interrupted and repeated.
+Selects, checks and asks as `polyarch delete --where` does, so it skips a document with an open conflict. It also moves \
+documents that begin to match after the count. The command can be interrupted and repeated.
 
 The keyspace needs a required field at the top level that never changes. If a shop is cut off and edits an order that \
 you have archived, the edit then becomes a remnant instead of half an order. A certified keyspace needs no required \
@@ -36,7 +39,7 @@ If a document changes between the commit of its row and its delete, the archive 
 you reuse keys, report on the latest versions:
   SELECT DISTINCT ON (placement, key) * FROM orders_archive ORDER BY placement, key, archived_at DESC
 
-With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\", \"with_remnants\"}
+With --json, for each placement: {\"placement\", \"matching\", \"archived\", \"changed\", \"with_remnants\", \"skipped\"}
 
 Example:
   polyarch mirror archive orders '/closed<2026-01-01[UTC]' --placement 'shop-*' --dry-run")]
@@ -59,6 +62,7 @@ struct Counts {
     archived: u64,
     changed: u64,
     with_remnants: u64,
+    skipped: u64,
 }
 
 impl ArchiveCommand {
@@ -75,71 +79,107 @@ impl ArchiveCommand {
     }
 
     async fn archive(&self, connection: &Connection, placements: &[Option<PlacementName>]) -> Result<(), Failure> {
-        let filter = filter_of(&self.conditions)?;
+        filter_of(&self.conditions).map(drop)?;
         let mut archive = Archive::open(&self.database.database()?, &self.keyspace).await?;
         let mut failed = Vec::new();
         // One placement's failure does not stop the others.
-        let mut leave_out = |placement: Option<&PlacementName>, error: MirrorError| {
-            let Some(name) = placement.filter(|_| placements.len() > 1) else { return Err(error) };
-            warn(&format!("{name}: {error}"));
+        let mut leave_out = |placement: Option<&PlacementName>, failure: Failure| {
+            let Some(name) = placement.filter(|_| placements.len() > 1) else { return Err(failure) };
+            warn(&format!("{name}: {}", failure.into_message()));
             failed.push(name.to_string());
             Ok(())
         };
         let mut planned = Vec::new();
-        let progress = spinner("matching documents");
         for placement in placements.iter().map(Option::as_ref) {
-            let client = connection.in_placement(placement).bulk_client();
-            match self.count(&archive, &client, filter.clone(), &progress).await {
+            match self.plan(&archive, connection, placement).await {
                 Ok(counts) => planned.push((placement, counts)),
-                Err(error) => progress.suspend(|| leave_out(placement, error))?,
+                // A wrong condition is wrong everywhere.
+                Err(failure @ Failure::Reported { status: Status::Usage, .. }) => return Err(failure),
+                Err(failure) => leave_out(placement, failure)?,
             }
         }
-        progress.finish_and_clear();
-        let total = progress.position();
+        let total = planned.iter().map(|(_, counts)| counts.matching).sum();
         self.confirm(total, planned.len(), archive.destination()).await?;
-        if !self.options.dry_run && total > 0 && !archive.try_lock().await? {
-            note("waiting for another `mirror archive` of this keyspace to end");
+        let writes = !self.options.dry_run && total > 0;
+        if writes {
+            if !archive.try_lock().await? {
+                note("waiting for another `mirror archive` of this keyspace to end");
+            }
+            archive.prepare().await?;
+            note_undo(RunId::starting_at(times::start()), "restores the documents, and leaves their rows");
         }
         let progress = progress_bar(total);
-        let mut changed = 0;
-        let mut with_remnants = 0;
+        let mut left = Counts::default();
         for (placement, mut counts) in planned {
             let mut result = Ok(());
-            if !self.options.dry_run && total > 0 {
-                let count = |outcome| {
-                    counts.archived += u64::from(outcome == Archived::Moved);
-                    counts.changed += u64::from(outcome == Archived::Changed);
-                    counts.with_remnants += u64::from(outcome == Archived::HasRemnant);
-                    progress.inc(1);
-                    progress.set_length(total.max(progress.position()));
-                };
-                result = archive.run(&connection.in_placement(placement).bulk_client(), filter.clone(), count).await;
+            if writes {
+                result = self.move_all(&mut archive, connection, placement, &mut counts, &progress).await;
             }
-            changed += counts.changed;
-            with_remnants += counts.with_remnants;
+            left.changed += counts.changed;
+            left.with_remnants += counts.with_remnants;
+            left.skipped += counts.skipped;
             progress.suspend(|| self.print(&counts))?;
-            result.or_else(|error| progress.suspend(|| leave_out(placement, error)))?;
+            result.or_else(|failure| progress.suspend(|| leave_out(placement, failure)))?;
         }
-        conclude(&failed, changed, with_remnants)
+        conclude(&failed, &left)
     }
 
-    async fn count(
+    async fn new_run(&self, connection: &Connection, placement: Option<&PlacementName>) -> Result<Run, Failure> {
+        let session = connection.in_placement(placement).bulk_client().session();
+        let mut run = new_run(session, &self.keyspace, Task::Delete).await?;
+        select(&mut run, &self.conditions).await?;
+        run.allows_unlike.set(self.options.allow_unlike || !self.options.yes);
+        Ok(run)
+    }
+
+    async fn plan(
         &self,
         archive: &Archive,
-        client: &Client,
-        filter: Filter,
+        connection: &Connection,
+        placement: Option<&PlacementName>,
+    ) -> Result<Counts, Failure> {
+        archive.check(&connection.in_placement(placement).bulk_client()).await?;
+        let run = self.new_run(connection, placement).await?;
+        // Standard output has one line for each placement, and no keys.
+        let options = BulkOptions { json: true, ..self.options };
+        let Plan { total, report } = options.plan(&run, &self.conditions, options.dry_run || !options.yes).await?;
+        let placement = placement.map(ToString::to_string).unwrap_or_default();
+        let skipped = report.map_or(0, |report| report.skipped);
+        Ok(Counts { placement, matching: total, skipped, ..Counts::default() })
+    }
+
+    async fn move_all(
+        &self,
+        archive: &mut Archive,
+        connection: &Connection,
+        placement: Option<&PlacementName>,
+        counts: &mut Counts,
         progress: &ProgressBar,
-    ) -> Result<Counts, MirrorError> {
-        archive.check(client).await?;
-        let mut find = client.find(&self.keyspace, filter);
-        let matching = find.count().await?;
-        progress.inc(matching);
-        let place = client.placement_name().map(|name| format!("{name}: ")).unwrap_or_default();
-        for warning in &find.plan().warnings {
-            progress.suspend(|| warn(&format!("{place}{}", warning.message(&self.keyspace))));
+    ) -> Result<(), Failure> {
+        let run = self.new_run(connection, placement).await?;
+        let skipped = RefCell::new(Report::default());
+        let skip = |key: &[u8], outcome| {
+            skipped.borrow_mut().count(key, outcome);
+            Ok(())
+        };
+        let marks = &run.marks;
+        let mark = |batch: Batch| batch.first_attempt(marks.issue());
+        let mut count = |outcome| {
+            counts.archived += u64::from(outcome == Archived::Moved);
+            counts.changed += u64::from(outcome == Archived::Changed);
+            counts.with_remnants += u64::from(outcome == Archived::HasRemnant);
+            progress.inc(1);
+            progress.set_length(progress.length().unwrap_or(0).max(progress.position()));
+        };
+        let mut query = run.query().page_records(Archive::PAGE_DOCUMENTS);
+        while let Some(page) = query.next_page().await? {
+            let records = run.select(page.records, &skip).await?;
+            archive.move_documents(&run.session, records, run.keys_per_write(), &mark, &mut count).await?;
         }
-        let placement = client.placement_name().map(ToString::to_string).unwrap_or_default();
-        Ok(Counts { placement, matching, ..Counts::default() })
+        let skipped = skipped.into_inner();
+        progress.suspend(|| skipped.note_skipped());
+        counts.skipped = skipped.skipped;
+        Ok(())
     }
 
     async fn confirm(&self, total: u64, placements: usize, destination: &str) -> Result<(), Failure> {
@@ -162,7 +202,10 @@ impl ArchiveCommand {
         if self.options.json {
             output.json(counts)?;
         } else if self.options.dry_run {
-            output.line(format_args!("{place}would archive {}", counted(counts.matching, "document")))?;
+            output.line(format_args!(
+                "{place}would archive {}",
+                counted(counts.matching.saturating_sub(counts.skipped), "document")
+            ))?;
         } else {
             output.line(format_args!("{place}archived {}", counted(counts.archived, "document")))?;
         }
@@ -175,7 +218,8 @@ fn progress_bar(total: u64) -> ProgressBar {
     ProgressBar::new(total).with_style(style.expect("the template is valid")).with_finish(ProgressFinish::AndClear)
 }
 
-fn conclude(failed: &[String], changed: u64, with_remnants: u64) -> Result<(), Failure> {
+fn conclude(failed: &[String], left: &Counts) -> Result<(), Failure> {
+    let Counts { changed, with_remnants, skipped, .. } = *left;
     let mut omissions = Vec::new();
     if !failed.is_empty() {
         omissions.push(format!("the command did not complete in {}", failed.join(", ")));
@@ -187,6 +231,9 @@ fn conclude(failed: &[String], changed: u64, with_remnants: u64) -> Result<(), F
     if with_remnants > 0 {
         let documents = counted(with_remnants, "document");
         omissions.push(format!("{documents} with remnants stayed in the keyspace (see `polyarch conflicts list`)"));
+    }
+    if skipped > 0 {
+        omissions.push(format!("skipped {}", counted(skipped, "document")));
     }
     if omissions.is_empty() {
         return Ok(());

@@ -15,7 +15,7 @@ use polyarch_crdt::document;
 use polyarch_node::{BackupReadError, BackupReader, NodeBuilder};
 use polyarch_transfer::export;
 use polyarch_transfer::json::{RedisLine, RedisPage};
-use polyarch_transfer::sheet::{DocumentSheet, Style};
+use polyarch_transfer::sheet::{DocumentSheet, Origin, Style};
 use serde::Serialize;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::spawn_blocking;
@@ -68,6 +68,7 @@ through $TMPDIR.
   /price~text  the numbers in this column are stored as strings
   /born~time   dates and times; any other cell in this column needs an apostrophe
   ~value       the values that are not objects
+  ~base        hashes of the row, so that an import writes only the edited cells; not for counters and sets
 
 In CSV, an apostrophe precedes text that a spreadsheet could turn into a formula, a number or a date, as in '007 and \
 '=Ada. That includes dates in keys and in mixed columns, and text after a comma, semicolon, tab or line break inside \
@@ -194,6 +195,9 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
         let view = view_of(client, keyspace).await;
         let has_documents = view.as_ref().is_ok_and(|view| view.kind == KeyspaceKind::Doc);
         let is_csv = exporter.sheet.is_some();
+        if let (Some(sheet), Ok(view)) = (&mut exporter.sheet, &view) {
+            sheet.set_origin(Origin::of(client, view));
+        }
         let is_set = view.as_ref().is_ok_and(|view| view.kind == KeyspaceKind::Set);
         let mut expiring = 0;
         let mut in_conflict = 0;

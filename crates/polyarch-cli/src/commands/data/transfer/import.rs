@@ -11,13 +11,16 @@ use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Error, KeyspaceKind, Refusal, Session};
 use polyarch_crdt::document::unescaped;
 use polyarch_transfer::TransferError;
-use polyarch_transfer::bulk::{Omitted, Task};
+use polyarch_transfer::bulk::{Omitted, RunId, RunMarks, Task};
 use polyarch_transfer::from_redis::{self, Address};
 use polyarch_transfer::import::{self, Format, Progress, ReadOptions, Repeated, Summary, Target};
+use polyarch_transfer::sheet::Origin;
 use polyarch_transfer::text::{Encoding, parse_encoding};
 use serde::Serialize;
 
-use crate::commands::data::bulk::{BulkOptions, PRUNE_UNDO, Report, can_ask, new_run, note_unchecked_guards};
+use crate::commands::data::bulk::{
+    BulkOptions, PRUNE_UNDO, RUN_UNDO, Report, can_ask, new_run, note_unchecked_guards, note_undo,
+};
 use crate::commands::data::declarations::{declarations_of, if_available};
 use crate::commands::data::open_conflicts::first_open;
 use crate::commands::data::spelling::SpellingArguments;
@@ -26,8 +29,11 @@ use crate::connection::ConnectionArguments;
 use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, PathOrStdio, counted, note};
+use crate::times;
 
-const FILE_ARGUMENTS: [&str; 22] = [
+const FILE_ARGUMENTS: [&str; 24] = [
+    "columns",
+    "footer_rows",
     "infer_types",
     "decimal_mark",
     "zone",
@@ -84,6 +90,11 @@ added to a set. A record from `polyarch export` has a context. Without --replace
 after the export. It keeps its deadline, and is omitted if the deadline has passed. A document that is missing a required field is \
 rejected and left out. With the role admin, an exported value is restored even if it does not fit its type or form.
 
+Of a table that `export --csv` has written from the same keyspace, only the edited cells and the added rows are written. \
+A row is skipped if its key was deleted, or one of its edited fields has changed, since the export. --replace instead \
+writes each row as a whole document. Both print the `polyarch undo --run` that reverts them, and show some old and new \
+values in a dry run.
+
 --merge undoes a delete while applications keep writing. It adds missing keys, fields and elements, and changes no \
 value. It names every key that keeps another value than the file has, and counts it as skipped and left out. If it \
 is repeated, it also brings back what applications have deleted or popped since the first run.
@@ -103,7 +114,8 @@ safe to repeat. --dry-run cannot check contexts, guards, key ranges, write permi
 If an import leaves out a key, it writes all other keys and exits with status 6, unless you use --allow-partial. A \
 dry run has the same status. These keys count as left out:
   documents without a required field, or with an exported value that your role cannot restore
-  skipped keys, but only with --replace, --merge, --generate-keys or --from-redis
+  skipped rows of an edited export
+  other skipped keys, but only with --replace, --merge, --generate-keys or --from-redis
   Redis keys of module types, over the limits, or in databases above 15
 
 With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"replaced\", \"invalid_contexts\", \"repeated\", \
@@ -113,6 +125,8 @@ With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"rep
   unchanged         the key has this value already
   newer             the key was written after the export
   skipped           the key has another value or deadline
+  conflicts         the skipped rows of an edited export that conflict; present only if there are any
+  run               the id for `polyarch undo --run`; present only if it has writes
   rejected          the document contradicts a declaration; present only if there are any
   replaced          keys whose value was overwritten; with --replace, null except in a dry run
   invalid_contexts  exported elsewhere, and treated as records without a context
@@ -181,6 +195,12 @@ pub(crate) struct Import {
     /// The line of a table's header; the lines above it are skipped [default: recognized from the column names]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     header_line: Option<u64>,
+    /// The names of the columns of a table that has no header. An empty name leaves a column out
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    columns: Vec<String>,
+    /// Skip this many rows at the end of a table; 0 imports all [default: skip totals, and remarks after an empty line]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=1_000))]
+    footer_rows: Option<u16>,
     /// Read quotes in a table as ordinary characters
     #[arg(long)]
     no_quotes: bool,
@@ -222,7 +242,22 @@ pub(crate) struct Import {
 struct ImportObject<'a> {
     #[serde(flatten)]
     summary: &'a Summary,
-    pruned: Option<&'a Report>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    run: Option<String>,
+    /// Absent without --prune.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pruned: Option<Option<&'a Report>>,
+}
+
+impl<'a> ImportObject<'a> {
+    fn new(summary: &'a Summary) -> Self {
+        Self { summary, run: summary.is_revertible.then(|| run_id().to_string()), pruned: None }
+    }
+}
+
+/// It is also that of --prune.
+fn run_id() -> RunId {
+    RunId::starting_at(times::start())
 }
 
 impl Import {
@@ -268,6 +303,9 @@ impl Import {
             let (summary, ended) = import::run(input, place.name(), options, target, &mut progress, stop).await;
             progress.0.finish_and_clear();
             let mut ended = ended.map_err(Failure::from);
+            if summary.is_revertible {
+                note_undo(run_id(), if self.replace { RUN_UNDO } else { "reverts the edited cells" });
+            }
             if let Some(concern) = connection.write_concern.filter(|_| ended.is_ok() && !self.dry_run) {
                 // Unchanged records were not written, and may be from an earlier import whose concern was not met.
                 ended = session.await_replication(concern).await.map_err(Failure::from);
@@ -280,7 +318,7 @@ impl Import {
     }
 
     fn prune_options(&self) -> BulkOptions {
-        BulkOptions { yes: self.yes, dry_run: self.dry_run, json: self.json }
+        BulkOptions { yes: self.yes, dry_run: self.dry_run, allow_unlike: false, json: self.json }
     }
 
     async fn prune(&self, session: Session, keyspace: &str, mut summary: Summary) -> Result<(), Failure> {
@@ -289,7 +327,7 @@ impl Import {
         let pruned = self.delete_omitted(session, keyspace, &mut summary).await;
         if self.json {
             let mut output = Output::stdout();
-            output.json(&ImportObject { summary: &summary, pruned: pruned.as_ref().ok() })?;
+            output.json(&ImportObject { pruned: Some(pruned.as_ref().ok()), ..ImportObject::new(&summary) })?;
             output.flush()?;
         }
         let pruned = pruned?;
@@ -340,7 +378,9 @@ impl Import {
     }
 
     async fn target(&self, session: &Session, keyspace: &str, options: &mut ReadOptions) -> Result<Target, Failure> {
-        let (kind, database) = match (view_of(session, keyspace).await, DatabaseId::named(keyspace)) {
+        let view = view_of(session, keyspace).await;
+        let origin = view.as_ref().ok().and_then(|view| Origin::of(session, view));
+        let (kind, database) = match (view, DatabaseId::named(keyspace)) {
             (Ok(view), _) => (view.kind, DatabaseId::named(&view.name).filter(|_| view.id.is_redis() && view.by_name)),
             // The first Redis command creates the keyspace.
             (Err(Error::Refused(Refusal::UnknownKeyspace(_))), Some(database)) => (KeyspaceKind::Lww, Some(database)),
@@ -375,6 +415,8 @@ impl Import {
         target.repeated =
             self.repeated.as_ref().map(|name| if name == "first" { Repeated::First } else { Repeated::Last });
         target.database = database;
+        target.origin = origin;
+        target.marks = Some(RunMarks::new(run_id()));
         target.replaces = self.replace;
         target.merges = self.merge;
         target.is_dry_run = self.dry_run;
@@ -396,6 +438,8 @@ impl Import {
         options.dialect.delimiter = self.delimiter;
         options.dialect.has_quotes = (self.quotes || self.no_quotes).then_some(self.quotes);
         options.dialect.header_line = self.header_line;
+        options.dialect.footer_rows = self.footer_rows.map(usize::from);
+        options.selection.columns.clone_from(&self.columns);
         options.typing = self.spelling.typing();
         options.typing.infers = self.infer_types;
         options
@@ -405,7 +449,7 @@ impl Import {
         summary.notes().for_each(|text| note(&text));
         match ended {
             Ok(()) => {
-                self.print_total(summary, &summary.total())?;
+                self.print_total(&ImportObject::new(summary), &summary.total())?;
                 self.check_is_complete(summary)
             }
             Err(failure @ Failure::Reported { status: Status::Usage, .. }) if summary.records == 0 => Err(failure),

@@ -1,0 +1,249 @@
+//! The import of an edited export: it writes only the edited cells, and only if their fields are as they were exported.
+
+use polyarch_client::{Action, Batch, Edit, Error, KeyspaceKind, Record, Refusal, Supersede};
+use polyarch_crdt::document::{self, member_at};
+use serde_json::Value;
+
+use super::target::{Outcome, Target};
+use crate::bulk::places;
+use crate::bulk::preview::described;
+use crate::bulk::update::checked_edits;
+use crate::formats::source::Cells;
+use crate::sheet::base::Base;
+use crate::sheet::documents::fields;
+use crate::text::quoted;
+
+/// A key that changes during this many attempts is left to the operator.
+const ATTEMPTS_MAX: usize = 8;
+/// A spreadsheet can save a fraction with 9 digits, and an integer with 15.
+const FRACTION_ERROR_MAX: f64 = 1e-9;
+const INTEGER_ERROR_MAX: f64 = 1e-14;
+const SHOWN_DIGITS_MAX: usize = 10;
+
+/// An exported row as the file has it now.
+pub(super) struct EditedRow {
+    pub(super) base: Base,
+    pub(super) cells: Cells,
+}
+
+/// A row's edits, applied to the present value.
+#[derive(Debug, PartialEq)]
+struct Merged {
+    value: Value,
+    /// Whether a cell was ignored because a spreadsheet seems to have rounded it.
+    has_rounded: bool,
+}
+
+impl EditedRow {
+    fn edited(&self) -> impl Iterator<Item = (&str, Option<&Value>)> {
+        let cells = self.cells.iter().map(|(path, value)| (&**path, value.as_ref()));
+        cells.filter(|(path, value)| !self.base.had(path, *value))
+    }
+
+    /// Fails with the conflict.
+    fn merge(&self, before: &Value) -> Result<Merged, String> {
+        let present = fields(before);
+        let mut merged = Merged { value: before.clone(), has_rounded: false };
+        let mut edited: Vec<_> = self.edited().collect();
+        // A new value can take the place of removed ones.
+        edited.sort_by_key(|(_, new)| new.is_some());
+        for (path, new) in edited {
+            let old = present.get(path).copied();
+            // An object that the user has typed into one cell is no single field.
+            let held = member_at(&merged.value, path);
+            if held == new || (old.is_none() && new.is_none()) || (old.is_none() && member_at(before, path) == new) {
+                continue;
+            }
+            let is_emptied = held.is_none_or(|value| value.as_object().is_some_and(serde_json::Map::is_empty));
+            let place = if path.is_empty() { "its value".to_owned() } else { quoted(path) };
+            if !self.base.had(path, old) || (old.is_none() && !is_emptied) {
+                return Err(format!("{place} was changed to {} after the export", described(held)));
+            }
+            if let Some(damage) = new.and_then(|new| damage(old, new)) {
+                return Err(format!("{place} would become {}, {damage}", described(new)));
+            }
+            let is_meant = |other: &&String| {
+                other.eq_ignore_ascii_case(path) && self.cells.iter().all(|(own, _)| **own != ***other)
+            };
+            if let Some(other) = present.keys().filter(|_| old.is_none()).find(is_meant) {
+                return Err(format!("it has {}, and the column is {place}; correct the header", quoted(other)));
+            }
+            if path.is_empty() && self.cells.iter().all(|(_, value)| value.is_none()) {
+                return Err("its row is empty; `polyarch delete` removes a key".to_owned());
+            }
+            match new {
+                Some(new) if old.is_some_and(|old| is_rounded(old, new)) => merged.has_rounded = true,
+                Some(new) => places::put(&mut merged.value, path, new.clone())?,
+                None => remove(&mut merged.value, path)?,
+            }
+        }
+        Ok(merged)
+    }
+}
+
+/// Removes a field, and the objects above it that have no other.
+fn remove(document: &mut Value, path: &str) -> Result<(), String> {
+    let Some((outer, _)) = path.rsplit_once('/') else {
+        *document = serde_json::Map::new().into();
+        return Ok(());
+    };
+    places::take(document, path)?;
+    let is_empty = member_at(document, outer).and_then(Value::as_object).is_some_and(serde_json::Map::is_empty);
+    if is_empty { remove(document, outer) } else { Ok(()) }
+}
+
+/// Why a new value is more likely the work of the spreadsheet than of its user.
+fn damage(old: Option<&Value>, new: &Value) -> Option<&'static str> {
+    let text = new.as_str()?;
+    let is_error = text.starts_with('#') && (text.ends_with(['!', '?']) || ["#N/A", "#NV"].contains(&text));
+    let marks = |text: &str| text.matches('?').count();
+    match old {
+        _ if is_error && !text.contains(char::is_lowercase) => Some("which is the error of a formula"),
+        Some(Value::Number(_) | Value::Bool(_) | Value::Array(_)) => {
+            Some("which is text; change its type with `polyarch patch`")
+        }
+        Some(Value::String(old))
+            if marks(text) > marks(old) && old.chars().any(|c| c > '\u{ff}' && !text.contains(c)) =>
+        {
+            Some("which has lost letters; save the file as UTF-8")
+        }
+        _ => None,
+    }
+}
+
+/// Whether a value only lacks the last digits of a long number, or the seconds of a time.
+fn is_rounded(old: &Value, new: &Value) -> bool {
+    let time = |value: &Value| value.as_str()?.parse::<jiff::Timestamp>().ok().map(|time| time.as_second());
+    if let Some((exact, saved)) = time(old).zip(time(new)) {
+        return [exact, exact - exact.rem_euclid(60)].contains(&saved);
+    }
+    let digits = |value: &Value| value.to_string().replace('.', "").trim_end_matches('0').len();
+    let Some((exact, saved)) = old.as_f64().zip(new.as_f64()) else { return false };
+    let error_max = if old.is_f64() { FRACTION_ERROR_MAX } else { INTEGER_ERROR_MAX };
+    digits(old) > SHOWN_DIGITS_MAX
+        && digits(new) < digits(old)
+        && (exact - saved).abs() <= error_max * exact.abs().max(1.0)
+}
+
+impl Target {
+    pub(super) async fn import_edits(&self, key: &[u8], row: &EditedRow) -> Result<Outcome, Error> {
+        if row.edited().next().is_none() {
+            return Ok(Outcome::Unchanged);
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let current = self.client.get(&self.keyspace, key).await?;
+            let Some(current) = current.filter(|current| !current.siblings().is_empty()) else {
+                return Ok(Outcome::Conflict("it was deleted after the export".to_owned()));
+            };
+            match self.write_edits(key, row, &current).await {
+                Err(Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. })) => {}
+                outcome => return outcome,
+            }
+        }
+        Ok(Outcome::Conflict("it changed before each attempt; repeat the import".to_owned()))
+    }
+
+    async fn write_edits(&self, key: &[u8], row: &EditedRow, current: &Record) -> Result<Outcome, Error> {
+        let context = current.context().ok_or(Error::Refused(Refusal::NotJoined))?;
+        let Ok(text) = current.single_value() else {
+            return Ok(Outcome::Conflict("it has concurrent values; resolve them first".to_owned()));
+        };
+        let before = self.value_of(text);
+        let Merged { value: after, has_rounded } = match row.merge(&before) {
+            Ok(merged) => merged,
+            Err(cause) => return Ok(Outcome::Conflict(cause)),
+        };
+        if has_rounded {
+            let mut findings = self.findings();
+            findings.rounded += 1;
+            findings.first_rounded.get_or_insert_with(|| quoted(key));
+        }
+        if self.declarations.is_same("", &before, &after) {
+            return Ok(Outcome::Unchanged);
+        }
+        let (action, supersede) = match &after {
+            // With a context, a number would be added to a sum, and so count again in a repeated import.
+            _ if self.kind == KeyspaceKind::Doc => {
+                match checked_edits(&self.declarations, &before, &after, current.conflicts()) {
+                    Ok(edits) => (Action::SetFields(edits), Supersede::Held),
+                    Err(cause) => return Ok(Outcome::Conflict(cause)),
+                }
+            }
+            Value::String(text) => (Action::Put(text.clone().into()), current.shown()),
+            other => (Action::Put(document::text(other)), current.shown()),
+        };
+        if self.is_dry_run {
+            self.findings().preview.add(key, Some(&before), Some(&after));
+            return Ok(Outcome::Put);
+        }
+        let edit = Edit { keyspace: self.keyspace.clone(), key: key.to_vec().into(), action, supersede };
+        let write = |batch: Batch| batch.edit(edit.clone()).if_unchanged(&self.keyspace, key, context.clone()).local();
+        self.commit_marked(&write).await.map(|()| Outcome::Put)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::sheet::Origin;
+
+    /// The present value after the import of `cells`, in which `null` is an empty cell.
+    fn merged(exported: &Value, cells: &Value, present: &Value) -> Result<Value, String> {
+        let base = Base::parse(Origin::TEST, b"k", &Base::cell(Origin::TEST, b"k", &fields(exported))).unwrap();
+        let cell = |(path, value): (&String, &Value)| (path[..].into(), (!value.is_null()).then(|| value.clone()));
+        let row = EditedRow { base, cells: cells.as_object().unwrap().iter().map(cell).collect() };
+        row.merge(present).map(|merged| merged.value)
+    }
+
+    #[test]
+    fn only_edited_cells_are_written_and_a_repetition_changes_nothing() {
+        let exported = json!({"price": "4.50", "qty": 10, "at": 0.123_456_789_012, "to": {"city": "Oslo"}});
+        let present = json!({"price": "4.50", "qty": 8, "at": 0.123_456_789_012, "to": {"city": "Oslo"}, "new": 1});
+        for (cells, changes) in [
+            (json!({"/price": "4.5", "/qty": 10, "/at": 0.123_456_789, "/new": null}), json!({})),
+            (json!({"/price": "4.8", "/qty": 10}), json!({"price": "4.8"})),
+            (json!({"/qty": 8, "/shelf": "top"}), json!({"shelf": "top"})),
+            (json!({"/at": 0.1235}), json!({"at": 0.1235})),
+            (json!({"/to/city": null}), json!({"to": null})),
+            (json!({"/to": "pickup", "/to/city": null}), json!({"to": "pickup"})),
+            (json!({"/box": {"a": 1}}), json!({"box": {"a": 1}})),
+        ] {
+            let mut expected = present.as_object().unwrap().clone();
+            expected.extend(changes.as_object().unwrap().clone());
+            expected.retain(|_, value| !value.is_null());
+            let expected = Value::from(expected);
+            assert_eq!(merged(&exported, &cells, &present).as_ref(), Ok(&expected), "{cells}");
+            assert_eq!(merged(&exported, &cells, &expected), Ok(expected), "{cells}");
+        }
+    }
+
+    #[test]
+    fn what_a_spreadsheet_has_damaged_is_not_written() {
+        let stored = json!({"n": 12_345_678.91, "on": true, "city": "Łódź", "at": "2026-03-01T09:30:45Z", "v": "1.1"});
+        for cells in [
+            json!({"/n": "n/a"}),
+            json!({"/on": "WAHR"}),
+            json!({"/city": "?ód?"}),
+            json!({"/x": "#REF!"}),
+            json!({"/N": 1}),
+        ] {
+            assert!(merged(&stored, &cells, &stored).is_err(), "{cells}");
+        }
+        assert_eq!(merged(&stored, &json!({"/at": "2026-03-01T09:30:00+00:00"}), &stored).as_ref(), Ok(&stored));
+        let edited = merged(&stored, &json!({"/n": 12_345_678.9, "/v": "1.10"}), &stored).unwrap();
+        assert_eq!([&edited["n"], &edited["v"]], [&json!(12_345_678.9), &json!("1.10")]);
+        assert!(merged(&json!("a"), &json!({"": null}), &json!("a")).is_err());
+    }
+
+    #[test]
+    fn an_edit_of_a_changed_field_is_a_conflict() {
+        let exported = json!({"a": 1, "b": 1, "c": 1});
+        let present = json!({"a": 2, "c": 1, "d": 2, "e": {"x": 2}});
+        for cells in [json!({"/a": 3}), json!({"/a": null}), json!({"/b": 3}), json!({"/d": 3}), json!({"/e": 3})] {
+            assert!(merged(&exported, &cells, &present).unwrap_err().contains("after the export"), "{cells}");
+        }
+        assert!(merged(&exported, &json!({"/d/x": 3}), &present).is_err());
+    }
+}
