@@ -60,7 +60,6 @@ use conflicts::Conflicts;
 use coordination::Coordination;
 use faults::Faults;
 pub use followers::PeerStream;
-pub(crate) use followers::takes_call;
 use followers::{Followers, Following};
 pub use io::{BLOCKED_MS, Input, Now, Output, RequestTag};
 use members::Membership;

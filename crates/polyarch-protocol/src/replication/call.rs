@@ -234,7 +234,7 @@ impl CallRoutes {
 
     /// Whether a call has arrived from a restricted site that may make it.
     pub fn takes_from_site(&self, link: LinkId, call: &Call) -> bool {
-        self.sites.get(&link).is_some_and(|site| crate::replica::takes_call(call, *site, self.server_id))
+        self.sites.get(&link).is_some_and(|site| takes_call(call, *site, self.server_id))
     }
 
     /// The restricted sites that are linked to this node.
@@ -270,4 +270,23 @@ pub enum Report {
     NodeOfLevel8,
     /// The same for peer protocol 9 and release 0.9.
     NodeOfLevel9,
+}
+
+/// Whether the member `own` takes a call from the link of the restricted site `site`. It relays none.
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(crate) fn takes_call(call: &Call, site: u32, own: u32) -> bool {
+    let is_allowed = match call.body {
+        CallBody::Inquired(..) => true,
+        CallBody::Reach { .. }
+        | CallBody::Reached(_)
+        | CallBody::Forward(_)
+        | CallBody::Forwarded(_)
+        | CallBody::Raft { .. }
+        | CallBody::Stalled(_)
+        | CallBody::ScriptMissing
+        | CallBody::Sentinel(_)
+        | CallBody::Script(_)
+        | CallBody::Inquiry(..) => false,
+    };
+    is_allowed && call.from == site && call.to == own
 }

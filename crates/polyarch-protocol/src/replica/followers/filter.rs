@@ -2,7 +2,6 @@
 
 use polyarch_crdt::Origin;
 
-use crate::replication::call::{Call, CallBody};
 use crate::replication::peer::{BasedHeartbeat, Heartbeat, HeartbeatDelta, Hello, PeerMessage, Subscribe};
 
 /// A stream that the other end of a link has opened, besides the control stream.
@@ -58,25 +57,6 @@ pub(super) fn take(message: PeerMessage) -> Option<Taken> {
     }
 }
 
-/// Whether the member `own` takes a call from the link of `site`. It relays none.
-#[deny(clippy::wildcard_enum_match_arm)]
-pub(crate) fn takes_call(call: &Call, site: u32, own: u32) -> bool {
-    let is_allowed = match call.body {
-        CallBody::Inquired(..) => true,
-        CallBody::Reach { .. }
-        | CallBody::Reached(_)
-        | CallBody::Forward(_)
-        | CallBody::Forwarded(_)
-        | CallBody::Raft { .. }
-        | CallBody::Stalled(_)
-        | CallBody::ScriptMissing
-        | CallBody::Sentinel(_)
-        | CallBody::Script(_)
-        | CallBody::Inquiry(..) => false,
-    };
-    is_allowed && call.from == site && call.to == own
-}
-
 impl PeerStream {
     /// Whether a member reads this stream of a restricted site. A feed of such a site closes its link.
     pub fn is_taken_from_site(self) -> bool {
@@ -92,6 +72,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::replication::call::{Call, CallBody, takes_call};
 
     #[test]
     fn only_the_sites_own_response_to_an_inquiry_is_taken() {

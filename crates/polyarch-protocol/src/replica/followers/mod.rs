@@ -14,7 +14,6 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use filter::PeerStream;
-pub(crate) use filter::takes_call;
 pub(super) use following::Following;
 use polyarch_crdt::{AppliedSet, Origin};
 
