@@ -54,7 +54,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ("axum", &["polyarch-http"]),
     ("hyper", &["polyarch-http", "polyarch-mirror", "polyarch-node"]),
     ("hyper-util", &["polyarch-http", "polyarch-mirror", "polyarch-node"]),
-    ("x509-parser", &["polyarch-transport"]),
+    ("x509-parser", &["polyarch-mirror", "polyarch-transport"]),
     // The simulator and the fuzzer are separate binaries.
     ("clap", &["polyarch-cli", "polyarch-fuzz", "polyarch-sim"]),
 ];

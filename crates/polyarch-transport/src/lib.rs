@@ -29,9 +29,9 @@
 //! # }
 //! ```
 //!
-//! **Invariant.** This is the only shipped crate that uses quinn, rustls, rcgen, x509-parser or socket2, and none of
-//! their types appears in its public interface. A new major version of one of them changes only this crate and the
-//! malicious peers that test it. No process-wide cryptography provider is installed or used.
+//! **Invariant.** This is the only shipped crate that uses quinn, rcgen or socket2. Apart from the mirror, which connects
+//! to PostgreSQL, it is also the only one that uses rustls or x509-parser. None of their types appears in its public
+//! interface. No process-wide cryptography provider is installed or used.
 
 mod certificate;
 pub mod certs;
