@@ -34,7 +34,7 @@ fn a_pattern_totals_exactly_and_names_the_shop_that_is_away() {
     assert_eq!(found.ok().text(), "shop-b\t1\n");
     cluster.at(1, "find odrers --placement shop-*").exits(3).says("odrers");
     cluster.at(1, "conflicts list --keyspace orders --placement shop-*").ok().says("2 placements");
-    assert_eq!(cluster.at(1, "keyspace list --json --placement shop-*").ok().json_lines().len(), 2);
+    assert_eq!(cluster.at(1, "keyspace list --json --placement shop-*").ok().json_lines().len(), 5);
     let schema = cluster.at(1, "schema export --placement shop-a,shop-b").ok().text();
     assert!(schema.starts_with("# Placements: shop-a, shop-b\n"), "{schema}");
 

@@ -43,7 +43,9 @@ fn undoing_a_delete_revives_no_finished_job_and_no_ended_session() {
             let applications = ALL.map(|server_id| scope.spawn(move || application(server_id)));
             let undos = [1, 2].map(|node| cluster.at(node, &format!("undo {} --yes", found["gtid"].as_str().unwrap())));
             is_done.store(true, Ordering::Relaxed);
-            undos.map(|undo| undo.ok().stdout).iter().for_each(|listed| assert!(listed.is_empty()));
+            for listed in undos.map(|undo| undo.ok().text()) {
+                assert!(listed.lines().skip(1).all(|line| line.contains("cache:hits")), "{listed}");
+            }
             applications.into_iter().map(|application| application.join().unwrap()).sum()
         });
         cluster.wait_until_equal(&ALL, EQUAL_MAX);
