@@ -200,7 +200,7 @@ fn of_command(command: &Command) -> Option<Action> {
         | Command::GetSizeLimit { .. }
         | Command::ListPlacements => return None,
         // These continue a command that is audited.
-        Command::ContinueConversion(_) | Command::Advertise { .. } => return None,
+        Command::ContinueConversion(_) | Command::Advertise { .. } | Command::AdvertiseSite { .. } => return None,
         // It has an alarm instead.
         Command::RecordRevokedMachine(_) => return None,
         _ => return None,
