@@ -290,3 +290,20 @@ pub(crate) fn takes_call(call: &Call, site: u32, own: u32) -> bool {
     };
     is_allowed && call.from == site && call.to == own
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn only_the_sites_own_response_to_an_inquiry_is_taken() {
+        let call = |from, to, body| Call { from, to, caller: 1, id: 0, hops_left: 9, body };
+        let response = || CallBody::Inquired(7, Bytes::new());
+        assert!(takes_call(&call(3, 1, response()), 3, 1));
+        assert!(!takes_call(&call(4, 1, response()), 3, 1));
+        assert!(!takes_call(&call(3, 2, response()), 3, 1));
+        assert!(!takes_call(&call(3, 1, CallBody::Inquiry(7, Bytes::new())), 3, 1));
+    }
+}

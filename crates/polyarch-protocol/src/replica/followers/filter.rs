@@ -66,21 +66,3 @@ impl PeerStream {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-
-    use super::*;
-    use crate::replication::call::{Call, CallBody, takes_call};
-
-    #[test]
-    fn only_the_sites_own_response_to_an_inquiry_is_taken() {
-        let call = |from, to, body| Call { from, to, caller: 1, id: 0, hops_left: 9, body };
-        let response = || CallBody::Inquired(7, Bytes::new());
-        assert!(takes_call(&call(3, 1, response()), 3, 1));
-        assert!(!takes_call(&call(4, 1, response()), 3, 1));
-        assert!(!takes_call(&call(3, 2, response()), 3, 1));
-        assert!(!takes_call(&call(3, 1, CallBody::Inquiry(7, Bytes::new())), 3, 1));
-    }
-}
