@@ -38,6 +38,7 @@ use serde_json::{Map, Value};
 pub use self::array_conflicts::with_conflicting_arrays;
 pub use self::declarations::{Declarations, Form, FormError};
 pub use self::directives::{Directive, ReadId};
+pub(crate) use self::draft::longest_run;
 pub use self::draft::{Basis, Draft, Edits, Operation, WritingNode, excerpt};
 pub use self::elements::ArrayForm;
 pub use self::in_place::InPlace;

@@ -69,7 +69,10 @@
 /** @typedef {Entry & { keyspace: string, conflicts: Conflict[], has_more: boolean }} Review */
 
 /**
- * @typedef {{ name: string, when: string[], protect: string[], becomes: string[], except: string[] }} Guard
+ * @typedef {{
+ *     name: string, when: string[], protect: string[], becomes: string[], except: string[], allow: string[],
+ *     on: string[], each: string | null,
+ * }} Guard
  * @typedef {{
  *     history: { into: string, keep_ms: number | null } | null, history_of: string | null, guards: Guard[],
  * }} Controls

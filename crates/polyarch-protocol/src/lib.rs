@@ -41,8 +41,8 @@ pub use polyarch_model::{
     users, voter,
 };
 pub use replica::{
-    BLOCKED_MS, CoordinationConfig, CorrectedTime, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output, PeerStream,
-    REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings, context_scope, size_limit_of,
+    BLOCKED_MS, CoordinationConfig, CorrectedTime, Durability, FieldMerger, INDEX_BYTES_DEFAULT, Input, Now, Output,
+    PeerStream, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings, context_scope, size_limit_of,
 };
 pub use replication::LinkId;
 pub use replication::call;

@@ -67,6 +67,7 @@ impl Schema {
             }
             addition.report(cluster, &mut ensured).await?;
             ensured.warnings.extend(addition.stricter_types(&self.untyped));
+            ensured.warnings.extend(addition.guard_warnings());
         }
         // A history needs its keyspace.
         for Addition { name, held, target, .. } in additions {
@@ -157,6 +158,21 @@ impl Schema {
 }
 
 impl Addition<'_> {
+    /// The probable mistakes in the program's guards. In a new keyspace, no document can justify an odd path.
+    fn guard_warnings(&self) -> Vec<String> {
+        let declarations = self.target.fields.declarations();
+        let mut all = Vec::new();
+        for name in self.wanted.controls.guards.keys() {
+            let Ok(guard) = self.target.controls.guards[name].parse() else { continue };
+            let mut warnings = guard.warnings(&declarations);
+            if self.held.is_none() {
+                warnings.extend(guard.probes().into_iter().filter(|probe| probe.is_suspect).map(|probe| probe.warning));
+            }
+            all.extend(warnings.into_iter().map(|warning| format!("guard `{name}` of `{}`: {warning}", self.name)));
+        }
+        all
+    }
+
     /// The warning for stored types that reject some values of the model.
     fn stricter_types(&self, untyped: &[String]) -> Option<String> {
         let types = self.target.fields.declarations().types;

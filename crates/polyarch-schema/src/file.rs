@@ -301,10 +301,11 @@ fn write_keyspace(keyspace: &KeyspaceSchema, name: &str, lines: &mut Vec<String>
         let settings: Vec<String> = own.into_iter().map(field_setting).collect();
         lines.push(format!("{} = {{ {} }}", key(&FieldRule::from(first).pattern), settings.join(", ")));
     }
-    for (guard_name, Guard { when, protect, becomes, except, .. }) in &keyspace.controls.guards {
+    for (guard_name, guard) in &keyspace.controls.guards {
         lines.push(format!("\n[keyspaces.{name}.guards.{}]", key(guard_name)));
-        for (list, items) in [("when", when), ("protect", protect), ("becomes", becomes), ("except", except)] {
-            lines.extend((!items.is_empty()).then(|| setting(list, items.clone())));
+        lines.extend(guard.each.as_deref().map(|each| setting("each", each)));
+        for (list, items) in guard.settings().into_iter().filter(|(list, items)| *list != "each" && !items.is_empty()) {
+            lines.push(setting(list, items.to_vec()));
         }
     }
 }

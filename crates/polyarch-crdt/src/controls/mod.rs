@@ -1,9 +1,21 @@
 //! What a write does to a document, as guards and history see it.
+//!
+//! - `transition` has the document before and after a write, and `difference` compares the two.
+//! - `guard` is the language, with the conditions of `clause`. `stored` is its encoding, and `mistakes` its checks.
+//! - `verdict` decides a write, and evaluates conditions with `reading`.
+//! - `changes` lists a write for a history.
 
 mod changes;
+mod clause;
+mod difference;
 mod guard;
+mod mistakes;
+mod reading;
+mod stored;
 mod transition;
+mod verdict;
 
 pub use changes::{LargeValue, PathChange};
 pub use guard::{Guard, ParsedGuard};
-pub use transition::Transition;
+pub use mistakes::Probe;
+pub use transition::{MergedValue, Transition};

@@ -119,6 +119,11 @@ impl Filter {
         document.steps().take(1) && still_passes && self.groups_hold(document, chosen, None, &mut |_, _, _, _| {})
     }
 
+    /// Whether all conditions hold for an element that contains their paths.
+    pub(crate) fn matches_element(&self, element: Element<'_>, observe: &mut Observer<'_>) -> bool {
+        self.holds(&Evaluation::of_value(Value::Null), &[], Some(element), observe)
+    }
+
     fn holds(
         &self,
         document: &Evaluation<'_>,

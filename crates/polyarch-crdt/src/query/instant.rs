@@ -18,13 +18,13 @@ pub(crate) fn parse(text: &str) -> Option<OffsetDateTime> {
 }
 
 /// Whether a text has the outline of a complete time in UTC.
-pub(super) fn may_be_utc(text: &str) -> bool {
+pub(crate) fn may_be_utc(text: &str) -> bool {
     text.as_bytes().get(DATE_BYTES) == Some(&b'T')
         && ["Z", "z", "+00:00", "-00:00"].iter().any(|end| text.ends_with(end))
 }
 
 /// The time in UTC, with nine decimal places.
-pub(super) fn fixed_width(text: &str) -> Option<String> {
+pub(crate) fn fixed_width(text: &str) -> Option<String> {
     parse(text).map(printed)
 }
 

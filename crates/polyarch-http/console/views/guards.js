@@ -45,12 +45,12 @@ function retentionText(ms) {
 
 /** @param {Guard[]} guards */
 function guardsCard(guards) {
-    const rows = guards.map(({ name, when, protect, becomes, except }) => ({
+    const rows = guards.map(({ name, when, protect, becomes, except, allow, on, each }) => ({
         key: name,
         cells: [
-            h('strong', {}, visible(name)),
+            [h('strong', {}, visible(name)), ...labelled('each', each ? [each] : []), ...labelled('on', on)],
             lines(when, 'Always'),
-            lines(protect, 'The document'),
+            [lines(protect, each ? 'The element' : 'The document'), ...labelled('allow', allow)].flat(),
             lines(becomes, 'Anything'),
             lines(except, 'No group'),
         ],
@@ -64,4 +64,9 @@ function guardsCard(guards) {
 /** @type {(texts: string[], none: string) => HTMLElement | HTMLElement[]} */
 function lines(texts, none) {
     return texts.length > 0 ? texts.map((text) => h('p', {}, h('code', {}, visible(text)))) : hint(none);
+}
+
+/** @type {(label: string, texts: string[]) => HTMLElement[]} */
+function labelled(label, texts) {
+    return texts.map((text) => h('p', {}, `${label} `, h('code', {}, visible(text))));
 }

@@ -38,6 +38,20 @@ struct GuardObject {
     protect: Vec<String>,
     becomes: Vec<String>,
     except: Vec<String>,
+    allow: Vec<String>,
+    on: Vec<String>,
+    each: Option<String>,
+    /// The paths that its conditions read.
+    reads: Vec<String>,
+}
+
+impl GuardObject {
+    fn new((name, guard): (String, Guard)) -> Self {
+        let parsed = guard.parse().ok();
+        let reads = parsed.iter().flat_map(|parsed| parsed.read_paths()).map(str::to_owned).collect();
+        let Guard { when, protect, becomes, except, allow, on, each, .. } = guard;
+        Self { name, when, protect, becomes, except, allow, on, each, reads }
+    }
 }
 
 /// Get the history setting and the guards of a keyspace
@@ -52,7 +66,5 @@ async fn get_controls(call: Call) -> Reply {
     };
     let Controls { history, guards, history_of, .. } = schema.ok_or(Refusal::UnknownKeyspace(keyspace))?.controls;
     let history = history.map(|history| HistoryObject { into: history.into, keep_ms: history.keep_ms });
-    let guard =
-        |(name, Guard { when, protect, becomes, except, .. })| GuardObject { name, when, protect, becomes, except };
-    json(&ControlsObject { history, history_of, guards: guards.into_iter().map(guard).collect() })
+    json(&ControlsObject { history, history_of, guards: guards.into_iter().map(GuardObject::new).collect() })
 }

@@ -95,6 +95,12 @@ pub fn check_guard(name: &str, guard: &Guard, declarations: &Declarations) -> Re
     guard.parse().and_then(|parsed| parsed.check_types(declarations)).map_err(|cause| invalid(&cause))
 }
 
+/// Like [`check_guard`], for one that is not stored yet. It must also be able to apply.
+pub(crate) fn check_new_guard(name: &str, guard: &Guard, declarations: &Declarations) -> Result<(), String> {
+    check_guard(name, guard, declarations)?;
+    guard.parse()?.check_can_apply(declarations).map_err(|cause| format!("guard `{name}`: {cause}"))
+}
+
 impl Controls {
     /// Whether there is neither a history nor a guard.
     pub fn is_empty(&self) -> bool {

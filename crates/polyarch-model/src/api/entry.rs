@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub struct HistoryEntry {
     /// The name of the login.
     pub by: String,
-    /// The changed paths. It is empty if the write has repeated the values.
+    /// The changed paths, in the order in which they apply.
     pub changes: Vec<PathChange>,
     /// The new deadline, if the write has changed it. `Some(None)` is its removal.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
@@ -108,6 +108,12 @@ impl HistoryEntry {
         let Some(document) = Self::document_of(prefix) else { return true };
         let mut rest = prefix[document.len() + 1..].iter().zip(b"0000-00-00T");
         !rest.all(|(byte, form)| byte == form || (byte.is_ascii_digit() && *form == b'0'))
+    }
+
+    /// The opposite of [`HistoryEntry::time_of`].
+    #[doc(hidden)]
+    pub fn unix_ms_of(time: &str) -> Option<u64> {
+        u64::try_from(time.parse::<Timestamp>().ok()?.as_millisecond()).ok()
     }
 
     /// A time as entries have it.

@@ -6,7 +6,7 @@ use polyarch_crdt::document::{Required, ValueType};
 use serde::{Deserialize, Serialize};
 
 use crate::api::Refusal;
-use crate::api::controls::{Controls, GUARDS_MAX, check_guard};
+use crate::api::controls::{Controls, GUARDS_MAX, check_new_guard};
 use crate::api::query::{INDEXES_MAX, index_paths};
 use crate::api::redis::DatabaseId;
 use crate::cluster::catalog::field_changes::{disables, satisfies};
@@ -119,7 +119,8 @@ impl KeyspaceSchema {
         if self.bare() != wanted.bare() {
             return Err(format!("it exists as {}, and the program needs {}", self.definition(), wanted.definition()));
         }
-        wanted.check(name, &wanted.bare())?;
+        // Only the guards that are added are checked, with the result.
+        wanted.check(name, &Self { controls: wanted.controls.clone(), ..wanted.bare() })?;
         if let Some((own, other)) = self.max_bytes.zip(wanted.max_bytes).filter(|(own, other)| own != other) {
             return Err(differs(format!("a size limit of {own} bytes"), other.to_string()));
         }
@@ -149,7 +150,8 @@ impl KeyspaceSchema {
             }
         }
         for (name, guard) in &wanted.controls.guards {
-            if result.controls.guards.entry(name.clone()).or_insert_with(|| guard.clone()) != guard {
+            let own = result.controls.guards.entry(name.clone()).or_insert_with(|| guard.clone());
+            if own != guard && *own != guard.as_stored_by_0_8() {
                 return Err(differs(format!("a guard `{name}`"), "another one of that name".to_owned()));
             }
         }
@@ -202,7 +204,7 @@ impl KeyspaceSchema {
         }
         let declarations = self.fields.declarations();
         for (name, guard) in guards.iter().filter(|(name, guard)| before.controls.guards.get(*name) != Some(guard)) {
-            check_guard(name, guard, &declarations)?;
+            check_new_guard(name, guard, &declarations)?;
         }
         self.unsupported(name).map_or(Ok(()), |cause| Err(cause.to_owned()))
     }

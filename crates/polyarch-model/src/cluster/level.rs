@@ -186,6 +186,8 @@ pub enum Feature {
     RangeIds,
     /// Restricted sites, which an older member would trust.
     RestrictedSites,
+    /// Guards with `allow`, `on`, `each` or an expression, which an older member could not read.
+    ExtendedGuards,
 }
 
 impl Feature {
@@ -254,6 +256,7 @@ impl Feature {
             Self::ClockErrors => (Level::V9, "the error of a clock that is behind"),
             Self::StrictKeyspaces => (Level::V9, "a strict keyspace"),
             Self::RestrictedSites => (Level::V9, "a restricted site"),
+            Self::ExtendedGuards => (Level::V9, "a guard with `allow`, `on`, `each`, `or` or `has`"),
             Self::RangeIds => (Level::V9, "an id from a key range"),
             Self::KeptExpired => (Level::V9, "keeping expired values for a renewal"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),

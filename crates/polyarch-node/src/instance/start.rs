@@ -68,6 +68,8 @@ impl Instance {
         let broker = Arc::new(Broker::new(server_id, view.clone()));
         broker.subscriptions.set_event_flags(settings.redis.key_events());
         replica.set_audience(broker.subscriptions.clone());
+        let merging = Arc::new(Merging::new(process.rules.clone(), driver.clone()));
+        replica.set_merger(merging.clone());
         let (targets_sender, targets) = watch::channel(Targets::default());
         let router = Arc::new(CallRouter::new(view.stalls.clone()));
         let script_runs = Arc::new(ScriptRuns::new(server_id, router.clone(), driver.clone()));
@@ -107,7 +109,7 @@ impl Instance {
             Arc::new(Clients::new(root.map_or_else(|| config.roles.clone(), |root| root.clients.placement_roles())));
         let (incoming, connections) = unbounded_channel();
         let service = Arc::new_cyclic(|service: &Weak<Service>| Service {
-            merging: Merging::new(process.rules.clone(), driver.clone()),
+            merging,
             host: Host {
                 addresses: process.addresses.clone(),
                 data_dir: config.data_dir.clone(),

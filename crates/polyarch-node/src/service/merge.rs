@@ -21,7 +21,7 @@ use polyarch_crdt::merge::{
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::rules::RuleCheck;
-use polyarch_protocol::{Event, Feature, Input, KeyspaceId};
+use polyarch_protocol::{Event, Feature, FieldMerger, Input, KeyspaceId};
 use serde_json::Value;
 
 use super::lua_rules::{LuaRules, accounting};
@@ -56,6 +56,21 @@ pub(crate) struct FieldMerged {
     pub(crate) merged: Merged,
     /// The reason why the field's rule was not applied, if it was not.
     pub(crate) obstacle: Option<String>,
+}
+
+impl FieldMerger for Merging {
+    fn merged(&self, catalog: &Catalog, keyspace: KeyspaceId, path: &FieldPath, siblings: &[Sibling]) -> Option<Value> {
+        match self.field(catalog, keyspace, path, siblings).merged {
+            Merged::Merged(value) => Some(value),
+            Merged::Agreed(_) | Merged::Kept(_) => None,
+        }
+    }
+}
+
+impl std::fmt::Debug for Merging {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Merging").field("rules", &self.rules).finish_non_exhaustive()
+    }
 }
 
 impl Merging {

@@ -64,7 +64,7 @@ pub(crate) struct Service {
 
     pub(crate) streams: streams::Streams,
     pub(crate) access: access::AccessControl,
-    pub(crate) merging: Merging,
+    pub(crate) merging: Arc<Merging>,
     pub(crate) read_barrier: read_barrier::ReadBarrier,
     pub(crate) indexes: query::Indexes,
     pub(crate) redis: redis::Redis,

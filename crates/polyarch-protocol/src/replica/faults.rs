@@ -16,8 +16,10 @@ use crate::storage::{ReserveUse, Storage, StorageError};
 pub(super) fn adds_no_data(write_set: &WriteSet, catalog: &Catalog) -> bool {
     write_set.changes.iter().all(|change| {
         change.effect.value().is_none() || [KeyspaceId::SYSTEM, KeyspaceId::RECEIPTS].contains(&change.keyspace)
-            // The entry of a delete is part of that delete.
-            || (catalog.history_of(change.keyspace).is_some() && write_set.changes[0].effect.value().is_none())
+            // The entry of a delete is part of that delete, unless it has a large document.
+            || (catalog.history_of(change.keyspace).is_some()
+                && write_set.changes[0].effect.value().is_none()
+                && change.effect.value().is_some_and(|entry| entry.len() <= change.key.len() + BOOKKEEPING_BYTES_MAX))
     })
 }
 

@@ -57,6 +57,7 @@ use crate::storage::{Storage, StorageError};
 use commit::Durable;
 pub use config::{CoordinationConfig, Durability, ReplicaConfig, Timings};
 use conflicts::Conflicts;
+pub use conflicts::FieldMerger;
 use coordination::Coordination;
 use faults::Faults;
 pub use followers::PeerStream;

@@ -1,7 +1,7 @@
 //! What the guards of a keyspace mean for a rename.
 
 use polyarch_client::{Controls, Guard};
-use polyarch_crdt::query::WrittenCondition;
+use polyarch_crdt::controls::ParsedGuard;
 
 use super::places::overlap;
 use super::update::Update;
@@ -28,7 +28,6 @@ impl Update {
 
 /// Whether a guard names this path, or one inside or above it.
 fn names(guard: &Guard, path: &str) -> bool {
-    let mut conditions = guard.when.iter().chain(&guard.becomes).filter_map(|text| WrittenCondition::parse(text).ok());
-    guard.protect.iter().any(|protected| overlap(protected, path))
-        || conditions.any(|written| overlap(&written.condition().path, path))
+    let is_read = |parsed: ParsedGuard| parsed.read_paths().iter().any(|read| overlap(read, path));
+    guard.protect.iter().chain(&guard.each).any(|named| overlap(named, path)) || guard.parse().is_ok_and(is_read)
 }

@@ -201,7 +201,7 @@ fn has_form(path: &str, form: &ArrayForm, items: &[Value]) -> bool {
 }
 
 /// The indexes of a longest strictly increasing subsequence of the positions that exist.
-fn longest_run(positions: &[Option<&[u8]>]) -> BTreeSet<usize> {
+pub(crate) fn longest_run<T: Ord>(positions: &[Option<T>]) -> BTreeSet<usize> {
     // For each length, the run that ends with the smallest position.
     let mut ends: Vec<usize> = Vec::new();
     let mut before = vec![None; positions.len()];

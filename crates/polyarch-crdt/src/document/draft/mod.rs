@@ -25,6 +25,7 @@ use serde_json::Value;
 
 use self::changes::Assumed;
 use self::comparison::Comparison;
+pub(crate) use self::comparison::longest_run;
 pub use self::excerpt::excerpt;
 use super::pointer::{is_within, member_at, outer_paths};
 use super::{

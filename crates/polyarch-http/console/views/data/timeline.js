@@ -46,7 +46,8 @@ export function timeline(session, history, key, signal) {
 /** @type {(session: Session, history: string, item: Listed) => HTMLElement} */
 function entryItem(session, history, { key, entry }) {
     const { by, node, gtid, time, kind, expires, omitted = 0 } = entry;
-    const changes = kind === 'delete' ? [] : entry.changes;
+    // Release 0.8 has recorded a delete without its document.
+    const changes = entry.changes.filter((one) => kind !== 'delete' || one.old.length > 0 || one.old_large);
     const tone = TONES[kind] ?? 'plain';
     const showAll = () => messageDialog('Changes', changeList(changes));
     return h('li', { class: tone, 'data-key': bytesOf(key) },

@@ -89,15 +89,19 @@ impl Permissions {
         self.login.get_or_init(|| Arc::new(new()))
     }
 
-    /// The note for the audit trail, if an administrator deletes the entries of a history. It has no key, because that
-    /// may be what an erasure removes.
+    /// The note for the audit trail, if an administrator deletes entries of a history, or changes their deadlines. It has
+    /// no key, because that may be what an erasure removes.
     pub(crate) fn note_of_deleted_entries(&self, batch: &Batch) -> Option<String> {
         if self.catalog.controls().is_empty() || !self.login().is_admin {
             return None;
         }
         let mut deletes =
             batch.edits().iter().filter(|edit| edit.only_deletes() && self.history_of(&edit.keyspace).is_some());
-        let first = deletes.next()?;
+        let Some(first) = deletes.next() else {
+            let mut expiries = batch.commit()?.expiries.iter().filter(|one| self.history_of(&one.keyspace).is_some());
+            let first = expiries.next()?;
+            return Some(format!("new deadlines of history entries in {}: {}", first.keyspace, 1 + expiries.count()));
+        };
         Some(format!("delete of history entries in {}: {}", first.keyspace, 1 + deletes.count()))
     }
 

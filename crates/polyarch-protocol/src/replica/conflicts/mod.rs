@@ -6,7 +6,10 @@ mod quota;
 mod rate;
 mod recently_settled;
 
-use polyarch_crdt::{Dot, FieldPath};
+use std::sync::Arc;
+
+use polyarch_crdt::{Dot, FieldPath, Sibling};
+use serde_json::Value;
 
 use crate::cluster::catalog::{Catalog, KeyspaceKind};
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -16,12 +19,19 @@ use quota::Quota;
 use rate::ConflictRates;
 use recently_settled::RecentlySettled;
 
+/// The merge rules of a node. They can run programs, so they are not part of the replica.
+pub trait FieldMerger: Send + Sync + std::fmt::Debug {
+    /// The value that reads return for the concurrent values of a document's field, if a rule decides it.
+    fn merged(&self, catalog: &Catalog, keyspace: KeyspaceId, path: &FieldPath, siblings: &[Sibling]) -> Option<Value>;
+}
+
 /// The conflict statistics and caches of a replica. None of them is persistent.
 #[derive(Debug)]
 pub(super) struct Conflicts {
     rates: ConflictRates,
     recently_settled: RecentlySettled,
     lone_values: Quota,
+    merger: Option<Arc<dyn FieldMerger>>,
 }
 
 impl Conflicts {
@@ -30,7 +40,23 @@ impl Conflicts {
             rates: ConflictRates::new(now),
             recently_settled: RecentlySettled::default(),
             lone_values: Quota::default(),
+            merger: None,
         }
+    }
+
+    pub(super) fn set_merger(&mut self, merger: Arc<dyn FieldMerger>) {
+        self.merger = Some(merger);
+    }
+
+    /// As [`FieldMerger::merged`].
+    pub(super) fn merged(
+        &self,
+        catalog: &Catalog,
+        keyspace: KeyspaceId,
+        path: &FieldPath,
+        siblings: &[Sibling],
+    ) -> Option<Value> {
+        self.merger.as_ref()?.merged(catalog, keyspace, path, siblings)
     }
 
     /// Records whether the client of the current write gave the context of a read.

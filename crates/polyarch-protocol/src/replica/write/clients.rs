@@ -3,6 +3,8 @@
 //! **Architecture Invariant:** a client's change of a document passes [`Replica::write_for_client`], which applies
 //! types, guards and history.
 
+use std::sync::Arc;
+
 use polyarch_crdt::document::Directive;
 
 use super::edits::{self, Editor, Entries, Writer};
@@ -16,8 +18,11 @@ use crate::api::{Refusal, Response, Written};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::cluster::level::Feature;
 use crate::model::write_set::Change;
-use crate::replica::{Now, Replica, Requester};
+use crate::replica::{FieldMerger, Now, Replica, Requester};
 use crate::storage::Storage;
+
+/// The entries that the reserve can store, if their delete is the first write to find the disk full.
+const RESERVED_ENTRY_BYTES_MAX: usize = 64 << 10;
 
 /// Who makes a write, and how.
 #[derive(Clone, Copy)]
@@ -36,6 +41,11 @@ impl<'a> Author<'a> {
 }
 
 impl<S: Storage> Replica<S> {
+    /// Lets guards and histories see the results of merge rules. Without it, all conflicts count as open.
+    pub fn set_merger(&mut self, merger: Arc<dyn FieldMerger>) {
+        self.conflicts.set_merger(merger);
+    }
+
     pub(in crate::replica) fn edit(
         &mut self,
         request: EditRequest,
@@ -112,7 +122,7 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Written, Refusal> {
         let has_effect = !changes.is_empty();
         let is_checked = self.catalog.has_types() || !self.catalog.controls().is_empty();
-        let entries = if is_checked { self.check_changes(&changes, author)? } else { None };
+        let mut entries = if is_checked { self.check_changes(&changes, author)? } else { None };
         if let Some(receipt) = receipt {
             receipt.append_to(&mut changes, self.write_view())?;
             self.coordination.sweep.note_receipts(changes.last());
@@ -120,7 +130,10 @@ impl<S: Storage> Replica<S> {
         if changes.is_empty() {
             return Ok(self.nothing_written());
         }
-        if let Some(entries) = &entries {
+        if let Some(entries) = &mut entries {
+            if !self.has_room_for(entries) {
+                entries.shorten_deletes();
+            }
             entries.check_size(&changes, self.write_view())?;
         }
         let complete = |dot, hlc| {
@@ -131,6 +144,16 @@ impl<S: Storage> Replica<S> {
         };
         let written = if author.is_leader { self.propose(now, complete) } else { self.write_changes(now, complete) };
         if has_effect { written } else { written.map(|_| self.nothing_written()) }
+    }
+
+    /// Whether the entries of deletes can have their documents. The reserve of a disk is too small for those.
+    fn has_room_for(&mut self, entries: &Entries) -> bool {
+        let Some(bytes) = entries.deleted_bytes() else { return true };
+        if self.is_full() {
+            return false;
+        }
+        // After an error of the storage, the write fails too.
+        bytes <= RESERVED_ENTRY_BYTES_MAX || self.storage.has_room(bytes, &self.frontier.heads).unwrap_or(false)
     }
 
     /// Checks types and guards, and returns the entries of histories.

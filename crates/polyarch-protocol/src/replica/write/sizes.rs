@@ -30,7 +30,10 @@ impl WriteView<'_> {
             let value = edit.action.value_bytes();
             let is_long_redis_value = value > limits.value_bytes_max && self.is_redis(&edit.keyspace);
             let max = if is_long_redis_value { self.redis_limits().value_bytes_max } else { limits.value_bytes_max };
-            if value > max {
+            // An undo must be able to restore an entry, which can have two versions of a document.
+            let is_entry =
+                || self.catalog.keyspace(&edit.keyspace).is_some_and(|(id, _)| self.catalog.history_of(id).is_some());
+            if value > max && !is_entry() {
                 return Err(Refusal::ValueTooLong { len: value as u64, max: max as u64 });
             }
         }

@@ -19,12 +19,15 @@ fn an_entry_has_the_changed_paths_with_their_values() {
         (set("+/n", Some("-0.5")), "write", json!([{"path": "/n", "old": [10], "added": -0.5}])),
         (set("+/n", Some("2")), "write", json!([{"path": "/n", "old": [9.5], "added": 2}])),
         (patch(r#"{"n":4}"#), "write", json!([{"path": "/n", "old": [11.5], "new": 4}])),
-        (patch(r#"{"n":4}"#), "write", json!([])),
-        (patch(r#"{"l":[{"id":3},{"id":1},{"id":2}]}"#), "write", json!([{"path": "/l/~[id]3", "moved": true}])),
+        (
+            patch(r#"{"l":[{"id":3},{"id":1},{"id":2}]}"#),
+            "write",
+            json!([{"path": "/l/~[id]3", "moved": true, "index": 0, "old_index": 2}]),
+        ),
         (over(set("/a", Some("3")), &Supersede::Nothing), "write", hidden),
         (set("/a", None), "write", json!([{"path": "/a", "old": [null, 3]}])),
         (with_ttl(Commit::default(), KEY, Some(9_000)), "deadline", json!([])),
-        (delete(), "delete", json!([{"path": ""}])),
+        (delete(), "delete", json!([{"path": "", "old": [{"l": [{"id": 3}, {"id": 1}, {"id": 2}], "n": 4}]}])),
     ] {
         let gtid = write(node, "jwt:ada", commit).unwrap().dot.unwrap().to_string();
         let entry = entries(node).pop().unwrap();
@@ -33,17 +36,34 @@ fn an_entry_has_the_changed_paths_with_their_values() {
         assert_eq!(entry["expires"].is_string(), kind == "deadline");
     }
     write(node, "jwt:ada", delete()).unwrap();
-    assert_eq!(entries(node).len(), 11, "a write without effect has no entry");
+    assert_eq!(entries(node).len(), 10, "a write without effect has no entry");
 }
 
 #[test]
-fn a_long_or_deep_value_is_recorded_as_its_length_and_hash() {
-    for value in [json!("x".repeat(1_023)).to_string(), "[".repeat(126) + &"]".repeat(126)] {
-        let node = &mut with_history("");
-        write(node, "ada", set("/a", Some(&value))).unwrap();
-        let large = json!({"bytes": value.len(), "blake3": blake3::hash(value.as_bytes()).to_string()});
-        assert_eq!(entries(node)[0]["changes"], json!([{"path": "/a", "new_large": large}]));
+fn an_entry_has_one_price_of_a_long_order_and_the_largest_texts() {
+    let node = &mut with_history("");
+    let mut lines = Vec::from_iter((0..140).map(|line| json!({"sku": line, "price": 5})));
+    write(node, "ada", put(&json!({"l": lines}).to_string())).unwrap();
+    lines[7]["price"] = 4.into();
+    let removed = lines.remove(2);
+    write(node, "ada", put(&json!({"l": lines}).to_string())).unwrap();
+    let expected = json!([{"path": "/l/2", "old": [removed]}, {"path": "/l/6/price", "old": [5], "new": 4}]);
+    assert_eq!(entries(node)[1]["changes"], expected);
+
+    let [old, new] = ["x", "y"].map(|letter| letter.repeat(1_000_000));
+    for text in [&old, &new] {
+        write(node, "ada", put(&json!({"a": text}).to_string())).unwrap();
     }
+    assert!(entries(node)[3]["changes"] == json!([{"path": "/a", "old": [old], "new": new}]));
+}
+
+#[test]
+fn a_deep_value_is_recorded_as_its_length_and_hash() {
+    let value = "[".repeat(126) + &"]".repeat(126);
+    let node = &mut with_history("");
+    write(node, "ada", set("/a", Some(&value))).unwrap();
+    let large = json!({"bytes": value.len(), "blake3": blake3::hash(value.as_bytes()).to_string()});
+    assert_eq!(entries(node)[0]["changes"], json!([{"path": "/a", "new_large": large}]));
 }
 
 #[test]
@@ -66,6 +86,7 @@ fn only_an_administrator_deletes_an_entry_and_no_login_writes_one() {
     ] {
         assert_eq!(write(node, name, commit), Err(Refusal::HistoryEntry("h".into())));
     }
+    write(node, "admin", with_ttl(Commit::default(), &key, Some(9_000))).unwrap();
     write(node, "admin", commit_of(&key, Action::Delete)).unwrap();
     assert!(entries(node).is_empty());
 }
@@ -82,6 +103,7 @@ fn a_batch_at_the_limit_has_its_entries_and_can_be_deleted_on_a_full_disk() {
     write(node, "ada", batch(Action::Delete)).unwrap();
     assert!(matches!(write(node, "ada", put("{}")), Err(Refusal::DiskFull { .. })));
     assert_eq!(entries(node).len(), 2 * 4_096);
+    assert_eq!(entries(node)[1]["changes"][0]["old_large"][0]["bytes"], 908);
 }
 
 #[test]
@@ -99,12 +121,12 @@ fn entries_expire_also_after_a_truncation_and_expiry_makes_none() {
 #[test]
 fn an_entry_that_is_too_large_keeps_its_small_changes() {
     let node = &mut with_history("");
-    let padding = Value::from_iter((0..400).map(|member| (member.to_string(), 1)));
+    let padding = Value::from_iter((0..900).map(|member| (member.to_string(), 1)));
     write(node, "ada", put(&json!({"a".repeat(4_000): padding, "total": 9}).to_string())).unwrap();
     let entry = entries(node).remove(0);
     let changes = entry["changes"].as_array().unwrap();
     assert_eq!(changes.last(), Some(&json!({"path": "/total", "new": 9})));
-    assert!(entry["omitted"] == 401 - changes.len() && entry.to_string().len() < 1 << 20);
+    assert!(entry["omitted"] == 901 - changes.len() && entry.to_string().len() < 4 << 20);
 }
 
 #[test]

@@ -83,13 +83,112 @@ fn a_condition_holds_for_a_value_that_a_conflict_hides() {
 }
 
 #[test]
-fn a_deadline_cannot_be_set_before_the_guard_applies() {
-    let node = &mut guarded("", paid_is_final(), r#"{"stage":"open"}"#);
-    assert_eq!(verdict(node, with_ttl(Commit::default(), KEY, Some(60_000))), "");
-    write(node, "max", with_ttl(Commit::default(), KEY, Some(60_000))).unwrap();
+fn a_deadline_cannot_be_set_before_the_guard_applies_and_ends_when_it_does() {
+    let node = &mut guarded("", paid_is_final(), r#"{"stage":"open","total":9}"#);
+    node.command(guard("notes", json!({"protect": ["/secret"]}))).unwrap();
+    let deadline = |ttl_ms| with_ttl(Commit::default(), KEY, ttl_ms);
+    assert_eq!(verdict(node, deadline(Some(60_000))), "");
+    write(node, "admin", deadline(Some(60_000))).unwrap();
     assert_eq!(verdict(node, patch(r#"{"stage":"paid"}"#)), "allowed");
+    assert_eq!(entries(node).last().unwrap().get("expires"), Some(&Value::Null));
+    assert_eq!(verdict(node, deadline(None)), "allowed");
+    node.run_ms(120_000);
+    assert_eq!(read(node).0, json!({"stage": "paid", "total": 9}));
+
+    write(node, "admin", deadline(Some(60_000))).unwrap();
     assert_eq!(verdict(node, patch(r#"{"note":1}"#)), "allowed");
-    assert_eq!(verdict(node, with_ttl(Commit::default(), KEY, None)), "");
+    assert_eq!(verdict(node, deadline(None)), "", "a deadline of a paid order is deliberate");
+}
+
+#[test]
+fn the_winner_of_a_merged_conflict_owns_the_document() {
+    let node = &mut guarded("/by=prefer:first", json!({"when": ["/by!={sub}"]}), r#"{"by":"ada"}"#);
+    merge_by_built_in_rules(node);
+    write(node, "admin", over(set("/by", Some("\"bob\"")), &Supersede::Nothing)).unwrap();
+    assert!(matches!(write(node, "bob", patch(r#"{"n":1}"#)), Err(Refusal::Guarded(_))));
+    assert_eq!(verdict(node, patch(r#"{"by":"ada","n":1}"#)), "allowed");
+    assert_eq!(verdict(node, patch(r#"{"by":"carl"}"#)), "allowed");
+
+    let node = &mut guarded("/n=min", json!({"protect": ["/n"], "becomes": ["/n>20"]}), r#"{"n":5}"#);
+    merge_by_built_in_rules(node);
+    assert_eq!(verdict(node, over(set("/n", Some("50")), &Supersede::Nothing)), "/n", "a loser can win later");
+}
+
+#[test]
+fn allow_and_on_narrow_a_guard() {
+    let nurses = json!({"allow": ["/vitals/pulse", "/items/*/packed", "/tags/*"]});
+    let frozen = json!({"when": ["/stage one-of paid,shipped"], "protect": ["/total"], "allow": ["/stage"]});
+    let start = json!({"on": ["create"], "becomes": ["/stage none-of new"]});
+    let stays = json!({"on": ["delete"], "when": ["/items has (/id=1 and /price>1) or /name=z"]});
+    let updates = json!({"on": ["update"], "protect": ["/total"]});
+    let expiry = || with_ttl(Commit::default(), KEY, Some(5));
+    for (definition, commit, expected) in [
+        (&nurses, patch(r#"{"vitals":{"pulse":60},"tags":["a"]}"#), "allowed"),
+        (&nurses, patch(r#"{"items":[{"id":1,"price":5,"packed":true}]}"#), "allowed"),
+        (&nurses, patch(r#"{"items":[{"id":1,"price":5},{"packed":true}]}"#), "/items"),
+        (&nurses, patch(r#"{"vitals":{"dose":6}}"#), "/vitals/dose"),
+        (&nurses, patch(r#"{"vitals":6}"#), "/vitals"),
+        (&nurses, patch(r#"{"new":{}}"#), "/new"),
+        (&nurses, delete(), ""),
+        (&frozen, patch(r#"{"stage":"shipped"}"#), "allowed"),
+        (&frozen, patch(r#"{"stage":"shipped","total":9}"#), "/total"),
+        (&start, patch(r#"{"stage":"x"}"#), "allowed"),
+        (&start, commit_of("d/2", Action::Put(r#"{"stage":"new"}"#.into())), "allowed"),
+        (&start, commit_of("d/2", Action::Patch(r#"{"a":1}"#.into())), "/a"),
+        (&stays, patch(r#"{"total":9}"#), "allowed"),
+        (&stays, delete(), ""),
+        (&stays, expiry(), ""),
+        (&updates, patch(r#"{"total":9}"#), "/total"),
+        (&updates, delete(), "allowed"),
+        (&updates, expiry(), "allowed"),
+    ] {
+        let node = &mut guarded("", definition.clone(), PAID);
+        assert_eq!(verdict(node, commit.clone()), expected, "{definition} {commit:?}");
+    }
+}
+
+#[test]
+fn each_applies_a_guard_to_the_changed_element() {
+    let discounts = json!({"each": "/l/*", "protect": ["/l/*/off"], "becomes": ["/l/*/off>20"]});
+    let notes = json!({"each": "/l/*", "on": ["update", "delete"]});
+    let own = json!({"each": "/l/*", "when": ["/l/*/by!={sub}"], "allow": ["/l/*/seen"]});
+    let of_paid = json!({"each": "/l/*", "when": ["/paid=true"], "protect": ["/l/*/off"]});
+    let first = json!({"id": 1, "off": 50, "by": "max"});
+    let second = json!({"id": 2, "by": "ada"});
+    let third = json!({"id": 3});
+    let with = |line: &Value, name: &str, value: u8| {
+        let mut line = line.clone();
+        line[name] = value.into();
+        line
+    };
+    for (definition, change, is_allowed) in [
+        (&discounts, json!({"l": [third, first, second]}), true),
+        (&discounts, json!({"l": [with(&first, "qty", 2), second]}), true),
+        (&discounts, json!({"l": [second]}), true),
+        (&discounts, json!({"l": [first, with(&second, "off", 50)]}), false),
+        (&discounts, json!({"l": [first, second, with(&third, "off", 50)]}), false),
+        (&discounts, json!({"l": [with(&first, "off", 60), second]}), false),
+        (&notes, json!({"l": [third, first, second], "paid": false}), true),
+        (&notes, json!({"l": [first, with(&second, "n", 1)]}), false),
+        (&notes, json!({"l": [first]}), false),
+        (&notes, json!({"l": 7}), false),
+        (&own, json!({"l": [with(&first, "seen", 1), with(&second, "n", 1), third]}), true),
+        (&own, json!({"l": [first]}), true),
+        (&own, json!({"l": [second]}), false),
+        (&of_paid, json!({"l": [first, second, third]}), true),
+        (&of_paid, json!({"paid": false}), false),
+    ] {
+        for declarations in ["", "/l=@list:id"] {
+            let node = &mut guarded(
+                declarations,
+                definition.clone(),
+                &json!({"paid": true, "l": [first, second]}).to_string(),
+            );
+            let found = verdict(node, patch(&change.to_string()));
+            assert_eq!(found == "allowed", is_allowed, "{definition} {declarations} {change}: {found}");
+            assert_eq!(verdict(node, delete()) == "allowed", *definition == discounts);
+        }
+    }
 }
 
 #[test]

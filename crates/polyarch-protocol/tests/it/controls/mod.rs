@@ -2,19 +2,26 @@
 
 mod entries;
 mod guards;
+mod mistakes;
+mod model;
 mod property;
+mod repetitions;
+mod replay;
 mod settings;
 
-use polyarch_crdt::CausalContext;
+use std::sync::Arc;
+
 use polyarch_crdt::document::{self, FieldEdit};
+use polyarch_crdt::merge::{MergeRules, candidates};
+use polyarch_crdt::{CausalContext, FieldPath, Sibling};
 use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, KeyspaceKind};
+use polyarch_protocol::catalog::{Catalog, FieldRule, KeyspaceKind};
 use polyarch_protocol::client::{Refusal, Supersede, Written};
 use polyarch_protocol::commit::Commit;
 use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
 use polyarch_protocol::controls::{HistorySetting, Login};
 use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::{Storage, Submission, Work};
+use polyarch_protocol::{FieldMerger, KeyspaceId, Storage, Submission, Work};
 use serde_json::Value;
 
 use crate::support::{Node, commit_of};
@@ -48,6 +55,17 @@ fn create(node: &mut Node, declarations: &str) {
         };
         node.command(command).unwrap();
     }
+}
+
+fn merge_by_built_in_rules(node: &mut Node) {
+    #[derive(Debug)]
+    struct BuiltIn;
+    impl FieldMerger for BuiltIn {
+        fn merged(&self, catalog: &Catalog, id: KeyspaceId, path: &FieldPath, all: &[Sibling]) -> Option<Value> {
+            MergeRules::default().find(&catalog.field_rule(id, path)?.rule)?.merge(path.as_str(), &candidates(all))
+        }
+    }
+    node.replica.set_merger(Arc::new(BuiltIn));
 }
 
 fn with_history(declarations: &str) -> Node {

@@ -74,7 +74,6 @@ fn an_unsuitable_setting_is_rejected_with_its_cause() {
         (guard("a/b", json!({})), "a name starts"),
         (guard("g", json!({"protect": ["total"]})), "not a path"),
         (guard("g", json!({"when": ["/a={email}"]})), "placeholder"),
-        (guard("g", json!({"when": ["/a=1 or /b=2"]})), "separately"),
         (guard("g", json!({"when": ["/n>many"]})), "type number"),
     ] {
         let error = node.command(command).unwrap_err().to_string();

@@ -25,6 +25,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
             }
             return Ok(Decision::write(self.system_deletes([guard_key(id, name)])?));
         };
+        if guard.is_extended() {
+            self.view.check_feature(Feature::ExtendedGuards)?;
+        }
         let mut target = held.clone();
         target.controls.guards.insert(name.to_owned(), guard.clone());
         target.check(keyspace, &held).map_err(|cause| KeyspaceSchema::refusal(keyspace, &cause))?;

@@ -1,11 +1,13 @@
 //! The guards and the history of the documents that a client changes. Replicated writes are never checked.
 
-use std::collections::BTreeMap;
+use std::cell::{Cell, LazyCell};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::controls::Transition;
 use polyarch_crdt::document::WritingNode;
-use polyarch_crdt::expiry::NEVER;
+use polyarch_crdt::expiry::{self, NEVER};
+use polyarch_crdt::{FieldPath, Record, Sibling};
 
 use super::Editor;
 use super::entries::Entries;
@@ -15,6 +17,9 @@ use crate::cluster::catalog::StoredControls;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
+
+/// Merge rules run in the driver here, so one document gets only this many calls. Its further conflicts count as open.
+const MERGES_MAX: usize = 128;
 
 impl<S: Storage> Editor<'_, S> {
     /// Checks the guards of each changed document, and returns the entries. `kind` is that of the request.
@@ -42,10 +47,37 @@ impl<S: Storage> Editor<'_, S> {
         Ok(entries)
     }
 
-    /// An undo writes entries only to revert the truncation of their keyspace. That of 0.7 would delete them.
+    /// Passes the effect of a document's changes to `examine`. If it `merges`, it has the results of the merge rules.
+    pub(super) fn with_transition<T>(
+        &self,
+        stored: &Record,
+        changes: &[&Change],
+        merges: bool,
+        examine: impl FnOnce(&Transition<'_>) -> T,
+    ) -> T {
+        let view = self.view;
+        let keyspace = changes[0].keyspace;
+        let written = LazyCell::new(|| BTreeSet::from_iter(changes.iter().map(|change| &change.field)));
+        let guards = view.catalog.controls()[&keyspace].guards.values();
+        let calls = Cell::new(0);
+        let merged = |path: &FieldPath, siblings: &[Sibling]| {
+            let is_relevant = written.contains(path) || guards.clone().any(|guard| guard.reads(path));
+            if !merges || !is_relevant || calls.replace(calls.get() + 1) >= MERGES_MAX {
+                return None;
+            }
+            self.conflicts.merged(view.catalog, keyspace, path, siblings)
+        };
+        let declarations = view.catalog.declarations(keyspace);
+        let node =
+            WritingNode { declarations, applied: view.applied, dot: view.next_dot(), now_ms: view.state.wall_ms() };
+        let fields = changes.iter().map(|change| change.as_field_change());
+        Transition::examine_merged(stored, fields, node, view.state.next_timestamp_min(), &merged, examine)
+    }
+
+    /// An administrator can delete an entry, or change its deadline. An undo writes entries only to revert the truncation of their keyspace. That of 0.7 would delete them.
     fn check_entry_write(&self, changes: &[&Change], login: &Login, kind: EntryKind) -> Result<(), Refusal> {
-        let only_deletes = changes.iter().all(|change| change.effect.value().is_none());
-        if login.is_admin && only_deletes != (kind == EntryKind::Undo) {
+        let stores = changes.iter().any(|one| one.effect.value().is_some() && one.field.as_str() != expiry::FIELD);
+        if login.is_admin && stores == (kind == EntryKind::Undo) {
             return Ok(());
         }
         Err(Refusal::HistoryEntry(self.view.catalog.name_of(changes[0].keyspace)))
@@ -65,13 +97,14 @@ impl<S: Storage> Editor<'_, S> {
         }
         let Change { keyspace, key, .. } = changes[0];
         let stored = self.staged.shared_record(&changes[0].record_key())?;
-        let declarations = view.catalog.declarations(*keyspace);
-        let node =
-            WritingNode { declarations, applied: view.applied, dot: view.next_dot(), now_ms: view.state.wall_ms() };
-        let fields = changes.iter().map(|change| change.as_field_change());
-        Transition::examine(&stored, fields, node, view.state.next_timestamp_min(), |write| {
+        self.with_transition(&stored, changes, true, |write| {
+            let is_kept = write.new_deadline_ms() == Some(NEVER)
+                && controls.guards.values().any(|guard| guard.begins_to_keep(write));
             for (name, guard) in guards {
-                let Some(path) = guard.violation(write, login.subject()) else { continue };
+                let subject = login.subject();
+                let found =
+                    if is_kept { guard.violation_of_values(write, subject) } else { guard.violation(write, subject) };
+                let Some(path) = found else { continue };
                 let mut violation = Box::<GuardViolation>::default();
                 violation.login.clone_from(&login.name);
                 violation.guard.clone_from(name);

@@ -42,6 +42,15 @@ pub(super) struct Planned {
     keeps_expired: bool,
 }
 
+impl Planned {
+    /// Makes the record persistent, unless the write states a deadline.
+    pub(super) fn remove_inherited_deadline(&mut self) {
+        if matches!(self.update, Update::None | Update::Renew) {
+            self.update = Update::Rewritten(NEVER);
+        }
+    }
+}
+
 impl<S: Storage> Editor<'_, S> {
     /// What a write does to deadlines. Empty if none of its keyspaces has ever had one.
     #[inline]

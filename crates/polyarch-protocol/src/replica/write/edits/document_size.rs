@@ -53,6 +53,9 @@ impl<S: Storage> Editor<'_, S> {
         key: &RecordKey,
         changes: impl Iterator<Item = &'c Change> + Clone,
     ) -> Result<(), Refusal> {
+        if self.view.catalog.history_of(key.keyspace()).is_some() {
+            return Ok(());
+        }
         let record = self.staged.shared_record(key)?;
         let held =
             record.fields().iter().flat_map(|field| field.siblings().iter().map(|one| (field.path(), &one.value)));

@@ -24,8 +24,10 @@ use crate::replica::write::staged::Staged;
 use crate::replica::write::view::WriteView;
 use crate::storage::Storage;
 
-/// It keeps an entry within the size of a value, so that an undo or an import can write it.
-const CHANGES_BYTES_MAX: usize = 768 << 10;
+/// It has room for the old and the new version of a document with the default limit.
+const CHANGES_BYTES_MAX: usize = 3 << 20;
+/// The length and the hash of a value take about as much.
+const SHORT_BYTES_MAX: usize = 100;
 /// An upper bound of an entry's changes, without its JSON and the document's key.
 const OVERHEAD_BYTES: usize = 384;
 /// The same for the record that makes the sweeper scan a keyspace.
@@ -76,7 +78,7 @@ impl Entries {
         entry.node = view.config.server_id;
         let mut len = json(&entry).len();
         if len > CHANGES_BYTES_MAX {
-            omit_largest_changes(&mut entry);
+            fit(&mut entry);
             len = json(&entry).len();
         }
         self.bytes += OVERHEAD_BYTES + 2 * document.len() + len;
@@ -86,7 +88,21 @@ impl Entries {
         check_bytes(self.bytes)
     }
 
-    /// Entries count only towards the limits of the format, so that a history rejects hardly any write.
+    /// The size of the entries, if one of them has a deleted document.
+    pub(in crate::replica::write) fn deleted_bytes(&self) -> Option<usize> {
+        self.pending.iter().any(|pending| is_delete(&pending.entry)).then_some(self.bytes)
+    }
+
+    /// Replaces the deleted documents with their hashes.
+    pub(in crate::replica::write) fn shorten_deletes(&mut self) {
+        for pending in self.pending.iter_mut().filter(|pending| is_delete(&pending.entry)) {
+            self.bytes -= json(&pending.entry).len();
+            pending.entry.changes[0].shorten(SHORT_BYTES_MAX);
+            self.bytes += json(&pending.entry).len();
+        }
+    }
+
+    /// Entries count only towards the limits of the format, so that a history rejects only very large batches.
     pub(in crate::replica::write) fn check_size(&self, changes: &[Change], view: WriteView<'_>) -> Result<(), Refusal> {
         if self.pending.is_empty() {
             return Ok(());
@@ -149,17 +165,36 @@ fn last_entry(
     Ok(None)
 }
 
-/// Large changes must not displace the small one that their author wants to hide.
-fn omit_largest_changes(entry: &mut HistoryEntry) {
-    let count = entry.changes.len();
-    entry.changes.sort_by_cached_key(|change| json(change).len());
-    let mut bytes = 0;
-    entry.changes.retain(|change| {
-        bytes += json(change).len();
-        bytes <= CHANGES_BYTES_MAX
-    });
-    entry.changes.sort_by(|one, other| one.path.cmp(&other.path));
-    entry.omitted = Some((count - entry.changes.len()) as u64).filter(|omitted| *omitted > 0);
+/// The kind of the entry can also be `undo`.
+fn is_delete(entry: &HistoryEntry) -> bool {
+    matches!(&entry.changes[..], [only] if only.path.is_empty() && only.new.is_none())
+}
+
+/// Replaces the largest values with their hashes, and then omits the largest changes. Those must not displace the small
+/// one that their author wants to hide.
+fn fit(entry: &mut HistoryEntry) {
+    let sizes = |entry: &HistoryEntry| {
+        let mut sizes: Vec<(usize, usize)> = entry.changes.iter().map(|change| json(change).len()).zip(0..).collect();
+        sizes.sort_unstable_by(|one, other| other.cmp(one));
+        (sizes.iter().map(|(len, _)| len).sum::<usize>(), sizes)
+    };
+    let (mut bytes, largest) = sizes(entry);
+    for (len, at) in largest {
+        if bytes > CHANGES_BYTES_MAX {
+            entry.changes[at].shorten(SHORT_BYTES_MAX);
+            bytes = bytes - len + json(&entry.changes[at]).len();
+        }
+    }
+    let mut omitted = BTreeSet::new();
+    for (len, at) in sizes(entry).1 {
+        if bytes > CHANGES_BYTES_MAX {
+            omitted.insert(at);
+            bytes -= len;
+        }
+    }
+    let changes = std::mem::take(&mut entry.changes).into_iter().enumerate();
+    entry.changes = changes.filter(|(at, _)| !omitted.contains(at)).map(|(_, change)| change).collect();
+    entry.omitted = Some(omitted.len() as u64).filter(|omitted| *omitted > 0);
 }
 
 fn json(entry: &impl serde::Serialize) -> Vec<u8> {

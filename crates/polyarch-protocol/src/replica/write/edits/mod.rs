@@ -8,6 +8,7 @@ mod document_size;
 mod documents;
 mod entries;
 mod parsed;
+mod repetitions;
 mod resolve;
 mod review;
 pub(super) mod strict;
@@ -19,6 +20,7 @@ mod under_review;
 use self::documents::Documents;
 pub(super) use self::entries::Entries;
 pub(in crate::replica) use self::parsed::ParsedWrites;
+use self::repetitions::Repetition;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
@@ -61,7 +63,9 @@ impl<S: Storage> Editor<'_, S> {
         writer: Writer,
         mut changes: Vec<Change>,
     ) -> Result<Vec<Change>, Refusal> {
-        let updates = self.deadline_updates(&edits, expiries, writer)?;
+        let mut updates = self.deadline_updates(&edits, expiries, writer)?;
+        let has_controls = !self.view.catalog.controls().is_empty();
+        let repetition = if has_controls { Repetition::of(&edits, self.restores) } else { Repetition::Nothing };
         let mut puts = 0;
         let mut documents = Documents::new();
         let edits = additions::joined(edits);
@@ -81,6 +85,9 @@ impl<S: Storage> Editor<'_, S> {
         }
         if has_duplicate_field(&changes) {
             return Err(Refusal::DuplicateKey);
+        }
+        if repetition != Repetition::Nothing {
+            self.drop_repetitions(&mut changes, &mut updates, repetition, writer)?;
         }
         let mut outlived = Vec::new();
         if !updates.is_empty() {

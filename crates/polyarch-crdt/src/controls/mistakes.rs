@@ -1,0 +1,290 @@
+//! The mistakes that make a guard protect less than its author thinks.
+
+use serde_json::Value;
+
+use super::clause::{ANY, Clause, Leaf, filter, leaves};
+use super::guard::{ParsedGuard, WriteKind};
+use crate::document::{self, Declarations, Form, member_path, printable};
+use crate::query::{Condition, Operator, QueryPath, Test, successor};
+
+/// Each value without a document costs a scan.
+const PROBED_VALUES_MAX: usize = 16;
+
+/// A path or a value of a guard that some stored document should have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Probe {
+    /// The condition on the path.
+    pub path: Condition,
+    /// The warning if no document meets it.
+    pub warning: String,
+    /// Whether the spelling of the path deserves that warning even in an empty keyspace.
+    pub is_suspect: bool,
+    /// The conditions on its values, with their warnings.
+    pub values: Vec<(Condition, String)>,
+}
+
+impl ParsedGuard {
+    /// # Errors
+    /// The first condition that does not fit the type of its path.
+    pub fn check_types(&self, declarations: &Declarations) -> Result<(), String> {
+        let mut fixed = self.leaves().filter(|leaf| !leaf.is_personal());
+        fixed.try_for_each(|leaf| filter(&leaf.condition, declarations).map(drop))
+    }
+
+    /// # Errors
+    /// The reason why the guard, or one of its parts, can never apply.
+    pub fn check_can_apply(&self, declarations: &Declarations) -> Result<(), String> {
+        self.check_types(declarations)?;
+        self.check_kinds()?;
+        self.paths().into_iter().try_for_each(|path| check_path(path, declarations))?;
+        let root = self.protected.iter().filter(|path| path.names().is_empty());
+        if let Some(path) = self.stated.iter().chain(root).chain(&self.each).find(|path| self.allows(path)) {
+            return Err(format!("`allow` covers all of {:?}, so the guard does not protect it", path.as_str()));
+        }
+        check_satisfiable(&self.when, self.each.as_ref(), declarations)?;
+        check_satisfiable(&self.becomes, self.each.as_ref(), declarations)
+    }
+
+    /// The mistakes that need no document to be seen.
+    pub fn warnings(&self, declarations: &Declarations) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.check_can_apply(declarations).err());
+        warnings.extend(self.leaves().filter_map(value_warning));
+        let is_protected = |elements: &str| self.stated.iter().any(|path| path.elements() == Some(elements));
+        for clause in self.when.iter().chain(&self.becomes).filter(|_| self.each.is_none()) {
+            if let Clause::Leaf(leaf) = clause
+                && let Some(elements) = leaf.path.elements().filter(|elements| is_protected(elements))
+            {
+                warnings.push(format!(
+                    "{:?} is about any element; for the changed one, add each = {elements:?}, or else write `has`",
+                    leaf.text
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// The conditions of the stored documents whose changes it can reject for some login. `None` if it applies only to
+    /// new documents.
+    pub fn coverage(&self) -> Option<Vec<Condition>> {
+        let Some(each) = &self.each else {
+            return (self.on != [WriteKind::Create]).then(|| conditions(&self.when, ""));
+        };
+        let is_inside = |clause: &Clause| {
+            leaves(std::slice::from_ref(clause)).iter().all(|leaf| leaf.path.names().starts_with(each.names()))
+        };
+        let (inside, outside): (Vec<Clause>, Vec<Clause>) = self.when.iter().cloned().partition(is_inside);
+        let mut all = conditions(&outside, "");
+        if !inside.is_empty() {
+            all.push(Condition::element(each.as_str(), &conditions(&inside, each.as_str())));
+        } else if !self.on.contains(&WriteKind::Create) {
+            all.push(exists(each.as_str()));
+        }
+        Some(all)
+    }
+
+    /// One probe for each path.
+    pub fn probes(&self) -> Vec<Probe> {
+        let probe = |path: &QueryPath| {
+            let is_suspect = path.names().iter().any(|name| is_suspect_name(name));
+            let hint = if is_suspect {
+                "; a path has the form /pay/amount or /items/*/price, and each has its own string"
+            } else if path.names().len() > 1 && !path.has_wildcard() {
+                "; the elements of an array need a `*`, as in /items/*/price"
+            } else {
+                ""
+            };
+            let values = self.leaves().filter(|leaf| leaf.path == *path).flat_map(value_probes).collect();
+            let warning = format!("no document has `{}`{hint}", printable(path.as_str()));
+            Probe { path: exists(path.as_str()), warning, is_suspect, values }
+        };
+        self.paths().into_iter().map(probe).collect()
+    }
+
+    /// The distinct paths that it names.
+    fn paths(&self) -> Vec<&QueryPath> {
+        let named = self.stated.iter().chain(&self.allowed).chain(&self.each);
+        let mut paths: Vec<&QueryPath> = self.leaves().map(|leaf| &leaf.path).chain(named).collect();
+        paths.sort_by_key(|path| path.as_str());
+        paths.dedup();
+        paths
+    }
+
+    fn check_kinds(&self) -> Result<(), String> {
+        let needs_target =
+            |clause: &Clause| matches!(clause, Clause::Leaf(leaf) if is_bound(&leaf.path, self.each.as_ref()));
+        let has_when = if self.each.is_some() { self.when.iter().any(needs_target) } else { !self.when.is_empty() };
+        if self.on == [WriteKind::Create] && has_when {
+            return Err("`when` never holds before a creation; state the condition in `becomes`".to_owned());
+        }
+        if self.on == [WriteKind::Delete]
+            && !(self.becomes.is_empty() && self.stated.is_empty() && self.allowed.is_empty())
+        {
+            return Err(
+                "a delete removes everything, so `protect`, `allow` and `becomes` need other kinds in `on`".to_owned()
+            );
+        }
+        Ok(())
+    }
+}
+
+fn is_bound(path: &QueryPath, elements: Option<&QueryPath>) -> bool {
+    elements.is_some_and(|above| path.names().starts_with(above.names()))
+}
+
+fn check_path(path: &QueryPath, declarations: &Declarations) -> Result<(), String> {
+    let never = |cause: String| Err(format!("the path {:?} can match no field: {cause}", path.as_str()));
+    let mut outer = String::new();
+    for name in path.names() {
+        if name.ends_with(" has") || name.ends_with(" has ") || name.contains(" has (") {
+            return never("write a condition on an element as in \"/items has (/sku=tea and /qty>1)\"".to_owned());
+        }
+        if let Some(declared) = declarations.types.at(&outer) {
+            return never(format!("`{}` has the type {declared}", printable(&outer)));
+        }
+        let is_element = name == ANY || name.parse::<usize>().is_ok();
+        if matches!(declarations.form(&outer), Some(Form::Array(_))) && !is_element {
+            return never(format!("`{0}` is an array, whose elements are `{0}/*`", printable(&outer)));
+        }
+        outer = member_path(&outer, name);
+    }
+    Ok(())
+}
+
+/// Looks for a value of each single path that meets all equalities and ranges on it.
+fn check_satisfiable(
+    clauses: &[Clause],
+    elements: Option<&QueryPath>,
+    declarations: &Declarations,
+) -> Result<(), String> {
+    let depth = |path: &QueryPath| elements.filter(|_| is_bound(path, elements)).map_or(0, |above| above.names().len());
+    let mut tests: Vec<(&Leaf, Test)> = Vec::new();
+    for clause in clauses {
+        match clause {
+            Clause::Leaf(leaf) if leaf.is_personal() => {}
+            Clause::Leaf(leaf) if leaf.path.names()[depth(&leaf.path)..].iter().any(|name| name == ANY) => {}
+            Clause::Leaf(leaf) => {
+                let own = filter(&leaf.condition, declarations)?;
+                tests.extend(own.tests().iter().map(|(_, test)| (leaf, test.clone())));
+            }
+            Clause::Any(groups) => {
+                groups.iter().try_for_each(|group| check_satisfiable(group, elements, declarations))?
+            }
+            Clause::Element(path, inner) => check_satisfiable(inner, Some(path), declarations)?,
+        }
+    }
+    for (leaf, test) in &tests {
+        let related: Vec<_> = tests.iter().filter(|(other, _)| other.path == leaf.path).collect();
+        let start = |(_, other): &&(&Leaf, Test)| match other {
+            Test::Within(range) => vec![range.start.clone(), successor(&range.start)],
+            _ => Vec::new(),
+        };
+        let candidates = match test {
+            Test::OneOf(keys) => keys.clone(),
+            Test::Within(_) => related.iter().flat_map(start).collect(),
+            _ => continue,
+        };
+        // A start of a range is the key of no value, so only sets and ranges can decide about it.
+        let passes = |key: &Vec<u8>, other: &Test| match (test, other) {
+            (Test::Within(_), Test::OneOf(_) | Test::During(_) | Test::Contains(..)) => true,
+            _ => other.decide(key) != Some(false),
+        };
+        if !candidates.iter().any(|key| related.iter().all(|(_, other)| passes(key, other))) {
+            let texts: Vec<String> = related.iter().map(|(one, _)| format!("{:?}", one.text)).collect();
+            return Err(format!(
+                "no value meets {}; all conditions of a list must hold, so write alternatives with `one-of` or `or`",
+                texts.join(" and ")
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn values_of(leaf: &Leaf) -> Vec<Value> {
+    match (leaf.condition.operator, leaf.condition.value.as_deref().map(document::read)) {
+        (Operator::OneOf | Operator::NoneOf, Some(Value::Array(values))) => values,
+        (_, value) => Vec::from_iter(value),
+    }
+}
+
+/// A value that is written as a JSON string is meant as it is.
+fn value_warning(leaf: &Leaf) -> Option<String> {
+    values_of(leaf).iter().find_map(|value| {
+        let text = value.as_str().filter(|_| !leaf.text.contains(&value.to_string()))?;
+        let remedy = remedy_for(text, leaf.condition.operator)?;
+        Some(format!("{:?} compares with the text {value}; {remedy}, or write that text in double quotes", leaf.text))
+    })
+}
+
+fn remedy_for(text: &str, operator: Operator) -> Option<&'static str> {
+    let lower = text.to_lowercase();
+    let is_range = matches!(operator, Operator::Less | Operator::AtMost | Operator::Greater | Operator::AtLeast);
+    let is_part = matches!(operator, Operator::StartsWith | Operator::Contains);
+    let has = |parts: &[&str]| parts.iter().any(|part| lower.contains(part));
+    let is_variable = ["sub", "user", "me", "uid", "current_user"].contains(&&*lower)
+        || ["auth.", "request.", "resource.", "user.", "old.", "new.", "$", "@", ":"]
+            .iter()
+            .any(|one| lower.starts_with(one))
+        || has(&["{{", "{ sub", "<sub>"]);
+    if has(&["&", "|", ";", " /", " and ", " or ", " not ", "=", "<", ">"]) && !is_variable {
+        Some("join complete conditions with `and` or `or`")
+    } else if text.starts_with(['\'', '"', '`', '‘', '“', '„']) || text.ends_with(['\'', '"', '`', '’', '”'])
+    {
+        Some("remove the quotes")
+    } else if is_range && ["now", "today", "current_"].iter().any(|word| lower.starts_with(word)) {
+        Some("a guard has no clock, so state a date")
+    } else if is_variable {
+        Some("the only variable is {sub}")
+    } else if text.starts_with('/') && !is_part {
+        Some("a guard cannot compare two fields")
+    } else if ["true", "false", "null", "none", "nil", "undefined"].contains(&&*lower) {
+        Some("write true, false or null in lower case")
+    } else if text.starts_with(['(', '[', '{']) && !text.starts_with("{sub}") || text.contains(',') && !is_part {
+        Some("list values as in \"/stage one-of new,paid\"")
+    } else if text.starts_with(['*', '%']) || text.ends_with('*') || text.ends_with('%') && !is_range {
+        Some("use `starts-with` or `contains` instead of a wildcard")
+    } else if text.is_empty() || text.starts_with('!') || lower.starts_with("not ") || has(&[" #", " //"]) {
+        Some("state only a value after the operator")
+    } else if is_range && !text.get(..4).is_some_and(|year| year.bytes().all(|byte| byte.is_ascii_digit())) {
+        Some("write a plain number or a date")
+    } else {
+        None
+    }
+}
+
+fn is_suspect_name(name: &str) -> bool {
+    let signs = ['.', ',', ';', '[', ']', '(', ')', '{', '$', '=', '<', '>', '!', '\'', '"', '*', '&', '|'];
+    name.is_empty() || name != name.trim() || (name != ANY && name.contains(signs))
+}
+
+fn value_probes(leaf: &Leaf) -> Vec<(Condition, String)> {
+    let (operator, relation) = match leaf.condition.operator {
+        _ if leaf.is_personal() => return Vec::new(),
+        Operator::Equal | Operator::NotEqual | Operator::OneOf | Operator::NoneOf => (Operator::Equal, "the value"),
+        Operator::StartsWith => (Operator::StartsWith, "a value that starts with"),
+        Operator::Contains => (Operator::Contains, "a value that contains"),
+        _ => return Vec::new(),
+    };
+    let path = leaf.path.as_str();
+    let probe = |value: Value| {
+        (Condition::new(path, operator, &value), format!("no document has {relation} {value} at `{}`", printable(path)))
+    };
+    values_of(leaf).into_iter().filter(|value| !value.is_null()).take(PROBED_VALUES_MAX).map(probe).collect()
+}
+
+/// The conditions of a query, with paths that begin at `base`. One on the subject holds for some login.
+fn conditions(clauses: &[Clause], base: &str) -> Vec<Condition> {
+    let relative = |path: &QueryPath| path.as_str().strip_prefix(base).unwrap_or(path.as_str()).to_owned();
+    let condition = |clause: &Clause| match clause {
+        Clause::Leaf(leaf) if leaf.is_personal() && leaf.condition.operator == Operator::NoneOf => exists(""),
+        Clause::Leaf(leaf) if leaf.is_personal() => exists(&relative(&leaf.path)),
+        Clause::Leaf(leaf) => Condition { path: relative(&leaf.path), ..leaf.condition.clone() },
+        Clause::Any(groups) => Condition::any_of(&Vec::from_iter(groups.iter().map(|group| conditions(group, base)))),
+        Clause::Element(path, inner) => Condition::element(relative(path), &conditions(inner, path.as_str())),
+    };
+    clauses.iter().map(condition).collect()
+}
+
+fn exists(path: &str) -> Condition {
+    Condition::of_text(path, Operator::Exists, None)
+}

@@ -1,0 +1,80 @@
+//! A guard that protects nothing is rejected, or has a warning.
+
+use polyarch_protocol::controls::Guard;
+use serde_json::json;
+
+use super::*;
+
+const DECLARATIONS: &str = "/total=@number /lines=@list:id";
+
+fn warnings(definition: &Value) -> Vec<String> {
+    let node = &mut with_history(DECLARATIONS);
+    node.command(guard("g", definition.clone())).unwrap();
+    let parsed = serde_json::from_value::<Guard>(definition.clone()).unwrap().parse().unwrap();
+    let suspect = parsed.probes().into_iter().filter(|probe| probe.is_suspect).map(|probe| probe.warning);
+    parsed.warnings(&document::Declarations::NONE).into_iter().chain(suspect).collect()
+}
+
+#[test]
+fn a_new_guard_that_can_never_apply_is_rejected() {
+    for (definition, cause) in [
+        (json!({"when": ["/stage=paid", "/stage=shipped"]}), "no value meets"),
+        (json!({"when": ["/a exists and /a absent"]}), "no value meets"),
+        (json!({"becomes": ["/total>10", "/total<5"]}), "no value meets"),
+        (json!({"when": ["/a one-of []"]}), "no value meets"),
+        (json!({"when": ["/l has (/n=1 /n!=1)"]}), "no value meets"),
+        (json!({"when": ["/l has /n>1"]}), "condition on an element"),
+        (json!({"protect": ["/lines/price"]}), "is an array"),
+        (json!({"protect": ["/total/net"]}), "has the type number"),
+        (json!({"protect": ["/a/b"], "allow": ["/a"]}), "`allow` covers"),
+        (json!({"on": ["create"], "when": ["/a=1"]}), "never holds"),
+        (json!({"on": ["delete"], "protect": ["/a"]}), "removes everything"),
+        (json!({"on": ["insert"]}), "`on` can have"),
+        (json!({"each": "/lines"}), "`each` needs"),
+    ] {
+        let error = with_history(DECLARATIONS).command(guard("g", definition.clone())).unwrap_err().to_string();
+        assert!(error.contains(cause), "{definition}: {error}");
+    }
+}
+
+#[test]
+fn a_probable_mistake_has_a_warning_and_a_deliberate_text_has_none() {
+    let mistaken = [
+        "/stage='paid'",
+        "/stage=paid && /total>0",
+        "/stage=paid /total>0",
+        "/stage=paid or shipped",
+        "/stage=paid,shipped",
+        "/stage one-of ('paid')",
+        "/created<now",
+        "/paid=True",
+        "/by!=$sub",
+        "/net>/limit",
+        "/sku=tea*",
+        "/n>1,000",
+        "/n>20%",
+        "/pay.amount>0",
+        "/items[*]/price>0",
+        "/stage=",
+    ];
+    for condition in mistaken {
+        assert_eq!(warnings(&json!({"when": [condition]})).len(), 1, "{condition}");
+    }
+    assert_eq!(warnings(&json!({"protect": ["/l/*/off"], "becomes": ["/l/*/off>20"]})).len(), 1);
+    let deliberate = [
+        r#"/name="R && D""#,
+        "/name=Ada Lovelace",
+        "/by!={sub}",
+        "/stage one-of new,paid",
+        "/at<2026-03-01",
+        "/n>=5 and /n!=5",
+        "/n>1 and /n<2",
+        "/tags/*=a and /tags/*=b",
+        "/url starts-with /api",
+        "/a!=null and /a exists",
+        "/state=nowhere",
+    ];
+    for condition in deliberate {
+        assert_eq!(warnings(&json!({"when": [condition]})), [""; 0], "{condition}");
+    }
+}
