@@ -57,3 +57,52 @@ fn a_guard_skips_one_document_and_a_history_stops_the_run() {
     cluster.at(1, "put orders other {}").ok();
     as_shop("update orders --set /a=1 --yes", "").exits(3).says("--prefix");
 }
+
+#[test]
+fn guards_are_checked_against_the_stored_documents() {
+    let cluster = orders();
+    let schema = format!("{SCHEMA}guards.typo = {{ when = ['/paid=yes'], protect = ['/totl'] }}");
+    let applied = cluster.at_with_input(1, "schema apply -", schema.as_bytes()).ok();
+    applied.says("`final` of `orders` covers 1 of 3 documents").says("no document has `/totl`");
+    let listed = cluster.at(1, "guard list orders --json").ok().json_lines();
+    let findings = listed.iter().map(|guard| (guard["covered"].clone(), guard["warnings"].as_array().unwrap().len()));
+    assert_eq!(findings.collect::<Vec<_>>(), [(json!(1), 0), (json!(0), 2)]);
+
+    let empty = format!("{SCHEMA}guards.never = {{ when = ['/paid=true', '/paid=false'] }}");
+    cluster.at_with_input(1, "schema apply -", empty.as_bytes()).exits(1).says("never");
+}
+
+#[test]
+fn a_longer_retention_extends_the_stored_entries_and_a_shorter_one_leaves_them() {
+    const DAY_MS: u64 = 86_400_000;
+    let cluster = Cluster::start(1);
+    let apply = |keep: &str| {
+        let schema = SCHEMA.replace("'log'", &format!("'log', keep = '{keep}'"));
+        cluster.at_with_input(1, "schema apply -", schema.as_bytes()).ok();
+    };
+    apply("1d");
+    load(&cluster, "orders", &numbered(600, |n| json!({"total": n})));
+    let entries = cluster.at(1, "find log --json").ok().json_lines();
+    let days_left = || {
+        [&entries[0], &entries[599]].map(|entry| {
+            let lifetime = cluster.polyarch(["ttl", "log", entry["key"].as_str().unwrap(), "--json"]).ok().json();
+            lifetime["ttl_ms"].as_u64().map(|ttl_ms| ttl_ms.div_ceil(DAY_MS))
+        })
+    };
+    apply("30d");
+    assert_eq!(days_left(), [Some(30); 2]);
+    apply("2d");
+    assert_eq!(days_left(), [Some(30); 2]);
+    cluster.at(1, "keyspace history orders --into log").ok().says("600 stored changes");
+    assert_eq!(days_left(), [None; 2]);
+}
+
+#[test]
+fn a_bulk_delete_of_large_documents_keeps_each_in_its_entry() {
+    let cluster = orders();
+    let text = "x".repeat(500_000);
+    load(&cluster, "orders", &numbered(40, |_| json!({"text": text, "total": 1})));
+    cluster.at(1, "delete orders --where /total=1 --yes").ok();
+    let entries = cluster.at(1, "history orders 000039 --json").ok().json_lines();
+    assert_eq!(entries[0]["changes"][0]["old"][0]["text"], text);
+}

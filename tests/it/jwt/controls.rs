@@ -112,3 +112,27 @@ fn conflicting_values_have_their_authors_and_undo_selects_a_site_and_restores_th
     assert_eq!(run("schema export orders").ok().text(), SCHEMA);
     assert_eq!(authors(&sites)[2..], ["jwt:bob", "jwt:ada"]);
 }
+
+#[test]
+fn a_guard_sees_the_value_that_a_rule_in_lua_has_chosen() {
+    let keys = KeyFile::secret();
+    let sites = keys.start(2, SETTINGS);
+    let schema = r#"[keyspaces.orders]
+kind = "doc"
+fields = { "/assignee" = { rule = "least" } }
+guards.own = { when = ["/assignee!={sub}", "/assignee!=null"] }
+
+[rules.least]
+source = "table.sort(candidates, function(a, b) return a.value < b.value end) return candidates[1]"
+samples = ['"ada"', '"bob"']
+"#;
+    apply(&sites, schema);
+    let ada = holder(&sites, json!({}));
+    let bob = sites.guest(2).bearer(&token(json!({"sub": "bob"})));
+    sites.partition(|| {
+        ada.put(ORDER, r#"{"assignee":"ada"}"#).ok();
+        bob.put(ORDER, r#"{"assignee":"bob"}"#).ok();
+    });
+    bob.send("PATCH", ORDER, json!({"note": "b"})).fails(403, "forbidden");
+    ada.send("PATCH", ORDER, json!({"note": "a"})).ok();
+}

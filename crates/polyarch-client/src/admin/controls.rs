@@ -1,14 +1,23 @@
 //! The history and the guards of document keyspaces.
 
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use polyarch_crdt::document;
 use polyarch_model::admin::Command;
 use polyarch_model::catalog::KeyspaceSchema;
 use polyarch_model::client::{Refusal, RequestV3, ResponseV3, Written};
-use polyarch_model::controls::{Controls, HistorySetting, Login};
+use polyarch_model::commit::Lifetime;
+use polyarch_model::controls::{Controls, HistoryEntry, HistorySetting, Login};
 use polyarch_schema::Schema;
 
 use crate::batch::{Batch, written};
 use crate::client::Client;
 use crate::error::Error;
+use crate::filter::Filter;
+
+/// The keys of entries can be long.
+const ENTRIES_PER_WRITE: u32 = 250;
 
 /// # Schema: history and guards
 impl Client {
@@ -33,6 +42,7 @@ impl Client {
     }
 
     /// Starts, changes or ends the history of a keyspace, and creates its history keyspace. It needs the role `admin`.
+    /// Stored entries keep their deadlines until [`Client::extend_history`].
     ///
     /// # Errors
     /// As for [`Client::get`]; the call can be repeated. [`Refusal::FieldRules`] if a keyspace is unsuitable.
@@ -48,6 +58,44 @@ impl Client {
             }
             result => result,
         }
+    }
+
+    /// Gives the stored entries of a history the lifetime of this setting, where that is longer than their own. Returns
+    /// their number. `progress` receives the number of examined entries. It needs the role `admin`.
+    ///
+    /// # Errors
+    /// As for [`Client::get`]; the call can be repeated.
+    pub async fn extend_history(&self, history: &HistorySetting, mut progress: impl FnMut(u64)) -> Result<u64, Error> {
+        let session = self.in_session();
+        let keyspace = &history.into;
+        let mut entries = session.find(keyspace, Filter::new()).fields(&["/time"]).page_records(ENTRIES_PER_WRITE);
+        let mut examined = 0;
+        let mut extended = 0;
+        while let Some(page) = entries.next_page().await? {
+            let lifetimes = try_join_all(page.records.iter().map(|(key, _)| session.ttl(keyspace, key))).await?;
+            let mut batch = session.batch();
+            let before = extended;
+            for ((key, record), lifetime) in page.records.iter().zip(lifetimes) {
+                let Lifetime::Limited { deadline_ms, ttl_ms } = lifetime else { continue };
+                let entry = document::read(record.single_value()?);
+                let Some(time_ms) = entry["time"].as_str().and_then(HistoryEntry::unix_ms_of) else { continue };
+                batch = match history.keep_ms.map(|keep_ms| time_ms.saturating_add(keep_ms).saturating_sub(deadline_ms))
+                {
+                    Some(0) => continue,
+                    Some(missing_ms) => {
+                        batch.expire(keyspace, key, Duration::from_millis(ttl_ms.saturating_add(missing_ms)))
+                    }
+                    None => batch.persist(keyspace, key),
+                };
+                extended += 1;
+            }
+            if extended > before {
+                batch.commit().await?;
+            }
+            examined += page.records.len() as u64;
+            progress(examined);
+        }
+        Ok(extended)
     }
 
     pub(super) async fn keyspace_schema(&self, keyspace: &str) -> Result<Box<KeyspaceSchema>, Error> {

@@ -7,6 +7,8 @@ use clap::{ArgGroup, Args, Subcommand};
 use polyarch_client::{Client, Guard, Refusal};
 use serde_json::json;
 
+use super::declarations::declarations_of;
+use super::guard_survey::GuardSurvey;
 use super::record::{RecordPlace, value_of};
 use super::text::decoded;
 use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
@@ -15,11 +17,15 @@ use crate::terminal::{Output, note, printable_line};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GuardCommand {
-    /// List the guards of a keyspace
+    /// List the guards of a keyspace, and check them against its documents
     #[command(after_help = "\
 `polyarch schema apply` sets guards, and with --prune removes them.
 
-With --json, one line per guard: {\"name\", \"when\", \"protect\", \"becomes\", \"except\"}
+A guard covers the stored documents for which its `when` holds. The command warns of a probable mistake, and of a path or a \
+value that no document has. That can take one scan for each.
+
+With --json, one line per guard: {\"name\", \"when\", \"protect\", \"becomes\", \"except\", \"allow\", \"on\", \
+\"each\", \"covered\", \"documents\", \"warnings\"}
 
 Example:
   polyarch guard list orders")]
@@ -85,22 +91,34 @@ impl GuardCommand {
 
 async fn list(client: &Client, keyspace: &str, json: bool) -> Result<(), Failure> {
     let guards = client.controls(keyspace).await?.guards;
-    if guards.is_empty() && !json {
-        note("the keyspace has no guards; a schema file declares them");
+    if guards.is_empty() {
+        if !json {
+            note("the keyspace has no guards; a schema file declares them");
+        }
+        return Ok(());
     }
+    let survey = GuardSurvey::new(client, keyspace, declarations_of(client, keyspace).await?, true).await?;
     let mut output = Output::stdout();
-    for (name, Guard { when, protect, becomes, except, .. }) in guards {
+    for (name, guard) in guards {
+        let findings = survey.examine(&guard).await?;
         if json {
-            output
-                .json(&json!({"name": name, "when": when, "protect": protect, "becomes": becomes, "except": except}))?;
-            continue;
+            let Guard { when, protect, becomes, except, allow, on, each, .. } = &guard;
+            output.json(&json!({
+                "name": name, "when": when, "protect": protect, "becomes": becomes, "except": except, "allow": allow,
+                "on": on, "each": each, "covered": findings.covered, "documents": survey.documents,
+                "warnings": findings.warnings,
+            }))?;
+        } else {
+            output.line(&name)?;
+            for (list, items) in guard.settings() {
+                items.iter().try_for_each(|item| output.line(printable_line(&format!("  {list:8} {item}"))))?;
+            }
+            output.line(format_args!("  {}", findings.summary))?;
         }
-        output.line(name)?;
-        for (list, items) in [("when", when), ("protect", protect), ("becomes", becomes), ("except", except)] {
-            items.iter().try_for_each(|item| output.line(printable_line(&format!("  {list:8} {item}"))))?;
-        }
+        output.flush()?;
+        findings.print_warnings(keyspace, &name);
     }
-    output.flush()
+    Ok(())
 }
 
 impl Trial {

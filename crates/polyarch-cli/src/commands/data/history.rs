@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::read_flags::LookupArguments;
 use super::record::RecordPlace;
-use crate::commands::announce;
+use crate::commands::{announce, spinner};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
-use crate::terminal::{Output, note, printable_line, quoted};
+use crate::terminal::{Output, counted, note, printable_line, quoted};
 
 /// Show who has changed a document, newest first
 #[derive(Debug, Args)]
@@ -23,18 +23,21 @@ adjacent, and in the order of their timestamps. An entry has these fields:
   node             the server that ran the write, which can be an owner or the leader
   kind             write, delete, deadline, resolution, conversion or undo
   expires          the new deadline, or null if the write has removed it
-  changes          the changed paths; an entry of the kind delete has no values
-  omitted          the number of changes left out; above 768 KiB, an entry omits its largest
+  changes          the changed paths, in the order in which they apply
+  omitted          the number of changes left out, because even their paths exceed 3 MiB
 
 Each change has these fields:
-  path                  the changed path
+  path                  the changed path; a delete has the empty path, and the document as its old value
   old                   the values that the node had
   new, added or moved   the change; without any of them, the path was removed
+  index, old_index      the positions of a list's element that was added, moved or removed
   conflict              present if the path has several values afterwards
-  old_large, new_large  the length and the hash of a value above 1 KiB
+  old_large, new_large  the length and the hash of a value for which an entry of 3 MiB, or a full disk, had no room
 
-`old` is what the writing node had, so two concurrent entries can replace the same value. A patch that repeats the \
-present values is a write, and its entry has no changes.
+A path names an element of a list or a set by its id. It names an element of another array by its position, at which a \
+change without `old` inserts, and one without `new` removes. An object disappears with its last field, unless the entry \
+sets it to {}. `old` is what the writing node had, so two concurrent entries can replace the same value. A write that only \
+repeats the present values has no entry.
 
 An entry always sorts after the entries that its node had. If a shop starts with its clock in 1970 and patches an \
 order, the entry has a `time` in 1970. Its key takes the time and the counter of the order's last entry, and adds a \
@@ -59,13 +62,14 @@ pub(crate) struct History {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each write of a document then also stores an entry with its login and its changes. The command creates the history \
-keyspace, and waits until every member has the setting.
+keyspace, and waits until every member has the setting. A longer --keep, or none, also applies to the stored entries, and a \
+shorter one only to new entries. If a member was unreachable, repeat the command when it is back.
 
 Both keyspaces must be in one placement, and both or neither must be certified. A certified history cannot have \
 --keep. Before you drop or rename the history keyspace, end the history with --off.
 
 No login can write an entry, so you can import an export of entries only into an ordinary keyspace. An administrator \
-can delete entries, as the erasure of a record needs. Both rules remain after --off.
+can delete entries, as the erasure of a record needs, or change their deadlines. Both rules remain after --off.
 
 With --json: {\"keyspace\", \"into\", \"keep_ms\", \"history_of\"}, or for a change {\"gtid\", \"hlc\", \"token\"}
 
@@ -78,7 +82,7 @@ pub(crate) struct KeyspaceHistory {
     /// The keyspace for the entries
     #[arg(long, value_name = "KEYSPACE")]
     into: Option<String>,
-    /// Let new entries expire after this time, such as 400d [default: never]
+    /// Let entries expire after this time, such as 400d [default: never]
     #[arg(long, value_name = "TIME", value_parser = HistorySetting::parse_keep, requires = "into")]
     keep: Option<u64>,
     /// Store no more entries, and keep the existing ones
@@ -94,11 +98,17 @@ impl KeyspaceHistory {
         let Self { name, into, keep, off, json } = self;
         if into.is_some() || off {
             let session = client.session();
-            let written = session.set_history(&name, into.map(|into| HistorySetting::new(into, keep))).await?;
+            let history = into.map(|into| HistorySetting::new(into, keep));
+            let written = session.set_history(&name, history.clone()).await?;
             if !off && !json && keep.is_none() {
-                note("new entries never expire; --keep limits their lifetime");
+                note("entries never expire; --keep limits their lifetime");
             }
-            return announce(&session, &written, json).await;
+            // The entries that others write until they have the setting need the extension too.
+            let announced = announce(&session, &written, json).await;
+            if let Some(history) = &history {
+                extend_entries(&session, history).await?;
+            }
+            return announced;
         }
         let controls = client.controls(&name).await?;
         let mut output = Output::stdout();
@@ -113,6 +123,19 @@ impl KeyspaceHistory {
         }
         output.flush()
     }
+}
+
+/// Gives the stored entries a longer lifetime of the setting.
+pub(super) async fn extend_entries(client: &Client, history: &HistorySetting) -> Result<(), Failure> {
+    let progress = spinner("entries");
+    let result = client.extend_history(history, |examined| progress.set_position(examined)).await;
+    drop(progress);
+    let extended =
+        result.map_err(|error| Failure::from(error).or_hint("repeat the command, or older entries expire early"))?;
+    if extended > 0 {
+        note(&format!("extended the lifetime of {} in `{}`", counted(extended, "stored change"), history.into));
+    }
+    Ok(())
 }
 
 impl History {
@@ -186,6 +209,10 @@ fn change_line(change: &PathChange) -> String {
         (None, Some(added)) => format!("+= {added}"),
         (None, None) if change.is_moved => "moved".to_owned(),
         (None, None) => "removed".to_owned(),
+    };
+    let effect = match change.index {
+        Some(index) if change.is_moved => format!("{effect} to position {index}"),
+        _ => effect,
     };
     let path = if change.path.is_empty() { "document" } else { &change.path };
     let old = if old.is_empty() || is_of_set { String::new() } else { format!(", was {}", old.join(" and ")) };

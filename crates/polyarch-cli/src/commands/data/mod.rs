@@ -15,6 +15,7 @@ mod filter;
 pub(crate) mod find;
 mod forms;
 pub(crate) mod guard;
+mod guard_survey;
 pub(crate) mod history;
 mod idempotency;
 pub(crate) mod ids;

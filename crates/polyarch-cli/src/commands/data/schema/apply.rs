@@ -8,7 +8,7 @@ use std::path::Path;
 use clap::Args;
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{
-    Client, Error, FieldRule, Filter, KeyspaceKind, Misfits, Refusal, RuleRef, Survey, SurveySubject,
+    Client, Error, FieldRule, Filter, HistorySetting, KeyspaceKind, Misfits, Refusal, RuleRef, Survey, SurveySubject,
 };
 use polyarch_crdt::document::{self, Types, ValueType};
 use polyarch_protocol::catalog::{Aspect, FieldSetting};
@@ -16,6 +16,8 @@ use polyarch_schema::{Change, KeyspaceSchema, Part, Schema, applied, plan, sampl
 use serde::Serialize;
 
 use crate::commands::data::forms::survey;
+use crate::commands::data::guard_survey::GuardSurvey;
+use crate::commands::data::history::extend_entries;
 use crate::commands::data::types::note_misfits;
 use crate::commands::spinner;
 use crate::failure::Failure;
@@ -82,9 +84,7 @@ pub(crate) async fn apply(schema: &Schema, client: &Client, options: ApplyOption
     }
     // A history needs its keyspace.
     for (name, target) in schema.keyspaces.keys().zip(&targets) {
-        if applying.announce_part(name, &plan(held.keyspaces.get(name), target), Part::Controls)? {
-            session.set_controls(name, &target.controls).await?;
-        }
+        applying.controls(name, held.keyspaces.get(name), target).await?;
     }
     if !applying.remaining.is_empty() {
         return Err(Failure::incomplete(applying.remaining.join("; ")));
@@ -250,6 +250,38 @@ impl Applying<'_> {
         Ok(())
     }
 
+    async fn controls(
+        &mut self,
+        name: &str,
+        held: Option<&KeyspaceSchema>,
+        target: &KeyspaceSchema,
+    ) -> Result<(), Failure> {
+        if self.announce_part(name, &plan(held, target), Part::Controls)? {
+            let old = held.and_then(|held| held.controls.history.as_ref());
+            let longer = target.controls.history.as_ref().filter(|new| extends(new, old));
+            // Once the setting is stored, a repetition after an interruption finds no difference.
+            if let Some(history) = longer.filter(|new| old.is_some_and(|old| old.into == new.into)) {
+                extend_entries(self.client, history).await?;
+            }
+            self.client.set_controls(name, &target.controls).await?;
+            if let Some(history) = longer {
+                extend_entries(self.client, history).await?;
+            }
+        }
+        if target.controls.guards.is_empty() {
+            return Ok(());
+        }
+        let survey = GuardSurvey::new(self.client, name, target.fields.declarations(), held.is_some()).await?;
+        for (guard_name, guard) in &target.controls.guards {
+            let findings = survey.examine(guard).await?;
+            if !self.options.quiet {
+                note(&format!("guard `{guard_name}` of `{name}` {}", findings.summary));
+            }
+            findings.print_warnings(name, guard_name);
+        }
+        Ok(())
+    }
+
     async fn note_effects(&self, name: &str, added: Vec<&FieldSetting>) -> Result<(), Failure> {
         for new in added.iter().filter(|new| new.aspect() == Aspect::Type) {
             let path = new.pattern.as_str();
@@ -304,4 +336,10 @@ impl Applying<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether stored entries can have a shorter lifetime than the new setting gives them.
+fn extends(new: &HistorySetting, old: Option<&HistorySetting>) -> bool {
+    let lifetime = |history: &HistorySetting| history.keep_ms.unwrap_or(u64::MAX);
+    old.is_none_or(|old| old.into != new.into || lifetime(old) < lifetime(new))
 }
