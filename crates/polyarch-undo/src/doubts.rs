@@ -13,7 +13,7 @@ use polyarch_redis::STREAM;
 use serde_json::Value;
 
 use crate::cell::{Cell, Form, Stamp, Values, first};
-use crate::documents::{is_addition, list_of_position, shown};
+use crate::documents::{is_addition, list_of_position, shown, value_path};
 use crate::key::{KeyHistory, Write, Writer};
 use crate::plan::Unsafe;
 use crate::transactions::is_certified;
@@ -37,6 +37,8 @@ enum Doubt {
     Computed,
     /// A write has replaced this wrong array or whole object, and may have kept its wrong part.
     Copied { right: Value, wrong: Value },
+    /// A write has edited this document or element, which would not exist without the mistake.
+    Fragment,
 }
 
 impl KeyHistory {
@@ -106,6 +108,9 @@ impl KeyHistory {
             match doubt {
                 Doubt::Repaired { .. } if needs_write && live != wanted => return Err(Unsafe::Repaired(place)),
                 _ if is_reverted_too => return Err(Unsafe::RepairedTwice(place)),
+                Doubt::Fragment if needs_write && !wanted.is_null() && is_missing_members(wanted, live) => {
+                    return Err(Unsafe::Fragment(place));
+                }
                 Doubt::Computed if !live.is_null() => return Err(Unsafe::Computed(place)),
                 Doubt::Copied { right, wrong } if keeps_error(right, wrong, wanted) => {
                     return Err(Unsafe::Copied(place));
@@ -129,6 +134,12 @@ fn of_document(
     let mut documents = None;
     let mut extended = BTreeSet::new();
     for (path, value) in changes.iter().filter_map(|change| Some((&change.field, change.effect.value()?))) {
+        let mut containers =
+            elements::containers(value_path(path)).map(|(outer, _)| outer).filter(|outer| is_unit(outer));
+        if let Some(created) = containers.find(|outer| has_members(live, outer) && !has_members(&wanted.record, outer))
+        {
+            found.extend((!is_absent).then(|| (created.into(), Doubt::Fragment)));
+        }
         if let Some(number) = sums::number_of_totals(path).map(FieldPath::from) {
             if wanted.sums.has(&number) || live.siblings(&number) != wanted.record.siblings(&number) {
                 found.push((number, Doubt::Repaired { is_concurrent }));
@@ -158,6 +169,22 @@ fn of_document(
         found.extend(missing.map(|element| (element.into(), Doubt::Repaired { is_concurrent: false })));
     }
     found
+}
+
+/// Whether a path is that of the document or of an element, whose members belong together.
+fn is_unit(path: &str) -> bool {
+    path.rsplit_once('/').is_none_or(|(_, last)| elements::parse(last).is_some())
+}
+
+fn has_members(record: &Record, path: &str) -> bool {
+    let has_values = |prefix: &str| record.fields_from(prefix).iter().any(|field| !field.siblings().is_empty());
+    has_values(&format!("{path}/")) || has_values(&format!("+{path}/"))
+}
+
+fn is_missing_members(part: &Value, whole: &Value) -> bool {
+    whole.as_object().is_some_and(|members| {
+        members.iter().any(|(name, member)| part.get(name).is_none_or(|own| is_missing_members(own, member)))
+    })
 }
 
 /// Whether an increment reduces a counter's error. A step of 1 counts an event, unless the error is about as small.

@@ -85,6 +85,11 @@ pub enum Unsafe {
     Converted,
     #[error("an earlier undo selected {0}, whose value would return; select that write too")]
     Returning(Dot),
+    #[error(
+        "a later write has edited what the mistake created{0}, so only a fragment would remain; delete it yourself, or \
+         pass --trust-other-writes"
+    )]
+    Fragment(String),
 }
 
 /// A record whose live values are not the wanted ones.
