@@ -4,6 +4,7 @@ import { isEqual, member } from '../difference.js';
 import { isObject, pointer } from '../json.js';
 import type { Declarations } from './forms.js';
 import { type Draft, parsed, type Place, type Read, type Step } from './records.js';
+import type { Schema } from './schema.js';
 
 /** What an edit has made of a document. */
 export type Outcome = Pick<Step, 'value' | 'form'> & Pick<Draft, 'default' | 'isBlind'> & { resolved?: string[] };
@@ -32,14 +33,17 @@ export function enqueued(
     draft: Draft,
     outcome: Outcome,
     { position, isBatch, retried }: Pick<Step, 'position' | 'isBatch' | 'retried'>,
-    declarations: Declarations,
+    schema: Schema,
 ): Draft {
     const { value, form, resolved = [] } = outcome;
     const steps = [...draft.steps];
     const step: Step = { position, latest: position, isBatch, retried, value, form, resolved };
     const last = steps.at(-1);
-    if (last && (last.position === position || continues(draft, step, declarations))) {
-        steps[steps.length - 1] = { ...last, latest: position, value, resolved: [...last.resolved, ...resolved] };
+    step.isGuarded = schema.isGuardedStep(draft.value, value);
+    if (last && (last.position === position || continues(draft, step, schema.declarations))) {
+        const isGuarded = last.isGuarded || step.isGuarded;
+        const all = [...last.resolved, ...resolved];
+        steps[steps.length - 1] = { ...last, latest: position, value, resolved: all, isGuarded };
     } else {
         steps.push(step);
     }
@@ -49,7 +53,7 @@ export function enqueued(
 /** A removal can be held, so it must not replace the edits of what it removes. */
 function continues({ steps, sent }: Draft, next: Step, declarations: Declarations): boolean {
     const last = steps.at(-1)!;
-    const standsAlone = (step: Step) => step.isBatch || step.form || step.retried !== undefined;
+    const standsAlone = (step: Step) => step.isBatch || step.isGuarded || step.form || step.retried !== undefined;
     if (standsAlone(last) || standsAlone(next) || next.value === undefined) return false;
     const removesEdits = (path: string, base: unknown, before: unknown, after: unknown): boolean => {
         if (base === undefined || isEqual(base, before) || isEqual(before, after)) return false;

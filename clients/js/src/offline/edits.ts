@@ -137,7 +137,7 @@ async function write(tx: Transaction, edits: Edit[], failures: Map<Edit, unknown
                 const outcome = draft.value === part.seen.value ? part.outcome : checkedOutcome(part, draft);
                 if (!hasEffect(draft, outcome)) continue;
                 const copies = [...new Set([...draft.copies, scope.id])];
-                own.set(idOf(part), { ...enqueued(draft, outcome, turn, schema.declarations), copies });
+                own.set(idOf(part), { ...enqueued(draft, outcome, turn, schema), copies });
             }
             own.forEach((draft, id) => drafts.set(id, draft));
         } catch (error) {

@@ -30,12 +30,13 @@ export async function retry(tx: Transaction, id: number): Promise<void> {
     const changes = await dismiss(tx, id);
     const turn = { position: ++tx.state.position, isBatch: changes.length > 1, retried: changes[0]?.position ?? 0 };
     for (const change of changes) {
-        const { declarations } = new Schema(tx.state.schemas.get(change.keyspace));
+        const schema = new Schema(tx.state.schemas.get(change.keyspace));
+        const { declarations } = schema;
         const draft = await latestVersion(tx, change);
         await checkTurn(tx, draft, change, declarations);
         const outcome = repeated(draft, change, declarations);
         checkConflicts(change.key, outcome.value ? draft.conflicts : {}, parsed(draft.value), parsed(outcome.value));
-        if (hasEffect(draft, outcome)) await tx.putDraft(enqueued(draft, outcome, turn, declarations));
+        if (hasEffect(draft, outcome)) await tx.putDraft(enqueued(draft, outcome, turn, schema));
     }
 }
 

@@ -24,8 +24,7 @@ export async function nextEntries(tx: Transaction, limit: number, waits: (draft:
             for (const { draft } of entry) blocked.add(draft);
             continue;
         }
-        // A form has a base of its own, so it cannot be combined with another step of its document.
-        if (entry.some(({ draft, step }) => taken.has(draft) && (step.form || taken.get(draft)!.form))) break;
+        if (entry.some(({ draft, step }) => taken.has(draft) && [step, taken.get(draft)!].some(needsOwnWrite))) break;
         for (const { draft, step } of entry) {
             bytes += (step.value?.length ?? 0) - (taken.get(draft)?.value?.length ?? 0);
             taken.set(draft, step);
@@ -34,6 +33,11 @@ export async function nextEntries(tx: Transaction, limit: number, waits: (draft:
         if (entries.push(entry) >= limit) break;
     }
     return entries;
+}
+
+/** Whether a step cannot be combined with another of its document. A form has a base of its own. */
+function needsOwnWrite({ form, isGuarded }: Step): boolean {
+    return form !== undefined || isGuarded === true;
 }
 
 /** The combined steps of each document. */

@@ -35,6 +35,8 @@ export interface Step {
     resolved: string[];
     /** The change to upload, if it does not start from the previous step, but from an earlier read. */
     form?: Pick<Draft, 'sent' | 'value' | 'origin' | 'forms' | 'default' | 'isBlind'> & Pick<Hold, 'unheld'>;
+    /** Whether it needs a write of its own, because guards must see the document before and after it. */
+    isGuarded?: boolean;
     /** The position of the held change that it repeats. */
     retried?: number;
 }

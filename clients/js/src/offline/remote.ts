@@ -133,18 +133,19 @@ export class Requests {
 
     /** Also checks that the store can keep the selection. Without a grant, a node would list it as empty. */
     async schema({ keyspace, prefix }: Scope): Promise<StoredSchema> {
-        const [name, login, { rules }, { members }] = await allFinished([
+        const [name, login, { rules }, { members }, guarded] = await allFinished([
             this.checkKeyspace(keyspace, 'doc'),
             this.login(),
             this.#describe<{ rules: Assignment[] }>(keyspace, '/rules'),
             this.#describe<{ members: string[] }>(keyspace, '/required'),
+            this.#guardedPaths(keyspace),
         ]);
         const grants = login.grants.filter(({ keyspace: pattern }) => {
             return pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : pattern === name;
         });
         const granted = login.role === 'admin' ? [''] : grants.map((grant) => grant.prefix ?? '');
         const isGranted = granted.some((one) => prefix.startsWith(one) || one.startsWith(prefix));
-        if (isGranted) return { rules, required: members, limits: login.limits, granted };
+        if (isGranted) return { rules, required: members, limits: login.limits, granted, guarded };
         const detail = `\`${login.name}\` has no grant for \`${keyspace}:${prefix}\`; add one, or select other keys`;
         throw new RejectedError({ code: 'forbidden', status: 403, detail });
     }
@@ -192,6 +193,17 @@ export class Requests {
             const remedy = remedyForMarks(cause, await this.login(), keyspace, user);
             const message = `the store cannot write its marks, so edits stay on this device; ${remedy}`;
             throw new StoreError('setup', `${message}. Cause: ${cause.message}`, { cause });
+        }
+    }
+
+    /** A node before 0.8 has no guards, and one of 0.8 does not report what they read. */
+    async #guardedPaths(keyspace: string): Promise<string[] | undefined> {
+        try {
+            const { guards } = await this.#describe<{ guards: { reads?: string[] }[] }>(keyspace, '/controls');
+            return guards.length > 0 ? guards.flatMap(({ reads = [''] }) => reads) : undefined;
+        } catch (error) {
+            if (error instanceof RejectedError && error.status === 404) return undefined;
+            throw error;
         }
     }
 

@@ -1,7 +1,7 @@
 // The checks of a node that a device can make at the edit. In doubt they accept a value, and the node decides.
 
 import { byteLength } from '../bytes.js';
-import { isEqual, member } from '../difference.js';
+import { difference, isEqual, member } from '../difference.js';
 import { RejectedError } from '../errors.js';
 import { isObject, pointer, stringify, unescaped } from '../json.js';
 import { type Assignment, Declarations, isAmount } from './forms.js';
@@ -26,6 +26,8 @@ export interface StoredSchema {
     limits?: Limits;
     /** The prefixes that the login may read. */
     granted: string[];
+    /** If it has guards, the paths that their conditions read. */
+    guarded?: string[];
 }
 
 interface Misfit {
@@ -45,6 +47,15 @@ export class Schema {
 
     isGranted(key: string): boolean {
         return this.stored?.granted.some((prefix) => key.startsWith(prefix)) ?? true;
+    }
+
+    /** Whether guards can decide differently if this change is combined with the one before or after it. */
+    isGuardedStep(beforeText: string | undefined, afterText: string | undefined): boolean {
+        const { guarded } = this.stored ?? {};
+        if (!guarded) return false;
+        if (beforeText === undefined || afterText === undefined) return true;
+        const changed = difference(parsed(beforeText), parsed(afterText));
+        return changed.some(({ path }) => guarded.some((pattern) => mayOverlap(pattern, path)));
     }
 
     /** Why a node would reject this change of a document. */
@@ -105,6 +116,11 @@ export function fits(type: string, value: unknown): boolean {
     if (type !== 'time') return typeof value === (type === 'boolean' ? 'boolean' : 'string');
     const day = typeof value === 'string' ? TIME.exec(value)?.[1] : undefined;
     return day !== undefined && new Date(day).toJSON()?.startsWith(day) === true;
+}
+
+function mayOverlap(pattern: string, path: string): boolean {
+    const parts = path.split('/');
+    return pattern.split('/').every((name, index) => index >= parts.length || name === '*' || name === parts[index]);
 }
 
 function isMissing([name, ...rest]: string[], value: unknown): boolean {

@@ -13,6 +13,7 @@ kind = "doc"
 history = { into = "invoice-history" }
 fields = { "/hours" = { merge = "sum" } }
 guards.paid-is-final = { when = ["/stage=paid"], protect = ["/total"], except = ["managers"] }
+guards.no-skipping = { when = ["/state=new"], becomes = ["/state=done"] }
 guards.archive = { when = ["/stage=archived"] }
 `;
 const keyspace = 'invoices';
@@ -55,6 +56,17 @@ describe('a keyspace with guards and a history', { timeout: 4 * DEADLINE_MS, con
         assert.deepEqual([ungranted.code, ungranted.guard, ungranted.path], ['forbidden', undefined, undefined]);
     });
 
+    it('accepts a put of an unchanged read, in which JavaScript spells a number differently', async () => {
+        const body = '{"stage":"paid","total":9.50}';
+        const headers = { authorization: `Bearer ${jwtOf('ada')}` };
+        await fetch(`${cluster.urls[0]}/v1/keyspaces/${keyspace}/keys/spelt`, { method: 'PUT', headers, body });
+        const invoices = connect(cluster.urls, { token: jwtOf('ada'), timeoutMs: DEADLINE_MS }).documents(keyspace);
+        const { value } = await invoices.get('spelt');
+        await invoices.put('spelt', { ...value, note: 'Dented' });
+        const { changes } = (await entriesOf('spelt')).at(-1);
+        assert.deepEqual([value.total, changes.map(({ path }) => path)], [9.5, ['/note']]);
+    });
+
     for (const lost of ['no response', 'a rejection', 'an acknowledgement']) {
         it(`holds a guarded change, and records each other change once, if ${lost} is lost`, async (context) => {
             const tab = await open(context, PAID, { keyspace });
@@ -78,6 +90,19 @@ describe('a keyspace with guards and a history', { timeout: 4 * DEADLINE_MS, con
             }
         });
     }
+
+    it('uploads each step that a guard reads, and combines the others', async (context) => {
+        const tab = await open(context, { state: 'new', total: 90 }, { keyspace });
+        tab.disconnect();
+        for (const change of [{ note: 'D' }, { note: 'Dented' }, { state: 'started' }, { state: 'done' }]) {
+            await tab.edit((invoice) => Object.assign(invoice, change));
+        }
+        await tab.edit((invoice) => (invoice.stage = 'paid'));
+        await tab.edit(lower);
+        await expectGuarded(tab, ['/total', 9]);
+        const written = (await entriesOf(tab.key)).slice(1).map(({ changes }) => changes.map((one) => one.new));
+        assert.deepEqual(written, [['Dented'], ['started'], ['done'], ['paid']]);
+    });
 
     it('names the guard if the other writer has also changed the field', async (context) => {
         const { tab, read } = await race(context, { total: 80 }, lower, PAID, { keyspace });
