@@ -94,18 +94,24 @@ impl PathChange {
 }
 
 impl Transition<'_> {
-    /// The paths that the write changes, removals first. A delete has only the empty path, with the document.
+    /// The paths that the write changes, removals first. A delete ends with the empty path, which has the document.
     pub fn changes(&self) -> Vec<PathChange> {
-        let mut changes = if self.is_delete() { vec![self.deletion()] } else { self.field_changes() };
+        let mut changes = if self.is_delete() { self.deletion() } else { self.field_changes() };
         for change in &mut changes {
             change.replace_large(|value| depth(value) > VALUE_DEPTH_MAX);
         }
         changes
     }
 
-    fn deletion(&self) -> PathChange {
+    /// The document has only one value of each conflict, so those fields are listed too.
+    fn deletion(&self) -> Vec<PathChange> {
+        let conflicts =
+            self.written.iter().filter(|path| path.is_of_the_application() && self.before.has_conflict(path));
+        let mut changes: Vec<PathChange> = conflicts.filter_map(|path| self.change_of(path)).collect();
         let remnant = || document::show(&self.before.folded, |_, all| document::latest(all)).map(|shown| shown.value);
-        PathChange { old: Vec::from_iter(self.before.shown().cloned().or_else(remnant)), ..PathChange::default() }
+        let old = Vec::from_iter(self.before.shown().cloned().or_else(remnant));
+        changes.push(PathChange { old, ..PathChange::default() });
+        changes
     }
 
     fn field_changes(&self) -> Vec<PathChange> {

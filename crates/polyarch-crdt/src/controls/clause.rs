@@ -38,6 +38,11 @@ impl Clause {
         let clauses = alternatives(&mut rest, "", 0)?;
         if rest.is_empty() { Ok(clauses) } else { Err("the parentheses do not match".to_owned()) }
     }
+
+    /// Whether it reads a path in these elements.
+    pub(super) fn is_about(&self, elements: &QueryPath) -> bool {
+        leaves(std::slice::from_ref(self)).iter().any(|leaf| leaf.path.names().starts_with(elements.names()))
+    }
 }
 
 /// All comparisons in some clauses.
@@ -56,7 +61,8 @@ pub(super) fn leaves(clauses: &[Clause]) -> Vec<&Leaf> {
 impl Leaf {
     /// `base` is the path of the element at which the condition's path begins.
     fn parse(text: &str, base: &str) -> Result<Self, String> {
-        if [" or /", " OR /", " and /", " AND /"].iter().any(|word| text.contains(word)) && !text.ends_with('"') {
+        let ends_quoted = text.ends_with('"') || text.ends_with("\"]");
+        if [" or /", " OR /", " and /", " AND /"].iter().any(|word| text.contains(word)) && !ends_quoted {
             return Err("its quotes do not match".to_owned());
         }
         let mut condition = WrittenCondition::parse(text)?.condition();
@@ -161,7 +167,11 @@ fn term_len(text: &str, is_nested: bool) -> usize {
     let mut is_quoted = false;
     let mut is_escaped = false;
     // Before its operator, a term is a path.
-    let is_comparison = |end: usize| WrittenCondition::parse(text[..end].trim_end()).is_ok();
+    let mut has_operator = false;
+    let mut is_comparison = |end: usize| {
+        has_operator = has_operator || WrittenCondition::parse(text[..end].trim_end()).is_ok();
+        has_operator
+    };
     for (at, character) in text.char_indices() {
         if is_quoted {
             is_quoted = is_escaped || character != '"';
@@ -226,6 +236,7 @@ mod tests {
             ("/l has ( /sku=a b /n>1 )", r#"[/l/*/sku:"a b" /l/*/n:1]"#),
             (r#"/l/* has (""=a or /u starts-with /api)"#, r#"[(/l/*:"a" | /l/*/u:"/api")]"#),
             (r#"/l has (/m has (/a="x) or /b"))"#, r#"[[/l/*/m/*/a:"x) or /b"]]"#),
+            (r#"/a one-of ["x","y or /z"]"#, r#"/a:["x","y or /z"]"#),
             ("/a=Tom and Jerry (1940)", r#"/a:"Tom and Jerry (1940)""#),
             ("/a=it has (/no) end", r#"/a:"it has (/no) end""#),
         ] {

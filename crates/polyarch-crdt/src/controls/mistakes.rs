@@ -111,20 +111,30 @@ impl ParsedGuard {
     }
 
     fn check_kinds(&self) -> Result<(), String> {
-        let needs_target =
-            |clause: &Clause| matches!(clause, Clause::Leaf(leaf) if is_bound(&leaf.path, self.each.as_ref()));
-        let has_when = if self.each.is_some() { self.when.iter().any(needs_target) } else { !self.when.is_empty() };
+        let has_when = match &self.each {
+            Some(each) => self.when.iter().any(|clause| needs_element(clause, each)),
+            None => !self.when.is_empty(),
+        };
         if self.on == [WriteKind::Create] && has_when {
             return Err("`when` never holds before a creation; state the condition in `becomes`".to_owned());
         }
-        if self.on == [WriteKind::Delete]
-            && !(self.becomes.is_empty() && self.stated.is_empty() && self.allowed.is_empty())
-        {
+        // The document remains after the delete of an element.
+        let has_becomes = self.each.is_none() && !self.becomes.is_empty();
+        if self.on == [WriteKind::Delete] && (has_becomes || !self.stated.is_empty() || !self.allowed.is_empty()) {
             return Err(
                 "a delete removes everything, so `protect`, `allow` and `becomes` need other kinds in `on`".to_owned()
             );
         }
         Ok(())
+    }
+}
+
+/// Whether a condition cannot hold without the element of `each`.
+fn needs_element(clause: &Clause, each: &QueryPath) -> bool {
+    match clause {
+        Clause::Leaf(leaf) => is_bound(&leaf.path, Some(each)),
+        Clause::Any(groups) => groups.iter().all(|group| group.iter().any(|one| needs_element(one, each))),
+        Clause::Element(..) => false,
     }
 }
 
@@ -258,14 +268,18 @@ fn is_suspect_name(name: &str) -> bool {
 }
 
 fn value_probes(leaf: &Leaf) -> Vec<(Condition, String)> {
+    let path = leaf.path.as_str();
+    if leaf.is_personal() {
+        let shown = printable(path);
+        let warning = format!("no document has a string at `{shown}`; the elements of an array are `{shown}/*`");
+        return vec![(Condition::new(path, Operator::StartsWith, &Value::from("")), warning)];
+    }
     let (operator, relation) = match leaf.condition.operator {
-        _ if leaf.is_personal() => return Vec::new(),
         Operator::Equal | Operator::NotEqual | Operator::OneOf | Operator::NoneOf => (Operator::Equal, "the value"),
         Operator::StartsWith => (Operator::StartsWith, "a value that starts with"),
         Operator::Contains => (Operator::Contains, "a value that contains"),
         _ => return Vec::new(),
     };
-    let path = leaf.path.as_str();
     let probe = |value: Value| {
         (Condition::new(path, operator, &value), format!("no document has {relation} {value} at `{}`", printable(path)))
     };

@@ -109,7 +109,10 @@ impl Transition<'_> {
             let path = value_path(field);
             // A small addition can be below the precision of a read.
             let adds = || self.addition(&path).is_some_and(|amount| amount.as_f64() != Some(0.0));
-            self.keeps_value(&path, is_exact) && !self.is_unsure(&path) && !adds()
+            // An equal sibling can remain, which another site removes.
+            let is_put = self.after.visible.siblings(field).iter().any(|sibling| sibling.dot == self.dot);
+            let is_removal = field.is_of_the_application() && !is_put;
+            !is_removal && self.keeps_value(&path, is_exact) && !self.is_unsure(&path) && !adds()
         };
         fields.map(is_repeated).collect()
     }
@@ -136,9 +139,14 @@ impl Transition<'_> {
         self.written.contains(path) && (self.is_unsure(path) || self.keeps_value(path, false))
     }
 
+    /// Whether the write replaces a value of the field that the node has not received.
+    pub(super) fn is_unseen(&self, path: &FieldPath) -> bool {
+        self.unseen.contains(path)
+    }
+
     /// Whether the two documents do not have all values that the write replaces or leaves in a field.
     fn is_unsure(&self, path: &FieldPath) -> bool {
-        self.unseen.contains(path) || self.before.is_unsettled(path) || self.after.is_unsettled(path)
+        self.is_unseen(path) || self.before.is_unsettled(path) || self.after.is_unsettled(path)
     }
 
     fn keeps_value(&self, path: &FieldPath, is_exact: bool) -> bool {

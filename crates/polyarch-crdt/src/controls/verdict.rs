@@ -6,7 +6,7 @@ use std::cell::{LazyCell, OnceCell};
 
 use serde_json::Value;
 
-use super::clause::{Clause, leaves};
+use super::clause::{Clause, Leaf, leaves};
 use super::difference::{Allowed, Target, changed_path, elements, overlaps};
 use super::guard::{ParsedGuard, WriteKind};
 use super::reading::{Bound, Reading, record_of};
@@ -79,13 +79,37 @@ impl ParsedGuard {
             } else if kind == WriteKind::Delete {
                 Some(target.path.clone())
             } else {
-                changes.first(&target).or(changes_deadline.then(String::new))
+                // All fields of a new document change, so a condition shows better which one is wrong.
+                let is_new = kind == WriteKind::Create && each.is_none() && self.stated.is_empty();
+                let cause = |changed| if is_new { self.holding_path(&after).unwrap_or(changed) } else { changed };
+                changes.first(&target).map(cause).or(changes_deadline.then(String::new))
             };
             if found.is_some() {
                 return found;
             }
         }
-        None
+        let each = each.filter(|_| self.on != [WriteKind::Create])?;
+        let rejects_removal = LazyCell::new(|| after.all_hold(&becomes, Some(Bound { path: "", value: &empty })));
+        // The node cannot examine an element that it has not received, or that is in the other array of a conflict.
+        let has_hidden_elements = |field: &FieldPath| {
+            let is_array = field.as_str().matches('/').count() < each.names().len();
+            write.is_unseen(field) || (is_array && write.before.has_conflict(field) && *rejects_removal)
+        };
+        let field = write.hidden_changes().iter().find(|field| has_hidden_elements(field) && self.protects(field))?;
+        let mut conditions = self.when.iter().zip(&when);
+        let may_hold = conditions.all(|(clause, check)| clause.is_about(each) || before.holds(check, None));
+        may_hold.then(|| field.as_str().to_owned())
+    }
+
+    /// The path of the first comparison of `becomes` that holds.
+    fn holding_path(&self, after: &Reading<'_>) -> Option<String> {
+        let holds = |leaf: &Leaf| after.all_hold(&after.checks(&[Clause::Leaf(leaf.clone())], None), None);
+        leaves(&self.becomes).into_iter().find(|leaf| holds(leaf)).map(|leaf| leaf.path.as_str().to_owned())
+    }
+
+    fn protects(&self, field: &FieldPath) -> bool {
+        self.protected.iter().any(|protected| overlaps(protected, field))
+            && !Allowed::of(&self.allowed).at(field.as_str()).is_all()
     }
 
     fn targets<'a>(&self, write: &'a Transition<'_>) -> Vec<Target<'a>> {

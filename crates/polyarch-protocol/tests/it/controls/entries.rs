@@ -177,3 +177,13 @@ fn an_entry_follows_those_that_its_writer_has_whatever_the_clocks() {
         assert!(listed[1]["time"].as_str() < listed[0]["time"].as_str(), "an entry keeps the time of its writer");
     }
 }
+
+#[test]
+fn the_entry_of_a_delete_has_all_values_of_a_conflict() {
+    let node = &mut with_history("");
+    write(node, "admin", put(r#"{"price":90}"#)).unwrap();
+    write(node, "admin", over(set("/price", Some("9")), &Supersede::Nothing)).unwrap();
+    write(node, "admin", delete()).unwrap();
+    let expected = json!([{"path": "/price", "old": [90, 9]}, {"path": "", "old": [{"price": 9}]}]);
+    assert_eq!(entries(node)[2]["changes"], expected);
+}

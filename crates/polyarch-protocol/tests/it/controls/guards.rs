@@ -238,3 +238,30 @@ fn the_elements_of_a_list_can_change_places_but_not_prices() {
     assert_eq!(verdict(node, put(&order([(2, 90), (1, 5)]))), "/items/~[id]1/price");
     assert_eq!(verdict(node, put(&order([(2, 5), (1, 90)]))), "allowed");
 }
+
+#[test]
+fn a_guard_of_elements_protects_those_that_the_node_does_not_show() {
+    let definition = json!({"each": "/notes/*", "on": ["update", "delete"]});
+    let node = &mut guarded("", definition.clone(), r#"{"notes":[1,2]}"#);
+    write(node, "admin", over(set("/notes", Some("[1,3]")), &Supersede::Nothing)).unwrap();
+    assert_eq!(verdict(node, set("/notes", Some("[1,3]"))), "/notes");
+
+    let mut cluster = crate::support::Cluster::upgraded(2);
+    create(&mut cluster.nodes[0], "/notes=@list:id");
+    cluster.nodes[0].command(guard("g", definition)).unwrap();
+    write(&mut cluster.nodes[0], "ada", put(r#"{"notes":[{"id":1}]}"#)).unwrap();
+    cluster.heal();
+    write(&mut cluster.nodes[1], "ada", put(r#"{"notes":[{"id":1},{"id":2,"text":"a"}]}"#)).unwrap();
+    let (_, ahead) = read(&mut cluster.nodes[1]);
+    for text in [r#"{"notes":[{"id":1}]}"#, r#"{"notes":[{"id":1},{"id":2,"text":"b"}]}"#] {
+        assert_ne!(verdict(&mut cluster.nodes[0], over(put(text), &ahead)), "allowed", "{text}");
+    }
+}
+
+#[test]
+fn the_rejection_of_a_new_document_names_the_wrong_field() {
+    let node = &mut with_history("");
+    node.command(guard("g", json!({"on": ["create"], "becomes": ["/shop absent or /stage none-of new"]}))).unwrap();
+    assert_eq!(verdict(node, put(r#"{"a":1,"shop":1,"stage":"done"}"#)), "/stage");
+    assert_eq!(verdict(node, put(r#"{"a":1,"stage":"new"}"#)), "/shop");
+}

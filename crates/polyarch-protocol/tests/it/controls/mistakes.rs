@@ -28,6 +28,7 @@ fn a_new_guard_that_can_never_apply_is_rejected() {
         (json!({"protect": ["/total/net"]}), "has the type number"),
         (json!({"protect": ["/a/b"], "allow": ["/a"]}), "`allow` covers"),
         (json!({"on": ["create"], "when": ["/a=1"]}), "never holds"),
+        (json!({"each": "/l/*", "on": ["create"], "when": ["/l/*/a=1 or /l/*/b=1"]}), "never holds"),
         (json!({"on": ["delete"], "protect": ["/a"]}), "removes everything"),
         (json!({"on": ["insert"]}), "`on` can have"),
         (json!({"each": "/lines"}), "`each` needs"),

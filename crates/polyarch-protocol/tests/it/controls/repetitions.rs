@@ -36,9 +36,22 @@ fn another_spelling_of_a_declared_value_changes_it_only_in_a_field_edit() {
         for supersede in [Supersede::Held, read(node).1] {
             assert_eq!(write(node, "ada", over(put(&respelled), &supersede)).unwrap().dot, None, "{forms}");
         }
+        assert_eq!(write(node, "ada", set("", Some(&respelled))).unwrap().dot, None, "a put that keeps the deadline");
         write(node, "ada", put(&respelled.replace(r#"{"id":2}"#, r#"{"id":2,"qty":1}"#))).unwrap();
         assert!(matches!(write(node, "ada", set("/price", Some("9.5"))), Err(Refusal::Guarded(_))));
         write(node, "admin", set("/price", Some("9.5"))).unwrap();
         assert_eq!(read(node).0["price"], 9.5);
     }
+}
+
+#[test]
+fn the_removal_of_one_of_two_equal_values_is_stored() {
+    let node = &mut with_history("");
+    write(node, "admin", put(r#"{"role":"chief","n":1}"#)).unwrap();
+    let (_, first) = read(node);
+    node.command(Command::SetHistory { keyspace: "d".into(), history: None }).unwrap();
+    write(node, "admin", over(set("/role", Some("\"chief\"")), &Supersede::Nothing)).unwrap();
+    node.command(history("h", None)).unwrap();
+    write(node, "admin", over(set("/role", None), &first)).unwrap();
+    assert_eq!(node.record(KEY).siblings(&"/role".into()).len(), 1);
 }

@@ -97,7 +97,7 @@ impl Entries {
     pub(in crate::replica::write) fn shorten_deletes(&mut self) {
         for pending in self.pending.iter_mut().filter(|pending| is_delete(&pending.entry)) {
             self.bytes -= json(&pending.entry).len();
-            pending.entry.changes[0].shorten(SHORT_BYTES_MAX);
+            pending.entry.changes.iter_mut().for_each(|change| change.shorten(SHORT_BYTES_MAX));
             self.bytes += json(&pending.entry).len();
         }
     }
@@ -167,7 +167,7 @@ fn last_entry(
 
 /// The kind of the entry can also be `undo`.
 fn is_delete(entry: &HistoryEntry) -> bool {
-    matches!(&entry.changes[..], [only] if only.path.is_empty() && only.new.is_none())
+    entry.changes.last().is_some_and(|last| last.path.is_empty() && last.new.is_none())
 }
 
 /// Replaces the largest values with their hashes, and then omits the largest changes. Those must not displace the small

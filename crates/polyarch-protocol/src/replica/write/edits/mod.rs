@@ -20,7 +20,7 @@ mod under_review;
 use self::documents::Documents;
 pub(super) use self::entries::Entries;
 pub(in crate::replica) use self::parsed::ParsedWrites;
-use self::repetitions::Repetition;
+use self::repetitions::Repetitions;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
@@ -65,7 +65,7 @@ impl<S: Storage> Editor<'_, S> {
     ) -> Result<Vec<Change>, Refusal> {
         let mut updates = self.deadline_updates(&edits, expiries, writer)?;
         let has_controls = !self.view.catalog.controls().is_empty();
-        let repetition = if has_controls { Repetition::of(&edits, self.restores) } else { Repetition::Nothing };
+        let repetitions = if has_controls { Repetitions::of(&edits, self.restores) } else { None };
         let mut puts = 0;
         let mut documents = Documents::new();
         let edits = additions::joined(edits);
@@ -86,8 +86,8 @@ impl<S: Storage> Editor<'_, S> {
         if has_duplicate_field(&changes) {
             return Err(Refusal::DuplicateKey);
         }
-        if repetition != Repetition::Nothing {
-            self.drop_repetitions(&mut changes, &mut updates, repetition, writer)?;
+        if let Some(repetitions) = &repetitions {
+            self.drop_repetitions(&mut changes, &mut updates, repetitions, writer)?;
         }
         let mut outlived = Vec::new();
         if !updates.is_empty() {

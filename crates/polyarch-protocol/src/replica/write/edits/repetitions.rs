@@ -3,7 +3,9 @@
 //! A field that only repeats its value is not written. It would outlive a concurrent change, which no guard and no entry
 //! could show. A document that comes under a guard against its delete also loses its deadline.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 
 use super::deadlines::Updates;
 use super::{Editor, Writer};
@@ -14,25 +16,20 @@ use crate::model::write_set::Change;
 use crate::storage::Storage;
 
 /// The values that count as repetitions in a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Repetition {
-    /// None, because the write restores or converts stored values.
-    Nothing,
-    /// Equal values. A field edit can be meant to change only a spelling.
-    Equal,
-    /// Also other spellings of a declared number, which a client can have parsed.
-    Alike,
+pub(super) struct Repetitions {
+    /// The keys of field edits, which can be meant to change only a spelling. In other writes, another spelling of a
+    /// declared number repeats it, because a client can have parsed it.
+    exact_keys: BTreeSet<Bytes>,
 }
 
-impl Repetition {
-    pub(super) fn of(edits: &[Edit], restores: bool) -> Self {
+impl Repetitions {
+    /// `None` if the write restores or converts stored values.
+    pub(super) fn of(edits: &[Edit], restores: bool) -> Option<Self> {
         if restores || edits.iter().any(|edit| edit.action.is_conversion()) {
-            Self::Nothing
-        } else if edits.iter().any(|edit| matches!(edit.action, Action::SetFields(_))) {
-            Self::Equal
-        } else {
-            Self::Alike
+            return None;
         }
+        let is_exact = |edit: &&Edit| matches!(&edit.action, Action::SetFields(fields) if fields.iter().all(|one| !one.path.as_str().is_empty()));
+        Some(Self { exact_keys: edits.iter().filter(is_exact).map(|edit| edit.key.clone()).collect() })
     }
 }
 
@@ -41,7 +38,7 @@ impl<S: Storage> Editor<'_, S> {
         &mut self,
         changes: &mut Vec<Change>,
         updates: &mut Updates,
-        repetition: Repetition,
+        repetitions: &Repetitions,
         writer: Writer,
     ) -> Result<(), Refusal> {
         let all = self.view.catalog.controls();
@@ -63,7 +60,7 @@ impl<S: Storage> Editor<'_, S> {
             let (repeated, is_kept) = self.with_transition(&stored, &own, writer != Writer::Reviewer, |write| {
                 let fields = own.iter().map(|change| &change.field);
                 let is_kept = stored.has_expiry() && guards.values().any(|guard| guard.begins_to_keep(write));
-                (write.repetitions(fields, repetition == Repetition::Equal), is_kept)
+                (write.repetitions(fields, repetitions.exact_keys.contains(key.key())), is_kept)
             });
             for (at, is_repeated) in indexes.into_iter().zip(repeated) {
                 is_dropped[at] = is_repeated;
