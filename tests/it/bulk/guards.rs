@@ -68,8 +68,10 @@ fn guards_are_checked_against_the_stored_documents() {
     let findings = listed.iter().map(|guard| (guard["covered"].clone(), guard["warnings"].as_array().unwrap().len()));
     assert_eq!(findings.collect::<Vec<_>>(), [(json!(1), 0), (json!(0), 2)]);
 
+    let personal = format!("{SCHEMA}guards.own = {{ when = ['/total none-of {{sub}}'] }}");
+    cluster.at_with_input(1, "schema apply -", personal.as_bytes()).ok().says("has a string at `/total`");
     let empty = format!("{SCHEMA}guards.never = {{ when = ['/paid=true', '/paid=false'] }}");
-    cluster.at_with_input(1, "schema apply -", empty.as_bytes()).exits(1).says("never");
+    cluster.at_with_input(1, "schema apply -", empty.as_bytes()).exits(3).says("no value meets");
 }
 
 #[test]

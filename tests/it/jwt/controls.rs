@@ -114,6 +114,18 @@ fn conflicting_values_have_their_authors_and_undo_selects_a_site_and_restores_th
 }
 
 #[test]
+fn a_longer_retention_reports_a_site_that_is_cut_off() {
+    let keys = KeyFile::secret();
+    let sites = keys.start(2, SETTINGS);
+    let keeping = |keep: &str| SCHEMA.replace("\"orders-log\"", &format!("\"orders-log\", keep = \"{keep}\""));
+    apply(&sites, &keeping("1d"));
+    sites.partition(|| {
+        let applied = sites.cluster.at_with_input(1, "schema apply -", keeping("400d").as_bytes()).ok();
+        applied.says("run `polyarch keyspace history orders --into orders-log --keep 400d`");
+    });
+}
+
+#[test]
 fn a_guard_sees_the_value_that_a_rule_in_lua_has_chosen() {
     let keys = KeyFile::secret();
     let sites = keys.start(2, SETTINGS);

@@ -14,7 +14,7 @@ pub(crate) use decoder::Charset;
 pub use decoder::marked_encoding;
 use decoder::{Decoder, SIGNATURE_BYTES};
 pub use escape::{escaped, is_unprintable, printable, printable_line, quoted, shortened, unescaped};
-pub use polyarch_model::duration::parse_duration;
+pub use polyarch_model::duration::{duration_text, parse_duration};
 
 /// Opens text that may be compressed with gzip. The result is valid UTF-8 without a BOM.
 pub(crate) fn open<'a>(input: impl Read + 'a, charset: Charset) -> io::Result<Box<dyn BufRead + 'a>> {

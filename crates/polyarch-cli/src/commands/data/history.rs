@@ -1,7 +1,10 @@
 //! `polyarch history` and `polyarch keyspace history`: who has changed a document.
 
+use std::time::Duration;
+
 use clap::Args;
-use polyarch_client::{Client, HistoryEntry, HistorySetting, LargeValue, PathChange};
+use polyarch_client::{Client, Error, HistoryEntry, HistorySetting, LargeValue, PathChange, Refusal, WriteConcern};
+use polyarch_transfer::text::duration_text;
 use serde_json::json;
 
 use super::read_flags::LookupArguments;
@@ -9,7 +12,9 @@ use super::record::RecordPlace;
 use crate::commands::{announce, spinner};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
-use crate::terminal::{Output, counted, note, printable_line, quoted};
+use crate::terminal::{Output, counted, note, printable_line, quoted, warn};
+
+const RETENTION_WAIT: Duration = Duration::from_secs(5);
 
 /// Show who has changed a document, newest first
 #[derive(Debug, Args)]
@@ -99,13 +104,16 @@ impl KeyspaceHistory {
         if into.is_some() || off {
             let session = client.session();
             let history = into.map(|into| HistorySetting::new(into, keep));
+            let had_lifetime = session.controls(&name).await?.history.is_some_and(|old| old.keep_ms.is_some());
             let written = session.set_history(&name, history.clone()).await?;
             if !off && !json && keep.is_none() {
                 note("entries never expire; --keep limits their lifetime");
             }
-            // The entries that others write until they have the setting need the extension too.
             let announced = announce(&session, &written, json).await;
             if let Some(history) = &history {
+                if had_lifetime {
+                    await_retention(&session, &name, history).await;
+                }
                 extend_entries(&session, history).await?;
             }
             return announced;
@@ -125,11 +133,28 @@ impl KeyspaceHistory {
     }
 }
 
+/// Waits for the members, whose entries have the old lifetime until they have the setting.
+pub(super) async fn await_retention(session: &Client, keyspace: &str, history: &HistorySetting) {
+    if session.with_timeout(RETENTION_WAIT).await_replication(WriteConcern::All).await.is_err() {
+        let keep = history.keep_ms.map(|ms| format!(" --keep {}", duration_text(ms)));
+        warn(&format!(
+            "a member does not have the new setting, so its entries keep the old lifetime. When it is back, run \
+             `polyarch keyspace history {keyspace} --into {}{}`",
+            history.into,
+            keep.unwrap_or_default()
+        ));
+    }
+}
+
 /// Gives the stored entries a longer lifetime of the setting.
 pub(super) async fn extend_entries(client: &Client, history: &HistorySetting) -> Result<(), Failure> {
     let progress = spinner("entries");
     let result = client.extend_history(history, |examined| progress.set_position(examined)).await;
     drop(progress);
+    if let Err(Error::Refused(Refusal::HistoryEntry(_))) = result {
+        warn("stored entries keep their deadlines, because the node is of release 0.8");
+        return Ok(());
+    }
     let extended =
         result.map_err(|error| Failure::from(error).or_hint("repeat the command, or older entries expire early"))?;
     if extended > 0 {

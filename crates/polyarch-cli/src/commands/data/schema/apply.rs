@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::commands::data::forms::survey;
 use crate::commands::data::guard_survey::GuardSurvey;
-use crate::commands::data::history::extend_entries;
+use crate::commands::data::history::{await_retention, extend_entries};
 use crate::commands::data::types::note_misfits;
 use crate::commands::spinner;
 use crate::failure::Failure;
@@ -260,10 +260,14 @@ impl Applying<'_> {
             let old = held.and_then(|held| held.controls.history.as_ref());
             let longer = target.controls.history.as_ref().filter(|new| extends(new, old));
             // Once the setting is stored, a repetition after an interruption finds no difference.
-            if let Some(history) = longer.filter(|new| old.is_some_and(|old| old.into == new.into)) {
+            let raised = longer.filter(|new| old.is_some_and(|old| old.into == new.into));
+            if let Some(history) = raised {
                 extend_entries(self.client, history).await?;
             }
             self.client.set_controls(name, &target.controls).await?;
+            if let Some(history) = raised {
+                await_retention(self.client, name, history).await;
+            }
             if let Some(history) = longer {
                 extend_entries(self.client, history).await?;
             }
