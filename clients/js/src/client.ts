@@ -72,15 +72,8 @@ export interface Conversion {
 /**
  * Creates a client of the nodes at these URLs, such as `http://127.0.0.1:7405`. It sends nothing yet.
  *
- * In Node.js, calls use the client's own HTTP/1.1 connections, which need the least CPU time. A connection has one call
- * at a time, and is closed after about 4 s without a call. In these cases, the client follows the program's own HTTP
- * setup instead:
- *
- * - If the program has set a proxy, a mock or an `Agent` with options by undici's `setGlobalDispatcher`, calls use that
- *   dispatcher, unless the client has `ca`.
- * - If a tracer subscribes to the diagnostics channel `undici:request:create`, calls use undici.
- * - If the program has replaced the global `fetch` before `connect`, or runs in Bun or Deno, calls use `fetch`, unless
- *   the client has `ca`.
+ * In Node.js, a client without `ca` sends its calls through undici's global dispatcher, so it follows the program's
+ * proxy or mock. It uses `fetch` instead in Bun and Deno, and if the program has replaced that before `connect`.
  */
 export function connect(urls: string | readonly string[], options: ConnectOptions = {}): Client {
     const { token, ca, placement, session: sessionToken, fetch: ownFetch, ...callOptions } = options;

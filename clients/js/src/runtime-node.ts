@@ -2,8 +2,6 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Dispatcher } from 'undici';
-import { hasOwnDispatcher, isTraced } from './direct/bypass.js';
-import { Pool } from './direct/pool.js';
 import { dispatch } from './dispatch.js';
 import { fetching, type Http } from './http.js';
 
@@ -24,27 +22,11 @@ export const VIEW_HEADERS: Record<string, string> = { 'Accept-Encoding': 'identi
 /** Some frameworks cache what `fetch` returns, unless it has this option. */
 export const FETCH_CACHE: 'no-store' | undefined = 'no-store';
 
-/** The connections of all clients without `ca`, by the URL of their node. */
-const sharedPools = new Map<string, Pool>();
-
 /** The transport of a client without the option `fetch`. It trusts only the certificates `ca`, if they are given. */
 export function defaultHttp(ca?: string): Http {
     const fallback = fetching(fetch, FETCH_CACHE);
-    const isNode = !('Bun' in globalThis || 'Deno' in globalThis);
     // A program that has replaced `fetch` expects to see the requests. Bun and Deno have no complete undici.
-    if (ca === undefined && (fetch !== BUILT_IN_FETCH || !isNode)) return fallback;
-    const undici = lazyUndiciHttp(ca, fallback);
-    const pools = ca === undefined ? sharedPools : new Map<string, Pool>();
-    const exchange: Http['exchange'] = (url, path, outgoing, silenceMs) => {
-        const needsUndici = !isNode || isTraced() || (ca === undefined && hasOwnDispatcher());
-        if (needsUndici) return undici.exchange(url, path, outgoing, silenceMs);
-        if (!pools.has(url)) pools.set(url, new Pool(url, ca));
-        return pools.get(url)!.exchange(path, outgoing, silenceMs);
-    };
-    return { exchange, fetch: undici.fetch };
-}
-
-function lazyUndiciHttp(ca: string | undefined, fallback: Http): Http {
+    if (ca === undefined && (fetch !== BUILT_IN_FETCH || 'Bun' in globalThis || 'Deno' in globalThis)) return fallback;
     let http: Http | undefined;
     const load = async () => {
         try {

@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url';
 
 const INDEX = pathToFileURL(createRequire(import.meta.url).resolve('polyarch'));
 
-/** @param {string} path Such as `direct/pool.js`. */
+/** @param {string} path Such as `session.js`. */
 export function importInternal(path) {
     return import(new URL(path, INDEX).href);
 }
