@@ -2,20 +2,16 @@
 
 import { segment } from './bytes.js';
 import { parse } from './json.js';
-import { hasDecimalString, type Types } from './numbers.js';
+import { hasDecimalString, type Types, typesOfRules } from './numbers.js';
 import type { Transport } from './transport.js';
-
-const TYPE_RULE = /^@(number|integer|time|text|string|boolean)$/;
 
 interface Rules {
     rules: { fields: string; rule: string }[];
 }
 
-/** Asks a node only if the default has a string that could be a number. A type precedes a sum. */
+/** Asks a node only if the default has a string that could be a number. */
 export async function typesOfDefault(transport: Transport, keyspace: string, text: string): Promise<Types | undefined> {
     if (!hasDecimalString(parse(text))) return undefined;
     const { rules } = await transport.read<Rules>({ method: 'GET', path: `/v1/keyspaces/${segment(keyspace)}/rules` });
-    const types = rules.filter(({ rule }) => TYPE_RULE.test(rule)).map(({ fields, rule }) => [fields, rule.slice(1)]);
-    const sums = rules.filter(({ rule }) => rule === '@sum').map(({ fields }) => [fields, 'number']);
-    return [...types, ...sums];
+    return typesOfRules(rules);
 }

@@ -7,6 +7,7 @@ import { isObject, pointer } from './json.js';
 /** Pairs of a pattern and its type, from a read. The first pattern that matches applies. */
 export type Types = string[][];
 
+export const TYPE_RULE = /^@(number|integer|time|text|string|boolean)$/;
 const DECIMAL = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?$/i;
 /** A node reads no longer string as a number. */
 const DECIMAL_LENGTH_MAX = 768;
@@ -21,6 +22,13 @@ interface Place {
     field: string;
     /** What the stored document has at the path. */
     stored?: unknown;
+}
+
+/** The types among a keyspace's rules. A type precedes a sum. */
+export function typesOfRules(rules: { fields: string; rule: string }[]): Types {
+    const types = rules.filter(({ rule }) => TYPE_RULE.test(rule)).map(({ fields, rule }) => [fields, rule.slice(1)]);
+    const sums = rules.filter(({ rule }) => rule === '@sum').map(({ fields }) => [fields, 'number']);
+    return [...types, ...sums];
 }
 
 /** Converts those strings in the parsed value at `root`, in place. One with more digits than a `number` remains. */

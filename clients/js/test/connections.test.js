@@ -6,7 +6,7 @@ import { createServer as createHttpServer } from 'node:http';
 import { createServer as createHttpsServer } from 'node:https';
 import { text as textOf } from 'node:stream/consumers';
 import { before, describe, it } from 'node:test';
-import { connect } from 'polyarch';
+import { connect, UnavailableError } from 'polyarch';
 import * as undici from 'undici';
 import { run } from './cluster.js';
 
@@ -56,7 +56,8 @@ describe('a client with a private CA', () => {
         const respond = context.mock.fn((request, response) => response.end('{"members":[]}'));
         const url = await start(context, respond);
         const misnamed = connect(url.replace('127.0.0.1', 'localhost'), { ca: pem, timeoutMs: 1_000 });
-        for (const db of [connect(url, { timeoutMs: 1_000 }), misnamed]) await assert.rejects(db.requiredMembers('doc'));
+        const distrusting = connect(url, { timeoutMs: 1_000 });
+        for (const db of [distrusting, misnamed]) await assert.rejects(db.requiredMembers('doc'), UnavailableError);
         assert.equal(respond.mock.callCount(), 0);
         assert.deepEqual(await connect(url, { ca: pem }).requiredMembers('doc'), []);
     });

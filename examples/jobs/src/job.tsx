@@ -4,6 +4,7 @@ import type { LocalDocuments, Store } from 'polyarch/offline';
 import { useDocument } from 'polyarch/react';
 import { memo } from 'react';
 import { Details } from './details';
+import { Price } from './price';
 
 const STEPS = ['Isolate the supply', 'Clean the filter', 'Test for leaks'];
 const PARTS = ['Gasket', 'Valve'];
@@ -15,6 +16,8 @@ export interface Job {
     /** The key of the next visit. */
     followUp?: string;
     note?: string;
+    /** A string while it is typed, as in "10.". */
+    price?: number | string;
     /** The steps that are done. */
     checklist?: string[];
     parts?: Record<string, number>;
@@ -79,6 +82,9 @@ export const JobCard = memo(function JobCard({ id, store, jobs }: Props) {
                     <button aria-label={`Use ${part}`} onClick={() => count(part, 1)}>+</button>
                 </div>
             ))}
+            {!conflicts['/price'] && (
+                <Price value={value.price} write={(text) => jobs.edit(id, (job) => (job.price = text || undefined))} />
+            )}
             <h3>Note</h3>
             {!conflicts['/note'] && (
                 <textarea aria-label="Note" rows={3} value={note} onChange={(event) => write(event.target.value)} />

@@ -12,16 +12,25 @@ import type { Declarations } from './forms.js';
 import { type Source, sourceOf } from './mirror.js';
 import { rebased } from './plan.js';
 import { type Draft, idOf, parsed, textOf } from './records.js';
-import { observeAssignments } from './sums.js';
+import { changedLeaves, onlyAdds } from './sums.js';
+import { typedIn } from './typing.js';
 
-const savedDocuments = new WeakSet<object>();
+/** The save of a read. All forms that were opened from one version of a document share that read. */
+interface Save {
+    document: object;
+    declarations: Declarations;
+    /** The changed paths. A new document has none. */
+    paths: string[];
+}
+
+const earlierSaves = new WeakMap<object, Set<Save>>();
 
 /** Edits of several documents, which are applied together or held together. The methods are those of a handle. */
 export class LocalBatch {
     readonly #edits: Edits;
     readonly #changes: Change[] = [];
-    /** The documents of the saves, by keyspace and key. */
-    readonly #forms = new Map<string, object>();
+    /** By keyspace and key. */
+    readonly #forms = new Map<string, Save>();
     #isCommitted = false;
 
     /** @internal */
@@ -30,9 +39,8 @@ export class LocalBatch {
     }
 
     edit<T>(handle: LocalDocuments<T>, key: string, change: (draft: T) => unknown, options?: { default?: T }): this {
-        return this.#modify('edit', handle, key, options, (text = '{}', types, onAssignment) => {
+        return this.#modify('edit', handle, key, options, (text = '{}', types) => {
             const document = withNumbers(parse(text, true), types) as T;
-            if (onAssignment) observeAssignments(handle.copy.mirror.schema.declarations, '', document, onAssignment);
             checkEditedInPlace(synchronous(change(document)), document, text, types);
             return document;
         });
@@ -56,25 +64,28 @@ export class LocalBatch {
             throw new TypeError('`save` needs the object that `get`, `peek` or a hook has returned for this keyspace');
         }
         const { key, value: sent, origin, forms } = source;
-        const saved = storedText(value, sent, origin.types);
-        if (saved === sent && !savedDocuments.has(document)) return this;
+        const { declarations } = handle.copy.mirror.schema;
+        const types = declarations.typesWith(origin.types);
+        const saved = storedText(value, sent, types);
+        const typed = typedIn(declarations, value, types);
+        if (saved === sent && !earlierSaves.get(document)?.size) return this;
         checkConflicts(key, source.conflicts, parsed(sent), parse(saved));
         this.#add(handle, key, (draft) => {
             const hasNewConflict = Object.keys(draft.conflicts).some((path) => !(path in source.conflicts));
             if (draft.value === sent && !hasNewConflict) {
-                if (sent !== undefined) return { value: saved };
-                return { value: saved, default: undefined, isBlind: mayBeOutside(handle, draft) };
+                if (sent !== undefined) return { value: saved, typed };
+                return { value: saved, default: undefined, isBlind: mayBeOutside(handle, draft), typed };
             }
             if (sent === undefined) {
                 return { value: draft.value, form: { sent, origin, value: saved, default: undefined, isBlind: true } };
             }
-            const { declarations } = handle.copy.mirror.schema;
             const form = { sent: baseOf(source, saved, draft, declarations), origin, forms, value: saved };
             const change = { path: '', before: parse(form.sent), after: parse(saved) };
             const shown = rebased(declarations, change, parsed(draft.value));
-            return { value: textOf(shown), form };
+            return { value: textOf(shown), form, typed };
         });
-        this.#forms.set(idOf(source), document);
+        const paths = sent === undefined ? [] : changedLeaves(declarations, parse(sent), parse(saved));
+        this.#forms.set(idOf(source), { document, declarations, paths });
         return this;
     }
 
@@ -102,16 +113,13 @@ export class LocalBatch {
         if (this.#changes.filter((change) => this.#forms.has(idOf(change))).length > this.#forms.size) {
             throw new TypeError('a `save` must be the only edit of its document in a batch, so nothing was stored');
         }
-        const documents = [...this.#forms.values()];
-        // A second difference from the same read would add to a sum again.
-        if (documents.some((document) => savedDocuments.has(document))) {
-            throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
-        }
-        for (const document of documents) savedDocuments.add(document);
+        const saves = [...this.#forms.values()];
+        saves.forEach(checkNotRepeated);
+        for (const save of saves) earlierSaves.set(save.document, new Set(earlierSaves.get(save.document)).add(save));
         try {
             await this.#edits.apply(this.#changes);
         } catch (error) {
-            for (const document of documents) savedDocuments.delete(document);
+            for (const save of saves) earlierSaves.get(save.document)?.delete(save);
             throw error;
         }
     }
@@ -121,22 +129,27 @@ export class LocalBatch {
         handle: LocalDocuments<T>,
         key: string,
         options: { default?: T } = {},
-        change: (text?: string, types?: Types, onAssignment?: () => void) => T,
+        change: (text?: string, types?: Types) => T,
     ): this {
         checkOptions(options, OPTIONS.localEdit);
         return this.#add(handle, key, (draft) => {
             const initial = draft.value ?? textOf(options.default);
-            const { types } = draft.origin;
-            // An update or an assigned sum can be a former version, whose difference from the default is no addition.
-            let isDifference = kind === 'edit' && initial !== undefined;
-            const onAssignment = mayBeOutside(handle, draft) ? () => (isDifference = false) : undefined;
-            const value = storedText(change(initial, types, onAssignment), initial, types);
+            const { declarations } = handle.copy.mirror.schema;
+            const types = declarations.typesWith(draft.origin.types);
+            const result = change(initial, types);
+            const value = storedText(result, initial, types);
+            const typed = typedIn(declarations, result, types);
             if (initial === undefined && value === '{}') return { value: undefined };
             if (draft.value === undefined) {
-                return { value, default: initial, isBlind: !isDifference && mayBeOutside(handle, draft) };
+                // An update or an assigned sum can be a former version, which is no difference from the default.
+                const isDifference = () => {
+                    if (kind !== 'edit' || initial === undefined) return false;
+                    return onlyAdds(declarations, initial, parse(value), (text) => change(text, types));
+                };
+                return { value, typed, default: initial, isBlind: mayBeOutside(handle, draft) && !isDifference() };
             }
             checkConflicts(key, draft.conflicts, parse(draft.value), parse(value));
-            return { value };
+            return { value, typed };
         });
     }
 
@@ -150,6 +163,17 @@ export class LocalBatch {
 
     #checkOpen(): void {
         if (this.#isCommitted) throw new TypeError('the batch was already committed; start a new one');
+    }
+}
+
+/** A second save of the same form would add to a sum again, and omit a field that was changed back. */
+function checkNotRepeated({ document, declarations, paths }: Save): void {
+    for (const earlier of earlierSaves.get(document) ?? []) {
+        const shared = earlier.paths.filter((path) => paths.includes(path));
+        const isPartial = shared.length > 0 && shared.length < earlier.paths.length;
+        if (paths.length > 0 && !isPartial && shared.every((path) => declarations.form(path) !== '@sum')) continue;
+        const cause = 'this read of the document was already saved, maybe by the same form, so nothing was stored';
+        throw new TypeError(`${cause}; set only the changed fields with \`edit\`, or open the form from a new read`);
     }
 }
 

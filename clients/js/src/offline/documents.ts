@@ -28,9 +28,9 @@ export interface Selection {
      *
      * - Ada can still save a form that is open.
      * - An `edit` with a `default` applies its difference from that default. The sums of an object or element that the
-     *   edit puts there count as additions.
+     *   default does not have count as additions.
      * - Her `update`, her `delete` and an `edit` without a `default` are held. So is an `edit` that assigns a total to
-     *   a sum of the `default`.
+     *   a sum. To tell that from an addition, the store runs the function twice.
      */
     where?: Where | Filter;
 }
@@ -94,6 +94,9 @@ export class LocalDocuments<T = JsonObject> {
      * Until the result is stored, the browser asks before it leaves the page. If two devices create the same key, both
      * add their sums, so pass the initial numbers as the `default`, which counts once.
      *
+     * A declared number can be set to a string, such as the text of an input. This tab then shows `"10."` as it was
+     * typed, while `change` receives the number.
+     *
      * In these cases, the edit throws and stores nothing:
      *
      * - `RejectedError`: a type, a required field or a size limit forbids the edit. The store uses the schema that it
@@ -113,7 +116,9 @@ export class LocalDocuments<T = JsonObject> {
     /**
      * Stores the fields in which `value` differs from an earlier read, and keeps later changes.
      *
-     * Pass the read itself, not a clone or a proxy. Each read is accepted once.
+     * Pass the read itself, not a clone or a proxy. Several forms can save one read. A later save throws a `TypeError`
+     * if it may repeat a form: if it changes nothing, a sum that an earlier save has changed, or only some of the
+     * fields of that save.
      */
     async save(document: LocalDocument<T | undefined>, value: T): Promise<void> {
         checkSurplus(arguments[2], OPTIONS.localEdit);

@@ -5,9 +5,13 @@ import { isObject, pointer } from '../json.js';
 import type { Declarations } from './forms.js';
 import { type Draft, parsed, type Place, type Read, type Step } from './records.js';
 import type { Schema } from './schema.js';
+import type { Typed } from './typing.js';
 
 /** What an edit has made of a document. */
-export type Outcome = Pick<Step, 'value' | 'form'> & Pick<Draft, 'default' | 'isBlind'> & { resolved?: string[] };
+export interface Outcome extends Pick<Step, 'value' | 'form'>, Pick<Draft, 'default' | 'isBlind'> {
+    resolved?: string[];
+    typed?: Typed;
+}
 
 /** A draft without edits. */
 export function draftOf({ keyspace, key }: Place, origin: Read = {}): Draft {

@@ -51,7 +51,7 @@ export class Edits {
             }
         }
         const parts = evaluate(changes);
-        for (const { copy, seen, outcome } of parts) copy.mirror.showUnsaved(seen, edited(seen, outcome));
+        for (const { copy, seen, outcome } of parts) copy.mirror.showUnsaved(seen, outcome);
         const stored = new Promise<void>((resolve, reject) => this.#unsaved.push({ parts, resolve, reject }));
         this.store.publish();
         void this.store.refresh();

@@ -1,10 +1,10 @@
 // The declared forms of a keyspace, and the arithmetic of sums, sets and lists.
 
 import { elementPath, matches } from '../elements.js';
-import { isObject, parse, stringify } from '../json.js';
+import { isObject, parse, pointer, stringify } from '../json.js';
+import { TYPE_RULE, type Types, typesOfRules } from '../numbers.js';
 
 const FORM = /^@(sum$|set$|whole$|list:)/;
-const TYPE = /^@(number|integer|time|text|string|boolean)$/;
 const DECIMAL = /^([+-]?(?=\.?\d)\d*)\.?(\d*)(?:e([+-]?\d{1,3}))?$/i;
 
 export interface Assignment {
@@ -12,15 +12,30 @@ export interface Assignment {
     rule: string;
 }
 
+interface Leaf {
+    path: string;
+    value: unknown;
+    container: Record<string, unknown>;
+    name: string;
+}
+
 export class Declarations {
     readonly #forms: Assignment[];
     readonly #types: Assignment[];
     readonly #rules: Assignment[];
+    readonly #numberTypes: Types;
 
     constructor(assignments: Assignment[]) {
         this.#forms = assignments.filter(({ rule }) => FORM.test(rule));
-        this.#types = assignments.filter(({ rule }) => TYPE.test(rule));
+        this.#types = assignments.filter(({ rule }) => TYPE_RULE.test(rule));
         this.#rules = assignments.filter(({ rule }) => !rule.startsWith('@'));
+        this.#numberTypes = typesOfRules(assignments);
+    }
+
+    /** The types for an edited document. Its read has only those of the strings that it had, but can be newer. */
+    typesWith(ofRead: Types = []): Types | undefined {
+        const types = [...ofRead, ...this.#numberTypes];
+        return types.length > 0 ? types : undefined;
     }
 
     /** Equal for equal forms. */
@@ -59,6 +74,17 @@ export class Declarations {
         const hasId = (item: unknown) => isObject(item) && ['string', 'number', 'bigint'].includes(typeof item[name]);
         const elements = new Map(value.filter(hasId).map((item) => [elementPath(path, name, item[name]), item]));
         return elements.size === value.length ? elements : undefined;
+    }
+
+    /** Yields each scalar with its path and its container. An element of a set or a list is named by its id. */
+    *leaves(value: unknown, path = ''): Generator<Leaf> {
+        if (typeof value !== 'object' || value === null) return;
+        const ids = [...(this.elements(path, value)?.keys() ?? [])];
+        for (const [index, [name, child]] of Object.entries(value).entries()) {
+            const inner = ids[index] ?? pointer(path, name);
+            if (typeof child === 'object' && child !== null) yield* this.leaves(child, inner);
+            else yield { path: inner, value: child, container: value as Record<string, unknown>, name };
+        }
     }
 }
 

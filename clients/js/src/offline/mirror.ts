@@ -1,15 +1,16 @@
 // One tab's image of a copy and its drafts. An edit appears here immediately, and is then stored.
 
 import { difference, isEqual } from '../difference.js';
-import { type Types, withNumbers } from '../numbers.js';
+import { withNumbers } from '../numbers.js';
 import type { FieldInput } from '../wire.js';
 import { rangeOf, type Transaction } from './database.js';
 import type { LocalDocument } from './documents.js';
-import { draftOf } from './drafts.js';
+import { draftOf, edited, type Outcome } from './drafts.js';
 import { Listeners } from './listeners.js';
 import { matcher } from './matching.js';
 import { covers, type Draft, isAhead, parsed, type Read, type Scope } from './records.js';
 import { Schema } from './schema.js';
+import { showTyped, type Typed } from './typing.js';
 
 interface Stored {
     read?: Read;
@@ -46,7 +47,8 @@ export class Mirror {
     /** The documents with edits that are not stored yet, before and after those edits. */
     readonly #unsaved = new Map<string, { before: Draft; after: Draft; edits: number }>();
     readonly #unqueued = new Set<string>();
-    readonly #shown = new Map<string, { text?: string; types?: Types; document: LocalDocument<unknown> }>();
+    readonly #shown = new Map<string, { text?: string; document: LocalDocument<unknown> }>();
+    readonly #typed = new Map<string, Typed>();
     /** The empty last link of each chain. */
     readonly #nextEdits = new Map<string, OwnEdit>();
     #list?: LocalDocument<unknown>[];
@@ -83,7 +85,10 @@ export class Mirror {
         return this.#unsaved.get(key)?.after ?? draft ?? draftOf({ keyspace: this.scope.keyspace, key }, read);
     }
 
-    showUnsaved(seen: Draft, after: Draft): void {
+    showUnsaved(seen: Draft, outcome: Outcome): void {
+        const after = edited(seen, outcome);
+        const typed = new Map([...(this.#typed.get(seen.key) ?? []), ...(outcome.typed ?? [])]);
+        if (typed.size > 0) this.#typed.set(seen.key, typed);
         const { before = seen, edits = 0 } = this.#unsaved.get(seen.key) ?? {};
         this.#unsaved.set(seen.key, { before, after, edits: edits + 1 });
         const link = this.#nextEdits.get(seen.key);
@@ -112,6 +117,7 @@ export class Mirror {
         const copy = copies.get(this.scope.id);
         const matches = matcher(this.scope, tx.state);
         return () => {
+            this.schema = new Schema(tx.state.schemas.get(this.scope.keyspace));
             if (since < journalStart) {
                 this.#list = undefined;
                 this.#hasNews = true;
@@ -126,7 +132,6 @@ export class Mirror {
             this.#loaded = { id, revision };
             this.isComplete = Boolean(copy?.synced);
             this.syncedAt = copy?.syncedAt;
-            this.schema = new Schema(tx.state.schemas.get(this.scope.keyspace));
         };
     }
 
@@ -179,17 +184,21 @@ export class Mirror {
         const conflicts = (draft ?? stored?.read)?.conflicts ?? {};
         const isPending = this.#unsaved.has(key) || draft?.queued !== undefined;
         const shown = this.#shown.get(key);
-        const types = (draft?.origin ?? stored?.read)?.types;
-        const same = shown?.text === text && isEqual(shown?.types, types) ? shown?.document : undefined;
+        const { declarations } = this.schema;
+        const types = draft ? declarations.typesWith(draft.origin.types) : stored?.read?.types;
+        const value = withNumbers(parsed(text), types);
+        const typed = this.#typed.get(key);
+        if (typed) showTyped(declarations, value, typed);
+        if (typed?.size === 0) this.#typed.delete(key);
+        const same = shown?.text === text && isEqual(shown?.document.value, value) ? shown?.document : undefined;
         if (same?.isPending === isPending && isEqual(same.conflicts, conflicts)) return;
-        const value = same?.value ?? withNumbers(parsed(text), types);
-        const document = { key, value, exists: text !== undefined, conflicts, isPending };
+        const document = { key, value: same?.value ?? value, exists: text !== undefined, conflicts, isPending };
         freezeAll(document);
         const later = this.#nextEdits.get(key) ?? { fields: [] };
         this.#nextEdits.set(key, later);
         const { keyspace } = this.scope;
         sources.set(document, { keyspace, draft: draft ?? entry?.draft, read: entry?.read, later });
-        this.#shown.set(key, { text, types, document });
+        this.#shown.set(key, { text, document });
         this.#hasNews = true;
         if (!this.#list || (!document.exists && !shown?.document.exists)) return;
         if (this.#isListShared) this.#list = this.#list.slice();

@@ -86,6 +86,21 @@ describe('the example of jobs', () => {
         for (const job of [ours, theirs]) await job.getByText('555 0100 · due 2027-03-01').waitFor();
     });
 
+    it('stores the price that was typed, also if each key is uploaded before the next', async () => {
+        const price = card(pages.ada).getByLabel('Price');
+        for (const key of '10.05') {
+            await price.press(key);
+            await expectStatus(pages.ada, SAVED);
+        }
+        assert.equal(await price.inputValue(), '10.05');
+        await eventually(() => card(pages.bob).getByLabel('Price').inputValue(), '10.05');
+        await price.clear();
+        await price.pressSequentially('10,05');
+        await card(pages.ada).getByText('Not saved').waitFor();
+        assert.equal(await price.inputValue(), '10,05');
+        await eventually(async () => (await example.jobsAt(1).get('red/1')).value.price, 10);
+    });
+
     it('keeps the text and the caret of an input with 150 ms of latency (RxDB 6439, Apollo 3338)', async () => {
         const { ada, bob } = pages;
         const session = await ada.context().newCDPSession(ada);

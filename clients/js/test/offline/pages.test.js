@@ -83,7 +83,48 @@ describe('in a page,', { timeout: 4 * DEADLINE_MS }, () => {
         });
     });
 
+    describe('an input that is bound to a number', { concurrency: 4 }, () => {
+        const places = { price: (job) => job, hours: (job) => job, qty: (job) => job.parts[0] };
+        for (const [name, objectOf] of Object.entries(places)) {
+            it(`stores what was typed into ${name}`, async (context) => {
+                const tab = await open(context, { price: '10.0', parts: [{ id: 1 }] });
+                await tab.edit((job) => (objectOf(job)[name] = 1));
+                for (const key of '0.05') {
+                    const text = `${objectOf(tab.shown().value)[name]}${key}`;
+                    await tab.edit((job) => (objectOf(job)[name] = text));
+                    await tab.flush();
+                    await tab.remote.patch(tab.key, { title: text });
+                    await eventually(() => tab.shown().value.title, text);
+                }
+                assert.equal(objectOf((await tab.read()).value)[name], 10.05);
+            });
+        }
+
+        it('adds to a typed number, and to a string of the default', async (context) => {
+            const tab = await open(context, { price: 1 });
+            tab.disconnect();
+            await tab.edit((job) => (job.price = '2.0'));
+            await tab.edit((job) => (job.price += 1));
+            const key = `${tab.name}/new`;
+            await tab.jobs.edit(key, (job) => (job.hours += 5), { default: { title: 'Pump', hours: '100' } });
+            await tab.flush();
+            assert.deepEqual([(await tab.read()).value.price, (await tab.remote.get(key)).value.hours], [3, 105]);
+        });
+    });
+
     describe('a form', { concurrency: 4 }, () => {
+        it('is saved beside another form of the same read', async (context) => {
+            const tab = await open(context, { phone: '1', hours: 1, tags: [], note: '' });
+            const read = tab.shown();
+            await tab.jobs.save(read, { ...read.value, phone: '2', tags: ['a'] });
+            await tab.jobs.save(read, { ...read.value, note: 'ours', hours: 3, tags: ['b'] });
+            await assert.rejects(tab.jobs.save(read, { ...read.value, phone: '2' }), /already saved/);
+            await tab.flush();
+            const { value, conflicts } = await tab.read();
+            assert.deepEqual(value, { title: 'Pump', phone: '2', hours: 3, tags: ['a', 'b'], note: 'ours' });
+            assert.deepEqual(conflicts, {});
+        });
+
         it('keeps what the office has changed, and counts once', async (context) => {
             const tab = await open(context, { phone: '1', hours: 1, tags: [], note: '' });
             const read = tab.shown();

@@ -43,7 +43,12 @@ describe('a retry', { timeout: 4 * DEADLINE_MS, concurrency: 4 }, () => {
     });
 
     it('is needed for a total that is assigned to a default, but not for an addition', async (context) => {
-        for (const [change, held, hours] of [[(job) => (job.hours = 5), 1, 5], [add(2), 0, 7]]) {
+        const assignments = [
+            (job) => (job.hours = 5),
+            (job) => Object.assign(job, { ...job, hours: 5 }),
+            (job) => (job.hours = Math.max(job.hours, 5)),
+        ];
+        for (const [change, held, hours] of [...assignments.map((one) => [one, 1, 5]), [add(2), 0, 7]]) {
             const tab = await open(context, undefined, OPEN);
             await tab.remote.put(tab.key, { title: 'Pump', stage: 'done', hours: 5 });
             await tab.edit(change, { default: { title: 'Pump', hours: 0 } });
