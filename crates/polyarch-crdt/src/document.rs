@@ -26,6 +26,7 @@ pub(crate) mod print;
 mod required;
 pub mod sums;
 mod text;
+mod tombstones;
 mod tree;
 mod types;
 

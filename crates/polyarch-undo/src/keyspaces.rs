@@ -201,7 +201,7 @@ impl CatalogHistory {
             missing.extend(new.is_none().then_some(Setting::Definition));
             missing
                 .extend(is_missing(|catalog, id| catalog.field_rules_version(id).is_some()).then_some(Setting::Rules));
-            let requires = |catalog: &Catalog, id| !catalog.declarations(id).required.is_empty();
+            let requires = |catalog: &Catalog, id| !catalog.declarations(id).required.patterns().is_empty();
             missing.extend(is_missing(requires).then_some(Setting::Required));
             let has_indexes = new.is_some_and(|id| before.indexes(*old).is_subset(now.indexes(id)));
             missing.extend((!has_indexes && !before.indexes(*old).is_empty()).then_some(Setting::Indexes));

@@ -12,7 +12,9 @@ use serde_json::Value;
 
 use super::elements::{self, ArrayForm, unused_positions};
 use super::pointer::{member_at, member_path, parts, unescaped};
-use super::{Declarations, EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, read, show, sums, value_of};
+use super::{
+    Declarations, EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, read, show, sums, tombstones, value_of,
+};
 use crate::decimal::Decimal;
 use crate::encoded::EncodedRecord;
 use crate::{FieldPath, Record, Sibling, seeded_bug};
@@ -27,6 +29,8 @@ const ANY: &str = "*";
 pub struct Required {
     /// JSON Pointers in which `*` stands for any member or element. Sorted and distinct.
     patterns: Vec<String>,
+    /// Whether a removed object leaves a [tombstone](tombstones).
+    pub(super) has_tombstones: bool,
 }
 
 /// Why a list of required fields is invalid.
@@ -78,7 +82,7 @@ impl Remnant {
 
 impl Required {
     /// No required fields.
-    pub const NONE: Self = Self { patterns: Vec::new() };
+    pub const NONE: Self = Self { patterns: Vec::new(), has_tombstones: false };
 
     /// Checks a list from a client.
     ///
@@ -99,9 +103,14 @@ impl Required {
         &self.patterns
     }
 
-    /// Whether no field is required.
+    /// Makes what survives the removal of an object a remnant, even if it has all required fields.
+    pub fn use_tombstones(&mut self) {
+        self.has_tombstones = true;
+    }
+
+    /// Whether no field is required, by a pattern or by a tombstone.
     pub fn is_empty(&self) -> bool {
-        self.patterns.is_empty()
+        self.patterns.is_empty() && !self.has_tombstones
     }
 
     /// Whether the value at a path is a required field of its object.
@@ -144,7 +153,8 @@ impl Required {
 
     /// Whether a stored object has no remnant. It is false for some that have none.
     pub(super) fn is_certainly_met(&self, record: &EncodedRecord<'_>) -> bool {
-        self.patterns.iter().all(|pattern| is_certainly_met(pattern, record))
+        let has_tombstone = self.has_tombstones && record.fields_from("-/").any(|one| tombstones::is_field(one.path));
+        !has_tombstone && self.patterns.iter().all(|pattern| is_certainly_met(pattern, record))
     }
 
     /// Omits the arrays, whole objects and elements of sets that are missing a member.
@@ -177,6 +187,9 @@ impl Required {
                 objects.entry(object).or_default().insert(member);
             }
         }
+        for (object, field) in tombstones::all(record).filter(|_| self.has_tombstones) {
+            objects.entry(object).or_default().extend(tombstones::names(field));
+        }
         objects
     }
 }
@@ -185,7 +198,7 @@ impl Required {
 impl FromIterator<String> for Required {
     fn from_iter<I: IntoIterator<Item = String>>(patterns: I) -> Self {
         let patterns: BTreeSet<String> = patterns.into_iter().filter(|pattern| is_pattern(pattern)).collect();
-        Self { patterns: patterns.into_iter().collect() }
+        Self { patterns: patterns.into_iter().collect(), has_tombstones: false }
     }
 }
 

@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Number, Value};
 
 use super::pointer::outer_paths;
-use super::{FIELD_BYTES_MAX, defaults, elements, text, value_of};
+use super::{FIELD_BYTES_MAX, defaults, elements, text, tombstones, value_of};
 use crate::decimal::Decimal;
 use crate::totals::{self, Amount};
 use crate::{Field, FieldPath, Origin, Record, Sibling, append_encoded, lww, seeded_bug};
@@ -254,7 +254,7 @@ fn has_clashing_totals(record: &Record, path: &str) -> bool {
 /// The marks that apply to no total, by field.
 pub(super) fn unused_marks(record: &Record) -> Vec<(&FieldPath, Vec<&Sibling>)> {
     let mut unused = Vec::new();
-    for field in record.fields_from("-/") {
+    for field in record.fields_from("-/").iter().filter(|field| !tombstones::hide_values(record, field)) {
         let totals = record.siblings(&totals_field(number_of_marks(field.path()).unwrap_or_default())).iter();
         let totals: Vec<(Origin, Total)> =
             totals.filter_map(|one| Some((one.dot.origin, decode(&one.value)?))).collect();

@@ -108,7 +108,7 @@ impl KeyspaceSchema {
         text
     }
 
-    /// These settings with those of a program added. Nothing is removed or replaced.
+    /// These settings with those of a program added. Nothing is removed, and only the type `integer` is replaced.
     ///
     /// # Errors
     /// Both sides of a contradiction, or the limit that the result would exceed.
@@ -130,8 +130,9 @@ impl KeyspaceSchema {
             if applying.is_some_and(|own| satisfies(own, new)) {
                 continue;
             }
-            // A general rule is only the fallback for the fields that have none.
-            let replaced = applying.filter(|own| own.pattern == new.pattern || own.aspect() != Aspect::Rule);
+            // A general rule is only the fallback for the fields that have none. An integer can become any number.
+            let replaced = applying
+                .filter(|own| (own.pattern == new.pattern || own.aspect() != Aspect::Rule) && !satisfies(new, own));
             let is_exception = |own: &FieldSetting| {
                 own.aspect() != Aspect::Rule && wanted.fields.covering(own) == Some(new) && !satisfies(own, new)
             };

@@ -188,6 +188,8 @@ pub enum Feature {
     RestrictedSites,
     /// Guards with `allow`, `on`, `each` or an expression, which an older member could not read.
     ExtendedGuards,
+    /// Tombstones in the keyspace of a model, by which an older member would not hide a remnant.
+    Tombstones,
 }
 
 impl Feature {
@@ -257,6 +259,7 @@ impl Feature {
             Self::StrictKeyspaces => (Level::V9, "a strict keyspace"),
             Self::RestrictedSites => (Level::V9, "a restricted site"),
             Self::ExtendedGuards => (Level::V9, "a guard with `allow`, `on`, `each`, `or` or `has`"),
+            Self::Tombstones => (Level::V9, "a tombstone"),
             Self::RangeIds => (Level::V9, "an id from a key range"),
             Self::KeptExpired => (Level::V9, "keeping expired values for a renewal"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),

@@ -3,24 +3,31 @@
 //! Only deletes can free a disk that the data itself has filled. If the storage has a reserve, they continue in it, and
 //! so do the feeds and the voter, which deliver the deletes of other members.
 
+use polyarch_crdt::document::sums;
+
 use super::{Now, Output, Replica};
 use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::cluster::catalog::Catalog;
 use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::WriteSet;
+use crate::model::write_set::{Change, WriteSet};
 use crate::replication::LinkId;
 use crate::storage::{ReserveUse, Storage, StorageError};
 
 /// Whether a write set has only deletes, their receipts, and changes of the catalog such as a truncation.
 pub(super) fn adds_no_data(write_set: &WriteSet, catalog: &Catalog) -> bool {
     write_set.changes.iter().all(|change| {
-        change.effect.value().is_none() || [KeyspaceId::SYSTEM, KeyspaceId::RECEIPTS].contains(&change.keyspace)
+        is_part_of_delete(change) || [KeyspaceId::SYSTEM, KeyspaceId::RECEIPTS].contains(&change.keyspace)
             // The entry of a delete is part of that delete, unless it has a large document.
             || (catalog.history_of(change.keyspace).is_some()
-                && write_set.changes[0].effect.value().is_none()
+                && is_part_of_delete(&write_set.changes[0])
                 && change.effect.value().is_some_and(|entry| entry.len() <= change.key.len() + BOOKKEEPING_BYTES_MAX))
     })
+}
+
+/// A delete also leaves tombstones, and the marks of sums.
+fn is_part_of_delete(change: &Change) -> bool {
+    change.effect.value().is_none() || sums::number_of_marks(&change.field).is_some()
 }
 
 /// A client's write set that does not fit stops other writes only until there is space for this many bytes.
@@ -37,7 +44,10 @@ fn replicated_use(write_set: &WriteSet, catalog: &Catalog) -> ReserveUse {
 pub(super) fn mostly_deletes(write_set: &WriteSet, catalog: &Catalog) -> bool {
     let is_data = |keyspace| keyspace != KeyspaceId::RECEIPTS && catalog.history_of(keyspace).is_none();
     let data = || write_set.changes.iter().filter(|change| is_data(change.keyspace));
-    let value_bytes: usize = data().filter_map(|change| change.effect.value()).map(|value| value.len()).sum();
+    let value_bytes: usize = data()
+        .filter(|change| !is_part_of_delete(change))
+        .filter_map(|change| Some(change.effect.value()?.len()))
+        .sum();
     value_bytes <= BOOKKEEPING_BYTES_MAX && data().any(|change| change.effect.value().is_none())
 }
 

@@ -10,7 +10,7 @@
 //! - Of a set or a list, the anchor and the touched elements.
 //! - All of any other value that has a declared form or several shapes.
 //!
-//! If the excerpt has a remnant, the write uses the whole record. The property tests in `tests/it/shortcuts.rs` compare
+//! If the excerpt has a remnant, or the record a tombstone, the write uses the whole record. The property tests in `tests/it/shortcuts.rs` compare
 //! the writes from an excerpt with those from the whole record.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Operation;
 use crate::document::elements::form_of;
 use crate::document::in_place::PREFIXES;
-use crate::document::{DOCUMENT_DEPTH_MAX, Declarations, Directive, leaves, sums};
+use crate::document::{DOCUMENT_DEPTH_MAX, Declarations, Directive, leaves, sums, tombstones};
 use crate::{Field, FieldPath, Record};
 
 /// The excerpt for an operation on the node's document. `None` if the operation needs the whole record.
@@ -36,7 +36,7 @@ pub fn excerpt(declarations: &Declarations, record: &Record, operation: Operatio
         _ => return None,
     };
     let is_valid = |path: &&str| path.starts_with('/') && path.matches('/').count() <= DOCUMENT_DEPTH_MAX;
-    if record.is_empty() || !touched.iter().all(is_valid) {
+    if record.is_empty() || tombstones::all(record).next().is_some() || !touched.iter().all(is_valid) {
         return None;
     }
     let mut selection = Selection { declarations, record, fields: Vec::new() };

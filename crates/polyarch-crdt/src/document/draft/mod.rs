@@ -14,6 +14,7 @@ mod comparison;
 mod conversion;
 mod excerpt;
 mod fields;
+mod removals;
 mod writes;
 
 use std::borrow::Cow;
@@ -149,6 +150,11 @@ impl Edits {
     fn touch(&self, path: &str) -> bool {
         let mut others = self.cleared.iter().chain(self.amounts.keys()).chain(self.positions.keys());
         self.clear(path) || self.put_within(path) || others.any(|other| is_within(other.as_str(), path))
+    }
+
+    /// Whether a value is put or added at a path or below it.
+    fn fill(&self, path: &str) -> bool {
+        self.put_within(path) || self.amounts.keys().any(|number| is_within(number.as_str(), path))
     }
 
     /// Whether a value is put at a path or below it.

@@ -59,6 +59,7 @@ impl Draft<'_> {
             self.add_amounts(edits, &mut writes);
             self.write_positions(edits, &mut writes);
             edits.anchors.iter().for_each(|path| self.put_anchor(path, &mut writes));
+            self.write_tombstones(edits, &mut writes);
         }
         self.record_shapes(edits, &mut writes);
         writes.0.into_values().collect()
@@ -114,7 +115,7 @@ impl Draft<'_> {
         let is_created = |remnant: &FieldPath| {
             let mut paths = outer_paths(remnant.as_str()).chain([remnant.as_str()]);
             let new = paths.find(|path| !self.context.shows(path) || edits.cleared.contains(*path));
-            new.is_some_and(|new| edits.put_within(new))
+            new.is_some_and(|new| edits.fill(new))
         };
         for path in self.context.remnants().filter(|path| is_created(path) && !seeded_bug("remnant-leaks")) {
             self.context.dots_within(path.as_str()).for_each(|(field, dot)| writes.supersede(field, dot));
@@ -266,15 +267,15 @@ impl<'a> Shapes<'a> {
 }
 
 /// The writes of one record, by field.
-struct Writes(BTreeMap<FieldPath, FieldWrite>);
+pub(super) struct Writes(BTreeMap<FieldPath, FieldWrite>);
 
 impl Writes {
-    fn at(&mut self, path: &FieldPath) -> &mut FieldWrite {
+    pub(super) fn at(&mut self, path: &FieldPath) -> &mut FieldWrite {
         let new = || FieldWrite { path: path.clone(), supersedes: Vec::new(), put: None };
         self.0.entry(path.clone()).or_insert_with(new)
     }
 
-    fn supersede(&mut self, path: &FieldPath, dot: Dot) {
+    pub(super) fn supersede(&mut self, path: &FieldPath, dot: Dot) {
         let supersedes = &mut self.at(path).supersedes;
         if let Err(index) = supersedes.binary_search(&dot) {
             supersedes.insert(index, dot);

@@ -31,6 +31,12 @@ impl ModelFields {
         let objects: Vec<String> = later.objects.iter().filter(|object| !self.knows(object)).cloned().collect();
         self.required.extend(required);
         self.objects.extend(objects);
+        self.objects.extend(later.is_declared().then(String::new));
+    }
+
+    /// Whether a program has declared a model for the document.
+    pub(super) fn is_declared(&self) -> bool {
+        self.objects.contains("")
     }
 
     /// Combines concurrent values.
