@@ -13,6 +13,7 @@ use polyarch_model::query::INDEXES_MAX;
 use serde_json::Value;
 
 use crate::file::parse_form;
+use crate::findings::{ANNOTATIONS, Findings, STAMP_RULE, is_stamp};
 use crate::shape::{Shape, elements};
 use crate::{KeyspaceSchema, Schema, SchemaError};
 
@@ -30,6 +31,8 @@ enum Container {
     Array,
     /// An object that is whole because its fields depend on each other. Its variants can have different types.
     Union,
+    /// A position of a tuple, or a member beside the named fields of an object. No pattern names only those.
+    Unnamed,
 }
 
 struct Deriving<'a> {
@@ -38,7 +41,7 @@ struct Deriving<'a> {
     /// The schemas of the values above the current one.
     outer: Vec<Vec<&'a Value>>,
     steps: Cell<usize>,
-    untyped: Vec<String>,
+    findings: Findings,
 }
 
 impl Schema {
@@ -59,7 +62,7 @@ impl Schema {
             keyspace: bare.clone(),
             outer: Vec::new(),
             steps: Cell::new(0),
-            untyped: Vec::new(),
+            findings: Findings::default(),
         };
         deriving.value("", vec![model], Container::Merged)?;
         let mut derived = deriving.keyspace;
@@ -68,7 +71,7 @@ impl Schema {
         Ok(Self {
             keyspaces: [(keyspace.to_owned(), derived)].into(),
             is_of_model: true,
-            untyped: deriving.untyped,
+            findings: deriving.findings,
             ..Self::default()
         })
     }
@@ -94,9 +97,13 @@ impl<'a> Deriving<'a> {
         unnamed.extend(shape.all("items").filter(|items| items.is_object()));
         // `*` would also match the named fields, and the positions of a tuple.
         if members.is_empty() && !unnamed.is_empty() && shape.get("prefixItems").is_none() {
-            members.insert("*", unnamed);
+            members.insert("*", std::mem::take(&mut unnamed));
         }
+        unnamed.extend(shape.all("prefixItems").chain(shape.all("items")).flat_map(elements));
         self.outer.push(shape.parts);
+        for schema in unnamed {
+            self.value(&member_path(path, "*"), vec![schema], Container::Unnamed)?;
+        }
         for (name, schemas) in members {
             self.value(&member_path(path, name), schemas, inside)?;
         }
@@ -110,6 +117,10 @@ impl<'a> Deriving<'a> {
             return Err(format!("it exceeds {DEPTH_MAX} levels or paths of {FIELD_BYTES_MAX} bytes; {ADVICE}"));
         }
         let level = self.level(shape);
+        self.findings.check_spelling(path, shape)?;
+        if container == Container::Unnamed {
+            return self.check_unnamed(path, shape).map(|is_opaque| (!is_opaque && level == 0).then_some(container));
+        }
         let declared = self.declare_type(path, shape, container)?;
         if level == 0 {
             self.declare_indexes(path, shape)?;
@@ -118,14 +129,12 @@ impl<'a> Deriving<'a> {
         let is_opaque = stated == Some(Form::Whole) || level >= RECURSION_LEVELS;
         if container != Container::Merged {
             check_enclosed(stated.as_ref(), container)?;
+            let has_elements = matches!(stated, Some(Form::Array(_)));
+            for keyword in has_elements.then_some("x-merge").into_iter().chain(shape.get("x-rule").map(|_| "x-rule")) {
+                self.findings.ignore(path, keyword, "it is inside an array or a union that merges as one value");
+            }
             let inside = if shape.is_union() { Container::Union } else { container };
             return Ok((!is_opaque && level == 0).then_some(inside));
-        }
-        if let Some(name) = annotation(shape, "x-rule")? {
-            if Form::is_named_by(name) {
-                return Err("`x-rule` names a merge rule; use `x-merge` or `x-type`".to_owned());
-            }
-            self.assign(path, Setting::Rule { name: name.to_owned(), is_unlawful: false })?;
         }
         let form = if is_opaque {
             shape.may_have_fields().then_some(Form::Whole)
@@ -138,9 +147,54 @@ impl<'a> Deriving<'a> {
             _ if shape.allows("array") => Container::Array,
             _ => Container::Merged,
         };
+        self.declare_rule(path, shape, declared, inside == Container::Merged && shape.is_object())?;
+        self.findings.formless.extend(form.is_none().then(|| path.to_owned()));
         form.map_or(Ok(()), |form| self.assign(path, Setting::Form(form)))?;
         self.declare_object(path, shape, inside == Container::Merged && !is_opaque);
         Ok((!is_opaque).then_some(inside))
+    }
+
+    fn declare_rule(
+        &mut self,
+        path: &str,
+        shape: &Shape<'a>,
+        declared: Option<ValueType>,
+        has_fields: bool,
+    ) -> Result<(), String> {
+        let name = match annotation(shape, "x-rule")? {
+            Some(name) if Form::is_named_by(name) => {
+                return Err("`x-rule` names a merge rule; use `x-merge` or `x-type`".to_owned());
+            }
+            Some(name) => name,
+            None if shape.get("x-merge").is_none() && is_stamp(path, declared, shape) => {
+                self.findings.stamps.push(path.to_owned());
+                STAMP_RULE
+            }
+            None => return Ok(()),
+        };
+        if has_fields {
+            self.findings.ignore(
+                path,
+                "x-rule",
+                "the object merges by fields; annotate those, or add `x-merge: whole`",
+            );
+        }
+        self.assign(path, Setting::Rule { name: name.to_owned(), is_unlawful: false })
+    }
+
+    /// Reports the annotations of a value that gets no declarations. Returns whether it is stated to be whole.
+    fn check_unnamed(&mut self, path: &str, shape: &Shape<'a>) -> Result<bool, String> {
+        const CAUSE: &str = "no pattern names only the positions of a tuple, or only the members beside named fields; \
+                             use named fields, or move those members into a map of their own";
+        let form = annotation(shape, "x-merge")?.and_then(parse_form);
+        if form == Some(Form::Sum) {
+            return Err(format!("it cannot be a sum, because {CAUSE}"));
+        }
+        let has_no_effect = |keyword| shape.get(keyword).is_some_and(|value| value != "whole" && value != "any");
+        for keyword in ANNOTATIONS.into_iter().filter(|keyword| has_no_effect(*keyword)) {
+            self.findings.ignore(path, keyword, CAUSE);
+        }
+        Ok(form == Some(Form::Whole))
     }
 
     /// How often the value's own definition contains it.
@@ -167,7 +221,7 @@ impl<'a> Deriving<'a> {
             self.assign(path, Setting::Type(declared))?;
         }
         let found = declared.or_else(|| shape.value_type());
-        self.untyped.extend(found.is_none().then(|| path.to_owned()));
+        self.findings.untyped.extend(found.is_none().then(|| path.to_owned()));
         Ok(found)
     }
 

@@ -1,6 +1,6 @@
 //! The requests with which a program adds its schema to a cluster.
 
-use polyarch_crdt::document::{Form, ValueType};
+use polyarch_crdt::document::Form;
 use polyarch_model::admin::Command;
 use polyarch_model::catalog::{Aspect, FieldSettings, ModelFields, RuleDefinition, Setting};
 use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
@@ -66,7 +66,7 @@ impl Schema {
                 cluster.run(Command::SetStrict { keyspace: addition.name.to_owned(), is_strict: true }).await?;
             }
             addition.report(cluster, &mut ensured).await?;
-            ensured.warnings.extend(addition.stricter_types(&self.untyped));
+            ensured.warnings.extend(self.findings.warnings(addition.name, &addition.target));
             ensured.warnings.extend(addition.guard_warnings());
         }
         // A history needs its keyspace.
@@ -86,7 +86,10 @@ impl Schema {
         let held = held.map(|held| *held);
         let mut wanted = self.keyspaces[name].clone();
         match &held {
-            Some(held) if self.is_of_model => adapt(&mut wanted, held),
+            Some(held) if self.is_of_model => {
+                wanted.fields = wanted.fields.all().iter().filter(|one| !self.findings.implies(one)).cloned().collect();
+                adapt(&mut wanted, held);
+            }
             None if wanted.kind.is_none() && wanted.is_certified => {
                 return Err(refused("a certified Redis database is created by `polyarch schema apply`".to_owned()));
             }
@@ -171,21 +174,6 @@ impl Addition<'_> {
             all.extend(warnings.into_iter().map(|warning| format!("guard `{name}` of `{}`: {warning}", self.name)));
         }
         all
-    }
-
-    /// The warning for stored types that reject some values of the model.
-    fn stricter_types(&self, untyped: &[String]) -> Option<String> {
-        let types = self.target.fields.declarations().types;
-        let is_strict = |path: &&String| !matches!(types.at(path), None | Some(ValueType::Text | ValueType::String));
-        let paths: Vec<String> = untyped.iter().filter(is_strict).cloned().collect();
-        (!paths.is_empty()).then(|| {
-            format!(
-                "`{}` has a type for {}, where this program allows other values. Those are rejected; see `polyarch \
-                 keyspace type`",
-                self.name,
-                listed(&paths)
-            )
-        })
     }
 
     async fn write<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {

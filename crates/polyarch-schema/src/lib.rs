@@ -8,6 +8,7 @@
 mod derive;
 mod ensure;
 mod file;
+mod findings;
 mod plan;
 mod shape;
 #[cfg(test)]
@@ -41,8 +42,7 @@ pub struct Schema {
     pub rules: BTreeMap<String, RuleDefinition>,
     /// A model does not determine whether its keyspace is certified, or its id settings.
     is_of_model: bool,
-    /// The fields of a model that allow more than any one type.
-    untyped: Vec<String>,
+    findings: findings::Findings,
 }
 
 /// Why a schema is invalid.
@@ -71,6 +71,11 @@ pub enum SchemaError {
 }
 
 impl Schema {
+    /// For the schema of a model, a warning for each annotation that has no effect.
+    pub fn ignored_annotations(&self) -> &[String] {
+        &self.findings.ignored
+    }
+
     /// The rules that `held` does not have, or defines differently.
     pub fn changed_rules<'a>(&'a self, held: &'a Self) -> impl Iterator<Item = (&'a String, &'a RuleDefinition)> {
         // A definition without samples keeps those that it had.

@@ -39,6 +39,10 @@ fn each_kind_of_field_gets_its_declarations() {
         (json!({"type": ["string", "number"], "pattern": "^-?\\d+(\\.\\d+)?([eE]\\d+)?$"}), "/a=@number"),
         (json!({"anyOf": [{"type": "number"}, {"type": "string"}]}), ""),
         (json!({"anyOf": [{"type": "integer"}, {}]}), ""),
+        (
+            json!({"properties": {"updatedAt": {"type": "string"}, "updated": {"type": "boolean"}}}),
+            "/a/updated=@boolean /a/updatedAt=lww",
+        ),
         (json!({"$ref": "#/$defs/Loop"}), ""),
         (json!({"$ref": "#"}), "/a/a/a=@whole"),
     ] {
@@ -56,6 +60,11 @@ fn a_model_that_cannot_work_is_rejected_with_its_path() {
         (json!({"oneOf": [counted, {"type": "string"}]}), "inside a union"),
         (json!({"type": "array", "items": counted, "x-merge": "list:id"}), "no field \"id\""),
         (json!({"x-merge": "max"}), "`x-rule`"),
+        (json!({"type": "integer", "xMerge": "sum"}), "write `x-merge`"),
+        (json!({"type": "integer", "merge": "sum"}), "write `x-merge`"),
+        (json!({"type": "integer", "x-mrege": "sum"}), "write `x-merge`"),
+        (json!({"properties": {"b": {}}, "additionalProperties": counted["properties"]["n"]}), "cannot be a sum"),
+        (json!({"type": "array", "prefixItems": [counted]}), "`/a/*/n`: it cannot be a sum"),
         (json!({"$ref": "other.json"}), "is not in the schema"),
         (json!({"properties": {"*": {}}}), "no pattern"),
     ] {
@@ -80,7 +89,8 @@ fn a_program_never_changes_the_effect_of_a_stored_declaration() {
     };
     for (held, wanted, is_accepted) in [
         ("'/a'.type = 'number'", "'/a'.type = 'integer'", true),
-        ("'/a'.type = 'integer'", "'/a'.type = 'number'", false),
+        ("'/a'.type = 'integer'", "'/a'.type = 'number'", true),
+        ("'/a'.type = 'integer'", "'/a'.type = 'time'", false),
         ("'**'.rule = 'lww'", "'/a'.rule = 'max'", true),
         ("'/*'.merge = 'sum'", "'/a'.merge = 'set'", false),
         ("'/a/n'.merge = 'sum'", "'/a'.merge = 'whole'", false),
@@ -88,5 +98,25 @@ fn a_program_never_changes_the_effect_of_a_stored_declaration() {
         ("'/a'.type = 'time'", "'/a'.merge = 'sum'", false),
     ] {
         assert_eq!(of(held).ensuring("k", &of(wanted)).is_ok(), is_accepted, "{held}, {wanted}");
+    }
+}
+
+#[test]
+fn an_annotation_without_effect_and_a_form_that_the_model_lacks_have_warnings() {
+    let stored: Schema = "[keyspaces.k]\nkind = 'doc'\nfields.'/tags'.merge = 'set'".parse().unwrap();
+    let set = json!({"type": "array", "x-merge": "set"});
+    for (field, expected) in [
+        (json!({"tags": set}), None),
+        (json!({"tags": {"type": "array"}}), Some("reads return the elements sorted")),
+        (json!({"a": {"type": "array", "items": set}}), Some("`x-merge` at `/a/*` has no effect")),
+        (json!({"a": {"type": "array", "prefixItems": [set]}}), Some("positions of a tuple")),
+        (json!({"a": {"type": "object", "x-rule": "lww"}}), Some("the object merges by fields")),
+        (json!({"a": {"type": "string", "x_rule": "lww"}}), Some("did you mean `x-rule`")),
+        (json!({"last_modified_by": {"type": "string"}}), Some("any two concurrent edits conflict")),
+    ] {
+        let schema = Schema::from_json_schema("k", &json!({"properties": field})).unwrap();
+        let warnings = schema.findings.warnings("k", &stored.keyspaces["k"]);
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
+        assert!(warnings.iter().zip(expected).all(|(warning, text)| warning.contains(text)), "{warnings:?}");
     }
 }

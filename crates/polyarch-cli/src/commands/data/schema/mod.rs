@@ -81,11 +81,15 @@ An enum with fields, any other union with an object, and Rust's `Duration` get t
 never mix. A set without bounds on its size gets the form set. A recursive type is declared for three levels, and is \
 whole below them.
 
-In an object that merges by fields, a field without a default is required, so that a removal wins over a concurrent \
-edit.
+In an object that merges by fields, a field without a default is required. After `ensure`, a removal also wins over a \
+concurrent edit that sets all required fields.
+
+A field with a name such as `updated_at`, `updatedBy` or `last_modified` gets the rule lww in a new keyspace, because \
+every edit sets it. `x-rule: keep` keeps its conflicts.
 
 Outside unions, these values get their type: integers, floats, decimals, booleans, and strings with the `format` \
-date-time, date or decimal. A time then needs an offset. In Python, `NaiveDatetime` gets no type.
+date-time, date or decimal. A time then needs an offset. In Python, a time gets no type if it is a `NaiveDatetime`, or if \
+its default has no offset, as with `datetime.now`.
 
 Annotations in the model declare the rest:
   x-merge  a form: sum, set, list:ID or whole; nothing is declared inside whole
@@ -161,7 +165,9 @@ fn derive(path: &Path, keyspace: Option<String>) -> Result<(), Failure> {
     if !polyarch_protocol::catalog::is_keyspace_name(&keyspace) {
         return Err(Failure::usage(Refusal::KeyspaceName(keyspace)).hint("name the keyspace with --keyspace"));
     }
-    print(&Schema::from_json_schema(&keyspace, &model).map_err(|error| invalid(path, &error))?)
+    let schema = Schema::from_json_schema(&keyspace, &model).map_err(|error| invalid(path, &error))?;
+    schema.ignored_annotations().iter().for_each(|warning| crate::terminal::warn(warning));
+    print(&schema)
 }
 
 fn read_text(path: &Path) -> Result<String, Failure> {
