@@ -116,3 +116,21 @@ def test_a_version_learns_where_the_keyspace_or_its_documents_contradict_it(admi
         ensure(a=int | str, b=str)
     with pytest.raises(polyarch.Rejected, match="do not fit one of `/b=@integer`"):
         ensure(a=int, b=int)
+
+
+def test_a_time_whose_default_has_no_offset_is_stored_as_it_is(admin):
+    class Post(BaseModel):
+        created_at: datetime = Field(default_factory=datetime.now)
+        seen_at: datetime | None = Field(default_factory=datetime.now)
+        sent_at: datetime = Field(default_factory=lambda: datetime.now(UTC))
+
+    post = Post()
+    posts = admin.ensure("naive", Post)
+    posts.put("a", post)
+    assert (posts.get("a").value, admin.types("naive")) == (post, {"/sent_at": "time"})
+
+
+def test_an_integer_can_become_a_float_and_both_versions_start(admin):
+    for kind in (int, float, int):
+        admin.ensure("widened", create_model("Version", weight=(kind, ...)))
+    assert admin.types("widened") == {"/weight": "number"}

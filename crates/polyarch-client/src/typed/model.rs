@@ -9,6 +9,11 @@ use serde_json::{Map, Value};
 
 use super::decoding::{from_json, values_in};
 
+/// A hash set of two elements keeps their order in half of all round trips.
+const ORDER_PROBES: usize = 48;
+
+pub(super) type Members = Map<String, Value>;
+
 /// A type without its type parameter.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Model {
@@ -23,15 +28,8 @@ impl Model {
 
     /// The member of `object` that the type reads as its field `name`, because of `#[serde(alias)]`. `object` is a part
     /// of `document`, and `value` is valid for the field.
-    pub(super) fn alias(
-        self,
-        document: &Value,
-        object: &Map<String, Value>,
-        name: &str,
-        value: &Value,
-    ) -> Option<String> {
-        let is_it = |one: &Value| one.as_object().is_some_and(|members| std::ptr::eq(members, object));
-        let (pointer, _) = values_in(String::new(), document).find(|(_, one)| is_it(one))?;
+    pub(super) fn alias(self, document: &Value, object: &Members, name: &str, value: &Value) -> Option<String> {
+        let pointer = pointer_of(document, object)?;
         let mut probe = document.clone();
         probe.pointer_mut(&pointer)?[name] = value.clone();
         (self.round_trip)(probe.clone()).err().filter(|error| error.to_string().starts_with("duplicate field"))?;
@@ -104,6 +102,78 @@ impl Model {
         probe.pointer_mut(pointer).into_iter().for_each(|value| *value = true.into());
         let message = (self.round_trip)(probe).err().map(|error| error.to_string()).unwrap_or_default();
         message.contains("tagged enum") || message.contains("expected string or map")
+    }
+
+    /// Whether `object`, a part of `document` that the type has read as `before`, is replaced by another variant.
+    pub(super) fn changes_variant(self, document: &Value, object: &Members, before: &Members, after: &Members) -> bool {
+        let Some(pointer) = pointer_of(document, object).filter(|pointer| self.is_enum(document, pointer)) else {
+            return false;
+        };
+        let mut probe = document.clone();
+        probe.pointer_mut(&pointer).into_iter().for_each(|value| *value = Members::new().into());
+        let message = (self.round_trip)(probe).err().map(|error| error.to_string()).unwrap_or_default();
+        let lacks_member = |one: &Members, other: &Members| other.keys().any(|name| !one.contains_key(name));
+        match message.split_once("missing field `").and_then(|(_, rest)| rest.split_once('`')) {
+            Some((tag, _)) => before.get(tag) != after.get(tag),
+            None => lacks_member(before, after) && lacks_member(after, before),
+        }
+    }
+
+    /// `after` with the order of `before` in each unchanged hash set. Two equal ones can have different orders.
+    pub(super) fn with_order_of(self, before: &Value, after: &Value) -> Value {
+        let mut reordered = Vec::new();
+        find_reordered("", before, after, &mut reordered);
+        let mut result = after.clone();
+        for (pointer, items) in
+            reordered.into_iter().filter(|(pointer, items)| self.has_no_order(after, pointer, items))
+        {
+            result.pointer_mut(&pointer).into_iter().for_each(|array| *array = items.into());
+        }
+        result
+    }
+
+    /// Whether the array at a pointer is a set that does not keep its order. It has `items` in another order.
+    fn has_no_order(self, document: &Value, pointer: &str, items: &[Value]) -> bool {
+        let read = |items: Value| {
+            let mut probe = document.clone();
+            *probe.pointer_mut(pointer)? = items;
+            (self.round_trip)(probe).ok()?.pointer(pointer)?.as_array().cloned()
+        };
+        let is_set = read([items, &items[..1]].concat().into()).is_some_and(|read| read.len() == items.len());
+        let reversed: Vec<Value> = items.iter().rev().cloned().collect();
+        let mut orders = [items, &reversed].into_iter().cycle().take(ORDER_PROBES);
+        is_set && orders.any(|order| read(order.into()).is_some_and(|read| read != order))
+    }
+}
+
+fn pointer_of(document: &Value, object: &Members) -> Option<String> {
+    let is_it = |one: &Value| one.as_object().is_some_and(|members| std::ptr::eq(members, object));
+    values_in(String::new(), document).find(|(_, one)| is_it(one)).map(|(pointer, _)| pointer)
+}
+
+/// Collects the arrays of `before` whose elements `after` has in another order.
+fn find_reordered<'a>(pointer: &str, before: &'a Value, after: &Value, found: &mut Vec<(String, &'a [Value])>) {
+    let sorted = |items: &[Value]| {
+        let mut texts: Vec<String> = items.iter().map(Value::to_string).collect();
+        texts.sort_unstable();
+        texts
+    };
+    match (before, after) {
+        _ if before == after => {}
+        (Value::Object(members), _) => {
+            for (name, one) in members {
+                find_reordered(&member_path(pointer, name), one, &after[name], found);
+            }
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() && sorted(old) == sorted(new) => {
+            found.push((pointer.to_owned(), old));
+        }
+        (Value::Array(old), Value::Array(new)) => {
+            for (index, (one, other)) in old.iter().zip(new).enumerate() {
+                find_reordered(&format!("{pointer}/{index}"), one, other, found);
+            }
+        }
+        _ => {}
     }
 }
 

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use polyarch_crdt::document::{ArrayForm, Declarations, Form, is_same_value, member_path, normalized};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::model::Model;
+use super::model::{Members, Model};
 use super::variants::{unknown_words, with_unknown_words};
 
 /// The member that identifies the elements of an array without a declaration.
@@ -72,13 +72,15 @@ impl Original {
     }
 }
 
-type Members = Map<String, Value>;
-
 impl Rebase<'_> {
     fn value(&mut self, path: &str, stored: &Value, before: &Value, after: &Value) -> Result<Value, String> {
         match (stored, before, after) {
             _ if before == after => Ok(stored.clone()),
             (Value::Object(members), Value::Object(read), Value::Object(new)) => {
+                if has_unknown_members(stored, before) && self.model.changes_variant(self.document, members, read, new)
+                {
+                    return Ok(after.clone());
+                }
                 let has_declared_id = path.strip_suffix("/*").is_some_and(|list| self.declared_list(list).is_some());
                 if !has_declared_id {
                     self.changed.push((Original::new(path, stored, before), after.clone()));

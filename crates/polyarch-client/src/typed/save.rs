@@ -162,11 +162,12 @@ impl Save {
     /// The stored document with the application's changes.
     async fn rebased(&self, client: &Client) -> Result<Value, Error> {
         let Basis { keyspace, key, stored, before, .. } = &self.basis;
+        let after = self.model.with_order_of(before, &self.after);
         let mut declared = Declarations::NONE;
-        if needs_declarations(stored, before, &self.after) || may_remove_sum(before, &self.after) {
+        if needs_declarations(stored, before, &after) || may_remove_sum(before, &after) {
             declared = FieldSettings::from(client.field_rules(keyspace).await?.rules).declarations();
         }
-        let after = self.model.with_zeros(&declared, before, &self.after);
+        let after = self.model.with_zeros(&declared, before, &after);
         if stored.is_null() {
             return Ok(after);
         }

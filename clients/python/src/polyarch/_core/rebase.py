@@ -4,7 +4,7 @@
 """
 
 from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from .._errors import InvalidValue
@@ -18,10 +18,13 @@ class Element(NamedTuple):
     value: Any
     stored: Any
     before: Any
+    kind: type | None = None
+    """The class as which it was read."""
 
 
 def elements_of(stored: Any, before: Any, value: Any) -> Iterator[Element]:
-    """All nested objects and arrays."""
+    """A value and all its nested objects and arrays."""
+    yield Element(value, stored, before, type(unwrapped(value)))
     value = unwrapped(value)
     elements = []
     if isinstance(stored, dict) and isinstance(before, dict):
@@ -32,7 +35,6 @@ def elements_of(stored: Any, before: Any, value: Any) -> Iterator[Element]:
     for element in elements:
         # Scalars and the empty tuple have no identity of their own.
         if isinstance(element.stored, dict | list) and isinstance(element.before, dict | list) and element.before != []:
-            yield element
             yield from elements_of(element.stored, element.before, element.value)
 
 
@@ -46,6 +48,7 @@ class Rebase:
     def __init__(self, elements: tuple[Element, ...] = ()) -> None:
         self._elements = {id(element.value): element for element in elements}
         self._tracked = {id(element.stored) for element in elements}
+        self._kinds = {id(element.stored): element.kind for element in elements}
         self._placed: set[int] = set()
         # For each array, the elements that have left it, possibly for another place, and those that are new.
         self._replacements: list[tuple[list[Element], list[Any]]] = []
@@ -61,6 +64,8 @@ class Rebase:
         self._placed.add(id(stored))
         value = unwrapped(value)
         if isinstance(stored, dict) and isinstance(before, dict) and isinstance(after, dict):
+            if is_other_variant(self._kinds.get(id(stored)), value):
+                return self._new(after, value)
             return self._object(stored, before, after, value)
         if isinstance(stored, list) and isinstance(before, list) and isinstance(after, list):
             return self._array(stored, before, after, value)
@@ -95,7 +100,9 @@ class Rebase:
 
     def _array(self, stored: list[Any], before: list[Any], after: list[Any], value: Any) -> Any:
         if not any(id(one) in self._tracked for one in stored):
-            if is_same(before, after):
+            # Equal sets can have different orders, as after a pickle was loaded by another process.
+            is_same_set = isinstance(value, set | frozenset) and sorted(map(dump, before)) == sorted(map(dump, after))
+            if is_same_set or is_same(before, after):
                 return stored
             if not isinstance(value, SEQUENCES) or len(stored) != len(before):
                 check_nothing_is_lost(stored, before, after)
@@ -120,6 +127,14 @@ class Rebase:
                 new.append(plain)
         self._replacements.append(([element for equal in unclaimed.values() for element in equal], new))
         return result
+
+
+def is_other_variant(kind: type | None, value: Any) -> bool:
+    """Whether an object replaces one of another class, whose unknown members must not pass to it."""
+    if kind is None or value is None or isinstance(value, Mapping):
+        return False
+    # `Box(...)` is read as a `Box[int]`.
+    return type(value) not in (kind, getattr(kind, "__pydantic_generic_metadata__", {}).get("origin"))
 
 
 def must_be_stored(member: Member, plain: Any) -> bool:

@@ -2,6 +2,7 @@
 
 import warnings
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
 from .._errors import Rejected, SchemaWarning
@@ -10,6 +11,8 @@ from .calls import Call, Scope
 from .codec import adapter
 from .concern import with_concern
 from .effects import Steps
+
+LOCAL_TIME = {"type": "string", "format": "local-date-time"}
 
 
 @dataclass(frozen=True)
@@ -45,16 +48,31 @@ def json_schema(model: Any) -> dict[str, Any]:
 
         def datetime_schema(self, schema: Any) -> dict[str, Any]:
             # The type `time` needs an offset.
-            return {"type": "string"} if schema.get("tz_constraint") == "naive" else super().datetime_schema(schema)
+            return dict(LOCAL_TIME) if schema.get("tz_constraint") == "naive" else super().datetime_schema(schema)
 
         def handle_invalid_for_json_schema(self, schema: Any, error_info: str) -> dict[str, Any]:
             return {"x-merge": "whole"}
 
         def default_schema(self, schema: Any) -> dict[str, Any]:
-            # A default can be infinite or secret, and declares nothing.
-            return self.generate_inner(schema["schema"])
+            # A default can be infinite or secret, so it is left out.
+            inner = self.generate_inner(schema["schema"])
+            if not has_naive_default(schema):
+                return inner
+            return {name: one for name, one in inner.items() if name != "anyOf"} | LOCAL_TIME
 
     return dict(adapter(model).json_schema(schema_generator=Generator))
+
+
+def has_naive_default(schema: Any) -> bool:
+    """Whether a core schema is that of a time with a default such as `datetime.now`, which has no offset."""
+    inner = schema["schema"]
+    while inner["type"] != "datetime":
+        if inner["type"] not in ("nullable", "function-before", "function-after", "function-wrap"):
+            return False
+        inner = inner["schema"]
+    has_factory = "default_factory" in schema and not schema.get("default_factory_takes_data")
+    default = schema["default_factory"]() if has_factory else schema.get("default")
+    return isinstance(default, datetime) and default.utcoffset() is None
 
 
 def ensure(scope: Scope, body: wire.Json) -> Steps[Ensured]:
