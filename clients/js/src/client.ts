@@ -10,6 +10,7 @@ import { RejectedError } from './errors.js';
 import { fetching } from './http.js';
 import { type Json, type JsonObject, stringify } from './json.js';
 import { Counters, Sets, Siblings, Values } from './kinds.js';
+import { DocumentModel } from './model.js';
 import { Nodes } from './nodes.js';
 import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import { type Index, type Misfits, throwQueryError, type ValueType } from './queries.js';
@@ -110,8 +111,9 @@ export class Client {
         return client.#transport;
     }
 
-    documents<T = JsonObject>(keyspace: string): Documents<T> {
-        return new Documents(this.#transport, keyspace);
+    /** The handle of a `doc` keyspace. With a model, it is like that of `ensure`, but declares nothing. */
+    documents<T = JsonObject>(keyspace: string, model?: Model<T> | object): Documents<T> {
+        return new Documents(this.#transport, keyspace, model && new DocumentModel(model));
     }
 
     values(keyspace: string, codec?: typeof bytes): Values<Uint8Array, Bytes>;
@@ -184,12 +186,13 @@ export class Client {
     /**
      * Creates a `doc` keyspace or completes its declarations, from a zod schema or a JSON Schema.
      *
-     * The returned handle has the schema's input type, and does not run zod's checks or defaults.
+     * The returned handle has the schema's input type, and keeps the model for its defaults. It does not reject a
+     * value that fails zod's checks.
      */
     async ensure<T = JsonObject>(keyspace: string, model: Model<T> | object): Promise<Documents<T>> {
         checkSurplus(arguments[2]);
         await ensure(this.#transport, { keyspace, model: jsonSchemaOf(model) });
-        return this.documents(keyspace);
+        return this.documents(keyspace, model);
     }
 
     /** Adds what is missing of the text of a schema file. Throws `RejectedError` if a stored setting contradicts it. */

@@ -171,6 +171,15 @@ export function conditionsOf(where: Where | Filter | undefined): FilterInput[] {
     return conditions;
 }
 
+/** The complete JSON Pointer of each condition. */
+export function comparedPaths(conditions: FilterInput[], base = ''): string[] {
+    return conditions.flatMap(({ path, op, value }) => {
+        if (op === 'any') return comparedPaths((value as FilterInput[][]).flat(), base);
+        if (op === 'element') return comparedPaths(value as FilterInput[], `${base}${path.replace(/\/\*$/, '')}/*`);
+        return [base + path];
+    });
+}
+
 /** The JSON Pointer of a field. */
 export function pathOf(field: string): string {
     if (typeof field !== 'string') throw new TypeError(`a field must be a name or a path; found ${typeof field}`);

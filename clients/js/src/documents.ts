@@ -5,17 +5,18 @@ import { PrintedPatch } from './body.js';
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
 import { awaitConcern, withConcern } from './concern.js';
-import { pathOf, type Filter, type Where } from './conditions.js';
+import { comparedPaths, conditionsOf, defaultsOf, pathOf, type Filter, type Where } from './conditions.js';
 import type { View } from './copy.js';
 import { typesOfDefault } from './defaults.js';
 import { difference, entersArray, isEqual, isWithin, overlaps } from './difference.js';
-import { differsAt, isInArray, withWildcards } from './elements.js';
+import { differsAt, isInArray, setAt, valueAt, withWildcards } from './elements.js';
 import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError, WrongKind } from './errors.js';
 import { type Hold, nameOf, Register, type ScanOptions, type WriteOptions } from './handle.js';
 import { type Form, JSON_HEADERS, siblingsOf } from './items.js';
 import { copyOf, isObject, type Json, type JsonInput, type JsonObject, parse, type Patch, stringify } from './json.js';
 import type { LiveQueryOptions } from './live.js';
-import { checkArithmetic, type Types, withNumbers, withSpelling } from './numbers.js';
+import type { DocumentModel } from './model.js';
+import { checkArithmetic, isDecimal, type Types, withNumbers, withSpelling } from './numbers.js';
 import { checkOptions, checkSurplus, type OptionNames, OPTIONS } from './options.js';
 import { foundPages, totals } from './queries.js';
 import type { QueryOptions, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
@@ -131,8 +132,9 @@ export class Document<T> {
     readonly origin: Origin = {};
 
     /** @internal */
-    constructor(keyspace: string, item: KeyRecord, isReadOnly = false) {
+    constructor(keyspace: string, item: KeyRecord, isReadOnly = false, model?: DocumentModel) {
         const { siblings, document, conflicts } = item;
+        const types = model ? model.types(item.types) : item.types;
         if (siblings && !conflicts) throw new WrongKind(`keyspace ${JSON.stringify(keyspace)} has no documents`);
         let text = siblings?.[0]?.value;
         if (document !== undefined && !isReadOnly) text ??= stringify(document);
@@ -141,14 +143,14 @@ export class Document<T> {
         this.context = item.context ?? undefined;
         this.text = text;
         this.isReadOnly = isReadOnly;
-        this.types = item.types;
+        this.types = types;
         const stored = document === undefined && text !== undefined ? parse(text) : document;
-        this.value = withNumbers(stored, item.types) as T | undefined;
+        this.value = returned(stored, types, model) as T | undefined;
         this.exists = this.value !== undefined;
-        this.conflicts = conflicts ? candidatesOf(conflicts, item.types) : {};
+        this.conflicts = conflicts ? candidatesOf(conflicts, types) : {};
         this.remnants = (item.remnants ?? []).map(({ path, missing, value, fields }) => {
-            const converted = withNumbers(value, item.types, path) as Json;
-            return { path, missing, value: converted, fields: candidatesOf(fields, item.types) };
+            const converted = withNumbers(value, types, path) as Json;
+            return { path, missing, value: converted, fields: candidatesOf(fields, types) };
         });
     }
 
@@ -172,6 +174,10 @@ export class Document<T> {
 /**
  * A `doc` keyspace: concurrent changes of different fields merge. Stored documents are not checked against `T`.
  *
+ * A handle with a model adds the model's defaults to what it reads and puts, and uses them in conditions, totals and
+ * additions. It leaves a decimal as a string if the model says so. If a save replaces an object, as with the result of
+ * zod's `parse`, the stored members that the model does not have stay, unless the new object is another variant.
+ *
  * A read returns an integer beyond 2^53 as a `bigint`, and any other number as a `number`. A `Date` is stored and read
  * as its ISO string, and `-0` as `0`. A value that JSON cannot store is a `TypeError`, and nothing is written. Examples
  * are `NaN`, a `Map`, an instance of a class, and `undefined` in an array.
@@ -193,8 +199,11 @@ export class Document<T> {
  * an exponent, as in `new Decimal(price).plus(100).toExponential()`.
  */
 export class Documents<T = JsonObject> extends Register<T, Document<T>> {
-    constructor(transport: Transport, keyspace: string) {
+    readonly #model?: DocumentModel;
+
+    constructor(transport: Transport, keyspace: string, model?: DocumentModel) {
         super(transport, keyspace, json<T>());
+        this.#model = model;
     }
 
     /** Yields keys in order with their documents, and fetches pages as needed. It is not a snapshot. */
@@ -204,7 +213,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** Yields a map of all matching documents, and a new one after changes. Only one with a `limit` has an order. */
     override live(options: LiveQueryOptions = {}): AsyncGenerator<View<Document<T>>> {
-        return super.live(options);
+        return super.live(options.where ? this.#withDefaults(options.where, options) : options);
     }
 
     /**
@@ -214,8 +223,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      */
     async *find(where: Where | Filter, options: QueryOptions = {}): AsyncGenerator<[Data, Document<T>]> {
         const form = formOf(options, OPTIONS.find, where);
-        for await (const { items } of foundPages(this.transport, this.keyspace, where, options)) {
-            for (const item of items) yield [keyOf(item), this.decode(item, form)];
+        for await (const { items } of this.#pages(where, options)) {
+            for (const item of items) yield [keyOf(item), this.#found(item, form, options)];
         }
     }
 
@@ -229,8 +238,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         if (limit === 0) throw new TypeError('the `limit` of a page must be at least 1');
         const form = formOf(options, OPTIONS.find, where);
         const page: Page<T> = { items: [], next: null, index: null, examined: 0 };
-        for await (const part of foundPages(this.transport, this.keyspace, where, { ...options, limit })) {
-            for (const item of part.items) page.items.push([keyOf(item), this.decode(item, form)]);
+        for await (const part of this.#pages(where, { ...options, limit })) {
+            for (const item of part.items) page.items.push([keyOf(item), this.#found(item, form, options)]);
             page.next = part.next;
             page.index = part.index;
             page.examined += part.examined;
@@ -242,7 +251,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     async explain(where: Where | Filter, options: QueryOptions = {}): Promise<Plan> {
         const plan: Plan = { index: null, examined: 0 };
         const query = { ...checkOptions(options, OPTIONS.find, where), context: false };
-        for await (const part of foundPages(this.transport, this.keyspace, where, query)) {
+        for await (const part of this.#pages(where, query)) {
             plan.index = part.index;
             plan.examined += part.examined;
         }
@@ -264,8 +273,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** The count and the sum for each value of the field `by`, in the order of those values. */
-    totals(where: Where | Filter, options: TotalsOptions = {}): Promise<Total[]> {
-        return totals(this.transport, this.keyspace, where, options);
+    async totals(where: Where | Filter, options: TotalsOptions = {}): Promise<Total[]> {
+        return totals(this.transport, this.keyspace, where, this.#withDefaults(where, options));
     }
 
     /**
@@ -274,8 +283,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      */
     report(where: Where | Filter, options: ReportOptions & { strings: true }): Promise<ReportRow<string>[]>;
     report(where: Where | Filter, options?: ReportOptions): Promise<ReportRow[]>;
-    report(where: Where | Filter, options: ReportOptions = {}): Promise<ReportRow<unknown>[]> {
-        return report(this.transport, this.keyspace, where, options);
+    async report(where: Where | Filter, options: ReportOptions = {}): Promise<ReportRow<unknown>[]> {
+        return report(this.transport, this.keyspace, where, this.#withDefaults(where, options));
     }
 
     /**
@@ -291,12 +300,14 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         return this.holding(key, async (hold) => {
             const { ttl, resolve } = checkOptions(options, OPTIONS.edit);
             const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
-            const initial = document.text ?? stringify(options.default ?? {});
+            const initial = document.text ?? this.#completedText(options.default ?? {});
             if (!document.exists && initial !== '{}') await this.#startFrom(document, initial);
             const types = document.origin.defaultTypes ?? document.types;
-            const draft = withNumbers(parse(initial, true), types) as T;
-            checkEditedInPlace(await hold.callBack(() => change(draft)), draft, initial, types);
-            const staysAbsent = !document.exists && initial === '{}' && stringify(draft) === '{}';
+            const draft = returned(parse(initial, true), types, this.#model) as T;
+            const start = this.#model ? stringify(draft) : initial;
+            checkEditedInPlace(await hold.callBack(() => change(draft)), draft, start, types);
+            const isEmpty = !document.exists && stringify(options.default ?? {}) === '{}';
+            const staysAbsent = isEmpty && stringify(draft) === start;
             if (!staysAbsent) await this.#save(hold.write, document, draft, { ttl });
         });
     }
@@ -310,9 +321,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             if (typeof change !== 'function') throw new TypeError('`update` takes a function; `patch` takes fields');
             const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
             if (!document.exists && options.default !== undefined) {
-                const initial = stringify(options.default);
+                const initial = this.#completedText(options.default);
                 await this.#startFrom(document, initial);
-                document.value = withNumbers(parse(initial), document.origin.defaultTypes) as T;
+                document.value = returned(parse(initial), document.origin.defaultTypes, this.#model) as T;
             }
             const value = await hold.callBack(() => change(document.value as T));
             await this.#save(hold.write, document, value, { ttl });
@@ -328,7 +339,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * keystroke, use `edit` instead.
      */
     async save(document: Document<T>, value = document.value, options?: WriteOptions): Promise<void> {
-        await this.#save((edit) => this.#commit(document, stringify(value), edit), document, value, options);
+        await this.#save((edit) => this.#commit(document, edit), document, value, options);
     }
 
     /**
@@ -419,7 +430,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** @internal */
     decode(item: ListedKey, form?: Form): Document<T> {
-        const document = new Document<T>(this.keyspace, item, form === 'lean-without-context');
+        const document = new Document<T>(this.keyspace, item, form === 'lean-without-context', this.#model);
         if (document.isReadOnly) return document;
         // It is not enumerable, so that equal reads from different nodes stay equal.
         Object.defineProperty(document.origin, 'serverId', { value: this.transport.connection.lastServerId });
@@ -440,7 +451,33 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         if (!isInteger && !Number.isFinite(amount)) {
             throw new TypeError(`the amount must be a finite number, or a bigint of 64 bits; found ${String(amount)}`);
         }
-        return { ...this.place(key), fields: [{ path: pointerOf(path), add: amount }] };
+        const field: FieldInput = { path: pointerOf(path), add: amount };
+        const pattern = withWildcards(field.path);
+        for (const [outer, value] of Object.entries(this.#model?.defaultsAt([pattern]) ?? {})) {
+            const start = valueAt(value, pattern.slice(outer.length));
+            if (typeof start === 'number' || isDecimal(start)) field.default ??= stringify(start);
+        }
+        return { ...this.place(key), fields: [field] };
+    }
+
+    /** @internal */
+    override putting(key: Data, value: T, options?: WriteOptions): EditInput {
+        return super.putting(key, this.#model ? this.#model.completed(copyOf(value) as T) : value, options);
+    }
+
+    /**
+     * The document to store for a read and the program's new value.
+     * @internal
+     */
+    edited(document: Document<T>, value: T | undefined): unknown {
+        const { text, types, origin } = document;
+        const startText = origin.default ?? text;
+        const start = startText === undefined ? undefined : parse(startText);
+        let after: unknown;
+        if (!this.#model) after = copyOf(value);
+        else if (text === undefined) after = this.#model.completed(copyOf(value));
+        else after = copyOf(this.#model.edited(start, this.#assumed(document), value));
+        return withSpelling(after, start, origin.defaultTypes ?? types);
     }
 
     /** @internal */
@@ -455,16 +492,13 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         // A second difference from the same read would add to a sum again, and omit a field that was changed back.
         if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
         const before = text === undefined ? undefined : parse(text);
-        const start = origin.default === undefined ? before : parse(origin.default);
-        const after = withSpelling(copyOf(value), start, origin.defaultTypes ?? document.types);
-        const fields = difference(before, after);
+        const after = this.edited(document, value);
+        const fields = this.#fields(document, before, after);
         checkConflicts(key, conflicts, before, after);
         // A save without changes can follow one with changes, which only a node knows.
         if (fields.length === 0 && origin.readId) return { ...this.place(key), fields, read_id: origin.readId, ttl };
         if (fields.length === 0) return ttl === undefined ? undefined : { ...this.place(key), ttl };
         document.isSaved = true;
-        // A new document is one field.
-        fields[0].default = origin.default;
         return { ...this.place(key), context, fields, read_id: origin.readId, ttl };
     }
 
@@ -477,7 +511,48 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     async #startFrom({ origin }: Document<T>, initial: string): Promise<void> {
         origin.default = initial;
-        origin.defaultTypes = await typesOfDefault(this.transport, this.keyspace, initial);
+        const types = await typesOfDefault(this.transport, this.keyspace, initial);
+        origin.defaultTypes = this.#model ? this.#model.types(types) : types;
+    }
+
+    #completedText(value: unknown): string {
+        return stringify(this.#model ? this.#model.completed(copyOf(value)) : value);
+    }
+
+    /** What the program has started from, if that can differ from the stored document. */
+    #assumed({ text = '{}', types, origin }: Document<T>): unknown {
+        if (origin.default !== undefined) return parse(origin.default);
+        return this.#model?.assumed(withNumbers(parse(text), types));
+    }
+
+    /** Each changed field has the default that it started from, so that a sum counts only the difference. */
+    #fields(document: Document<T>, before: unknown, after: unknown, whole?: string[]): FieldInput[] {
+        const assumed = this.#assumed(document);
+        return difference(before, after, whole).map((field) => {
+            const start = field.value === undefined ? undefined : valueAt(assumed, field.path);
+            const isStored = start === undefined || isEqual(start, valueAt(before, field.path));
+            return isStored ? field : { ...field, default: stringify(start) };
+        });
+    }
+
+    #pages(where: Where | Filter, options: QueryOptions) {
+        return foundPages(this.transport, this.keyspace, where, this.#withDefaults(where, options));
+    }
+
+    /** No model describes selected fields. */
+    #found(item: ListedKey, form: Form, { fields }: QueryOptions): Document<T> {
+        if (!fields) return this.decode(item, form);
+        return new Document<T>(this.keyspace, { ...item, types: this.#model?.types(item.types) ?? item.types }, true);
+    }
+
+    /** Adds the model's defaults for the fields that a query reads. */
+    #withDefaults<O extends ReportOptions>(where: Where | Filter, options: O): O {
+        if (!this.#model) return options;
+        const { by, sum, avg, min, max } = options;
+        const fields = [by, sum, avg, min, max].flat().filter((field) => field !== undefined);
+        const own = this.#model.defaultsAt([...comparedPaths(conditionsOf(where)), ...fields.map(pathOf)]);
+        if (Object.keys(own).length === 0) return options;
+        return { ...options, defaults: { ...own, ...defaultsOf(options.defaults) } };
     }
 
     async #save(write: Hold['write'], document: Document<T>, value = document.value, options?: WriteOptions) {
@@ -495,8 +570,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * Writes an edit that cannot run again. A node rejects single members of a whole object that was replaced since the
      * read. The edit is then sent with the complete object, which becomes a conflict, as any other field would.
      */
-    #commit(document: Document<T>, edited: string, edit: EditInput): Promise<void> {
-        const { text, types } = document;
+    #commit(document: Document<T>, edit: EditInput): Promise<void> {
+        const { text } = document;
         return inOrder(this.transport, [claimOf(edit)], async (waitedMs) => {
             try {
                 // After a write without effect, no new version replaces the document in a view.
@@ -504,7 +579,11 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             } catch (error) {
                 if (!(error instanceof ConditionFailedError) || text === undefined) throw error;
                 const whole = await this.#wholeObjects(keyOf(edit)).catch(() => []);
-                const fields = difference(parse(text), withSpelling(parse(edited), parse(text), types), whole);
+                let edited = parse(text, true);
+                for (const { path, value } of edit.fields ?? []) {
+                    edited = setAt(edited, path, value && parse(value, true));
+                }
+                const fields = this.#fields(document, parse(text), copyOf(edited), whole);
                 if (stringify(fields) === stringify(edit.fields ?? [])) throw error;
                 await commitNow(this.transport, { edits: [{ ...edit, fields }] });
             }
@@ -602,6 +681,12 @@ export function checkEditedInPlace(result: unknown, draft: unknown, initial: str
     if (isCopy && isEqual(draft, withNumbers(parse(initial), types)) && !isEqual(result, draft)) {
         throw new TypeError('the function of `edit` returned a new document, so nothing was written; use `update`');
     }
+}
+
+/** A parsed document as a program gets it. */
+function returned(stored: unknown, types: Types | undefined, model: DocumentModel | undefined): unknown {
+    const document = withNumbers(stored, types);
+    return model ? model.read(document) : document;
 }
 
 /** The empty path is the whole document. The node rejects a name with a dot, which may mean a nested field. */

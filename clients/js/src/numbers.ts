@@ -122,7 +122,7 @@ function isDeclared(value: unknown, path: string, types: Types): value is string
     return isDecimal(value) && isNumeric(typeAt(path, types));
 }
 
-function isDecimal(value: unknown): value is string {
+export function isDecimal(value: unknown): value is string {
     return typeof value === 'string' && value.length <= DECIMAL_LENGTH_MAX && DECIMAL.test(value.trim());
 }
 

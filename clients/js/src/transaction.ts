@@ -3,7 +3,7 @@ import { Document, Documents } from './documents.js';
 import type { Handle, Register } from './handle.js';
 import { fullForm, isPresent } from './items.js';
 import { copyOf, parse } from './json.js';
-import { checkArithmetic, longDecimals, withSpelling } from './numbers.js';
+import { checkArithmetic, longDecimals } from './numbers.js';
 import { checkSurplus } from './options.js';
 import type { Transport } from './transport.js';
 import type { BatchInput, ConditionInput, EditInput, ListedKey } from './wire.js';
@@ -51,9 +51,9 @@ export class Transaction {
     /** Puts a document, on the condition that it is unchanged since its read. */
     save<T>(handle: Documents<T>, document: Document<T>, value = document.value): void {
         checkSurplus(arguments[3]);
-        const { key, exists, context, text, types } = handle.own(document);
+        const { key, exists, context } = handle.own(document);
         if (context) this.#require(handle, key, exists, context);
-        this.put(handle, key, (types && text ? withSpelling(copyOf(value), parse(text), types) : value) as T);
+        this.put(handle, key, handle.edited(document, value) as T);
     }
 
     delete(handle: Handle<unknown>, key: Data): void {

@@ -1,0 +1,213 @@
+// The model of a handle: its defaults, its strings, and the stored members that it does not have.
+
+import { isEqual, member } from './difference.js';
+import { InvalidValueError } from './errors.js';
+import { copyOf, isObject, type JsonObject, parse, pointer, stringify, unescaped } from './json.js';
+import type { Types } from './numbers.js';
+import { jsonSchemaOf } from './schema.js';
+import { Shape } from './shape.js';
+
+/** A default with one of these formats can come from a clock. */
+const TIME_FORMATS = ['date', 'date-time', 'time'];
+
+/** One value during a save. */
+interface Versions {
+    stored: unknown;
+    /** As the handle has returned it. */
+    before: unknown;
+    /** A copy of `own`, with its defaults. */
+    after: unknown;
+    /** The program's new value. */
+    own: unknown;
+}
+
+type Validate = (value: unknown) => { value?: unknown } | Promise<unknown>;
+
+export class DocumentModel {
+    readonly #shape: Shape;
+    /** The same model from a later time, in which generated defaults differ. */
+    #laterShape?: Shape;
+    /** The objects that reads have returned with unknown members. Only the program can remove a member from those. */
+    readonly #returned = new WeakSet<object>();
+
+    constructor(private readonly source: object) {
+        this.#shape = Shape.of(jsonSchemaOf(source));
+    }
+
+    /** The types of a read, without the numbers that the model keeps as strings. */
+    types(types: Types | undefined): Types | undefined {
+        return types?.map(([pattern, type]) => [pattern, shapeAt(this.#shape, pattern).isString ? 'string' : type]);
+    }
+
+    /** Makes a parsed document what the model says, in place. */
+    read<T>(document: T): T {
+        this.#read(this.#shape, document);
+        return this.completed(document);
+    }
+
+    /** Adds the missing defaults to a parsed document, in place. */
+    completed<T>(document: T): T {
+        if (!lacksDefault(this.#shape, document)) return document;
+        // A JSON Schema has only one result of a function that generates a default, such as an id.
+        const validate = (this.source as { '~standard'?: { validate?: Validate } })['~standard']?.validate;
+        const result = validate?.(copyOf(document));
+        if (result instanceof Promise) result.catch(() => {});
+        const valid = result instanceof Promise ? undefined : result?.value;
+        const shape = valid === undefined && validate ? Shape.of(jsonSchemaOf(this.source)) : this.#shape;
+        return fill(shape, document, valid);
+    }
+
+    /** Like `read`, with the defaults of the JSON Schema. A generated one differs from those, and is thus stored. */
+    assumed(document: unknown): unknown {
+        this.#read(this.#shape, document);
+        return fill(this.#shape, document, undefined);
+    }
+
+    /** The stored document with the program's changes. `before` is its result of `assumed`. */
+    edited(stored: unknown, before: unknown, own: unknown): unknown {
+        return this.#edited(this.#shape, '', { stored, before, after: this.completed(copyOf(own)), own });
+    }
+
+    /** The constant defaults of some JSON Pointers, and of the members above them. */
+    defaultsAt(paths: string[]): JsonObject {
+        const defaults: JsonObject = {};
+        for (const parts of paths.map((path) => path.split('/'))) {
+            for (let end = 2; end <= parts.length; end++) {
+                const path = parts.slice(0, end).join('/');
+                const shape = shapeAt(this.#shape, path);
+                if (shape.default === undefined || parts[end - 1] === '*') continue;
+                this.#laterShape ??= Shape.of(jsonSchemaOf(this.source));
+                const isTime = TIME_FORMATS.some((format) => shape.has('format', format));
+                if (isTime || !isEqual(shape.default, shapeAt(this.#laterShape, path).default)) continue;
+                defaults[path] = shape.default as JsonObject;
+            }
+        }
+        return defaults;
+    }
+
+    /** Returns whether the value has unknown members. A node returns a changed sum of strings as a number. */
+    #read(union: Shape, value: unknown): boolean {
+        if (!isContainer(value)) return false;
+        const shape = union.variant(value);
+        let hasUnknown = false;
+        for (const [name, child] of Object.entries(value)) {
+            const isNumber = typeof child === 'number' || typeof child === 'bigint';
+            if (!Array.isArray(value) && !shape.knows(name)) hasUnknown = true;
+            else if (isNumber && isDecimalString(shape.child(name))) value[name] = String(child);
+            else hasUnknown = this.#read(shape.child(name), child) || hasUnknown;
+        }
+        if (hasUnknown) this.#returned.add(value);
+        return hasUnknown;
+    }
+
+    #edited(shape: Shape, path: string, versions: Versions): unknown {
+        const { stored, before, after } = versions;
+        if (isEqual(before, after)) return stored;
+        if ([stored, before, after].every(Array.isArray)) return this.#editedArray(shape, path, versions);
+        if (!isObject(stored) || !isObject(before) || !isObject(after)) return after;
+        const former = shape.variant(before);
+        const variant = shape.variant(after);
+        if (variant !== former) {
+            const isInherited = (name: string) => !variant.knows(name) && isEqual(member(before, name), after[name]);
+            return Object.fromEntries(Object.entries(after).filter(([name]) => !isInherited(name)));
+        }
+        const isReturned = this.#returned.has(versions.own as object);
+        const hidden = Object.entries(stored).filter(([name]) => !isReturned && !variant.knows(name));
+        const members = Object.keys(after).map((name) => {
+            return [name, this.#edited(variant.child(name), pointer(path, name), versionsAt(versions, name, name))];
+        });
+        return Object.fromEntries([...hidden, ...members].filter(([, value]) => value !== undefined));
+    }
+
+    /** Pairs elements by their ids, or else by their known members. */
+    #editedArray(union: Shape, path: string, versions: Versions): unknown[] {
+        const { before, after, own } = versions as Record<keyof Versions, unknown[]>;
+        const shape = union.variant(after);
+        const knownOf = (element: unknown, index: number) => known(shape.child(String(index)), element);
+        const idOf = (element: unknown, index: number) => {
+            const id = isObject(element) ? member(element, shape.idName) : undefined;
+            return id === undefined ? stringify(knownOf(element, index)) : `id ${stringify(id)}`;
+        };
+        const unpaired = new Map<string, number[]>();
+        for (const [index, id] of before.map(idOf).entries()) {
+            if (!unpaired.has(id)) unpaired.set(id, []);
+            unpaired.get(id)!.push(index);
+        }
+        const hasUnknown = (element: unknown, index: number) => !isEqual(knownOf(element, index), element);
+        const added = { withUnknown: 0, others: 0 };
+        const result = after.map((element, index) => {
+            const former = unpaired.get(idOf(element, index))?.shift();
+            if (former !== undefined) {
+                const inner = versionsAt(versions, String(former), String(index));
+                return this.#edited(shape.child(String(index)), `${path}/${index}`, inner);
+            }
+            if (hasUnknown(element, index) || this.#returned.has(own?.[index] as object)) added.withUnknown++;
+            else if (isContainer(element)) added.others++;
+            return element;
+        });
+        // A new element may be a changed copy of one that is gone, or may be unrelated. A guess could corrupt it.
+        const lost = [...unpaired.values()].flat().filter((index) => hasUnknown(before[index], index));
+        if (lost.length > added.withUnknown && added.others > 0) {
+            const cause = `the edit replaces elements of ${stringify(path)} with members that the model does not have`;
+            const remedy = 'change the elements in place, or remove and add them in separate edits';
+            throw new InvalidValueError(`nothing was written, because ${cause}; ${remedy}`);
+        }
+        return result;
+    }
+}
+
+function versionsAt({ stored, before, after, own }: Versions, former: string, name: string): Versions {
+    return { stored: at(stored, former), before: at(before, former), after: at(after, name), own: at(own, name) };
+}
+
+/** Takes each default from `valid`, which is the document after the model's validation, or else from the shape. */
+function fill<T>(union: Shape, value: T, valid: unknown): T {
+    if (!isContainer(value)) return value;
+    const shape = union.variant(value);
+    for (const name of missingNames(shape, value)) {
+        const isBare = Object.getPrototypeOf(value) === null;
+        const text = stringify(at(valid, name) ?? shape.child(name).default);
+        (value as Record<string, unknown>)[name] = parse(text, isBare);
+    }
+    for (const [name, child] of Object.entries(value)) fill(shape.child(name), child, at(valid, name));
+    return value;
+}
+
+function lacksDefault(union: Shape, value: unknown): boolean {
+    if (!isContainer(value)) return false;
+    const shape = union.variant(value);
+    const isIncomplete = ([name, child]: [string, unknown]) => lacksDefault(shape.child(name), child);
+    return missingNames(shape, value).length > 0 || Object.entries(value).some(isIncomplete);
+}
+
+function missingNames(variant: Shape, value: object): string[] {
+    if (!isObject(value)) return [];
+    const absent = variant.names.filter((name) => member(value, name) === undefined);
+    return absent.filter((name) => variant.child(name).default !== undefined);
+}
+
+/** A copy without unknown members, and with sorted names. */
+function known(union: Shape, value: unknown): unknown {
+    if (!isContainer(value)) return value;
+    const shape = union.variant(value);
+    if (Array.isArray(value)) return value.map((element, index) => known(shape.child(String(index)), element));
+    const names = Object.keys(value).filter((name) => shape.knows(name));
+    return Object.fromEntries(names.sort().map((name) => [name, known(shape.child(name), value[name])]));
+}
+
+function isDecimalString(shape: Shape): boolean {
+    const isNumber = shape.has('x-merge', 'sum') || shape.has('format', 'decimal') || shape.has('x-type', 'number');
+    return isNumber && shape.isString;
+}
+
+function shapeAt(root: Shape, path: string): Shape {
+    return path.split('/').slice(1).reduce((shape, part) => shape.child(unescaped(part)), root);
+}
+
+function at(value: unknown, name: string): unknown {
+    return isContainer(value) ? member(value, name) : undefined;
+}
+
+function isContainer(value: unknown): value is Record<string, unknown> {
+    return Array.isArray(value) || isObject(value);
+}
