@@ -11,6 +11,7 @@ mod first_cluster;
 mod gateways;
 mod hints;
 mod invitations;
+mod model_scenarios;
 mod models;
 mod operations;
 mod registers;
