@@ -57,7 +57,7 @@ export function historyScenarios(scenario, cluster) {
         await see(stored.filter({ hasText: '/total' }), 'bob on east');
         await expectTexts(stored.filter({ hasText: 'included in the sum' }).locator('strong'), ['east']);
         await write('ada', 1, { ...key, fields: [{ path: '/scan', value: `"${'x'.repeat(2046)}"` }] });
-        await see(latest, '(2 KiB, hash ');
+        await see(latest, 'x'.repeat(20));
         await cluster.write(1, { ...key, ttl: 86_400 });
         await see(latest, 'Expires at');
         await write('bob', 1, { ...key, delete: true });
@@ -87,10 +87,9 @@ export function historyScenarios(scenario, cluster) {
 
     scenario('reports the changes that a large entry omits', async (open) => {
         const key = { keyspace: 'sales', key: 'large/1' };
-        for (const letter of ['a', 'b']) {
-            const fields = Array.from({ length: 450 }, (_, index) => [`f${index}`, letter.repeat(1000)]);
-            await put('ada', key, Object.fromEntries(fields));
-        }
+        // Each change repeats the long name.
+        const fields = Array.from({ length: 3_600 }, (_, index) => [`f${index}`, index]);
+        await put('ada', key, { ['n'.repeat(900)]: Object.fromEntries(fields) });
         await see(entries(await open(1, dataPath(key), 'ada')).first(), /omits \d+ changes/);
     });
 
