@@ -59,7 +59,7 @@ impl Findings {
         all.extend(self.untyped.iter().filter_map(|path| stricter_type(name, path, &declared)));
         all.extend(self.formless.iter().filter_map(|path| stored_form(name, path, &declared)));
         let has_rule = |path: &str| {
-            target.fields.all().iter().any(|one| one.aspect() == Aspect::Rule && one.pattern.matches_text(path))
+            target.fields.all().iter().any(|one| one.aspect() == Aspect::Rule && one.pattern.matches(&path.into()))
         };
         for path in self.stamps.iter().filter(|path| !target.is_certified && !has_rule(path)) {
             all.push(format!(
