@@ -126,7 +126,7 @@ impl FanOut {
             [] => {}
             [site] => note(&format!("{}, and is left out", absence(site))),
             all => {
-                note(&format!("{} restricted sites are away, and are left out; see `polyarch site list`", all.len()))
+                note(&format!("{} restricted sites are away, and are left out; see `polyarch site list`", all.len()));
             }
         }
     }

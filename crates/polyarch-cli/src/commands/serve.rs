@@ -318,10 +318,10 @@ async fn start(node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> 
     if if_empty == IfEmpty::LoadFromSites {
         match polyarch_node::check(&settings).map_err(start_failure)?.identity {
             Some(_) => {
-                warn!("this node belongs to a cluster, so --from-sites has an effect only while it is still loading")
+                warn!("this node belongs to a cluster, so --from-sites has an effect only while it is still loading");
             }
             None => {
-                _ = polyarch_node::bootstrap_from_sites(&settings, systemd::started).await.map_err(start_failure)?
+                _ = polyarch_node::bootstrap_from_sites(&settings, systemd::started).await.map_err(start_failure)?;
             }
         }
     }

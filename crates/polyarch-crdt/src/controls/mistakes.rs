@@ -178,7 +178,7 @@ fn check_satisfiable(
                 tests.extend(own.tests().iter().map(|(_, test)| (leaf, test.clone())));
             }
             Clause::Any(groups) => {
-                groups.iter().try_for_each(|group| check_satisfiable(group, elements, declarations))?
+                groups.iter().try_for_each(|group| check_satisfiable(group, elements, declarations))?;
             }
             Clause::Element(path, inner) => check_satisfiable(inner, Some(path), declarations)?,
         }

@@ -86,10 +86,10 @@ mod tests {
     use crate::query::{Condition, Evaluation, Operator, Parser};
 
     /// Whether `/a OPERATOR operand` selects the value, and whether that compares unlike values.
-    fn result(declared: Option<ValueType>, operator: Operator, operand: Value, value: Value) -> (bool, bool) {
+    fn result(declared: Option<ValueType>, operator: Operator, operand: &Value, value: &Value) -> (bool, bool) {
         let mut declarations = Declarations::NONE;
         declarations.types = declared.map(|declared| ("/a".parse().unwrap(), declared)).into_iter().collect();
-        let filter = Parser::new(&declarations, &[]).unwrap().filter(&[Condition::new("/a", operator, &operand)]);
+        let filter = Parser::new(&declarations, &[]).unwrap().filter(&[Condition::new("/a", operator, operand)]);
         let filter = filter.unwrap();
         let document = Evaluation::of_value(json!({"a": value}));
         (filter.matches_observed(&document, &mut |_, _, _, _| {}), filter.unlike_match(&document).is_some())
@@ -108,15 +108,15 @@ mod tests {
             ("2027", "2026-01-01", false),
             ("m", "ada", false),
         ] {
-            assert_eq!(result(None, Operator::Less, json!(operand), json!(value)), (true, is_unlike), "{value}");
+            assert_eq!(result(None, Operator::Less, &json!(operand), &json!(value)), (true, is_unlike), "{value}");
         }
     }
 
     #[test]
     fn only_a_comparison_that_selects_counts() {
-        assert_eq!(result(None, Operator::NotEqual, json!(1), json!("1")), (true, true));
-        assert_eq!(result(None, Operator::NotEqual, json!(1), json!(null)), (true, false));
-        assert_eq!(result(None, Operator::Less, json!("2026-01-01"), json!("never")), (false, false));
+        assert_eq!(result(None, Operator::NotEqual, &json!(1), &json!("1")), (true, true));
+        assert_eq!(result(None, Operator::NotEqual, &json!(1), &json!(null)), (true, false));
+        assert_eq!(result(None, Operator::Less, &json!("2026-01-01"), &json!("never")), (false, false));
     }
 
     #[test]
@@ -124,17 +124,17 @@ mod tests {
         for operand in ["2026-01-01", "2026-01-01T10:00:00Z"] {
             for (operator, value) in [(Operator::Less, "01/03/2027"), (Operator::AtMost, ""), (Operator::Greater, "x")]
             {
-                assert_eq!(result(Some(ValueType::Time), operator, json!(operand), json!(value)), (false, false));
+                assert_eq!(result(Some(ValueType::Time), operator, &json!(operand), &json!(value)), (false, false));
             }
         }
-        assert!(!result(Some(ValueType::Time), Operator::Equal, json!("2026-02"), json!("2026-02-30")).0);
+        assert!(!result(Some(ValueType::Time), Operator::Equal, &json!("2026-02"), &json!("2026-02-30")).0);
     }
 
     #[test]
     fn a_prefix_that_is_no_period_is_that_of_the_stored_text() {
         for prefix in ["2026-03-01T00:3", "2026-03-01T00:30", "2026-03-01T00:30:00"] {
             let stored = json!("2026-03-01T00:30:00+01:00");
-            assert!(result(Some(ValueType::Time), Operator::StartsWith, json!(prefix), stored).0, "{prefix}");
+            assert!(result(Some(ValueType::Time), Operator::StartsWith, &json!(prefix), &stored).0, "{prefix}");
         }
     }
 }

@@ -436,7 +436,7 @@ impl<'a> Pipeline<'a> {
                     self.summary.has_skipped_edits |= is_of_export;
                     self.progress.note(&format!("key {} (line {}) {remark}", quoted(&key), lines.0));
                 }
-                self.summary.count(outcome, records, lines.0, &key);
+                self.summary.count(&outcome, records, lines.0, &key);
                 self.summary.invalid_contexts.add(u64::from(is_foreign), lines.0, &key);
             }
             Err(_) if self.failed.as_ref().is_some_and(|(line, _)| *line <= lines.0) => {}

@@ -123,7 +123,7 @@ impl Summary {
         if self.is_set { "set element" } else { "record" }
     }
 
-    pub(super) fn count(&mut self, outcome: Outcome, records: u64, line: u64, key: &[u8]) {
+    pub(super) fn count(&mut self, outcome: &Outcome, records: u64, line: u64, key: &[u8]) {
         self.records += records;
         match outcome {
             Outcome::Put => self.put += records,
@@ -139,7 +139,7 @@ impl Summary {
                 self.conflicts.add(records, line, key);
             }
             Outcome::Rejected | Outcome::Misfit => {
-                self.has_misfits |= outcome == Outcome::Misfit;
+                self.has_misfits |= *outcome == Outcome::Misfit;
                 self.rejected.add(records, line, key);
             }
         }

@@ -109,7 +109,7 @@ impl Audit {
                     entries.extend(page.entries.into_iter().map(|entry| EntryObject { server_id, entry }));
                 }
                 Err(error) => {
-                    failure = Some(Failure::from(error).after(format_args!("member {server_id} is not included")))
+                    failure = Some(Failure::from(error).after(format_args!("member {server_id} is not included")));
                 }
             }
         }

@@ -130,7 +130,8 @@ impl BulkOptions {
         let needs_flag = self.yes && !self.dry_run && !self.allow_unlike;
         // Otherwise a person sees the warning, and decides.
         run.allows_unlike.set(!needs_flag);
-        if !shows && !(needs_flag && has_warnings) {
+        let needs_report = shows || (needs_flag && has_warnings);
+        if !needs_report {
             return Ok(Plan { total, report: None });
         }
         let report = self.pass(run, total, true).await?;

@@ -52,7 +52,8 @@ fn apply(value: &mut Value, parts: &[&str], existed: bool, new: Option<Value>) -
     let Some((part, rest)) = parts.split_first() else { return new.map(|new| *value = new).is_some() };
     if let Some(items) = value.as_array_mut() {
         if let Some(element) = part.strip_prefix("~[]") {
-            items.retain(|item| item.to_string() != element);
+            let removed: Value = serde_json::from_str(element).unwrap();
+            items.retain(|item| *item != removed);
             items.extend(new.map(|_| element.parse::<Value>().unwrap()));
             items.sort_by_key(Value::to_string);
         } else if let Some(id) = part.strip_prefix("~[id]").map(|id| id.parse::<Value>().unwrap()) {
