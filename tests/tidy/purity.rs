@@ -41,6 +41,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "serde",
     "serde_json",
     "smallvec",
+    "strsim",
     "thiserror",
     "time",
     "toml",

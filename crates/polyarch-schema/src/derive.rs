@@ -247,6 +247,7 @@ impl<'a> Deriving<'a> {
         let is_described = shape.get("properties").is_some() || !shape.entries().is_empty();
         if is_merged && is_described {
             model.objects.insert(path.to_owned());
+            model.objects.extend(shape.properties().next().is_none().then(|| format!("{path}/*")));
             let allows_any = |extra: &Value| *extra == true || extra.as_object().is_some_and(serde_json::Map::is_empty);
             if shape.all("additionalProperties").any(allows_any) {
                 model.objects.insert(format!("{path}/*/**"));

@@ -174,3 +174,21 @@ fn a_stock_that_was_corrected_after_the_undo_of_another_field_stays() {
     assert!(run(&cluster, &format!("undo {mistake} --yes")).exits(6).text().contains("`/stock`, which was 10"));
     assert_eq!(get(&cluster, "k"), right);
 }
+
+#[test]
+fn the_undo_of_a_delete_completes_what_a_tombstone_hides() {
+    let sites = crate::http::api::Sites::start(2, "");
+    let run = |line: &str| sites.cluster.at(1, line);
+    let model = serde_json::json!({"properties": {"title": {}, "paid": {}}, "required": ["title"]});
+    sites.admin(1).post("/schema/ensure", serde_json::json!({"keyspace": "orders", "model": model})).ok();
+    run(r#"put orders 1 {"title":"Tae","paid":true}"#).ok();
+    sites.converge();
+    let mut deleted = serde_json::Value::Null;
+    sites.partition(|| {
+        deleted = run("delete orders 1 --json").ok().json();
+        sites.cluster.at(2, r#"patch orders 1 {"title":"Tea"}"#).ok();
+    });
+    assert_eq!(run("find orders --count").ok().text(), "0\n");
+    run(&format!("undo {} --yes", deleted["gtid"].as_str().unwrap())).ok();
+    assert_eq!(run("get orders 1").ok().text(), "{\"paid\":true,\"title\":\"Tea\"}");
+}

@@ -190,10 +190,12 @@ pub(super) fn unused_positions(record: &Record) -> impl Iterator<Item = &Field> 
     record.fields_from("@/").iter().filter(move |field| !element_of_position(field.path()).is_some_and(is_used))
 }
 
-/// The deletes of a document's unused marks and positions. `is_stable` returns whether all writes that were concurrent
+/// The deletes of a document's unused marks, tombstones and positions. `is_stable` returns whether all writes that were concurrent
 /// with a value have been applied.
 pub fn garbage(record: &Record, is_stable: &dyn Fn(&Sibling) -> bool) -> Vec<FieldWrite> {
     let mut unused = sums::unused_marks(record);
+    unused.extend(super::tombstones::unused(record));
+    unused.sort_by_key(|(path, _)| *path);
     unused.extend(unused_positions(record).map(|field| (field.path(), field.siblings().iter().collect())));
     let delete = |(path, siblings): (&FieldPath, Vec<&Sibling>)| FieldWrite {
         path: path.clone(),

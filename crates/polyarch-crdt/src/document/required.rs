@@ -29,8 +29,8 @@ const ANY: &str = "*";
 pub struct Required {
     /// JSON Pointers in which `*` stands for any member or element. Sorted and distinct.
     patterns: Vec<String>,
-    /// Whether a removed object leaves a [tombstone](tombstones).
-    pub(super) has_tombstones: bool,
+    /// The patterns of the objects whose removal leaves a [tombstone](tombstones). A stored one counts in any case.
+    modelled: Vec<String>,
 }
 
 /// Why a list of required fields is invalid.
@@ -82,7 +82,7 @@ impl Remnant {
 
 impl Required {
     /// No required fields.
-    pub const NONE: Self = Self { patterns: Vec::new(), has_tombstones: false };
+    pub const NONE: Self = Self { patterns: Vec::new(), modelled: Vec::new() };
 
     /// Checks a list from a client.
     ///
@@ -103,14 +103,22 @@ impl Required {
         &self.patterns
     }
 
-    /// Makes what survives the removal of an object a remnant, even if it has all required fields.
-    pub fn use_tombstones(&mut self) {
-        self.has_tombstones = true;
+    /// Makes what survives the removal of these objects a remnant, even if it has all required fields.
+    pub fn use_tombstones(&mut self, patterns: Vec<String>) {
+        self.modelled = patterns;
+    }
+
+    pub(super) fn has_tombstones(&self) -> bool {
+        !self.modelled.is_empty()
+    }
+
+    pub(super) fn leaves_tombstone(&self, object: &str) -> bool {
+        self.modelled.iter().any(|pattern| rest_of(pattern, object) == Some(""))
     }
 
     /// Whether no field is required, by a pattern or by a tombstone.
     pub fn is_empty(&self) -> bool {
-        self.patterns.is_empty() && !self.has_tombstones
+        self.patterns.is_empty() && !self.has_tombstones()
     }
 
     /// Whether the value at a path is a required field of its object.
@@ -136,7 +144,7 @@ impl Required {
         let mut unrounded = sums::Unrounded::new();
         let (kept, only_changes) = sums::fold(record, &mut unrounded);
         let mut split = Split { kept, remnants: Vec::new(), unrounded };
-        if !self.is_empty() {
+        if !self.patterns.is_empty() || tombstones::all(record).next().is_some() {
             self.omit_values(record, &mut split);
             // A missing inner object can make its parent a remnant. A path sorts after those that contain it.
             for (object, members) in self.objects(record).into_iter().rev() {
@@ -153,7 +161,7 @@ impl Required {
 
     /// Whether a stored object has no remnant. It is false for some that have none.
     pub(super) fn is_certainly_met(&self, record: &EncodedRecord<'_>) -> bool {
-        let has_tombstone = self.has_tombstones && record.fields_from("-/").any(|one| tombstones::is_field(one.path));
+        let has_tombstone = record.fields_from("-/").any(|one| tombstones::is_field(one.path));
         !has_tombstone && self.patterns.iter().all(|pattern| is_certainly_met(pattern, record))
     }
 
@@ -187,8 +195,8 @@ impl Required {
                 objects.entry(object).or_default().insert(member);
             }
         }
-        for (object, field) in tombstones::all(record).filter(|_| self.has_tombstones) {
-            objects.entry(object).or_default().extend(tombstones::names(field));
+        for (object, field) in tombstones::all(record) {
+            objects.entry(object).or_default().extend(tombstones::required(field));
         }
         objects
     }
@@ -198,7 +206,7 @@ impl Required {
 impl FromIterator<String> for Required {
     fn from_iter<I: IntoIterator<Item = String>>(patterns: I) -> Self {
         let patterns: BTreeSet<String> = patterns.into_iter().filter(|pattern| is_pattern(pattern)).collect();
-        Self { patterns: patterns.into_iter().collect(), has_tombstones: false }
+        Self { patterns: patterns.into_iter().collect(), modelled: Vec::new() }
     }
 }
 

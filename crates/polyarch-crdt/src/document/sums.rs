@@ -254,7 +254,8 @@ fn has_clashing_totals(record: &Record, path: &str) -> bool {
 /// The marks that apply to no total, by field.
 pub(super) fn unused_marks(record: &Record) -> Vec<(&FieldPath, Vec<&Sibling>)> {
     let mut unused = Vec::new();
-    for field in record.fields_from("-/").iter().filter(|field| !tombstones::hide_values(record, field)) {
+    for field in record.fields_from("-/").iter().filter(|field| !tombstones::is_field(field.path().as_str().as_bytes()))
+    {
         let totals = record.siblings(&totals_field(number_of_marks(field.path()).unwrap_or_default())).iter();
         let totals: Vec<(Origin, Total)> =
             totals.filter_map(|one| Some((one.dot.origin, decode(&one.value)?))).collect();

@@ -130,9 +130,13 @@ impl KeyspaceSchema {
             if applying.is_some_and(|own| satisfies(own, new)) {
                 continue;
             }
-            // A general rule is only the fallback for the fields that have none. An integer can become any number.
-            let replaced = applying
-                .filter(|own| (own.pattern == new.pattern || own.aspect() != Aspect::Rule) && !satisfies(new, own));
+            // An integer can become any number.
+            if applying.is_some_and(|own| satisfies(new, own)) {
+                result.fields.assign(new.clone());
+                continue;
+            }
+            // A general rule is only the fallback for the fields that have none.
+            let replaced = applying.filter(|own| own.pattern == new.pattern || own.aspect() != Aspect::Rule);
             let is_exception = |own: &FieldSetting| {
                 own.aspect() != Aspect::Rule && wanted.fields.covering(own) == Some(new) && !satisfies(own, new)
             };

@@ -55,6 +55,7 @@ mod snapshots;
 mod stalled_voters;
 mod stored_rules;
 mod strict;
+mod tombstones;
 mod topology;
 mod twins;
 mod unchecked_write_sets;

@@ -5,42 +5,66 @@ use std::collections::BTreeSet;
 use super::writes::Writes;
 use super::{Draft, Edits};
 use crate::document::{FIELD_BYTES_MAX, tombstones};
+use crate::{Dot, FieldPath};
+
+/// One missing member is enough, and an edit that sets this many is unlikely to omit another.
+const NAMES_MAX: usize = 32;
 
 impl Draft<'_> {
     pub(super) fn write_tombstones(&self, edits: &Edits, writes: &mut Writes) {
-        let required = &self.node.declarations.required;
-        if !required.has_tombstones {
-            return;
-        }
-        for (object, field) in tombstones::all(self.record) {
-            if edits.fill(object) || (self.context.shows(object) && edits.touch(object)) {
-                field.siblings().iter().for_each(|sibling| writes.supersede(field.path(), sibling.dot));
+        let mut removed = BTreeSet::new();
+        if self.node.declarations.required.has_tombstones() {
+            for path in edits.cleared.iter().chain(edits.puts.keys()) {
+                self.find_removed(edits, path.as_str(), &mut removed);
             }
         }
-        let mut removed = BTreeSet::new();
-        for path in edits.cleared.iter().chain(edits.puts.keys()) {
-            self.find_removed(edits, path.as_str(), &mut removed);
+        for (object, field) in tombstones::all(self.record).filter(|(_, field)| !tombstones::is_disabled(field)) {
+            let is_edited = edits.touch(object) && !removed.contains(object) && self.returns(object, "");
+            if edits.write_object(object) || is_edited {
+                self.replace_tombstones(field.path(), writes);
+                writes.at(field.path()).put = Some(tombstones::encode(&[]));
+            }
         }
         for object in removed {
-            let optional = self.context.members(object).into_iter().filter(|member| !required.is_member(member));
-            let names: Vec<&str> = optional.map(|member| &member[object.len() + 1..]).collect();
-            let field = tombstones::field(object);
-            if !names.is_empty() && field.as_str().len() <= FIELD_BYTES_MAX {
-                writes.at(&field).put = Some(tombstones::encode(&names));
-            }
+            self.write_tombstone(object, writes);
         }
     }
 
-    /// Collects the outermost objects of which nothing remains when the value at a path is replaced.
+    fn write_tombstone(&self, object: &str, writes: &mut Writes) {
+        let field = tombstones::field(object);
+        let is_held = |(path, dot): (&FieldPath, Dot)| self.record.siblings(path).iter().any(|one| one.dot == dot);
+        if self.context.dots_within(object).any(is_held) {
+            self.replace_tombstones(&field, writes);
+        } else if !self.is_behind(object) {
+            // The writer has read a former object.
+            return;
+        }
+        let required = &self.node.declarations.required;
+        let others = self.context.members(object).into_iter().filter(|member| !required.is_member(member));
+        let names: Vec<&str> = others.map(|member| &member[object.len() + 1..]).take(NAMES_MAX).collect();
+        if !names.is_empty() && field.as_str().len() <= FIELD_BYTES_MAX {
+            writes.at(&field).put = Some(tombstones::encode(&names));
+        }
+    }
+
+    fn replace_tombstones(&self, field: &FieldPath, writes: &mut Writes) {
+        self.record.siblings(field).iter().for_each(|sibling| writes.supersede(field, sibling.dot));
+    }
+
+    /// Collects the model's objects of which nothing remains when the value at a path is replaced.
     fn find_removed<'p>(&'p self, edits: &Edits, path: &'p str, found: &mut BTreeSet<&'p str>) {
         let members = self.context.members(path);
-        let is_removed = !members.is_empty() && !self.context.shows_leaf(path) && !edits.fill(path);
-        if is_removed {
+        let was_object = !members.is_empty() && !self.context.shows_leaf(path);
+        if was_object && !edits.write_object(path) && self.node.declarations.required.leaves_tombstone(path) {
             found.insert(path);
         }
-        // Any edit inside an only member would satisfy the object's own tombstone.
-        if !is_removed || members.len() == 1 {
-            members.into_iter().for_each(|member| self.find_removed(edits, member, found));
-        }
+        members.into_iter().for_each(|member| self.find_removed(edits, member, found));
+    }
+}
+
+impl Edits {
+    /// Whether an object is put at a path, or a value is put or added below it.
+    fn write_object(&self, path: &str) -> bool {
+        self.puts.get(path).map_or_else(|| self.fill(path), |value| value.starts_with(b"{"))
     }
 }

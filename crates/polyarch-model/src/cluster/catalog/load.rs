@@ -222,10 +222,8 @@ impl Catalog {
         catalog.merge_fields();
         catalog.link_histories();
         catalog.separate_restricted_sites();
-        for (id, model) in &catalog.models {
-            if model.is_declared() && catalog.schema.supports(Feature::Tombstones) {
-                catalog.declarations.entry(*id).or_default().required.use_tombstones();
-            }
+        for (id, model) in catalog.models.iter().filter(|_| catalog.schema.supports(Feature::Tombstones)) {
+            catalog.declarations.entry(*id).or_default().required.use_tombstones(model.with_named_fields());
         }
         for declarations in catalog.declarations.values_mut() {
             declarations.has_defaults = catalog.schema.supports(Feature::Defaults);

@@ -31,12 +31,13 @@ impl ModelFields {
         let objects: Vec<String> = later.objects.iter().filter(|object| !self.knows(object)).cloned().collect();
         self.required.extend(required);
         self.objects.extend(objects);
-        self.objects.extend(later.is_declared().then(String::new));
+        self.objects.extend(later.objects.iter().filter(|object| !object.ends_with("**")).cloned());
     }
 
-    /// Whether a program has declared a model for the document.
-    pub(super) fn is_declared(&self) -> bool {
-        self.objects.contains("")
+    /// The patterns of the objects with named fields, which can have defaults. A map has `*` below it instead.
+    pub(super) fn with_named_fields(&self) -> Vec<String> {
+        let is_map = |object: &str| object.ends_with("**") || self.objects.contains(&format!("{object}/*"));
+        self.objects.iter().filter(|object| !is_map(object)).cloned().collect()
     }
 
     /// Combines concurrent values.

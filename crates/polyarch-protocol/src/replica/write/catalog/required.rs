@@ -48,7 +48,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action: FEATURE.to_owned() });
         }
         let required = parse(members)?;
-        if required == self.view.catalog.declarations(id).required {
+        if required.patterns() == self.view.catalog.declarations(id).required.patterns() {
             return Ok(Decision::Nothing);
         }
         let mut records = vec![(required_key(id), SystemRecord::Required(self.required_by_operator(id, &required)))];
