@@ -9,6 +9,8 @@ import { Shape } from './shape.js';
 
 /** A default with one of these formats can come from a clock. */
 const TIME_FORMATS = ['date', 'date-time', 'time'];
+/** A default from a clock is at most this old. */
+const SCHEMA_AGE_MS_MAX = 100;
 
 /** One value during a save. */
 interface Versions {
@@ -21,12 +23,13 @@ interface Versions {
     own: unknown;
 }
 
-type Validate = (value: unknown) => { value?: unknown } | Promise<unknown>;
+/** Leads from a shape to an inner one, in any version of the model's JSON Schema. */
+type Locate = (outer: Shape) => Shape;
 
 export class DocumentModel {
     readonly #shape: Shape;
-    /** The same model from a later time, in which generated defaults differ. */
-    #laterShape?: Shape;
+    /** A JSON Schema has one result of each function that generates a default, so those differ in a later one. */
+    #later?: { shape: Shape; atMs: number };
     /** The objects that reads have returned with unknown members. Only the program can remove a member from those. */
     readonly #returned = new WeakSet<object>();
 
@@ -48,19 +51,18 @@ export class DocumentModel {
     /** Adds the missing defaults to a parsed document, in place. */
     completed<T>(document: T): T {
         if (!lacksDefault(this.#shape, document)) return document;
-        // A JSON Schema has only one result of a function that generates a default, such as an id.
-        const validate = (this.source as { '~standard'?: { validate?: Validate } })['~standard']?.validate;
-        const result = validate?.(copyOf(document));
-        if (result instanceof Promise) result.catch(() => {});
-        const valid = result instanceof Promise ? undefined : result?.value;
-        const shape = valid === undefined && validate ? Shape.of(jsonSchemaOf(this.source)) : this.#shape;
-        return fill(shape, document, valid);
+        const later = this.#laterShape();
+        return fill(this.#shape, document, (locate) => {
+            const recent = locate(later).default;
+            const isGenerated = !isEqual(recent, locate(this.#shape).default);
+            return isGenerated ? locate(Shape.of(jsonSchemaOf(this.source))).default : recent;
+        });
     }
 
     /** Like `read`, with the defaults of the JSON Schema. A generated one differs from those, and is thus stored. */
     assumed(document: unknown): unknown {
         this.#read(this.#shape, document);
-        return fill(this.#shape, document, undefined);
+        return fill(this.#shape, document, (locate) => locate(this.#shape).default);
     }
 
     /** The stored document with the program's changes. `before` is its result of `assumed`. */
@@ -76,13 +78,20 @@ export class DocumentModel {
                 const path = parts.slice(0, end).join('/');
                 const shape = shapeAt(this.#shape, path);
                 if (shape.default === undefined || parts[end - 1] === '*') continue;
-                this.#laterShape ??= Shape.of(jsonSchemaOf(this.source));
                 const isTime = TIME_FORMATS.some((format) => shape.has('format', format));
-                if (isTime || !isEqual(shape.default, shapeAt(this.#laterShape, path).default)) continue;
+                if (isTime || !isEqual(shape.default, shapeAt(this.#laterShape(), path).default)) continue;
                 defaults[path] = shape.default as JsonObject;
             }
         }
         return defaults;
+    }
+
+    #laterShape(): Shape {
+        const atMs = Date.now();
+        if (!this.#later || Math.abs(atMs - this.#later.atMs) > SCHEMA_AGE_MS_MAX) {
+            this.#later = { shape: Shape.of(jsonSchemaOf(this.source)), atMs };
+        }
+        return this.#later.shape;
     }
 
     /** Returns whether the value has unknown members. A node returns a changed sum of strings as a number. */
@@ -124,16 +133,22 @@ export class DocumentModel {
         const { before, after, own } = versions as Record<keyof Versions, unknown[]>;
         const shape = union.variant(after);
         const knownOf = (element: unknown, index: number) => known(shape.child(String(index)), element);
+        const hasUnknown = (element: unknown, index: number) => !isEqual(knownOf(element, index), element);
+        const isIntact = (element: unknown, index: number) => {
+            return hasUnknown(element, index) || this.#returned.has(own?.[index] as object);
+        };
+        // If the program has not dropped the unknown members, they show which element is which.
+        const isStripped = !after.some(isIntact);
         const idOf = (element: unknown, index: number) => {
             const id = isObject(element) ? member(element, shape.idName) : undefined;
-            return id === undefined ? stringify(knownOf(element, index)) : `id ${stringify(id)}`;
+            if (id !== undefined) return `id ${stringify(id)}`;
+            return stringify(isStripped ? knownOf(element, index) : element);
         };
         const unpaired = new Map<string, number[]>();
         for (const [index, id] of before.map(idOf).entries()) {
             if (!unpaired.has(id)) unpaired.set(id, []);
             unpaired.get(id)!.push(index);
         }
-        const hasUnknown = (element: unknown, index: number) => !isEqual(knownOf(element, index), element);
         const added = { withUnknown: 0, others: 0 };
         const result = after.map((element, index) => {
             const former = unpaired.get(idOf(element, index))?.shift();
@@ -141,7 +156,7 @@ export class DocumentModel {
                 const inner = versionsAt(versions, String(former), String(index));
                 return this.#edited(shape.child(String(index)), `${path}/${index}`, inner);
             }
-            if (hasUnknown(element, index) || this.#returned.has(own?.[index] as object)) added.withUnknown++;
+            if (isIntact(element, index)) added.withUnknown++;
             else if (isContainer(element)) added.others++;
             return element;
         });
@@ -160,16 +175,17 @@ function versionsAt({ stored, before, after, own }: Versions, former: string, na
     return { stored: at(stored, former), before: at(before, former), after: at(after, name), own: at(own, name) };
 }
 
-/** Takes each default from `valid`, which is the document after the model's validation, or else from the shape. */
-function fill<T>(union: Shape, value: T, valid: unknown): T {
+function fill<T>(union: Shape, value: T, defaultOf: (locate: Locate) => unknown): T {
     if (!isContainer(value)) return value;
     const shape = union.variant(value);
+    const defaultIn = (name: string) => {
+        return (locate: Locate) => defaultOf((outer) => locate(outer.variant(value).child(name)));
+    };
     for (const name of missingNames(shape, value)) {
         const isBare = Object.getPrototypeOf(value) === null;
-        const text = stringify(at(valid, name) ?? shape.child(name).default);
-        (value as Record<string, unknown>)[name] = parse(text, isBare);
+        (value as Record<string, unknown>)[name] = parse(stringify(defaultIn(name)((own) => own)), isBare);
     }
-    for (const [name, child] of Object.entries(value)) fill(shape.child(name), child, at(valid, name));
+    for (const [name, child] of Object.entries(value)) fill(shape.child(name), child, defaultIn(name));
     return value;
 }
 

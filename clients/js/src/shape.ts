@@ -97,19 +97,29 @@ function joined(outer: JsonObject, inner: JsonObject): JsonObject {
     return { ...inner, ...outer, ...(properties ? { properties } : {}) };
 }
 
-/** The number of the value's members that a variant names. It is negative if the value cannot be of that variant. */
+/** How well a variant describes a value. It is negative if the value has another type or tag. */
 function scoreOf(variant: JsonObject, value: object): number {
-    const types = typesOf(variant);
-    if (types.length > 0 && !types.includes(Array.isArray(value) ? 'array' : 'object')) return -1;
+    if (!hasType(variant, value)) return -1;
     if (!isObject(value)) return 0;
     const present = Object.entries(propertiesOf(variant)).filter(([name]) => member(value, name) !== undefined);
-    const contradicts = ([name, schema]: [string, unknown]) => {
-        const allowed = isObject(schema) && ('const' in schema ? [schema.const] : schema.enum);
-        return Array.isArray(allowed) && !allowed.some((one) => isEqual(one, value[name]));
+    const contradicts = (keyword: 'const' | 'enum') => {
+        return present.some(([name, schema]) => {
+            const allowed = isObject(schema) && keyword in schema && [schema[keyword]].flat();
+            return allowed && !allowed.some((one) => isEqual(one, value[name]));
+        });
     };
+    if (contradicts('const')) return -1;
     const required = Array.isArray(variant.required) ? variant.required : [];
     const isComplete = required.every((name) => member(value, String(name)) !== undefined);
-    return isComplete && !present.some(contradicts) ? present.length : -1;
+    const isValid = isComplete && !contradicts('enum') && present.every(([name, one]) => hasType(one, value[name]));
+    // A newer version can have written an invalid value. Any valid variant is better.
+    return isValid ? present.length + 1 : present.length / (present.length + 1);
+}
+
+function hasType(schema: unknown, value: unknown): boolean {
+    const types = isObject(schema) ? typesOf(schema).map((type) => (type === 'integer' ? 'number' : type)) : [];
+    const own = typeof value === 'bigint' ? 'number' : typeof value;
+    return types.length === 0 || types.includes(value === null ? 'null' : Array.isArray(value) ? 'array' : own);
 }
 
 function typesOf({ type = [] }: JsonObject): unknown[] {

@@ -112,3 +112,26 @@ it('an unknown member is removed only in place, and never passes to another elem
     });
     assert.deepEqual((await tables.get('a')).value, { rows: [{ n: 2 }, { n: 5, note: 'x' }, { n: 6 }] });
 });
+
+it('a default is the input of its field, also in a document that fails a check', async () => {
+    const rows = z.array(z.object({ id: z.string().default(randomUUID) }));
+    const cents = z.number().default(5).transform((euros) => euros * 100);
+    const bills = await paris.ensure('inputs', z.object({ n: z.int().min(0), cents, rows }));
+    for (const n of [1, -1]) {
+        await bills.put('a', { n, rows: [{}, {}] });
+        const { value } = await bills.get('a');
+        assert.deepEqual([value.cents, value.rows[0].id === value.rows[1].id], [5, false]);
+    }
+});
+
+it('an edit in place leaves each unknown member where it is', async () => {
+    const part = z.object({ size: z.enum(['s', 'm']) }).nullable();
+    const tables = await paris.ensure('placed', z.object({ part, rows: z.array(z.object({ n: z.int() })) }));
+    await paris.documents('placed').put('a', { part: { size: 'xl', x: 1 }, rows: [{ n: 1, x: 1 }, { n: 2 }] });
+    await tables.edit('a', (table) => {
+        table.part.size = 's';
+        table.rows[0].n = 3;
+        table.rows[1].n = 1;
+    });
+    assert.deepEqual((await tables.get('a')).value, { part: { size: 's', x: 1 }, rows: [{ n: 3, x: 1 }, { n: 1 }] });
+});

@@ -95,7 +95,7 @@ export class LocalDocuments<T = JsonObject> {
      * add their sums, so pass the initial numbers as the `default`, which counts once.
      *
      * A declared number can be set to a string, such as the text of an input. This tab then shows `"10."` as it was
-     * typed, while `change` receives the number.
+     * typed, so apply `Number` before you compute with a shown value. `change` always receives the number.
      *
      * In these cases, the edit throws and stores nothing:
      *
