@@ -134,3 +134,9 @@ def test_an_integer_can_become_a_float_and_both_versions_start(admin):
     for kind in (int, float, int):
         admin.ensure("widened", create_model("Version", weight=(kind, ...)))
     assert admin.types("widened") == {"/weight": "number"}
+
+
+@pytest.mark.parametrize("alias", ["validation_alias", "serialization_alias"])
+def test_a_model_that_cannot_read_its_own_names_is_rejected(admin, alias):
+    with pytest.raises(TypeError, match="give the field one `alias`"):
+        admin.ensure("aliased", create_model("Version", count=(int, Field(**{alias: "n"}))))

@@ -130,11 +130,11 @@ class Rebase:
 
 
 def is_other_variant(kind: type | None, value: Any) -> bool:
-    """Whether an object replaces one of another class, whose unknown members must not pass to it."""
+    """Whether an object replaces one of an unrelated class, whose unknown members must not pass to it."""
     if kind is None or value is None or isinstance(value, Mapping):
         return False
     # `Box(...)` is read as a `Box[int]`.
-    return type(value) not in (kind, getattr(kind, "__pydantic_generic_metadata__", {}).get("origin"))
+    return not isinstance(value, kind) and not issubclass(kind, type(value))
 
 
 def must_be_stored(member: Member, plain: Any) -> bool:

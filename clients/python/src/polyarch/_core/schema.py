@@ -32,7 +32,8 @@ def json_schema(model: Any) -> dict[str, Any]:
     class Generator(GenerateJsonSchema):
         def _get_alias_name(self, field: Any, name: str) -> str:
             # Documents have the name under which a field is written.
-            return str(field.get("serialization_alias", name))
+            by_name = getattr(self._config, "validate_by_name", None) or self._config.populate_by_name
+            return written_name(field, name, bool(by_name))
 
         def generate_inner(self, schema: Any) -> dict[str, Any]:
             result = super().generate_inner(schema)
@@ -61,6 +62,19 @@ def json_schema(model: Any) -> dict[str, Any]:
             return {name: one for name, one in inner.items() if name != "anyOf"} | LOCAL_TIME
 
     return dict(adapter(model).json_schema(schema_generator=Generator))
+
+
+def written_name(field: Any, name: str, is_read_by_name: bool) -> str:
+    """The name of a field in documents. Raises `TypeError` if the model does not read what it writes."""
+    written = str(field.get("serialization_alias", name))
+    alias = field.get("validation_alias", name)
+    is_read = alias in (written, [written]) or (isinstance(alias, list) and [written] in alias)
+    if is_read or (is_read_by_name and written == name) or field.get("serialization_exclude"):
+        return written
+    raise TypeError(
+        f"the model writes the field {name!r} as {written!r}, and does not read it under that name; give the field one"
+        " `alias`, or a `validation_alias` with `AliasChoices` that has both names"
+    )
 
 
 def has_naive_default(schema: Any) -> bool:
