@@ -112,7 +112,7 @@ def test_a_version_learns_where_the_keyspace_or_its_documents_contradict_it(admi
     admin.documents("versions").put("k", {"a": 1, "b": "soon"})
     with pytest.warns(polyarch.SchemaWarning, match="requires `/b`"):
         ensure(a=int)
-    with pytest.warns(polyarch.SchemaWarning, match="has a type for `/a`"):
+    with pytest.warns(polyarch.SchemaWarning, match="keyspace type versions --remove"):
         ensure(a=int | str, b=str)
     with pytest.raises(polyarch.Rejected, match="do not fit one of `/b=@integer`"):
         ensure(a=int, b=int)
