@@ -40,7 +40,7 @@ fn no_fragment_remains_of_a_document_or_a_line_that_a_colleague_has_edited() {
     expect_doubt(Doc, r#"bad put {"a":1,"b":1}; set /a 2"#, r#"kept: {"a":2}"#);
     expect(Doc, r#"bad put {"a":1}; set /a 2"#, r#"kept: {"a":2}"#);
     let line = r#"put {"name":1,"items":[]}; bad push items {"id":1,"n":1}; save {"name":1,"items":[{"id":1,"n":2}]}"#;
-    expect_doubt(Declared, line, r#"kept: {"items":[{"id":1,"n":2}],"name":1}"#);
+    expect(Declared, line, r#"unresolved: {"items":[{"id":1,"n":2}],"name":1}"#);
 }
 
 #[test]

@@ -134,7 +134,7 @@ fn allow_and_on_narrow_a_guard() {
         (&frozen, patch(r#"{"stage":"shipped","total":9}"#), "/total"),
         (&start, patch(r#"{"stage":"x"}"#), "allowed"),
         (&start, commit_of("d/2", Action::Put(r#"{"stage":"new"}"#.into())), "allowed"),
-        (&start, commit_of("d/2", Action::Patch(r#"{"a":1}"#.into())), "/a"),
+        (&start, commit_of("d/2", Action::Patch(r#"{"a":1}"#.into())), "/stage"),
         (&stays, patch(r#"{"total":9}"#), "allowed"),
         (&stays, delete(), ""),
         (&stays, expiry(), ""),
