@@ -33,15 +33,15 @@ fn the_table_follows_merges_deletes_expiry_a_truncation_and_a_new_placement() {
     at(1, "keyspace truncate orders --yes");
     assert_eq!(bed.wait_until_mirrored("shop-1"), 0);
 
-    // A placement without a holder keeps its rows, and delays no other.
+    // A placement without a holder keeps its rows, and delays no other. That one lacks the stopped node's writes.
     bed.cluster.node(2).stop();
     bed.import("shop-1", 0..1, "");
     assert_eq!(bed.wait_until_mirrored("shop-1"), 1);
-    bed.wait_for_states(&["current", "failing"]);
+    bed.wait_for_states(&["incomplete", "failing"]);
     assert!(bed.finish("status").exits(1).text().contains("shop-2\tfailing"));
     drop(mirror);
     let _mirror = bed.run("orders --placement shop-1");
-    bed.wait_for_states(&["current", "unselected"]);
+    bed.wait_for_states(&["incomplete", "unselected"]);
     assert_eq!(bed.rows("orders", "shop-2").len(), 1);
 }
 

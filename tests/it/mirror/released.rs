@@ -24,8 +24,9 @@ fn the_table_and_the_archive_of_0_8_0_are_continued_without_a_listing() {
     let mirror = testbed.run("orders --placement shop-07");
     let totals = "SELECT string_agg(key || '=' || total, ' ' ORDER BY key) FROM orders_view";
     postgres.wait_for(totals, "added=4.50 changed=9.00 kept=4.50 raw=1");
-    testbed.wait_for_states(&["current"]);
-    testbed.finish("status").ok();
+    // The shop's own node does not run.
+    testbed.wait_for_states(&["incomplete"]);
+    testbed.finish("status --allow-partial").ok();
     assert_eq!((mirror.metric("listings_total"), mirror.metric("keys_total")), (0.0, 3.0));
     assert_eq!(postgres.sql(unchanged), before);
 
