@@ -199,7 +199,7 @@ pub fn complete(
     complete_with(record, now_ms, writes, update, format, None)
 }
 
-/// Like [`complete`], but leaves the expired values of the [lifetimes that are kept](dropped_lifetimes). If a renewal arrives,
+/// Like [`complete`], but leaves the expired values of the lifetimes that are kept. If a renewal arrives,
 /// they return as if they were concurrent with this write. `origin` is that of the write.
 pub fn complete_keeping(
     record: &Record,
