@@ -79,9 +79,11 @@ export class LocalBatch {
             if (sent === undefined) {
                 return { value: draft.value, form: { sent, origin, value: saved, default: undefined, isBlind: true } };
             }
-            const form = { sent: baseOf(source, saved, draft, declarations), origin, forms, value: saved };
+            // A new handle has loaded its schema only now.
+            const loaded = handle.copy.mirror.schema.declarations;
+            const form = { sent: baseOf(source, saved, draft, loaded), origin, forms, value: saved };
             const change = { path: '', before: parse(form.sent), after: parse(saved) };
-            const shown = rebased(declarations, change, parsed(draft.value));
+            const shown = rebased(loaded, change, parsed(draft.value));
             return { value: textOf(shown), form, typed };
         });
         const paths = sent === undefined ? [] : changedLeaves(declarations, parse(sent), parse(saved));
@@ -171,7 +173,8 @@ function checkNotRepeated({ document, declarations, paths }: Save): void {
     for (const earlier of earlierSaves.get(document) ?? []) {
         const shared = earlier.paths.filter((path) => paths.includes(path));
         const isPartial = shared.length > 0 && shared.length < earlier.paths.length;
-        if (paths.length > 0 && !isPartial && shared.every((path) => declarations.form(path) !== '@sum')) continue;
+        const isSum = (path: string) => [declarations, earlier.declarations].some((one) => one.form(path) === '@sum');
+        if (paths.length > 0 && !isPartial && !shared.some(isSum)) continue;
         const cause = 'this read of the document was already saved, maybe by the same form, so nothing was stored';
         throw new TypeError(`${cause}; set only the changed fields with \`edit\`, or open the form from a new read`);
     }

@@ -113,6 +113,16 @@ describe('in a page,', { timeout: 4 * DEADLINE_MS }, () => {
     });
 
     describe('a form', { concurrency: 4 }, () => {
+        it('keeps a later addition if its handle has not loaded the schema yet', async (context) => {
+            const tab = await open(context, { hours: 1 });
+            tab.disconnect();
+            const read = tab.shown();
+            await tab.edit((job) => (job.hours += 10));
+            await tab.store.documents('jobs', { prefix: tab.key }).save(read, { ...read.value, hours: 3 });
+            await tab.flush();
+            assert.equal((await tab.read()).value.hours, 13);
+        });
+
         it('is saved beside another form of the same read', async (context) => {
             const tab = await open(context, { phone: '1', hours: 1, tags: [], note: '' });
             const read = tab.shown();
