@@ -41,9 +41,10 @@ Operations:
   jobs         BullMQ, with as many producers and concurrent jobs as clients; no pipeline
   documents    new JSON documents over HTTP; no pipeline. CouchDB takes the place of Redis, and
                only polyarch and polyarch-3 are compared with it
-  orders       seven loads of JSON documents, under each system's Node.js client: inserts in
+  orders       eleven loads of JSON documents, under each system's Node.js client: inserts in
                batches and alone, gets, changes of one field, reading all, and a query without
-               and with an index; no pipeline, and only with sync. MongoDB takes the place of
+               and with an index; then with a schema: inserts, gets, a count and a report.
+               No pipeline, and only with sync. MongoDB takes the place of
                Redis, and only postgresql and polyarch are compared with it, all with their
                default checkpoints
 

@@ -60,4 +60,32 @@ function order(number, total) {
     };
 }
 
-module.exports = { ORDERS_PER_CUSTOMER, customerOf, order, orderKey };
+const string = { type: 'string' };
+const strings = (names) => Object.fromEntries(names.map((name) => [name, string]));
+
+/** The JSON Schema of an order, with required fields, types, a list, a set and two sums. */
+const ORDER_MODEL = {
+    type: 'object',
+    required: ['number', 'customer', 'stage', 'created', 'shop', 'total', 'items'],
+    properties: {
+        ...strings(['customer', 'email', 'phone', 'stage', 'shop', 'currency', 'carrier', 'note']),
+        number: { type: 'integer' },
+        created: { type: 'string', format: 'date-time' },
+        total: { type: 'number', 'x-merge': 'sum' },
+        discount: { type: 'integer' },
+        paid: { type: 'boolean' },
+        address: { type: 'object', properties: strings(['name', 'street', 'city', 'postcode', 'country']) },
+        tags: { type: 'array', items: string, 'x-merge': 'set' },
+        items: {
+            type: 'array',
+            'x-merge': 'list:sku',
+            items: {
+                type: 'object',
+                required: ['sku', 'count'],
+                properties: { sku: string, count: { type: 'integer', 'x-merge': 'sum' }, price: { type: 'number' } },
+            },
+        },
+    },
+};
+
+module.exports = { ORDERS_PER_CUSTOMER, ORDER_MODEL, customerOf, order, orderKey };

@@ -10,6 +10,10 @@ const { clientCpuUs, idleServerCpuUs } = require('./cpu.cjs');
 const { STORES } = require('./stores.cjs');
 
 const BATCH = 200;
+/** Release 0.8 accepts no larger batch with a schema. */
+const CHECKED_BATCH = 100;
+/** An order is created every minute. */
+const ORDERS_IN_JANUARY = 31 * 24 * 60;
 /** The share of the orders that is inserted in batches. */
 const BATCH_SHARE = 0.8;
 /** The share of a load's calls or time that warms the client and the server up. */
@@ -121,12 +125,42 @@ async function measureQueries(store) {
     await measure({ name: 'find with an index', call: find });
 }
 
+/**
+ * @param {import('./stores.cjs').Store} plain
+ * @returns {Promise<void>}
+ */
+async function measureSchema(plain) {
+    const store = await plain.withSchema();
+    if (!store) return console.error('skipping the loads with a schema: this binary has no `ensure`');
+    const batch = (first) => Array.from({ length: CHECKED_BATCH }, (_, index) => entry(first + index));
+    await measure({
+        name: `insert with a schema, ${CHECKED_BATCH} at a time`,
+        call: (number) => store.insertMany(batch(number * CHECKED_BATCH)),
+        calls: total / CHECKED_BATCH,
+        operationsPerCall: CHECKED_BATCH,
+    });
+    const get = async () => {
+        const number = randomInt(total);
+        assert.equal((await store.get(orderKey(number)))?.number, number);
+    };
+    await measure({ name: 'get with a schema', call: get });
+    await store.addIndexes();
+    const count = async () => assert.equal(await store.countPaid(), 0.75 * total);
+    await measure({ name: 'count three quarters by an index', call: count, concurrency: 1 });
+    const report = async () => {
+        const counted = (await store.reportJanuary()).reduce((sum, one) => sum + one);
+        assert.equal(counted, Math.min(total, ORDERS_IN_JANUARY));
+    };
+    await measure({ name: "a month's report by shop", call: report, concurrency: 1 });
+}
+
 /** @returns {Promise<void>} */
 async function main() {
     const store = await STORES[system]({ port, clients, polyarchModule });
     await measureInserts(store);
     await measureKeys(store);
     await measureQueries(store);
+    await measureSchema(store);
     await store.close();
 }
 

@@ -1,7 +1,8 @@
 // The same operations with each system's usual client.
 
-const { setTimeout: sleep } = require('node:timers/promises');
 const { pathToFileURL } = require('node:url');
+
+const { awaitIndexes, checkedInMongodb, checkedInPolyarch, checkedInPostgresql } = require('./checked.cjs');
 
 const HOST = '127.0.0.1';
 const PAGE_ROWS = 1_000;
@@ -19,6 +20,7 @@ const PAGE_ROWS = 1_000;
  * @property {() => Promise<boolean>} canFind
  * @property {(customer: string) => Promise<number>} find Returns the number of the customer's orders.
  * @property {() => Promise<unknown>} addIndex Resolves when the index of customers is in use.
+ * @property {() => Promise<import('./checked.cjs').CheckedStore | undefined>} withSchema An empty second collection.
  * @property {() => Promise<unknown>} close
  */
 
@@ -64,12 +66,12 @@ async function openPolyarch({ port, polyarchModule }) {
         find: (customer) => count(orders.find({ customer }, { context: false })),
         async addIndex() {
             await db.addIndex('orders', ['/customer']);
-            for (;;) {
-                const [{ state }] = await db.indexes('orders');
-                if (state === 'ready') return;
-                if (state !== 'building') throw new Error(`the index is ${state}`);
-                await sleep(100);
-            }
+            await awaitIndexes(db, 'orders');
+        },
+        async withSchema() {
+            const headers = { authorization: `Bearer ${process.env.POLYARCH_TOKEN}` };
+            const response = await fetch(`${url}/v1/schema/ensure`, { method: 'POST', headers });
+            return (await response.json()).code === 'unknown-route' ? undefined : checkedInPolyarch(db);
         },
         close: async () => {},
     };
@@ -93,6 +95,7 @@ async function openMongodb({ port, clients }) {
         canFind: async () => true,
         find: (customer) => count(orders.find({ customer })),
         addIndex: () => orders.createIndex({ customer: 1 }),
+        withSchema: () => checkedInMongodb(client.db('bench')),
         close: () => client.close(),
     };
 }
@@ -129,6 +132,7 @@ async function openPostgresql({ port, clients }) {
             return rows.length;
         },
         addIndex: () => pool.query("create index on orders ((doc ->> 'customer')); analyze orders"),
+        withSchema: () => checkedInPostgresql(pool, query),
         close: () => pool.end(),
     };
 }
