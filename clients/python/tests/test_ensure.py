@@ -140,3 +140,15 @@ def test_an_integer_can_become_a_float_and_both_versions_start(admin):
 def test_a_model_that_cannot_read_its_own_names_is_rejected(admin, alias):
     with pytest.raises(TypeError, match="give the field one `alias`"):
         admin.ensure("aliased", create_model("Version", count=(int, Field(**{alias: "n"}))))
+
+
+def test_a_none_that_the_type_rejects_is_stored_as_an_absent_field(admin):
+    line = create_model("Line", tax=(float, None), note=(str | None, None))
+    item = create_model("Item", price=(float, None), lines=(list[line], ...))
+    items = admin.ensure("lax", item)
+    items.put("a", item(lines=[line()]))
+    assert admin.documents("lax").get("a").value == {"lines": [{"note": None}]}
+    for price in (2.5, None):
+        with items.edit("a") as one:
+            one.price = price
+        assert items.get("a").value.price == price

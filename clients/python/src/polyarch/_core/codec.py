@@ -6,7 +6,7 @@ from typing import Any, Generic, TypeVar, cast
 
 from .._errors import InvalidValue
 from .fields import dump
-from .models import MASK, first_difference, reveal_secrets
+from .models import MASK, first_difference, reveal_secrets, without_absent
 from .text import utf8
 
 T = TypeVar("T")
@@ -43,8 +43,11 @@ class Codec(Generic[T]):
             return json.loads(dump(value))
         try:
             plain = to_plain(self.model, value)
-            if MASK in json.dumps(plain):
+            text = json.dumps(plain)
+            if MASK in text:
                 plain = reveal_secrets(value, plain, lambda secret: to_plain(Any, secret))
+            if "null" in text:
+                plain = without_absent(value, plain)
         except ValueError as error:
             raise self._invalid("the new value", error) from error
         return plain

@@ -1,6 +1,7 @@
 """Objects of the application's models, compared with their JSON and with each other."""
 
 import dataclasses
+import functools
 from collections import deque
 from collections.abc import Iterator, Mapping
 from datetime import datetime
@@ -78,6 +79,44 @@ def reveal_secrets(value: Any, plain: Any, to_json: Any) -> Any:
     if isinstance(plain, list) and isinstance(value, (*SEQUENCES, set, frozenset)) and len(value) == len(plain):
         return [reveal_secrets(one, element, to_json) for one, element in zip(value, plain, strict=True)]
     return plain
+
+
+def without_absent(value: Any, plain: Any) -> Any:
+    """Removes the nulls of fields such as `price: float = None`, which the model reads only if they are absent."""
+    value = unwrapped(value)
+    if isinstance(plain, dict):
+        found = members_in_json(value, plain)
+        absent = fields_without_null(type(value))
+        result = plain | {name: without_absent(one.value, plain[name]) for name, one in found.items()}
+        for name, one in found.items():
+            if result[name] is None and one.name in absent:
+                del result[name]
+        return result
+    if isinstance(plain, list) and isinstance(value, SEQUENCES) and len(value) == len(plain):
+        return [without_absent(one, element) for one, element in zip(value, plain, strict=True)]
+    return plain
+
+
+@functools.lru_cache(maxsize=256)
+def fields_without_null(model: Any) -> frozenset[str]:
+    """The fields of a class that have the default `None`, and a type that rejects it."""
+    from pydantic import TypeAdapter, ValidationError
+
+    if dataclasses.is_dataclass(model):
+        types = {field.name: field.type for field in dataclasses.fields(model) if field.default is None}
+    else:
+        fields = getattr(model, "model_fields", {})
+        types = {name: info.annotation for name, info in fields.items() if info.default is None}
+    rejecting = set()
+    for name, annotation in types.items():
+        try:
+            TypeAdapter(annotation).validate_python(None)
+        except ValidationError:
+            rejecting.add(name)
+        except (TypeError, AttributeError, NameError, RuntimeError):
+            # The type has no schema outside its model, or a validator that fails.
+            continue
+    return frozenset(rejecting)
 
 
 def first_difference(value: Any, read: Any, path: str = "") -> str | None:
