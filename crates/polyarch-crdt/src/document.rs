@@ -26,7 +26,7 @@ pub(crate) mod print;
 mod required;
 pub mod sums;
 mod text;
-mod tombstones;
+pub(crate) mod tombstones;
 mod tree;
 mod types;
 
@@ -47,6 +47,7 @@ pub use self::parsed::{ParsedWrite, parse};
 pub use self::pointer::{escaped, is_within, member_at, member_path, printable, unescaped};
 pub(crate) use self::pointer::{parts, shared_len};
 pub use self::print::{Printed, print};
+pub(crate) use self::required::matching_start;
 pub use self::required::{REQUIRED_MAX, Remnant, Required, RequiredError, Split};
 pub use self::text::text;
 pub(crate) use self::tree::show_fields;

@@ -108,6 +108,11 @@ impl Required {
         self.modelled = patterns;
     }
 
+    /// The patterns of the objects whose removal leaves a tombstone.
+    pub fn modelled(&self) -> &[String] {
+        &self.modelled
+    }
+
     pub(super) fn has_tombstones(&self) -> bool {
         !self.modelled.is_empty()
     }
@@ -295,7 +300,7 @@ fn rest_of<'a>(pattern: &'a str, path: &str) -> Option<&'a str> {
 }
 
 /// The start of a path that matches all of a pattern.
-fn matching_start<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
+pub(crate) fn matching_start<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
     let rest = parts(pattern).try_fold(path, |rest, part| {
         let (name, rest) = split_first(rest)?;
         (part == ANY || part == name).then_some(rest)

@@ -23,8 +23,10 @@ use crate::{Field, FieldPath, Record, Sibling, append_encoded};
 const VERSION: u8 = 2;
 const SUFFIX: &str = "/~!";
 const EMPTY: &[u8] = &[VERSION, 0];
+/// One missing member is enough, and an edit that sets this many is unlikely to omit another.
+pub(crate) const NAMES_MAX: usize = 32;
 
-pub(super) fn field(object: &str) -> FieldPath {
+pub(crate) fn field(object: &str) -> FieldPath {
     sums::marks_field(&[object, SUFFIX].concat())
 }
 
@@ -32,7 +34,7 @@ pub(super) fn is_field(path: &[u8]) -> bool {
     path.ends_with(SUFFIX.as_bytes())
 }
 
-pub(super) fn encode(names: &[&str]) -> Bytes {
+pub(crate) fn encode(names: &[&str]) -> Bytes {
     let mut bytes = vec![VERSION];
     append_encoded(&names, &mut bytes);
     bytes.into()

@@ -21,9 +21,11 @@
 //! Details                    from level 4; a patch has no `at_ms`
 //! sequence of ListedTotal    if the document has sums; also an empty one, if the next part follows
 //! sequence of Dot            from level 9, optionally: the passed expiries that the write leaves, and does not extend
+//! sequence of String         from level 9, optionally: the patterns of a model's objects, which leave tombstones
 //! ```
 
 mod deadlines;
+mod fragments;
 mod stored;
 mod writes;
 
@@ -130,11 +132,13 @@ impl Record {
         }
         let (deadlines, mut visible) = (Deadlines::at(self, now_ms), self.clone());
         visible.retain_siblings(|path, sibling| path.as_str() != FIELD && deadlines.of_value(path, sibling) > now_ms);
+        // No write has this dot, so none supersedes it.
+        let derived = |value| Sibling { dot: Dot::new(Origin::RESERVED, 1), hlc: Hlc::default(), value };
         for (number, marks) in deadlines.marks(now_ms, |_| true) {
-            // No write has this dot, so none supersedes it.
-            let marks =
-                Sibling { dot: Dot::new(Origin::RESERVED, 1), hlc: Default::default(), value: sums::encode(&marks) };
-            visible.add_siblings(&sums::marks_field(number), [marks]);
+            visible.add_siblings(&sums::marks_field(number), [derived(sums::encode(&marks))]);
+        }
+        for (field, tombstone) in fragments::implied(&deadlines, now_ms) {
+            visible.add_siblings(&field, [derived(tombstone)]);
         }
         Cow::Owned(visible)
     }
@@ -183,6 +187,7 @@ pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
     let witnesses = deadlines.stored.iter().filter(|one| one.ended.iter().any(stays)).map(|one| one.dot).collect();
     let removed = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false, &witnesses);
     writes.store_marks(record, &deadlines, &removed, now_ms);
+    writes.store_tombstones(&deadlines, now_ms);
     writes.into_vec()
 }
 
@@ -196,19 +201,21 @@ pub fn complete(
     update: Update,
     format: Format,
 ) -> Vec<FieldWrite> {
-    complete_with(record, now_ms, writes, update, format, None)
+    complete_with(record, now_ms, writes, update, format, None, &[])
 }
 
 /// Like [`complete`], but leaves the expired values of the lifetimes that are kept. If a renewal arrives,
-/// they return as if they were concurrent with this write. `origin` is that of the write.
+/// they return as if they were concurrent with this write. `origin` is that of the write, and `objects` are the keyspace's
+/// [modelled objects](crate::document::Required::modelled).
 pub fn complete_keeping(
     record: &Record,
     now_ms: u64,
     writes: Vec<FieldWrite>,
     update: Update,
     origin: Origin,
+    objects: &[String],
 ) -> Vec<FieldWrite> {
-    complete_with(record, now_ms, writes, update, Format::WithHistory, Some(origin))
+    complete_with(record, now_ms, writes, update, Format::WithHistory, Some(origin), objects)
 }
 
 fn complete_with(
@@ -218,6 +225,7 @@ fn complete_with(
     update: Update,
     format: Format,
     keeping_origin: Option<Origin>,
+    objects: &[String],
 ) -> Vec<FieldWrite> {
     let deadlines = Deadlines::at(record, now_ms);
     let puts = writes.iter().any(|write| write.put.is_some() && sums::number_of_marks(&write.path).is_none());
@@ -264,6 +272,7 @@ fn complete_with(
     }
     let replaced = writes.remove_expiries(&deadlines, &survivors, now_ms, is_replaced, &kept);
     writes.store_marks(record, &deadlines, &replaced, now_ms);
+    writes.store_tombstones(&deadlines, now_ms);
     // Only an expiry can tell slower clocks that the kept ones have passed.
     let is_only_witness = expiry.is_none() && puts && !kept.is_empty() && !deadlines.have_ended(&kept, &replaced);
     if let Some((deadline_ms, covered)) = expiry.or_else(|| is_only_witness.then(|| (NEVER, Survivors::default()))) {
@@ -279,11 +288,15 @@ fn complete_with(
             };
             append_encoded(&details, &mut bytes);
             let listed = if is_only_witness { Vec::new() } else { writes.listed_totals(&covered.totals) };
-            if !listed.is_empty() || !kept.is_empty() {
+            let objects = if deadline_ms == NEVER { Vec::new() } else { writes.present_objects(record, objects) };
+            if !listed.is_empty() || !kept.is_empty() || !objects.is_empty() {
                 append_encoded(&listed, &mut bytes);
             }
-            if !kept.is_empty() {
+            if !kept.is_empty() || !objects.is_empty() {
                 append_encoded(&kept, &mut bytes);
+            }
+            if !objects.is_empty() {
+                append_encoded(&objects, &mut bytes);
             }
         }
         writes.at(&FIELD.into()).put = Some(bytes.into());

@@ -45,6 +45,8 @@ pub(super) struct Stored {
     pub(super) listed: BTreeMap<String, BTreeMap<Origin, Mark>>,
     /// The expiries that its writer found to have passed, and left in the record. It and they do not extend each other.
     pub(super) ended: Vec<Dot>,
+    /// The patterns of the objects that leave a [tombstone](super::fragments) when they expire.
+    pub(super) objects: Vec<String>,
     /// Its deadline, unless [`Deadlines::at`](super::deadlines::Deadlines::at) has lowered that.
     pub(super) passes_ms: u64,
 }
@@ -56,7 +58,8 @@ impl Stored {
         let (details, rest) = postcard::take_from_bytes::<Details>(rest).ok().unzip();
         let (totals, rest): (Vec<ListedTotal>, _) =
             rest.and_then(|rest| postcard::take_from_bytes(rest).ok()).unwrap_or_default();
-        let ended = postcard::from_bytes(rest).unwrap_or_default();
+        let (ended, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        let objects = postcard::from_bytes(rest).unwrap_or_default();
         let is_renewal =
             details.is_some() && (!expiry.dots.is_empty() || totals.iter().any(|total| total.dot.is_some()));
         let mut listed: BTreeMap<String, BTreeMap<Origin, Mark>> = BTreeMap::new();
@@ -73,7 +76,18 @@ impl Stored {
         };
         let lifetime = Lifetime { deadline_ms: expiry.deadline_ms, history };
         let passes_ms = expiry.deadline_ms;
-        Some(Self { dot: sibling.dot, expiry, lifetime, is_sole, is_rewrite, is_renewal, listed, ended, passes_ms })
+        Some(Self {
+            dot: sibling.dot,
+            expiry,
+            lifetime,
+            is_sole,
+            is_rewrite,
+            is_renewal,
+            listed,
+            ended,
+            objects,
+            passes_ms,
+        })
     }
 
     pub(super) fn mark(&self, number: &str, origin: Origin) -> Option<&Mark> {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::deadlines::Deadlines;
 use super::stored::{ListedTotal, Stored};
-use super::{Expiry, FIELD, values};
+use super::{Expiry, FIELD, fragments, values};
 use crate::document::sums::{self, Total};
-use crate::document::{FieldWrite, elements};
+use crate::document::{FieldWrite, elements, matching_start};
 use crate::lifetime::dropped_lifetimes;
 use crate::{Dot, FieldPath, Origin, Record, Sibling, totals};
 
@@ -164,6 +164,20 @@ impl Writes {
                 write.put = Some(sums::encode(&marks.into_values().collect::<Vec<_>>()));
             }
         }
+    }
+
+    /// Stores the tombstones that passed expiries imply, unless these writes have their own.
+    pub(super) fn store_tombstones(&mut self, deadlines: &Deadlines<'_>, now_ms: u64) {
+        for (field, tombstone) in fragments::implied(deadlines, now_ms) {
+            self.at(&field).put.get_or_insert(tombstone);
+        }
+    }
+
+    /// The patterns that match an object of the record or of these writes.
+    pub(super) fn present_objects<'p>(&self, record: &Record, patterns: &'p [String]) -> Vec<&'p String> {
+        let paths = || values(record).map(|(path, _)| path).chain(self.0.keys());
+        let is_present = |pattern: &&String| paths().any(|path| matching_start(pattern, path.as_str()).is_some());
+        patterns.iter().filter(is_present).collect()
     }
 
     /// Removes the expiries that apply to no survivor or for which `is_replaced` holds, unless they are `kept`. Returns

@@ -50,7 +50,7 @@ impl Site {
         };
         let complete = |writes, update| match self.format {
             None if !matches!(op, Op::Delete) => {
-                expiry::complete_keeping(&self.record, now_ms, writes, update, Origin::new(server_id, 1))
+                expiry::complete_keeping(&self.record, now_ms, writes, update, Origin::new(server_id, 1), &[])
             }
             format => expiry::complete(&self.record, now_ms, writes, update, format.unwrap_or(Format::WithHistory)),
         };

@@ -6,7 +6,7 @@ use polyarch_protocol::catalog::{KeyspaceKind, KeyspaceSchema};
 use polyarch_protocol::edit::Action;
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Node, commit_of};
+use crate::support::{Cluster, Node, commit_of, with_ttl};
 
 const KEY: &str = "d/k";
 const ORDER: &str = r#"{"title":"Tae","pay":{"ref":"a","paid":true}}"#;
@@ -14,6 +14,11 @@ const ORDER: &str = r#"{"title":"Tae","pay":{"ref":"a","paid":true}}"#;
 /// Runs steps such as `patch {"a":1}; delete`.
 fn run(node: &mut Node, steps: &str) {
     for step in steps.split("; ") {
+        if let Some(seconds) = step.strip_prefix("expire ") {
+            let ttl_ms = seconds.parse::<u64>().unwrap() * 1000;
+            node.commit(with_ttl(Vec::new().into(), KEY, Some(ttl_ms))).unwrap();
+            continue;
+        }
         let action = match step.split_once(' ') {
             Some(("put", text)) => Action::Put(text.to_owned().into()),
             Some((_, text)) => Action::Patch(text.to_owned().into()),
@@ -25,7 +30,7 @@ fn run(node: &mut Node, steps: &str) {
 
 /// The document, and the paths of its remnants.
 fn read(node: &mut Node) -> Value {
-    let record = node.record(KEY);
+    let record = node.record(KEY).visible(node.now.wall_ms).into_owned();
     let split = node.replica.catalog().declarations(node.place(KEY).unwrap().keyspace()).required.split(&record);
     let shown = document::show(&split.kept, |_, all| document::latest(all)).map(|shown| shown.value);
     json!([shown, Vec::from_iter(split.remnants.iter().map(|remnant| remnant.path.as_str()))])
@@ -68,6 +73,10 @@ fn a_removal_wins_over_an_edit_but_not_over_a_new_object_and_the_sweep_changes_n
         ),
         ("delete", recreation, json!([{"title": "Mate", "n": 1}, []])),
         ("delete", "delete", json!([null, []])),
+        ("expire 10", r#"patch {"title":"Tea"}"#, json!([null, [""]])),
+        ("expire 10", r#"patch {"title":"Tea","pay":{"ref":"b"}}"#, json!([null, ["", "/pay"]])),
+        ("expire 10", recreation, json!([{"title": "Mate", "n": 1}, []])),
+        ("expire 10", "expire 20", json!([null, []])),
     ] {
         let mut cluster = after_cut(paris, rome);
         for _ in 0..12 {
@@ -91,4 +100,20 @@ fn a_new_document_discards_the_remnant_and_can_be_deleted_like_the_first() {
     run(&mut cluster.nodes[1], r#"patch {"title":"Tea"}"#);
     cluster.heal();
     assert_eq!(read(&mut cluster.nodes[1]), json!([null, [""]]));
+}
+
+#[test]
+fn a_document_that_is_created_after_an_expiry_needs_none_of_the_expired_fields() {
+    for rome in [r#"patch {"title":"Tea"}"#, "expire 20"] {
+        let mut cluster = after_cut("expire 10", rome);
+        cluster.part(&[0]);
+        run(&mut cluster.nodes[0], r#"put {"title":"Mate"}"#);
+        for _ in 0..12 {
+            assert_eq!(read(&mut cluster.nodes[0]), json!([{"title": "Mate"}, []]), "{rome}");
+            cluster.heal();
+            cluster.live_ms(10_000);
+        }
+        assert!(!document::sums::has_marks(&cluster.nodes[0].record(KEY)), "{rome}");
+        cluster.assert_equal();
+    }
 }

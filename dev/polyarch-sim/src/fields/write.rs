@@ -291,7 +291,7 @@ impl Write<'_> {
         let update = if is_present { Update::Renew } else { Update::None };
         let Site { record, now_ms, origin, .. } = self.site;
         let writes = match edit {
-            Some(_) => expiry::complete_keeping(record, *now_ms, writes, update, *origin),
+            Some(_) => expiry::complete_keeping(record, *now_ms, writes, update, *origin, &[]),
             None => expiry::complete(record, *now_ms, writes, update, Format::WithHistory),
         };
         let event = new_event(self.site, writes, meaning);

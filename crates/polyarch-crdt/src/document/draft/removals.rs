@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 use super::writes::Writes;
 use super::{Draft, Edits};
 use crate::document::{FIELD_BYTES_MAX, tombstones};
-use crate::{Dot, FieldPath};
-
-/// One missing member is enough, and an edit that sets this many is unlikely to omit another.
-const NAMES_MAX: usize = 32;
+use crate::{Dot, FieldPath, Origin};
 
 impl Draft<'_> {
     pub(super) fn write_tombstones(&self, edits: &Edits, writes: &mut Writes) {
@@ -41,14 +38,15 @@ impl Draft<'_> {
         }
         let required = &self.node.declarations.required;
         let others = self.context.members(object).into_iter().filter(|member| !required.is_member(member));
-        let names: Vec<&str> = others.map(|member| &member[object.len() + 1..]).take(NAMES_MAX).collect();
+        let names: Vec<&str> = others.map(|member| &member[object.len() + 1..]).take(tombstones::NAMES_MAX).collect();
         if !names.is_empty() && field.as_str().len() <= FIELD_BYTES_MAX {
             writes.at(&field).put = Some(tombstones::encode(&names));
         }
     }
 
     fn replace_tombstones(&self, field: &FieldPath, writes: &mut Writes) {
-        self.record.siblings(field).iter().for_each(|sibling| writes.supersede(field, sibling.dot));
+        let stored = self.record.siblings(field).iter().filter(|sibling| sibling.dot.origin != Origin::RESERVED);
+        stored.for_each(|sibling| writes.supersede(field, sibling.dot));
     }
 
     /// Collects the model's objects of which nothing remains when the value at a path is replaced.

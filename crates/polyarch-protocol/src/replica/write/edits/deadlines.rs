@@ -161,7 +161,8 @@ impl<S: Storage> Editor<'_, S> {
             };
             let now_ms = self.view.state.wall_ms();
             let writes = if keeps_expired && self.has_room_for_expired(&key, &record, &writes) {
-                expiry::complete_keeping(&record, now_ms, writes, update, self.view.next_dot().origin)
+                let objects = self.view.catalog.declarations(key.keyspace()).required.modelled();
+                expiry::complete_keeping(&record, now_ms, writes, update, self.view.next_dot().origin, objects)
             } else {
                 expiry::complete(&record, now_ms, writes, update, format)
             };
