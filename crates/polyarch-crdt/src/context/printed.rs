@@ -5,7 +5,6 @@ use serde::{Serialize, Serializer};
 use super::compact::{AtPath, Compact};
 use super::structure::{Part, SeenTotals};
 use super::{CausalContext, ClusterKey, DOCUMENT, MAC_BYTES, STRUCTURED, SealedContext, ShownHash, shown_hash};
-use crate::document::print::Leaf;
 use crate::document::{self, Declarations, InPlace, Printed, Split, elements, sums};
 use crate::{Dot, Field, Record, Sibling, append_encoded};
 
@@ -36,19 +35,11 @@ impl<'a> ContextSource<'a> {
 
     /// The same context, [sealed](CausalContext::seal), for a document that was printed from the split.
     pub fn seal(&self, printed: &Printed<'_>, key: &ClusterKey, scope: &[&[u8]]) -> SealedContext {
-        let mut hashes: Vec<(&str, ShownHash)> = Vec::with_capacity(printed.leaves.len());
-        let mut parts = Vec::new();
-        for leaf in &printed.leaves {
-            let text = printed.text_of(leaf, self.is_normalized);
-            hashes.push((leaf.path, shown_hash(&text)));
-            parts.extend(self.part(leaf, &text).map(|part| (leaf.path, part)));
-        }
-        if !parts.is_empty() && self.split.remnants.is_empty() && self.expiry_dots.is_empty() {
-            let mut bytes = key.header(STRUCTURED);
-            append_encoded(&Compact::of_paths(self.paths(hashes, parts)), &mut bytes);
-            return key.signed(scope, bytes);
-        }
+        let (hashes, parts) = hashes_and_parts(printed, self.declarations, self.is_normalized, self.split);
         let fields = self.record.fields();
+        if !parts.is_empty() && self.split.remnants.is_empty() && self.expiry_dots.is_empty() {
+            return seal_structure(fields.iter().filter_map(|field| self.at_field(field)), hashes, parts, key, scope);
+        }
         let has_only_leaves = parts.is_empty()
             && self.split.remnants.is_empty()
             && fields.iter().all(|field| field.path().is_of_the_application());
@@ -66,24 +57,6 @@ impl<'a> ContextSource<'a> {
         seal_leaves(&dots, &hashes, key, scope)
     }
 
-    /// Merges the record's fields with the hashes of its leaves, and the parts that some of those have. All are in order.
-    fn paths(&self, hashes: Vec<(&'a str, ShownHash)>, parts: Vec<(&str, Part)>) -> Vec<AtPath<'a>> {
-        let mut paths = Vec::with_capacity(self.record.fields().len() + parts.len());
-        let mut parts = parts.into_iter().peekable();
-        let mut fields = self.record.fields().iter().filter_map(|field| self.at_field(field)).peekable();
-        for (path, hash) in hashes {
-            while let Some(before) = fields.next_if(|field| field.path < path) {
-                paths.push(before);
-            }
-            let dots = fields.next_if(|field| field.path == path).map(|field| field.dots).unwrap_or_default();
-            let part = parts.next_if(|(own, _)| *own == path).map(|(_, part)| part);
-            paths.push(AtPath { path, dots, hash: Some(hash), part });
-        }
-        debug_assert!(parts.peek().is_none(), "each part belongs to a leaf");
-        paths.extend(fields);
-        paths
-    }
-
     fn at_field(&self, field: &'a Field) -> Option<AtPath<'a>> {
         if field.siblings().is_empty() || sums::number_of_marks(field.path()).is_some() {
             return None;
@@ -95,21 +68,10 @@ impl<'a> ContextSource<'a> {
         let dots = field.siblings().iter().map(|sibling| sibling.dot).collect();
         Some(AtPath { path: field.path().as_str(), dots, hash: None, part })
     }
-
-    fn part(&self, leaf: &Leaf<'_>, text: &[u8]) -> Option<Part> {
-        match (&leaf.form, text) {
-            (Some(form), _) => Some(Part::Array(form.clone())),
-            (None, [b'{', b'"', ..]) => Some(Part::Whole),
-            (None, [b'"' | b'-' | b'0'..=b'9', ..]) if self.declarations.is_sum(leaf.path) => {
-                self.split.exact_sum(self.declarations, leaf.path, &document::read(text)).map(Part::Number)
-            }
-            _ => None,
-        }
-    }
 }
 
 impl InPlace<'_> {
-    /// Like [`ContextSource::seal`], for the result of [`InPlace::print`]. Returns `None` if that has declared forms.
+    /// Like [`ContextSource::seal`], for the result of [`InPlace::print`]. Returns `None` if the record is malformed.
     pub fn seal(
         &self,
         printed: &Printed<'_>,
@@ -118,19 +80,77 @@ impl InPlace<'_> {
         key: &ClusterKey,
         scope: &[&[u8]],
     ) -> Option<SealedContext> {
-        let mut dots = Vec::with_capacity(printed.leaves.len());
-        let mut hashes = Vec::with_capacity(printed.leaves.len());
-        for (leaf, (dot, _)) in printed.leaves.iter().zip(self.record.stamps()) {
-            let text = printed.text_of(leaf, is_normalized);
-            if leaf.form.is_some() || text.starts_with(b"{\"") || declarations.is_sum(leaf.path) {
-                return None;
-            }
+        // Only the changes of a sum can make its exact value differ from the printed one.
+        let empty = Record::default();
+        let (hashes, parts) = hashes_and_parts(printed, declarations, is_normalized, &Split::of_leaves(&empty));
+        if parts.is_empty() {
             // An option has the encoding of a list with one item.
-            dots.push((leaf.path, Some(dot)));
-            hashes.push((leaf.path, shown_hash(&text)));
+            let dots = hashes.iter().zip(self.record.stamps()).map(|((path, _), (dot, _))| (*path, Some(dot)));
+            return Some(seal_leaves(&dots.collect::<Vec<_>>(), &hashes, key, scope));
         }
-        Some(seal_leaves(&dots, &hashes, key, scope))
+        let mut fields = Vec::with_capacity(self.record.fields.len());
+        for (field, (dot, _)) in self.record.fields.iter().zip(self.record.stamps()) {
+            let position = field.value.filter(|_| field.path.starts_with(b"@")).and_then(elements::decode_position);
+            let part = position.map(|position| Part::Position(position.to_vec()));
+            fields.push(AtPath { path: str::from_utf8(field.path).ok()?, dots: [dot][..].into(), hash: None, part });
+        }
+        Some(seal_structure(fields.into_iter(), hashes, parts, key, scope))
     }
+}
+
+type Hashes<'a> = Vec<(&'a str, ShownHash)>;
+type Parts<'a> = Vec<(&'a str, Part)>;
+
+/// The hash of each leaf, and the parts that some leaves have.
+fn hashes_and_parts<'a>(
+    printed: &Printed<'a>,
+    declarations: &Declarations,
+    is_normalized: bool,
+    split: &Split<'_>,
+) -> (Hashes<'a>, Parts<'a>) {
+    let mut hashes = Vec::with_capacity(printed.leaves.len());
+    let mut parts = Vec::new();
+    for leaf in &printed.leaves {
+        let text = printed.text_of(leaf, is_normalized);
+        hashes.push((leaf.path, shown_hash(&text)));
+        let part = match (&leaf.form, &*text) {
+            (Some(form), _) => Some(Part::Array(form.clone())),
+            (None, [b'{', b'"', ..]) => Some(Part::Whole),
+            (None, [b'"' | b'-' | b'0'..=b'9', ..]) if declarations.is_sum(leaf.path) => {
+                split.exact_sum(declarations, leaf.path, &document::read(&text)).map(Part::Number)
+            }
+            _ => None,
+        };
+        parts.extend(part.map(|part| (leaf.path, part)));
+    }
+    (hashes, parts)
+}
+
+/// Merges the fields of a record with the hashes and the parts of its leaves. All are in order.
+fn seal_structure<'a>(
+    fields: impl Iterator<Item = AtPath<'a>>,
+    hashes: Hashes<'a>,
+    parts: Parts<'_>,
+    key: &ClusterKey,
+    scope: &[&[u8]],
+) -> SealedContext {
+    let mut paths = Vec::with_capacity(hashes.len() + 4 * parts.len());
+    let mut parts = parts.into_iter().peekable();
+    let mut fields = fields.peekable();
+    for (path, hash) in hashes {
+        while let Some(before) = fields.next_if(|field| field.path < path) {
+            paths.push(before);
+        }
+        let dots = fields.next_if(|field| field.path == path).map(|field| field.dots).unwrap_or_default();
+        let part = parts.next_if(|(own, _)| *own == path).map(|(_, part)| part);
+        paths.push(AtPath { path, dots, hash: Some(hash), part });
+    }
+    debug_assert!(parts.peek().is_none(), "each part belongs to a leaf");
+    paths.extend(fields);
+    let mut bytes = key.header(STRUCTURED);
+    bytes.reserve(32 * paths.len() + MAC_BYTES);
+    append_encoded(&Compact::of_paths(paths), &mut bytes);
+    key.signed(scope, bytes)
 }
 
 /// The context of a document that has only leaves. A sequence of pairs has the encoding of a map.

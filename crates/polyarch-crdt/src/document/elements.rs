@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::pointer::{escaped, outer_paths, parts, unescaped};
+use super::pointer::{escaped, outer_paths, parts, push_escaped, unescaped};
 use super::{DocumentError, FieldWrite, fields_below, normalized, sums, text};
 use crate::{Field, FieldPath, Record, Sibling, lww};
 
@@ -39,10 +39,20 @@ pub enum ArrayForm {
 impl ArrayForm {
     /// The path of the anchor of the array at a path.
     pub fn anchor(&self, array: &str) -> String {
+        let mut path = array.to_owned();
+        self.push_anchor(&mut path);
+        path
+    }
+
+    /// Makes the path of an array that of its anchor.
+    pub(super) fn push_anchor(&self, path: &mut String) {
+        path.push_str(SEPARATOR);
         match self {
-            Self::Set => format!("{array}{SEPARATOR}]"),
-            Self::List(name) => [array, SEPARATOR, &escaped(name).replace(']', "~2"), "]"].concat(),
+            Self::Set => {}
+            Self::List(name) if name.contains(']') => path.push_str(&escaped(name).replace(']', "~2")),
+            Self::List(name) => push_escaped(path, name),
         }
+        path.push(']');
     }
 
     /// The path of the element with an id.
@@ -171,6 +181,11 @@ pub(super) fn encode_position(position: &[u8]) -> Bytes {
     [&[VERSION], position].concat().into()
 }
 
+/// The position in a stored value, unless its version is unknown.
+pub(crate) fn decode_position(stored: &[u8]) -> Option<&[u8]> {
+    stored.strip_prefix(&[VERSION])
+}
+
 /// The position of each element that has one.
 pub(crate) fn positions(record: &Record) -> BTreeMap<&str, &[u8]> {
     let fields = record.fields_from("@/").iter();
@@ -179,7 +194,7 @@ pub(crate) fn positions(record: &Record) -> BTreeMap<&str, &[u8]> {
 
 /// The element and the position that a field stores.
 pub(crate) fn position_in(field: &Field) -> Option<(&str, &[u8])> {
-    Some((element_of_position(field.path())?, lww(field.siblings())?.value.strip_prefix(&[VERSION])?))
+    Some((element_of_position(field.path())?, decode_position(&lww(field.siblings())?.value)?))
 }
 
 /// The positions of a record whose elements have no values.

@@ -1,6 +1,8 @@
-//! From a client's JSON text to its stored leaves in one pass, without a tree of values.
+//! From a client's JSON text to the fields of a new document in one pass, without a tree of values.
 //!
-//! Unusual strings and numbers go through [`parse`]. A text with an error, or near a limit, is left to it completely.
+//! The pass follows the keyspace's [layout](super::layout), so it also checks types and required fields, and stores
+//! values in their declared forms. Unusual strings and numbers go through [`parse`]. A text with an error, or near a
+//! limit, is left to it and to [`Draft`](super::Draft), which are the oracles of the tests.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -9,9 +11,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::layout::{FREE, Place};
 use super::pointer::push_name;
-use super::text::{SCANNED_DEPTH_MAX, after_value, write_name, write_text};
-use super::{FIELD_BYTES_MAX, FieldWrite, PATHS_BYTES_MAX, parse};
+use super::text::{SCANNED_DEPTH_MAX, after_value, is_normal, write_name, write_text};
+use super::{ArrayForm, FIELD_BYTES_MAX, FieldWrite, Form, PATHS_BYTES_MAX, elements, normalized, parse, read};
 use crate::FieldPath;
 
 /// Leaves of up to this many bytes together share one allocation, which the last of them keeps alive.
@@ -20,32 +23,50 @@ const SHARED_BYTES_MAX: usize = 4 << 10;
 /// The names of an object in order, each with the stored text that it has produced.
 type Members<'a> = SmallVec<[(Cow<'a, str>, Range<usize>); 16]>;
 
-/// The leaves of a document in the order of their paths. `None` if the text needs [`parse`].
-pub(super) fn flatten(text: &[u8]) -> Option<Vec<FieldWrite>> {
+/// A new document. Both lists are in the order of their paths.
+#[derive(Debug)]
+pub(super) struct Flattened {
+    pub(super) leaves: Vec<FieldWrite>,
+    /// The field of each position, with the index of its element.
+    pub(super) positions: Vec<(FieldPath, usize)>,
+}
+
+/// `None` if the text needs [`parse`], or may break a declaration.
+pub(super) fn flatten(text: &[u8], root: &Place) -> Option<Flattened> {
     let mut reader = Reader {
         rest: str::from_utf8(text).ok()?,
         stored: Vec::with_capacity(text.len()),
         path: String::with_capacity(64),
         paths_bytes: 0,
         leaves: Vec::with_capacity(32),
+        positions: Vec::new(),
     };
-    reader.split(0)?;
+    reader.split(root, 0)?;
     if reader.peek().is_some() {
         return None;
     }
-    let Reader { stored, mut leaves, .. } = reader;
+    let Reader { stored, mut leaves, mut positions, .. } = reader;
+    positions.sort_unstable();
+    // Two elements of a list have the same id.
+    if positions.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+        return None;
+    }
     leaves.sort_unstable_by(|(one, _), (other, _)| compare(one.as_str(), other.as_str()));
+    // The text of a set can repeat an element.
+    leaves.dedup_by(|(one, _), (other, _)| one == other);
     let stored = Bytes::from(stored);
     let write = |(path, range): (FieldPath, Range<usize>)| {
         let put =
             if text.len() <= SHARED_BYTES_MAX { stored.slice(range) } else { Bytes::copy_from_slice(&stored[range]) };
         FieldWrite { path, supersedes: Vec::new(), put: Some(put) }
     };
-    Some(leaves.into_iter().map(write).collect())
+    let mut writes = Vec::with_capacity(leaves.len() + positions.len());
+    writes.extend(leaves.into_iter().map(write));
+    Some(Flattened { leaves: writes, positions })
 }
 
 /// Most names differ in their first bytes, for which a call of `memcmp` does not pay.
-fn compare(one: &str, other: &str) -> Ordering {
+pub(super) fn compare(one: &str, other: &str) -> Ordering {
     let start = |text: &str| text.as_bytes().first_chunk().copied().map(u32::from_be_bytes);
     match (start(one), start(other)) {
         (Some(first), Some(second)) if first != second => first.cmp(&second),
@@ -60,43 +81,117 @@ struct Reader<'a> {
     path: String,
     paths_bytes: usize,
     leaves: Vec<(FieldPath, Range<usize>)>,
+    positions: Vec<(FieldPath, usize)>,
 }
 
 impl<'a> Reader<'a> {
     /// Adds the leaves of the next value.
-    fn split(&mut self, depth: usize) -> Option<()> {
+    fn split(&mut self, place: &Place, depth: usize) -> Option<()> {
         let start = self.stored.len();
-        if !self.skip(b'{') {
-            self.value(depth)?;
-        } else if self.skip(b'}') {
-            self.stored.extend_from_slice(b"{}");
-        } else {
-            return self.members(depth, |reader, name| reader.split_member(name, depth + 1)).map(drop);
+        match (self.peek()?, &place.form) {
+            (b'[', Some(Form::Array(form))) => return self.split_array(form, place, depth),
+            (b'{', Some(Form::Whole)) => self.value(place, depth)?,
+            (b'{', _) => {
+                self.take(1);
+                let split_member = |reader: &mut Self, name: &str, member: &Place| {
+                    let len = reader.path.len();
+                    push_name(&mut reader.path, name);
+                    reader.count_path()?;
+                    reader.split(member, depth + 1)?;
+                    reader.path.truncate(len);
+                    Some(())
+                };
+                if !self.members(place, depth, split_member)?.is_empty() {
+                    return Some(());
+                }
+                self.stored.extend_from_slice(b"{}");
+            }
+            _ => self.value(place, depth)?,
         }
         self.leaves.push((self.path.as_str().into(), start..self.stored.len()));
         Some(())
     }
 
-    fn split_member(&mut self, name: &str, depth: usize) -> Option<()> {
-        let len = self.path.len();
-        push_name(&mut self.path, name);
-        self.paths_bytes += self.path.len();
-        if self.path.len() > FIELD_BYTES_MAX || self.paths_bytes > PATHS_BYTES_MAX {
-            return None;
+    /// A draft counts the path of an id twice.
+    fn count_path(&mut self) -> Option<()> {
+        self.paths_bytes += 2 * self.path.len();
+        (self.path.len() <= FIELD_BYTES_MAX && self.paths_bytes <= PATHS_BYTES_MAX).then_some(())
+    }
+
+    /// Adds the anchor and the elements of a set or a list.
+    fn split_array(&mut self, form: &ArrayForm, place: &Place, depth: usize) -> Option<()> {
+        let array_len = self.path.len();
+        form.push_anchor(&mut self.path);
+        self.add_marker()?;
+        let anchor_len = self.path.len();
+        let mut index = 0;
+        self.items(place, depth, |reader, element| {
+            let start = reader.stored.len();
+            match form {
+                ArrayForm::Set => reader.value(element, depth + 1)?,
+                ArrayForm::List(name) => reader.peek_id(name, depth + 1)?,
+            }
+            reader.push_id(start)?;
+            if *form == ArrayForm::Set {
+                reader.add_marker()?;
+            } else {
+                reader.count_path()?;
+                reader.positions.push((elements::position_field(&reader.path), index));
+                reader.split(element, depth + 1)?;
+            }
+            reader.path.truncate(anchor_len);
+            index += 1;
+            Some(())
+        })?;
+        self.path.truncate(array_len);
+        Some(())
+    }
+
+    /// Adds a field whose path says all.
+    fn add_marker(&mut self) -> Option<()> {
+        let start = self.stored.len();
+        self.stored.extend_from_slice(b"true");
+        self.leaves.push((self.path.as_str().into(), start..self.stored.len()));
+        self.count_path()
+    }
+
+    /// Appends the stored text of the next object's id, without taking the object.
+    fn peek_id(&mut self, id: &str, depth: usize) -> Option<()> {
+        let object = self.rest;
+        let start = self.stored.len();
+        let mut separator = b'{';
+        loop {
+            self.skip(std::mem::replace(&mut separator, b',')).then_some(())?;
+            let name = self.name()?;
+            self.stored.truncate(start);
+            self.value(&FREE, depth + 1)?;
+            if name == id {
+                self.rest = object;
+                return matches!(self.stored[start], b'"' | b'-' | b'0'..=b'9').then_some(());
+            }
         }
-        self.split(depth)?;
-        self.path.truncate(len);
+    }
+
+    /// Moves the last stored text into the path of an anchor, which then names an element.
+    fn push_id(&mut self, start: usize) -> Option<()> {
+        if !is_normal(&self.stored[start..]) {
+            let id = normalized(read(&self.stored[start..]));
+            self.stored.truncate(start);
+            write_text(&id, &mut self.stored);
+        }
+        super::pointer::push_escaped(&mut self.path, str::from_utf8(&self.stored[start..]).ok()?);
+        self.stored.truncate(start);
         Some(())
     }
 
     /// Appends the stored text of the next value.
-    fn value(&mut self, depth: usize) -> Option<()> {
-        if self.skip(b'[') {
-            return self.array(depth);
+    fn value(&mut self, place: &Place, depth: usize) -> Option<()> {
+        match self.peek()? {
+            b'[' => return self.array(place, depth),
+            b'{' => return self.object(place, depth),
+            _ => {}
         }
-        if self.skip(b'{') {
-            return self.object(depth);
-        }
+        let start = self.stored.len();
         let bytes = self.rest.as_bytes();
         match after_value(bytes, 0) {
             Some(after) if !matches!(after, [b'e' | b'E', ..]) => {
@@ -105,35 +200,51 @@ impl<'a> Reader<'a> {
             }
             _ => write_text(&parse(self.scalar()?.as_bytes()).ok()?, &mut self.stored),
         }
+        place.takes(&self.stored[start..]).then_some(())
+    }
+
+    fn array(&mut self, place: &Place, depth: usize) -> Option<()> {
+        self.stored.push(b'[');
+        let start = self.stored.len();
+        self.items(place, depth, |reader, element| {
+            if reader.stored.len() > start {
+                reader.stored.push(b',');
+            }
+            reader.value(element, depth + 1)
+        })?;
+        self.stored.push(b']');
         Some(())
     }
 
-    fn array(&mut self, depth: usize) -> Option<()> {
-        if depth >= SCANNED_DEPTH_MAX {
-            return None;
-        }
-        self.stored.push(b'[');
+    /// Reads an array, with `read` for each element.
+    fn items(
+        &mut self,
+        place: &Place,
+        depth: usize,
+        mut read: impl FnMut(&mut Self, &Place) -> Option<()>,
+    ) -> Option<()> {
+        let element = place.element().filter(|_| depth < SCANNED_DEPTH_MAX)?;
+        self.take(1);
         if self.peek()? != b']' {
-            self.value(depth + 1)?;
+            read(self, element)?;
             while self.skip(b',') {
-                self.stored.push(b',');
-                self.value(depth + 1)?;
+                read(self, element)?;
             }
         }
-        self.stored.push(b']');
         self.skip(b']').then_some(())
     }
 
-    fn object(&mut self, depth: usize) -> Option<()> {
+    fn object(&mut self, place: &Place, depth: usize) -> Option<()> {
+        self.take(1);
         self.stored.push(b'{');
-        if !self.skip(b'}') {
-            let start = self.stored.len();
-            let members = self.members(depth, |reader, name| {
-                write_name(name, &mut reader.stored);
-                reader.value(depth + 1)?;
-                reader.stored.push(b',');
-                Some(())
-            })?;
+        let start = self.stored.len();
+        let members = self.members(place, depth, |reader, name, member| {
+            write_name(name, &mut reader.stored);
+            reader.value(member, depth + 1)?;
+            reader.stored.push(b',');
+            Some(())
+        })?;
+        if !members.is_empty() {
             let unsorted = start..self.stored.len();
             members.iter().for_each(|(_, text)| self.stored.extend_from_within(text.clone()));
             self.stored.drain(unsorted);
@@ -143,21 +254,31 @@ impl<'a> Reader<'a> {
         Some(())
     }
 
-    /// Reads the rest of an object that has members, with `read` for each value. Their names must differ.
-    fn members(&mut self, depth: usize, read: impl Fn(&mut Self, &str) -> Option<()>) -> Option<Members<'a>> {
-        if depth >= SCANNED_DEPTH_MAX {
+    /// Reads the rest of an object, with `read` for each value. The names must differ, and include the required ones.
+    fn members(
+        &mut self,
+        place: &Place,
+        depth: usize,
+        read: impl Fn(&mut Self, &str, &Place) -> Option<()>,
+    ) -> Option<Members<'a>> {
+        if depth >= SCANNED_DEPTH_MAX || !place.takes_objects() {
             return None;
         }
         let mut members = Members::new();
-        while members.is_empty() || self.skip(b',') {
+        let mut required = 0;
+        let mut has_next = self.peek()? != b'}';
+        while has_next {
             let name = self.name()?;
+            let member = place.member(&name);
             let start = self.stored.len();
-            read(self, &name)?;
+            read(self, &name, member)?;
+            required += usize::from(member.is_required);
             members.push((name, start..self.stored.len()));
+            has_next = self.skip(b',');
         }
         members.sort_unstable_by(|(one, _), (other, _)| compare(one, other));
         let are_distinct = members.windows(2).all(|pair| pair[0].0 != pair[1].0);
-        (are_distinct && self.skip(b'}')).then_some(members)
+        (are_distinct && required == place.required && self.skip(b'}')).then_some(members)
     }
 
     /// Reads a name and its colon.
@@ -224,6 +345,10 @@ mod tests {
 
     use super::*;
     use crate::document::{leaves, text};
+
+    fn flatten(text: &[u8]) -> Option<Vec<FieldWrite>> {
+        super::flatten(text, &FREE).map(|flattened| flattened.leaves)
+    }
 
     fn json() -> impl Strategy<Value = String> {
         let string = r#""([a-c é~/]|name|\\["\\/nb]|\\u00(61|e9|01)|\\ud83d\\ude00){0,3}""#;

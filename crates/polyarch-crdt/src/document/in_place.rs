@@ -4,7 +4,7 @@
 //! sum or elements, its top-level field is decoded. A record with a deadline or a possible remnant is decoded
 //! completely.
 //!
-//! Reads print a document from the stored bytes too, unless it has conflicts, changed sums or lists.
+//! Reads print a document from the stored bytes too, unless it has conflicts or changed sums.
 
 use super::Required;
 use crate::Record;

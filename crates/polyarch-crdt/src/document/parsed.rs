@@ -1,16 +1,18 @@
 //! The parsing of a client's JSON text.
 
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use super::flatten::flatten;
-use super::{DocumentError, FieldWrite, duplicate_name, leaves, read, text};
+use super::flatten::{Flattened, flatten};
+use super::layout::{FREE, Layout};
+use super::{DocumentError, FieldWrite, duplicate_name, elements, leaves, read, text};
 use crate::duplicates::has_reserved_name;
-use crate::number;
+use crate::position::{self, End};
+use crate::{Dot, number};
 
 /// Reads JSON text.
 ///
@@ -46,6 +48,8 @@ pub struct ParsedWrite {
     value: OnceLock<Value>,
     /// For a put within the limits: its leaves, in the order of their paths.
     pub(super) leaves: Option<Vec<FieldWrite>>,
+    /// For a put that meets a layout: its fields in the declared forms.
+    declared: Option<(Arc<Layout>, Flattened)>,
 }
 
 impl ParsedWrite {
@@ -54,7 +58,7 @@ impl ParsedWrite {
     /// # Errors
     /// As [`parse`].
     pub fn new(text: &Bytes) -> Result<Self, DocumentError> {
-        Ok(Self { text: text.clone(), value: parse(text)?.into(), leaves: None })
+        Ok(Self { text: text.clone(), value: parse(text)?.into(), leaves: None, declared: None })
     }
 
     /// Parses a put that may create its document, directly into its leaves.
@@ -62,10 +66,35 @@ impl ParsedWrite {
     /// # Errors
     /// As [`parse`].
     pub fn of_creation(text: &Bytes) -> Result<Self, DocumentError> {
-        match flatten(text) {
-            Some(leaves) => Ok(Self { text: text.clone(), value: OnceLock::new(), leaves: Some(leaves) }),
-            None => Self::new(text),
+        let Some(Flattened { leaves, .. }) = flatten(text, &FREE) else { return Self::new(text) };
+        Ok(Self { text: text.clone(), value: OnceLock::new(), leaves: Some(leaves), declared: None })
+    }
+
+    /// Like [`ParsedWrite::of_creation`], for [`ParsedWrite::declared_creation`].
+    ///
+    /// # Errors
+    /// As [`parse`]. A put that breaks a declaration is no error here.
+    pub fn of_declared_creation(text: &Bytes, layout: &Arc<Layout>) -> Result<Self, DocumentError> {
+        let Some(fields) = flatten(text, &layout.root) else { return Self::new(text) };
+        Ok(Self { text: text.clone(), value: OnceLock::new(), leaves: None, declared: Some((layout.clone(), fields)) })
+    }
+
+    /// The writes of a put without a context, if its document has no record. They have the declared types and the
+    /// required fields. `None` unless the put was parsed with this layout, and meets it.
+    pub fn declared_creation(&mut self, layout: &Arc<Layout>, dot: Dot, now_ms: u64) -> Option<Vec<FieldWrite>> {
+        let (_, Flattened { mut leaves, positions }) = self.declared.take_if(|(own, _)| own == layout)?;
+        let len = positions.iter().map(|(_, index)| index + 1).max().unwrap_or(0);
+        let mut stored = Vec::with_capacity(len);
+        let mut previous: Option<Bytes> = None;
+        for _ in 0..len {
+            let next = position::beyond(End::Right, previous.as_deref(), now_ms, dot);
+            stored.push(elements::encode_position(&next));
+            previous = Some(next);
         }
+        let write =
+            |(path, index): (_, usize)| FieldWrite { path, supersedes: Vec::new(), put: Some(stored[index].clone()) };
+        leaves.extend(positions.into_iter().map(write));
+        Some(leaves)
     }
 
     /// Adds the leaves, which a put needs if it creates its document.

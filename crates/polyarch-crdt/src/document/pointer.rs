@@ -15,6 +15,10 @@ pub fn member_path(path: &str, name: &str) -> String {
 /// Makes a path that of one of its members.
 pub(super) fn push_name(path: &mut String, name: &str) {
     path.push('/');
+    push_escaped(path, name);
+}
+
+pub(super) fn push_escaped(path: &mut String, name: &str) {
     if name.bytes().any(|byte| matches!(byte, b'~' | b'/')) {
         path.push_str(&escaped(name));
     } else {

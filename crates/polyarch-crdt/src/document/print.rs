@@ -6,6 +6,7 @@
 //! The same pass hashes the fields for the context. Only a field with several siblings is parsed and merged. A rare
 //! record is assembled as a tree instead, by the code that is also the oracle in `tests/it/shortcuts.rs`.
 
+mod arrays;
 mod plain;
 
 use std::borrow::Cow;
@@ -81,9 +82,12 @@ pub fn print(record: &Record, mut merge: impl FnMut(&FieldPath, &[Sibling]) -> V
 }
 
 impl<'a> InPlace<'a> {
-    /// Like [`print()`], if the document has no conflicting values or shapes, no changed sums and no lists.
+    /// Like [`print()`], if the document has no conflicting values or shapes, no changed sums and no unusual lists. A
+    /// position counts as a write.
     pub fn print(&self) -> Option<Printed<'a>> {
-        if let Some(printed) = plain::print(&self.record) {
+        let has_positions = self.record.fields.last()?.path.starts_with(b"@");
+        let plain = if has_positions { None } else { plain::print(&self.record) };
+        if let Some(printed) = plain.or_else(|| arrays::print(&self.record)) {
             return Some(printed);
         }
         let mut entries = Vec::with_capacity(self.record.fields.len());

@@ -215,7 +215,12 @@ impl FromIterator<String> for Required {
     }
 }
 
-impl Split<'_> {
+impl<'a> Split<'a> {
+    /// That of a record without remnants and sums.
+    pub(crate) fn of_leaves(record: &'a Record) -> Self {
+        Self { kept: Cow::Borrowed(record), remnants: Vec::new(), unrounded: sums::Unrounded::new() }
+    }
+
     /// The exact value of a sum, given the value that a read returns.
     pub(crate) fn exact_sum(&self, declarations: &Declarations, path: &str, returned: &Value) -> Option<Decimal> {
         let returned = sums::amount_of(returned).filter(|_| returned.is_number() || declarations.has_defaults)?;

@@ -1,11 +1,12 @@
 //! The fast forms of reads, writes and conditions, each compared with the plain one that works on a whole tree.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::document::{
-    self, Basis, Declarations, DocumentError, Draft, FieldEdit, FieldWrite, InPlace, Operation, ParsedWrite, Required,
-    WritingNode, sums,
+    self, Basis, Declarations, DocumentError, Draft, FieldEdit, FieldWrite, InPlace, Layout, Operation, ParsedWrite,
+    Required, WritingNode, sums,
 };
 use polyarch_crdt::query::{Condition, Document, DocumentSource, Filter, Operator, Parser, QueryPath, Screen};
 use polyarch_crdt::{
@@ -26,6 +27,15 @@ const FORMS: [(&str, &str); 7] = [
     ("/c", "@set"),
     ("/*/b", "@list:id"),
     ("/*/c", "@sum"),
+];
+const TYPES: [(&str, &str); 7] = [
+    ("/b/0/a", "string"),
+    ("/a", "integer"),
+    ("/b/*/a", "number"),
+    ("/b/*/id", "string"),
+    ("/c/*", "text"),
+    ("/*/a", "boolean"),
+    ("/c/a/b", "time"),
 ];
 const REQUIRED: [&str; 6] = ["/a", "/c/a", "/b/*/id", "/a/b", "/*/c", "/c/b/a"];
 
@@ -137,6 +147,25 @@ fn with_list() -> impl Strategy<Value = Value> {
     (object(), prop_oneof![5 => items, 1 => value()]).prop_map(|(mut document, list)| {
         document["b"] = list;
         document
+    })
+}
+
+fn cart_declarations() -> Declarations {
+    let mut declarations = Declarations::NONE_WITH_DEFAULTS;
+    let forms = FORMS.iter().chain(&[("/b/*/c", "@set")]);
+    declarations.forms = forms.map(|(path, form)| (path.parse().unwrap(), form.parse().unwrap())).collect();
+    declarations
+}
+
+/// A list whose elements have sums and sets.
+fn cart() -> impl Strategy<Value = Value> {
+    let among = |values: Value, len| subsequence(values.as_array().unwrap().clone(), 0..len).prop_shuffle();
+    let set = among(json!(["a", "a b", "a!", "b", "\n", 2, 10, 1.5, 2.0, "2", {"a": 1}]), 4).boxed();
+    let items =
+        (among(json!([1, 1.5, 10, "x", "x y", 1.0, "a/"]), 4), set.clone(), select(vec![json!(1), json!("2.5")]));
+    (items, set).prop_map(|((ids, inner, number), set)| {
+        let items: Value = ids.into_iter().map(|id| json!({"a": number, "c": inner, "id": id})).collect();
+        json!({"a": 1, "b": items, "c": set, "bb": {}})
     })
 }
 
@@ -286,6 +315,7 @@ proptest! {
             damaged_history(),
             history_of(lists().boxed(), with_list().boxed()),
             history_of(Just(Declarations::NONE).boxed(), plain_object().boxed()),
+            history_of(Just(cart_declarations()).boxed(), cart().boxed()),
         ],
         paths in vec(vec(select(&["a", "b", "c", "a-b", "*", "0", "id", ""][..]), 0..4), 8),
         defaults in subsequence(&["/a", "/b/a", "/b/*/c", "/c/a/b"][..], 0..3),
@@ -307,12 +337,13 @@ proptest! {
 
         let Some(printed) = stored.print() else { return Ok(()) };
         let shown = document::show(&split.kept, merge).unwrap();
-        prop_assert_eq!((Bytes::from(printed.text.clone()), printed.last), (document::text(&shown.value), shown.last));
+        let positions = split.kept.fields_from("@/").iter().flat_map(|field| field.siblings());
+        let last = positions.map(|position| (position.hlc, position.dot)).fold(shown.last, Ord::max);
+        prop_assert_eq!((Bytes::from(printed.text.clone()), printed.last), (document::text(&shown.value), last));
         prop_assert_eq!(document::conflicting(&split.kept).count(), 0);
         let key = ClusterKey { id: 1, secret: [7; 32] };
-        if let Some(sealed) = stored.seal(&printed, declarations, is_normalized, &key, &[b"k"]) {
-            prop_assert_eq!(sealed, history.read(&split, is_normalized).context(Some(shown)).seal(&key, &[b"k"]));
-        }
+        let expected = history.read(&split, is_normalized).context(Some(shown)).seal(&key, &[b"k"]);
+        prop_assert_eq!(stored.seal(&printed, declarations, is_normalized, &key, &[b"k"]), Some(expected));
     }
 
     #[test]
@@ -352,6 +383,33 @@ proptest! {
         for mut parsed in [ParsedWrite::new(&text).unwrap().with_leaves(), ParsedWrite::of_creation(&text).unwrap()] {
             prop_assert_eq!(parsed.value(), &put);
             prop_assert_eq!(draft.creation(&mut parsed), Some(writes(&draft, Operation::Put(&put)).unwrap()));
+        }
+    }
+
+    #[test]
+    fn a_creation_by_a_layout_has_the_writes_and_the_checks_of_a_put(
+        (mut declarations, put) in prop_oneof![
+            (declarations(), value()),
+            (lists(), with_list()),
+            (Just(cart_declarations()), cart()),
+        ],
+        types in subsequence(&TYPES[..], 0..3),
+    ) {
+        declarations.types = types.iter().map(|(path, name)| (path.parse().unwrap(), name.parse().unwrap())).collect();
+        let layout = Arc::new(Layout::of(&declarations).unwrap());
+        let history = History { declarations, ..History::default() };
+        let node = history.node(1);
+        let has_types = |writes: &Vec<FieldWrite>| {
+            let mut values = writes.iter().filter(|write| write.path.is_of_the_application());
+            let types = &history.declarations.types;
+            values.all(|one| types.check_field(one.path.as_str(), one.put.as_ref().unwrap(), || &Value::Null).is_ok())
+        };
+        let expected = writes(&Draft::new(node, &history.record, Basis::Held), Operation::Put(&put)).ok().filter(has_types);
+        let mut parsed = ParsedWrite::of_declared_creation(&format!("{put:#}").into(), &layout).unwrap();
+        let created = parsed.declared_creation(&layout, node.dot, node.now_ms);
+        // The parser leaves an array to the draft if a type names an index.
+        if created.is_some() || !types.contains(&TYPES[0]) {
+            prop_assert_eq!(created, expected);
         }
     }
 
@@ -422,7 +480,7 @@ fn a_complete_document_is_read_in_place_unless_it_has_a_deadline() {
             let bytes = postcard::to_allocvec(&history.record).unwrap();
             InPlace::new(&bytes, &history.declarations.required).map(|stored| stored.print().is_some())
         };
-        assert_eq!(is_printed(&history), Some(forms.is_empty()));
+        assert_eq!(is_printed(&history), Some(true));
         let path = polyarch_crdt::expiry::FIELD.into();
         history.apply(history.node(1).dot, &[FieldWrite { path, supersedes: Vec::new(), put: Some("1".into()) }]);
         assert_eq!(is_printed(&history), None);

@@ -130,9 +130,6 @@ impl Renderer<'_> {
         let bytes =
             stored.postcard().filter(|bytes| self.kind == KeyspaceKind::Doc && bytes.len() <= IN_PLACE_BYTES_MAX)?;
         let declarations = self.catalog.declarations(self.keyspace);
-        if has_context && !declarations.forms.is_empty() {
-            return None;
-        }
         let document = InPlace::new(bytes, &declarations.required)?;
         let printed = document.print()?;
         let mut context = None;

@@ -21,6 +21,7 @@ mod conflict_rates;
 mod controls;
 mod coordination;
 mod coordinator;
+mod declared_batches;
 mod differences;
 mod disk_full;
 mod eviction;

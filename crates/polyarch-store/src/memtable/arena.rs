@@ -27,7 +27,7 @@ use crate::state::{BatchRecord, StateError, StoredRecord, decode, record_footpri
 /// The capacity of a piece of memory. A longer cell gets a piece of its own length.
 const PIECE_BYTES: usize = 64 << 10;
 /// A record is long if its [`Record::encoded_bytes`] exceeds this.
-const SHORT_BYTES_MAX: usize = 2 << 10;
+const SHORT_BYTES_MAX: usize = 4 << 10;
 /// The open entry of a long record with at most this many fields is built while the writer waits.
 const FEW_FIELDS_MAX: usize = 16;
 const HEADER_BYTES: usize = 8;

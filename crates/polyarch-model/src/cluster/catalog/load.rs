@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use polyarch_crdt::document::Layout;
 use polyarch_crdt::merge::{check_name, is_built_in};
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
 
@@ -225,8 +226,11 @@ impl Catalog {
         for (id, model) in catalog.models.iter().filter(|_| catalog.schema.supports(Feature::Tombstones)) {
             catalog.declarations.entry(*id).or_default().required.use_tombstones(model.with_named_fields());
         }
-        for declarations in catalog.declarations.values_mut() {
+        for (id, declarations) in &mut catalog.declarations {
             declarations.has_defaults = catalog.schema.supports(Feature::Defaults);
+            if !declarations.is_empty() || !declarations.types.is_empty() {
+                catalog.layouts.extend(Layout::of(declarations).map(|layout| (*id, layout.into())));
+            }
         }
         let (bases, unreadable) = bases.finish();
         catalog.bases = bases;

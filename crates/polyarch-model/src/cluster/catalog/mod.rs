@@ -15,10 +15,10 @@ mod record;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use polyarch_crdt::document::{Declarations, Form};
+use polyarch_crdt::document::{Declarations, DocumentError, Form, Layout, ParsedWrite};
 use polyarch_crdt::merge::is_built_in;
 use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 
@@ -74,6 +74,7 @@ pub struct Catalog {
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
     /// The required fields of each keyspace, and the declarations among its rules.
     declarations: BTreeMap<KeyspaceId, Declarations>,
+    layouts: BTreeMap<KeyspaceId, Arc<Layout>>,
     models: BTreeMap<KeyspaceId, ModelFields>,
     has_types: bool,
     controls: BTreeMap<KeyspaceId, StoredControls>,
@@ -269,6 +270,28 @@ impl Catalog {
         static NONE_WITH_DEFAULTS: Declarations = Declarations::NONE_WITH_DEFAULTS;
         let none = if self.schema.supports(Feature::Defaults) { &NONE_WITH_DEFAULTS } else { &NONE };
         self.declarations.get(&keyspace).unwrap_or(none)
+    }
+
+    /// Parses a put that will probably create its document.
+    ///
+    /// # Errors
+    /// If the text is not JSON that a document can have.
+    pub fn parse_creation(&self, keyspace: KeyspaceId, text: &Bytes) -> Result<ParsedWrite, DocumentError> {
+        match self.layout(keyspace) {
+            Some(layout) => ParsedWrite::of_declared_creation(text, layout),
+            None if self.declarations(keyspace).is_empty() => ParsedWrite::of_creation(text),
+            None => ParsedWrite::new(text),
+        }
+    }
+
+    /// Whether any keyspace may have declarations.
+    pub fn has_declarations(&self) -> bool {
+        !self.declarations.is_empty()
+    }
+
+    /// The compiled declarations of a keyspace, if it has any and they can be compiled.
+    pub fn layout(&self, keyspace: KeyspaceId) -> Option<&Arc<Layout>> {
+        self.layouts.get(&keyspace)
     }
 
     /// The required fields that programs have declared for a keyspace.

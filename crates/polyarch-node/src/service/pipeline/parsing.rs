@@ -44,9 +44,8 @@ pub(super) fn parse_ahead(view: &View, request: &Request, parsed: &mut Parsed) {
         let is_new = || view.records.get_stored(&RecordKey::new(id, key)).is_ok_and(|record| record.is_empty());
         let may_create = matches!(action, Action::Put(_))
             && !matches!(supersede, Supersede::Shown(_))
-            && catalog.declarations(id).is_empty()
             && *has_new_keys.get_or_insert_with(is_new);
-        let write = if may_create { ParsedWrite::of_creation(text) } else { ParsedWrite::new(text) };
+        let write = if may_create { catalog.parse_creation(id, text) } else { ParsedWrite::new(text) };
         // The driver reports an error.
         let Ok(write) = write else { return };
         parsed.writes.push(write);

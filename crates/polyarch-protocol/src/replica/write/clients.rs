@@ -29,14 +29,12 @@ const RESERVED_ENTRY_BYTES_MAX: usize = 64 << 10;
 struct Author<'a> {
     login: Option<&'a Login>,
     kind: EntryKind,
-    /// As [`Commit::restores`].
-    restores: bool,
     is_leader: bool,
 }
 
 impl<'a> Author<'a> {
     fn of(login: &'a Login, kind: EntryKind) -> Self {
-        Self { login: Some(login), kind, restores: false, is_leader: false }
+        Self { login: Some(login), kind, is_leader: false }
     }
 }
 
@@ -109,7 +107,7 @@ impl<S: Storage> Replica<S> {
             self.write_view().check_feature(Feature::RestoredValues)?;
         }
         let changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer, restores)?;
-        self.write_for_client(changes, receipt, Author { login, kind, restores, is_leader }, now)
+        self.write_for_client(changes, receipt, Author { login, kind, is_leader }, now)
     }
 
     #[inline]
@@ -121,7 +119,7 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<Written, Refusal> {
         let has_effect = !changes.is_empty();
-        let is_checked = self.catalog.has_types() || !self.catalog.controls().is_empty();
+        let is_checked = !self.catalog.controls().is_empty();
         let mut entries = if is_checked { self.check_changes(&changes, author)? } else { None };
         if let Some(receipt) = receipt {
             receipt.append_to(&mut changes, self.write_view())?;
@@ -156,11 +154,8 @@ impl<S: Storage> Replica<S> {
         bytes <= RESERVED_ENTRY_BYTES_MAX || self.storage.has_room(bytes, &self.frontier.heads).unwrap_or(false)
     }
 
-    /// Checks types and guards, and returns the entries of histories.
+    /// Checks guards, and returns the entries of histories.
     fn check_changes(&mut self, changes: &[Change], author: Author<'_>) -> Result<Option<Box<Entries>>, Refusal> {
-        if !author.restores {
-            self.editor().check_types(changes)?;
-        }
         let controls = self.catalog.controls();
         let is_controlled =
             !controls.is_empty() && changes.iter().any(|change| controls.contains_key(&change.keyspace));

@@ -152,6 +152,7 @@ impl Node {
         let view = WriteView::new(&self.state, &self.config, &self.catalog, &self.frontier, &self.redis_limits);
         Editor {
             restores: false,
+            well_typed: Default::default(),
             view,
             staged: Staged { storage: &mut self.storage, proposals: None },
             conflicts: &self.conflicts,

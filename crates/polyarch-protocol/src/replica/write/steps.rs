@@ -73,6 +73,7 @@ impl<S: Storage> Replica<S> {
             conflicts: &self.conflicts,
             parsed: &mut self.parsed,
             restores: false,
+            well_typed: Default::default(),
         }
     }
 

@@ -133,9 +133,20 @@ impl<S: Storage> Editor<'_, S> {
     pub(super) fn with_deadlines(
         &mut self,
         changes: Vec<Change>,
-        updates: Updates,
+        planned: Updates,
         writer: Writer,
     ) -> Result<(Vec<Change>, Vec<Change>), Refusal> {
+        // Lists and sums also make a keyspace expiring, and most of its records have no deadline.
+        let mut updates = Updates::new();
+        for (key, planned) in planned {
+            let is_persistent = matches!(planned.update, Update::None | Update::Renew | Update::Rewritten(NEVER));
+            if !is_persistent || self.staged.shared_stored(&key)?.has_expiry() {
+                updates.insert(key, planned);
+            }
+        }
+        if updates.is_empty() {
+            return Ok((changes, Vec::new()));
+        }
         let mut markers = Vec::new();
         let mut completed = Vec::with_capacity(changes.len() + updates.len());
         let mut writes: BTreeMap<RecordKey, Vec<FieldWrite>> = BTreeMap::new();

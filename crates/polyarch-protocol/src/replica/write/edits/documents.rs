@@ -67,11 +67,23 @@ impl<S: Storage> Editor<'_, S> {
             dot: self.view.next_dot(),
             now_ms: self.view.state.wall_ms(),
         };
+        let is_creation = record.is_empty() && matches!(action, Action::Put(_));
         let mut parsed = match action {
-            Action::Put(text) => Some(self.parsed.take(text, record.is_empty() && declarations.is_empty())?),
-            Action::Patch(text) => Some(self.parsed.take(text, false)?),
+            Action::Put(text) | Action::Patch(text) => Some(match self.parsed.take(text) {
+                Some(parsed) => parsed,
+                None if is_creation => self.view.catalog.parse_creation(target.keyspace, text)?,
+                None => ParsedWrite::new(text)?,
+            }),
             _ => None,
         };
+        if let Some(layout) = self.view.catalog.layout(target.keyspace).filter(|_| is_creation && context.is_none())
+            && let Some(writes) = parsed.as_mut().and_then(|put| put.declared_creation(layout, node.dot, node.now_ms))
+        {
+            self.view.check_count(writes.partition_point(|write| write.path.is_of_the_application()))?;
+            changes.extend(writes.into_iter().map(|write| target.change(write.path, Vec::new(), write.put)));
+            self.well_typed.insert(target.record_key.clone());
+            return Ok(BTreeSet::new());
+        }
         let excerpt = match basis {
             Basis::Held if !record.is_empty() => {
                 document::excerpt(node.declarations, &record, operation(action, parsed.as_ref(), writer))

@@ -17,6 +17,10 @@ mod tests;
 mod types;
 mod under_review;
 
+use std::collections::BTreeSet;
+
+use polyarch_crdt::document::elements;
+
 use self::documents::Documents;
 pub(super) use self::entries::Entries;
 pub(in crate::replica) use self::parsed::ParsedWrites;
@@ -28,6 +32,7 @@ use crate::api::commit::{Check, Commit, Condition, KeyExpiry};
 use crate::api::edit::Edit;
 use crate::api::{Refusal, Supersede};
 use crate::ledger::remnants;
+use crate::model::keyspace::RecordKey;
 use crate::model::write_set::{Change, has_duplicate_field};
 use crate::replica::conflicts::Conflicts;
 use crate::storage::Storage;
@@ -51,6 +56,8 @@ pub(super) struct Editor<'a, S> {
     pub(super) parsed: &'a mut ParsedWrites,
     /// As [`Commit::restores`].
     pub(super) restores: bool,
+    /// The new documents whose types the parser has checked.
+    pub(super) well_typed: BTreeSet<RecordKey>,
 }
 
 impl<S: Storage> Editor<'_, S> {
@@ -75,7 +82,7 @@ impl<S: Storage> Editor<'_, S> {
             self.resolve(edit, writer, &mut changes, &mut documents)?;
             // One edit can become many changes, so the limits are checked after each. Only puts count: concurrent
             // writes can have created more values than one write may, and those must remain deletable.
-            puts += changes[before..].iter().filter(|change| is_counted(change)).count();
+            puts += count_values(&changes[before..]);
             self.view.check_count(puts)?;
             check_wire_count(&changes)?;
             // The documents of a batch are mostly alike.
@@ -116,8 +123,26 @@ impl<S: Storage> Editor<'_, S> {
                 changes.truncate(unmarked);
             }
         }
+        if !self.restores && self.view.catalog.has_types() {
+            self.check_types(&changes)?;
+        }
         Ok(changes)
     }
+}
+
+/// The values that the changes of an edit count towards the limit of a write. An array is one value, in whatever form it is
+/// stored.
+#[inline]
+fn count_values(changes: &[Change]) -> usize {
+    let mut count = 0;
+    let mut last_array = None;
+    for change in changes.iter().filter(|change| is_counted(change)) {
+        let path = change.field.as_str();
+        let array = elements::is_in_array(path).then(|| elements::outermost_array(path)).flatten();
+        count += usize::from(array.is_none() || array != last_array);
+        last_array = array;
+    }
+    count
 }
 
 /// Whether a change counts towards the limit of a write. The totals, marks and positions of a document accompany fields

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use polyarch_crdt::document::{DocumentError, ParsedWrite};
+use polyarch_crdt::document::ParsedWrite;
 
 /// They only save work: a text that is not among them is parsed when it is needed.
 #[derive(Debug, Default)]
@@ -16,10 +16,9 @@ impl ParsedWrites {
     }
 
     /// Also discards the texts before this one, whose writes were rejected or postponed.
-    pub(super) fn take(&mut self, text: &Bytes, may_create: bool) -> Result<ParsedWrite, DocumentError> {
-        let parse = if may_create { ParsedWrite::of_creation } else { ParsedWrite::new };
-        let found = self.0.iter().position(|parsed| parsed.text() == text);
-        found.and_then(|at| self.0.drain(..=at).next_back()).map_or_else(|| parse(text), Ok)
+    pub(super) fn take(&mut self, text: &Bytes) -> Option<ParsedWrite> {
+        let at = self.0.iter().position(|parsed| parsed.text() == text)?;
+        self.0.drain(..=at).next_back()
     }
 }
 
@@ -30,10 +29,9 @@ mod tests {
     #[test]
     fn a_text_gets_its_own_value_whatever_was_parsed_ahead() {
         let mut parsed = ParsedWrites::new(["1", "2", "3"].map(|text| ParsedWrite::new(&text.into()).unwrap()).into());
-        for (text, left) in [("4", 3), ("2", 1), ("1", 1), ("3", 0)] {
-            assert_eq!(parsed.take(&text.into(), false).unwrap().value().to_string(), text);
-            assert_eq!(parsed.0.len(), left);
+        for (text, is_found, left) in [("4", false, 3), ("2", true, 1), ("1", false, 1), ("3", true, 0)] {
+            let value = parsed.take(&text.into()).map(|write| write.value().to_string());
+            assert_eq!((value.as_deref(), parsed.0.len()), (is_found.then_some(text), left));
         }
-        assert!(parsed.take(&"{".into(), true).is_err());
     }
 }

@@ -88,6 +88,7 @@ impl<S: Storage> Editor<'_, S> {
                 let first = changes.len();
                 let remnants = self.resolve_document(&target, &action, &supersede, writer, changes)?;
                 if documents.contains_key(&target.record_key) {
+                    self.well_typed.remove(&target.record_key);
                     check_distinct_sums(target.keyspace, &target.key, changes.split_at(first))?;
                 }
                 documents.entry(target.record_key).or_default().extend(remnants);

@@ -12,12 +12,10 @@ use crate::model::write_set::Change;
 use crate::storage::Storage;
 
 impl<S: Storage> Editor<'_, S> {
-    pub(in crate::replica::write) fn check_types(&mut self, changes: &[Change]) -> Result<(), Refusal> {
-        if !self.view.catalog.has_types() {
-            return Ok(());
-        }
+    pub(super) fn check_types(&mut self, changes: &[Change]) -> Result<(), Refusal> {
         for of_key in changes.chunk_by(Change::shares_record) {
-            if !self.view.catalog.declarations(of_key[0].keyspace).types.is_empty() {
+            let has_types = !self.view.catalog.declarations(of_key[0].keyspace).types.is_empty();
+            if has_types && !self.well_typed.contains(&of_key[0].record_key()) {
                 self.check_document_types(of_key)?;
             }
         }
