@@ -6,16 +6,18 @@
 //! - `selection`: a checked query, with its keys and its order.
 //! - `plan`: the choice of indexes.
 //! - `run`: the work on one request, and the cursor that continues it.
-//! - `report`: the groups and measures of a report.
+//! - `report`: the groups and measures of reports and totals.
+//! - `listing`: the keys of a live view.
 //! - `index`: the entries of an index, their updates, searches and cached form.
 //! - `documents`: records as conditions see them.
 //! - `warnings`: the values that a query could not compare.
 //!
 //! **Architecture Invariant:** an index changes the cost of a query, and never its result. Each returned document is read,
-//! and meets all conditions.
+//! and meets all conditions. Totals use an entry instead only if it shows all that the document would.
 
 mod documents;
 mod index;
+mod listing;
 mod plan;
 mod report;
 mod run;
@@ -29,6 +31,7 @@ pub use documents::Documents;
 pub use index::Index;
 pub use index::image::IndexImage;
 pub use index::indexer::Indexer;
+pub use listing::scanned_keys;
 pub use plan::proposed_keys;
 pub use plan::scans::Scans;
 pub use report::table::Table;

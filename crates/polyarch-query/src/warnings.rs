@@ -131,6 +131,12 @@ impl Observed {
     }
 }
 
+/// Whether the comparison of a value causes no warning.
+pub(crate) fn is_quiet(path: &QueryPath, test: &Test, key: &[u8], has_zone: bool) -> bool {
+    let has_cause = !test.is_about_presence() && cause(path, Usage::Test(test), key).is_some();
+    !(has_cause || (has_zone && ignores_zone(path, test, key)))
+}
+
 fn ignores_zone(path: &QueryPath, test: &Test, key: &[u8]) -> bool {
     let is_time = |key: &[u8]| {
         key.len() <= EXAMINED_BYTES_MAX && string_of_key(key).is_some_and(|text| spelling(&text).is_some())

@@ -8,7 +8,7 @@ use time::{OffsetDateTime, UtcOffset};
 use super::{instant, period};
 
 /// A longer text is not taken for a time.
-const TIME_BYTES_MAX: usize = 64;
+pub const TIME_BYTES_MAX: usize = 64;
 
 /// A time zone from the database in the binary.
 #[derive(Debug, Clone)]
@@ -61,6 +61,14 @@ impl Period {
         let Some(Zone(zone)) = zone else { return Some(self.name(time)) };
         let offset = zone.to_offset(Timestamp::from_second(time.unix_timestamp()).unwrap_or(Timestamp::MAX));
         Some(self.name(time.checked_to_offset(UtcOffset::from_whole_seconds(offset.seconds()).ok()?)?))
+    }
+
+    /// The same for all times of an hour in UTC, such as `2026-03-01T09`, if they have one name.
+    pub fn of_hour(self, hour: &str, zone: Option<&Zone>) -> Option<String> {
+        let [first, last] = [":00:00Z", ":59:59Z"].map(|rest| [hour, rest].concat());
+        let offset = |text: &str| Some(zone?.0.to_offset(text.parse::<Timestamp>().ok()?));
+        let name = self.of(&first, zone)?;
+        (offset(&first) == offset(&last) && self.of(&last, zone)? == name).then_some(name)
     }
 
     /// Whether the offset of a time puts it in another day, week, month or year than the named one.

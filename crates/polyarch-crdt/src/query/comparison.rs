@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::order::{ABSENT, PRESENT, folded, kind, successor, text_key};
 use super::period::{Interval, Periods};
-use super::{Condition, Operator, QueryPath, Zone};
+use super::{Condition, Operator, QueryPath, Spelling, Zone};
 use crate::decimal::Decimal;
 use crate::document::{self, ValueType};
 
@@ -112,6 +112,17 @@ impl Test {
             Self::During(periods) => periods.decide(key),
             Self::Spelled(_) | Self::Mistyped(_) | Self::Contains(..) if key != ABSENT => None,
             _ => Some(self.holds(key)),
+        }
+    }
+
+    /// Like [`Test::decide`], for the values with one spelling. No result depends on the offset of a time.
+    #[inline]
+    pub fn decide_spelled(&self, key: &[u8], spelling: Spelling) -> Option<bool> {
+        match (self, spelling) {
+            (Self::During(periods), Spelling::Utc | Spelling::Date) => {
+                Some(periods.holds_at(key, spelling == Spelling::Date))
+            }
+            _ => self.decide(key),
         }
     }
 

@@ -29,7 +29,7 @@ pub mod kind {
 }
 
 /// What the key of a declared number begins with. No finite float has these bits.
-const DECIMAL: [u8; 3] = [kind::NUMBER, u8::MAX, u8::MAX];
+pub(super) const DECIMAL: [u8; 3] = [kind::NUMBER, u8::MAX, u8::MAX];
 /// The key of a missing value. It precedes all others.
 pub const ABSENT: &[u8] = &[0];
 /// The first key of a value that exists, and the end of all keys.

@@ -103,6 +103,11 @@ impl QueryPath {
         self
     }
 
+    /// Whether a missing value can have a default.
+    pub fn has_defaults(&self) -> bool {
+        !self.defaults.is_empty()
+    }
+
     /// The path whose values are the stored ones.
     #[must_use]
     pub fn without_defaults(&self) -> Self {
@@ -156,7 +161,12 @@ impl QueryPath {
             None => true,
             Some(ValueType::Number | ValueType::Integer) => key[0] == kind::NUMBER,
             Some(ValueType::Time) => {
-                key.len() == instant::KEY_BYTES && string_of_key(key).is_some_and(|text| instant::may_be_utc(&text))
+                // A key has each byte of its string plus 1.
+                let is_utc = |text: String| instant::may_be_utc(&text);
+                key.len() == instant::KEY_BYTES
+                    && key[0] == kind::STRING
+                    && key[1 + instant::DATE_BYTES] == b'T' + 1
+                    && (key[instant::KEY_BYTES - 2] == b'Z' + 1 || string_of_key(key).is_some_and(is_utc))
             }
             Some(ValueType::Text | ValueType::String) => key[0] == kind::STRING,
             Some(ValueType::Boolean) => key[0] == kind::BOOLEAN,

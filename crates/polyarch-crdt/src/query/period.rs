@@ -62,7 +62,10 @@ impl Periods {
     }
 
     pub(super) fn holds_for(&self, value: &Value, key: &[u8]) -> bool {
-        let is_date = value.as_str().is_some_and(|text| text.len() == instant::DATE_BYTES);
+        self.holds_at(key, value.as_str().is_some_and(|text| text.len() == instant::DATE_BYTES))
+    }
+
+    pub(super) fn holds_at(&self, key: &[u8], is_date: bool) -> bool {
         self.intervals.iter().any(|one| contains(if is_date { &one.dates } else { &one.times }, key)) != self.excludes()
     }
 

@@ -3,20 +3,21 @@
 //! The first blocks have the entries in the order of their keys, each after its length. The others have the numbers of
 //! those entries in the order of their values. Both trees are therefore loaded from sorted input.
 //!
-//! An entry is its length (4 bytes), a header (2 bytes), the order keys of its values, and the document's key. The
-//! header is twice the length of the order keys, plus 1 if the document has a deadline. The number of an entry has 8
-//! bytes, and counts from 0. All numbers are little-endian.
+//! An entry is its length (4 bytes), a header (3 bytes), the order keys of its values, and the document's key. The
+//! header begins with twice the length of the order keys, plus 1 if only the document shows its values. Its last byte
+//! has the spelling of each value in two bits. The number of an entry has 8 bytes, and counts from 0. All numbers are
+//! little-endian.
 
 use std::ops::Bound;
 
-use super::{ByKey, Entries, Entry, Index};
+use super::{ByKey, Entries, Entry, HEADER_BYTES, Index};
 
 /// The entries that are copied under one lock.
 const STEP_ENTRIES: usize = if cfg!(test) { 3 } else { 4_096 };
 /// A block ends when it has reached this size.
 const BLOCK_BYTES: usize = if cfg!(test) { 16 } else { 256 << 10 };
 /// Raise it if a record can get other entries, as after a change of order keys or of a built-in merge rule.
-const ENTRY_VERSION: u32 = 1;
+const ENTRY_VERSION: u32 = 2;
 
 /// A copy of an index, which shares the memory of its entries.
 ///
@@ -105,7 +106,8 @@ impl Index {
         }
         drop(unplaced);
         // From sorted input, `collect` builds a tree in linear time.
-        let entries = Entries { by_value: by_value.into_iter().collect(), by_key: by_key.into_iter().collect(), bytes };
+        let by_value = by_value.into_iter().collect();
+        let entries = Entries { by_value, by_key: by_key.into_iter().collect(), bytes, ..Entries::default() };
         let is_complete = entries.by_value.len() == count && entries.by_key.len() == count;
         *self.entries.get_mut() = entries;
         is_complete.then_some(self)
@@ -117,7 +119,7 @@ fn take_entry(block: &mut &[u8]) -> Option<Entry> {
     let (bytes, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
     *block = rest;
     let entry = Entry(bytes.into());
-    (bytes.len() >= 2 && entry.key_start() <= bytes.len()).then_some(entry)
+    (bytes.len() >= HEADER_BYTES && entry.key_start() <= bytes.len()).then_some(entry)
 }
 
 #[cfg(test)]
@@ -129,6 +131,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::index::Flags;
 
     /// A key, its rows, and whether it expires.
     type Write = (Vec<u8>, (BTreeSet<Vec<u8>>, bool));
@@ -143,7 +146,7 @@ mod tests {
 
     fn apply(index: &Index, writes: impl IntoIterator<Item = Write>) {
         for (key, (rows, expires)) in writes {
-            index.entries.write().set(&key, rows, expires);
+            index.entries.write().set(&key, rows, Flags { is_uncertain: expires, spellings: 0 });
         }
     }
 
@@ -198,14 +201,14 @@ mod tests {
         apply(&index, [(vec![1], ([vec![9]].into(), false)), (vec![2], ([vec![8]].into(), true))]);
         let mut image = IndexImage::default();
         assert!(!image.copy_step(&index));
-        let entries = vec![4, 0, 0, 0, 2, 0, 9, 1, 4, 0, 0, 0, 3, 0, 8, 2];
+        let entries = vec![5, 0, 0, 0, 2, 0, 0, 9, 1, 5, 0, 0, 0, 3, 0, 0, 8, 2];
         let numbers = |numbers: [u64; 2]| numbers.map(u64::to_le_bytes).concat();
         assert_eq!(blocks(&image), [entries.clone(), numbers([1, 0])]);
 
         for order in [numbers([1, 1]), numbers([2, 0]), vec![1], Vec::new()] {
             assert!(load(2, vec![entries.clone(), order]).is_none());
         }
-        for entry in [vec![9, 0, 0, 0, 0], vec![1, 0, 0, 0, 0], vec![2, 0, 0, 0, 8, 0]] {
+        for entry in [vec![9, 0, 0, 0, 0], vec![1, 0, 0, 0, 0], vec![3, 0, 0, 0, 8, 0, 0]] {
             assert!(load(1, vec![entry, vec![0; 8]]).is_none());
         }
     }

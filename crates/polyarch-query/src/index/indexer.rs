@@ -10,7 +10,7 @@ use polyarch_model::client::Refusal;
 use polyarch_model::stored::StoredRecord;
 
 use crate::documents::Documents;
-use crate::index::{ENTRY_OVERHEAD_BYTES, Entry, Index};
+use crate::index::{ENTRY_OVERHEAD_BYTES, Entry, Flags, HEADER_BYTES, Index};
 use crate::source::Source;
 
 /// The entries of a document can always have this size, so that the caller chooses which index to drop when memory is full.
@@ -24,11 +24,12 @@ pub struct Indexer<'a> {
     added_bytes: AtomicUsize,
 }
 
-/// The concatenated columns of a record's entries, for each index.
+/// The entries of a record in one index.
+#[derive(Default)]
 struct Rows {
-    /// `None` after an overflow. Running queries still find the earlier entries.
-    of_indexes: Vec<Option<BTreeSet<Vec<u8>>>>,
-    expires: bool,
+    /// The concatenated columns of each.
+    columns: BTreeSet<Vec<u8>>,
+    flags: Flags,
 }
 
 impl<'a> Indexer<'a> {
@@ -48,12 +49,12 @@ impl<'a> Indexer<'a> {
         if self.indexes.is_empty() {
             return Ok(());
         }
-        let Rows { of_indexes, expires } = self.rows(key, &self.source.get(key)?)?;
+        let of_indexes = self.rows(key, &self.source.get(key)?)?;
         // A plan reads several indexes, and must find the same version in each.
         let mut locked: Vec<_> = self.indexes.iter().map(|index| index.entries.write()).collect();
         for (entries, rows) in locked.iter_mut().zip(of_indexes) {
-            if let Some(rows) = rows {
-                entries.set(key, rows, expires);
+            if let Some(Rows { columns, flags }) = rows {
+                entries.set(key, columns, flags);
             }
         }
         Ok(())
@@ -72,15 +73,17 @@ impl<'a> Indexer<'a> {
         for (at, index) in self.indexes.iter().enumerate() {
             let mut entries = index.entries.write();
             for ((key, _), rows) in records.iter().zip(&mut all) {
-                entries.set(key.key(), rows.of_indexes[at].take().unwrap_or_default(), rows.expires);
+                let Rows { columns, flags } = rows[at].take().unwrap_or_default();
+                entries.set(key.key(), columns, flags);
             }
         }
         Ok(all.len())
     }
 
-    fn rows(&self, key: &[u8], record: &StoredRecord) -> Result<Rows, Refusal> {
+    /// An index has none after an overflow. Running queries still find the earlier entries.
+    fn rows(&self, key: &[u8], record: &StoredRecord) -> Result<Vec<Option<Rows>>, Refusal> {
         let mut of_indexes: Vec<_> =
-            self.indexes.iter().map(|index| (!index.has_overflowed()).then(BTreeSet::new)).collect();
+            self.indexes.iter().map(|index| (!index.has_overflowed()).then(Rows::default)).collect();
         let expires = Documents::of(self.source).inspect_always(key, record, |document| {
             // Indexes have no defaults, so the size of the document limits the work.
             let document = Evaluation::new(document, usize::MAX);
@@ -88,16 +91,18 @@ impl<'a> Indexer<'a> {
                 rows.take_if(|rows| !self.add_rows(index, key, &document, rows));
             }
         })?;
-        Ok(Rows { of_indexes, expires })
+        of_indexes.iter_mut().flatten().for_each(|rows| rows.flags.is_uncertain |= expires);
+        Ok(of_indexes)
     }
 
     /// Reserves the memory of each entry before that is allocated. Returns false if the index overflows.
-    fn add_rows(&self, index: &Index, key: &[u8], document: &Evaluation<'_>, rows: &mut BTreeSet<Vec<u8>>) -> bool {
+    fn add_rows(&self, index: &Index, key: &[u8], document: &Evaluation<'_>, rows: &mut Rows) -> bool {
         let mut bytes = 0;
         let mut replaced = None;
-        index.visit_rows(document, |row| {
-            let own = 2 + row.len() + key.len() + ENTRY_OVERHEAD_BYTES;
-            if !rows.insert(row) {
+        index.visit_rows(document, |row, flags| {
+            let own = HEADER_BYTES + row.len() + key.len() + ENTRY_OVERHEAD_BYTES;
+            rows.flags = if rows.columns.is_empty() { flags } else { rows.flags.joined(flags) };
+            if !rows.columns.insert(row) {
                 return false;
             }
             bytes += own;

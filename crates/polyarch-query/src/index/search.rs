@@ -91,7 +91,7 @@ impl Search<'_> {
 }
 
 /// `spans` are in order, and without overlaps.
-fn is_in(spans: &[Range<Vec<u8>>], entry: &Entry) -> bool {
+pub(crate) fn is_in(spans: &[Range<Vec<u8>>], entry: &Entry) -> bool {
     let bytes: &[u8] = entry.borrow();
     spans.get(spans.partition_point(|span| *span.end <= *bytes)).is_some_and(|span| *span.start <= *bytes)
 }
@@ -114,7 +114,7 @@ mod tests {
             limit in 1..9_usize,
         ) {
             let mut entries = Entries::default();
-            documents.into_iter().for_each(|(key, rows)| entries.set(&key, rows, false));
+            documents.into_iter().for_each(|(key, rows)| entries.set(&key, rows, Default::default()));
             let bounds: Vec<u8> = bounds.into_iter().collect();
             let spans = bounds.chunks_exact(2).map(|pair| vec![pair[0]]..vec![pair[1]]).collect();
             let allowed = KeyRange { prefixes: vec![prefix.into()], start: start.into(), end: end.map(Bytes::from) };

@@ -78,8 +78,12 @@ impl Lookup {
 
     /// Its first entries of allowed keys.
     pub(crate) fn sample<'e>(&self, entries: &'e Entries, allowed: &KeyRange, limit: usize) -> Vec<&'e Entry> {
-        let spans = self.prefixes.iter().map(|prefix| self.span(prefix)).collect();
-        Search { spans, allowed, after: None, is_reverse: false, limit }.sample(entries)
+        Search { spans: self.spans(), allowed, after: None, is_reverse: false, limit }.sample(entries)
+    }
+
+    /// The ranges of its entries, in order.
+    pub(crate) fn spans(&self) -> Vec<Range<Vec<u8>>> {
+        self.prefixes.iter().map(|prefix| self.span(prefix)).collect()
     }
 
     /// Runs a search in its spans. With the order keys of a `window`, it finds only the keys that may have those.
@@ -151,7 +155,14 @@ impl Lookup {
             let mut starts: Vec<&[u8]> = self.prefixes.iter().map(|prefix| &prefix[..len(prefix)]).collect();
             starts.dedup();
             starts.truncate(INSPECTED_PREFIXES_MAX);
-            for own in 0..=kind::OBJECT {
+            // Most columns have one kind, which their first and last entries show.
+            let ends = starts.iter().flat_map(|start| {
+                let span = if start.is_empty() { Vec::new()..vec![u8::MAX] } else { starting_with(start.to_vec()) };
+                [false, true].map(|is_reverse| entries.range(&span, is_reverse).next())
+            });
+            let kinds: Vec<u8> = ends.flatten().map(|entry| entry.column(place)[0]).collect();
+            let Some((first, last)) = kinds.iter().min().zip(kinds.iter().max()) else { continue };
+            for own in *first..=*last {
                 let spans = starts.iter().map(|start| starting_with([*start, &[own]].concat())).collect();
                 let limit = match usage {
                     Usage::Test(test) if own > kind::NULL && !test.compares(own) => INSPECTED_MAX,

@@ -12,7 +12,10 @@
 //!
 //! All indexes of a keyspace change under their locks together, so a union misses no document that moves between them.
 //!
-//! If indexes have all paths of a count, it reads only one document of each group, and the documents with a deadline or
+//! A query that examines all its candidates scans instead if they are over a quarter of the documents. Totals need no
+//! candidates if one index has all their paths (`run/covered/`).
+//!
+//! If several indexes have the paths of a count, it reads only one document of each group, and the documents with a deadline or
 //! a long value. Defaults, `has`, and `contains` without the type `text` can also need the documents.
 
 pub(crate) mod lookup;
@@ -40,6 +43,8 @@ const COUNTS_MAX: usize = 512;
 const WIDE_LOOKUPS_MAX: usize = 8;
 /// An index of the sort is narrowed to the keys of another access if it has this many times their entries.
 const NARROWING_FACTOR: usize = 8;
+/// Reading a candidate costs as much as scanning this many documents.
+const SCANNED_PER_CANDIDATE: usize = 4;
 /// A document with more entries in one index is read instead, which has a limit of steps.
 const DECIDING_ENTRIES_MAX: usize = 128;
 
@@ -79,6 +84,28 @@ impl Plan {
         drop(planner);
         let decides = is_count || !matches!(&access[..], [only] if only.serves(&implied));
         Some(Self { indexes, access, narrowed, implied, is_exact, decides })
+    }
+
+    /// The number of its candidates, if they are few.
+    pub(crate) fn few_candidates(&self, allowed: &KeyRange) -> Option<usize> {
+        let [.., limit] = COUNTED;
+        let planner = Planner { indexes: &self.indexes, entries: lock(&self.indexes), allowed, counts: 0 };
+        Some(planner.sample(&self.access, limit).len()).filter(|count| *count < limit)
+    }
+
+    /// Whether a scan of the allowed keys is faster than reading all candidates.
+    pub(crate) fn is_slower_than_scan(&self, allowed: &KeyRange) -> bool {
+        if self.few_candidates(allowed).is_some() {
+            return false;
+        }
+        let locked = lock(&self.indexes);
+        // Every document has an entry in each index.
+        let shortest = locked.iter().min_by_key(|entries| entries.len()).expect("a plan has an index");
+        let enough = allowed.count(shortest, usize::MAX) / SCANNED_PER_CANDIDATE;
+        let spans = self.access.iter().flat_map(|lookup| lookup.spans().into_iter().map(|span| (lookup.index, span)));
+        let entries = spans.flat_map(|(index, span)| locked[index].range(&span, false));
+        let is_everything = allowed.is_everything();
+        entries.filter(|entry| is_everything || allowed.contains(entry.key())).nth(enough).is_some()
     }
 
     /// Whether the access supplies windows in order.
@@ -137,7 +164,7 @@ impl Plan {
         let result = self.implied.decide(&mut |path, test| {
             let (index, place) = place_of(&self.indexes, path)?;
             // One such result decides. Of a document with deadlines, the entries only show that no value passes.
-            let decisive = !test.is_about_all() || any.expires();
+            let decisive = !test.is_about_all() || any.flags().is_uncertain;
             let mut result = Some(!decisive);
             for (at, column) in locked[index].of_key(key).map(|entry| entry.column(place)).enumerate() {
                 if at == DECIDING_ENTRIES_MAX {
@@ -156,7 +183,7 @@ impl Plan {
             }
             result
         });
-        result.filter(|matches| !matches || (self.is_exact && !any.expires()))
+        result.filter(|matches| !matches || (self.is_exact && !any.flags().is_uncertain))
     }
 
     /// The order keys that the document of a key has at a path, if an index has them completely.

@@ -16,7 +16,7 @@ use polyarch_model::query::{Aggregate, ReportError, ReportRequest};
 
 pub(crate) struct Report {
     pub(crate) zone: Option<Zone>,
-    by: Vec<(QueryPath, Option<Period>)>,
+    pub(crate) by: Vec<(QueryPath, Option<Period>)>,
     /// The nested lists whose elements have the values of the groups, from the outermost on. Each path ends with `*`.
     lists: Vec<QueryPath>,
     measures: Vec<Measure>,
@@ -56,6 +56,10 @@ impl Report {
             report.measures.push(Measure { function: *function, path, lists, shared });
         }
         Ok(report)
+    }
+
+    pub(crate) fn measures(&self) -> impl Iterator<Item = (Aggregate, &QueryPath)> {
+        self.measures.iter().map(|measure| (measure.function, &measure.path))
     }
 
     pub(crate) fn paths(&self) -> impl Iterator<Item = &QueryPath> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::document::{self, sums};
 use polyarch_crdt::query::{ABSENT, Element, Evaluation, Filter, Period, QueryPath, kind, unix_nanos};
+use polyarch_model::client::Refusal;
 use polyarch_model::query::{Aggregate, Measured, ReportError, ReportRequest, ReportRow, WarningCause};
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ use crate::warnings::{Usage, Warnings};
 /// The steps that add one value to a row.
 const VALUE_STEPS: usize = 12;
 
-type Visit<'a> = dyn FnMut(&[Element<'_>], &mut Warnings) -> Result<(), ReportError> + 'a;
+type Visit<'a> = dyn FnMut(&[Element<'_>], &mut Warnings) -> Result<(), Refusal> + 'a;
 
 pub(crate) struct Tally<'a> {
     pub(crate) report: &'a Report,
@@ -23,7 +24,7 @@ pub(crate) struct Tally<'a> {
 }
 
 impl Tally<'_> {
-    pub(crate) fn add_to(&self, table: &mut Table, warnings: &mut Warnings) -> Result<(), ReportError> {
+    pub(crate) fn add_to(&self, table: &mut Table, warnings: &mut Warnings) -> Result<(), Refusal> {
         // For each group, the addresses of the last elements that were in it.
         let mut visited = BTreeMap::new();
         self.each(&self.report.lists, &[], warnings, &mut |chosen, warnings| {
@@ -33,7 +34,7 @@ impl Tally<'_> {
                 let value = self.group_value(path, *period, chosen, warnings);
                 let text = document::text(&value);
                 if text.len() > ReportRequest::GROUP_BYTES_MAX {
-                    return Err(ReportError::GroupTooLong(path.as_str().to_owned()));
+                    return Err(ReportError::GroupTooLong(path.as_str().to_owned()).into());
                 }
                 self.document.steps().take(VALUE_STEPS + text.len());
                 row.group.push(text);
@@ -66,7 +67,7 @@ impl Tally<'_> {
         chosen: &[Element<'_>],
         warnings: &mut Warnings,
         visit: &mut Visit<'_>,
-    ) -> Result<(), ReportError> {
+    ) -> Result<(), Refusal> {
         let Some(list) = lists.get(chosen.len()) else { return visit(chosen, warnings) };
         let mut is_empty = true;
         let mut has_match = false;
@@ -139,12 +140,7 @@ impl Tally<'_> {
         value.unwrap_or_default()
     }
 
-    fn total(
-        &self,
-        measure: &Measure,
-        chosen: &[Element<'_>],
-        warnings: &mut Warnings,
-    ) -> Result<Measured, ReportError> {
+    fn total(&self, measure: &Measure, chosen: &[Element<'_>], warnings: &mut Warnings) -> Result<Measured, Refusal> {
         let mut total = initial(measure.function);
         self.each(&measure.lists, chosen, warnings, &mut |chosen, warnings| {
             let value = self.read(&measure.path, chosen, warnings, |value, key, warnings| {

@@ -11,15 +11,14 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::query::string_of_key;
-use polyarch_crdt::totals::Amount as _;
 use polyarch_model::KeyspaceId;
 use polyarch_model::client::Refusal;
 use polyarch_model::codec::encode_unframed;
-use polyarch_model::query::{GroupTotal, Query, QueryFault};
+use polyarch_model::query::{Query, QueryFault};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::report::table::Table;
+use crate::report::table::{TOTALS_GROUPS_MAX as GROUPS_MAX, Table};
 
 /// The forms of a cursor, of which its checksum has one: one that release 0.6 can continue, any other, and one that ends with
 /// the number of documents that it has yet to skip.
@@ -34,9 +33,6 @@ const MARK: &[u8; 8] = b"\xffcursor\xff";
 const RELEASED_WINDOW_BYTES_MAX: usize = 63;
 /// The size of the positions that a ranking keeps. With long values, a page gets shorter.
 const RANKED_BYTES_MAX: usize = 256 << 10;
-pub(super) const GROUPS_MAX: usize = 10_000;
-/// The size of the values of all groups.
-const GROUPS_BYTES_MAX: usize = 512 << 10;
 /// More than any cursor has: a few values of the largest size, or all groups with the longest sums.
 const CURSOR_BYTES_MAX: usize = 32 << 20;
 
@@ -76,6 +72,7 @@ pub(crate) struct Cursor {
     /// How many documents were sorted without an index.
     pub(crate) ranked: u32,
     pub(crate) ranking: Option<Ranking>,
+    /// Only in its encoding. A request works on `table`.
     pub(crate) groups: Groups,
     /// How many more results are left out.
     #[serde(skip)]
@@ -117,7 +114,10 @@ impl Cursor {
         Some(Self { after, table: Some(table.load(rows)?), ..Self::default() })
     }
 
-    pub(crate) fn into_bytes(self, query: &Query, keyspace: KeyspaceId, types: &str) -> Bytes {
+    pub(crate) fn into_bytes(mut self, query: &Query, keyspace: KeyspaceId, types: &str) -> Bytes {
+        if let Some(table) = self.table.take_if(|table| table.is_of_totals()) {
+            self.groups = Groups::of(table);
+        }
         let (form, body) = match self.skip {
             _ if let Some(table) = &self.table => (REPORTING, table.save(encode_unframed(&self.after).to_vec()).into()),
             0 if is_key(query) => return self.after.unwrap_or_default().key,
@@ -160,7 +160,9 @@ pub fn advance_forged_cursor(body: &[u8]) -> Option<Vec<u8>> {
     let ranking = cursor.ranking.get_or_insert_default();
     ranking.add(Position { value: value.clone(), key: Bytes::new() }, 2, false);
     cursor.after = ranking.peek(false).cloned();
-    cursor.groups.add(value, || None, Some(&Decimal::default())).ok()?;
+    let mut table = std::mem::take(&mut cursor.groups).into_table(true).ok()?;
+    table.add_total(value, None, 1, Decimal::default()).ok()?;
+    cursor.groups = Groups::of(table);
     Some(encode_unframed(&cursor).to_vec())
 }
 
@@ -230,7 +232,7 @@ impl Ranking {
     }
 }
 
-/// The totals so far, by the order keys of their groups.
+/// The [`Table`] of totals as a cursor has it, by the order keys of their groups.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Groups {
     #[serde(deserialize_with = "few::<_, (Vec<u8>, Group), _>")]
@@ -246,63 +248,18 @@ struct Group {
 }
 
 impl Groups {
-    /// Counts a document. `value` returns the JSON text of the group's value.
-    pub(crate) fn add(
-        &mut self,
-        key: Vec<u8>,
-        value: impl FnOnce() -> Option<Bytes>,
-        sum: Option<&Decimal>,
-    ) -> Result<(), Refusal> {
-        let group = self.group(key, value)?;
-        group.count = group.count.saturating_add(1);
-        if let Some(sum) = sum {
-            group.sum = group.sum.plus(sum);
+    fn of(table: Table) -> Self {
+        let groups = table.into_groups().map(|(key, value, count, sum)| (key, Group { value, count, sum }));
+        let totals: BTreeMap<_, _> = groups.collect();
+        Self { bytes: totals.keys().map(Vec::len).sum(), totals }
+    }
+
+    pub(crate) fn into_table(self, has_sum: bool) -> Result<Table, Refusal> {
+        let mut table = Table::of_totals(has_sum);
+        for (key, Group { value, count, sum }) in self.totals {
+            table.add_total(key, value, count, sum)?;
         }
-        Ok(())
-    }
-
-    /// Adds the totals of later documents.
-    pub(crate) fn append(&mut self, later: Self) -> Result<(), Refusal> {
-        for (key, Group { value, count, sum }) in later.totals {
-            let group = self.group(key, || value)?;
-            group.count = group.count.saturating_add(count);
-            group.sum = group.sum.plus(&sum);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn has(&self, key: &[u8]) -> bool {
-        self.totals.contains_key(key)
-    }
-
-    fn group(&mut self, key: Vec<u8>, value: impl FnOnce() -> Option<Bytes>) -> Result<&mut Group, Refusal> {
-        if !self.has(&key) {
-            self.bytes = self.bytes.saturating_add(key.len());
-            if self.totals.len() >= GROUPS_MAX || self.bytes > GROUPS_BYTES_MAX {
-                return Err(QueryFault::Limit.refusal(format!(
-                    "totals can have at most {GROUPS_MAX} groups, with {GROUPS_BYTES_MAX} bytes of values; add conditions"
-                )));
-            }
-        }
-        Ok(self.totals.entry(key).or_insert_with(|| Group { value: value(), ..Group::default() }))
-    }
-
-    /// Counts a document without reading it, if all its groups already have their values.
-    pub(crate) fn add_to_known(&mut self, keys: &BTreeSet<Vec<u8>>) -> bool {
-        keys.iter().all(|key| self.totals.contains_key(key))
-            && keys.iter().all(|key| self.add(key.clone(), || None, None).is_ok())
-    }
-
-    pub(crate) fn into_totals(self, has_groups: bool, has_sum: bool) -> Vec<GroupTotal> {
-        let zero = (self.totals.is_empty() && !has_groups).then(Group::default);
-        let total = |Group { value, count, sum }| {
-            let mut total = GroupTotal::default();
-            total.group = value;
-            total.count = count;
-            total.sum = has_sum.then(|| sum.into());
-            total
-        };
-        self.totals.into_values().chain(zero).map(total).collect()
+        Ok(table)
     }
 }
 

@@ -9,6 +9,7 @@
 //! documents again, and skips any that has moved.
 
 mod candidates;
+mod covered;
 pub(crate) mod cursor;
 pub(crate) mod divided;
 mod fields;
@@ -17,6 +18,7 @@ mod totals;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::query::{ABSENT, Evaluation, QueryPath, STEPS_MAX, Steps};
 use polyarch_model::RecordKey;
 use polyarch_model::client::Refusal;
@@ -32,6 +34,7 @@ use crate::plan::Plan;
 use crate::plan::lookup::ideal_index;
 use crate::plan::scans::Scans;
 use crate::run::candidates::Candidates;
+use crate::run::covered::CoveredTotals;
 use crate::run::cursor::{Cursor, Position, Ranking};
 use crate::run::divided::{DividedScan, Workers};
 use crate::selection::Selection;
@@ -49,6 +52,8 @@ pub struct Run {
     selection: Selection,
     query: Query,
     plan: Option<Plan>,
+    /// It comes before the plan, which takes over if the entries prove to be of little use.
+    covered: Option<CoveredTotals>,
     cursor: Cursor,
     /// The current pass, and for one that is not a ranking the sort value of its documents.
     pass: Option<(Candidates, Vec<u8>)>,
@@ -83,6 +88,7 @@ impl Run {
             selection,
             query,
             plan: None,
+            covered: None,
             pass: None,
             divided: DividedScan::default(),
             page: QueryPage::default(),
@@ -114,14 +120,27 @@ impl Run {
 
     /// Whether an index can make it faster.
     pub fn may_use_indexes(&self) -> bool {
-        !self.selection.filter.is_empty() || !self.selection.order.is_by_key() || self.is_count()
+        !self.selection.filter.is_empty() || !self.selection.order.is_by_key() || self.query.is_aggregate()
     }
 
     /// Chooses among indexes that cover all records. Without this call before the first [`Run::advance`], it scans.
     pub fn plan(&mut self, indexes: Vec<Arc<Index>>) {
         debug_assert!(!self.has_begun, "a request has one plan");
         let Selection { filter, order, range, .. } = &self.selection;
-        self.plan = Plan::best(indexes, filter, order, range, self.is_count());
+        self.plan = Plan::best(indexes.clone(), filter, order, range, self.is_count());
+        // A cursor continues in the order of the keys.
+        if self.query.is_aggregate() && self.query.after.is_none() {
+            self.covered = CoveredTotals::best(indexes, &self.selection, self.plan.as_ref(), &mut self.warnings);
+        }
+        if self.covered.is_none() {
+            self.adopt_plan();
+        }
+    }
+
+    fn adopt_plan(&mut self) {
+        let Selection { order, range, .. } = &self.selection;
+        let examines_all = |plan: &Plan| self.query.is_aggregate() || (!order.is_by_key() && !plan.is_sorted());
+        self.plan.take_if(|plan| examines_all(plan) && plan.is_slower_than_scan(range));
         if let Some(plan) = self.plan.as_ref().filter(|_| self.query.after.is_none()) {
             plan.inspect(range, &mut self.warnings);
         }
@@ -183,27 +202,32 @@ impl Run {
 
     /// The results so far, with a cursor unless they are the last. `scans` records an index that was missing.
     pub fn into_page(self, scans: &Scans) -> QueryPage {
-        let Self { selection, query, plan, cursor, mut page, .. } = self;
+        let Self { selection, query, plan, covered, cursor, mut page, .. } = self;
         let has_sort = !selection.order.is_by_key();
         let is_wasteful = has_sort || page.examined >= 10 * self.matches;
-        if is_wasteful && plan.as_ref().is_none_or(|plan| has_sort && !plan.is_sorted()) {
+        if is_wasteful && covered.is_none() && plan.as_ref().is_none_or(|plan| has_sort && !plan.is_sorted()) {
             scans.note(selection.keyspace, page.examined, || {
                 ideal_index(selection.filter.implied().0.tests(), &selection.order.paths)
             });
         }
         page.warnings = self.warnings.into_list();
-        page.index = plan.as_ref().map(Plan::paths);
+        page.index = covered.as_ref().map(CoveredTotals::paths).or_else(|| plan.as_ref().map(Plan::paths));
         if !self.is_finished {
             page.next = Some(cursor.into_bytes(&query, selection.keyspace, &selection.types()));
         } else if let Some(table) = cursor.table {
-            page.rows = table.into_rows();
-        } else if query.totals.is_some() {
-            page.totals = cursor.groups.into_totals(selection.by.is_some(), selection.sum.is_some());
+            if table.is_of_totals() {
+                page.totals = table.into_totals(selection.by.is_some());
+            } else {
+                page.rows = table.into_rows();
+            }
         }
         page
     }
 
     fn step(&mut self, source: &dyn Source, workers: &dyn Workers) -> Result<Flow, Refusal> {
+        if self.covered.is_some() {
+            return self.step_covered(source, workers);
+        }
         let is_reverse = self.selection.is_reverse();
         // These need no read, and let a full page report the end.
         match &self.cursor.ranking {
@@ -250,11 +274,25 @@ impl Run {
 
     /// Counts a matching document without reading it, if that is possible.
     fn count_unread(&mut self, key: &[u8]) -> bool {
-        match (&self.plan, &self.selection.by) {
-            _ if self.query.totals.is_none() || self.selection.sum.is_some() => false,
-            (Some(plan), Some(by)) => plan.keys_at(key, by).is_some_and(|keys| self.cursor.groups.add_to_known(&keys)),
-            _ => self.cursor.groups.add(ABSENT.to_vec(), || None, None).is_ok(),
-        }
+        let Some(table) = self.cursor.table.as_mut().filter(|table| table.is_of_totals()) else { return false };
+        let groups = match (&self.plan, &self.selection.by) {
+            _ if self.selection.sum.is_some() => None,
+            // Only a document has the spelling of a new group.
+            (Some(plan), Some(by)) => plan.keys_at(key, by).filter(|keys| keys.iter().all(|key| table.has(key))),
+            _ => Some([ABSENT.to_vec()].into()),
+        };
+        groups.is_some_and(|keys| keys.into_iter().all(|key| table.add_total(key, None, 1, Decimal::default()).is_ok()))
+    }
+
+    /// Adds a document to the totals or the report, if it matches.
+    fn count(&mut self, source: &dyn Source, key: &[u8], scanned: Option<StoredRecord>) -> Result<(), Refusal> {
+        let mut record = self.read(source, key, scanned)?;
+        let table = self.cursor.table.as_mut().expect("totals have a table");
+        let is_counted = Documents::of(source).inspect_stored(key, &mut record, self.now_ms, |document| {
+            totals::count(&self.selection, document, table, &mut self.warnings)
+        });
+        self.matches += u64::from(is_counted??);
+        Ok(())
     }
 
     fn read(
@@ -317,16 +355,11 @@ impl Run {
             self.cursor.after = Some(position);
             return Ok(Flow::Continue);
         }
-        let mut record = self.read(source, &position.key, record)?;
         if !self.query.is_aggregate() {
+            let record = self.read(source, &position.key, record)?;
             return self.offer(source, position, record, false);
         }
-        let documents = Documents::of(source);
-        let is_counted = documents.inspect_stored(&position.key, &mut record, self.now_ms, |document| {
-            let Cursor { groups, table, .. } = &mut self.cursor;
-            totals::count(&self.selection, document, groups, table.as_mut(), &mut self.warnings)
-        });
-        self.matches += u64::from(is_counted??);
+        self.count(source, &position.key, record)?;
         self.cursor.after = Some(position);
         Ok(Flow::Continue)
     }

@@ -11,31 +11,29 @@ use polyarch_model::client::Refusal;
 use polyarch_model::query::WarningCause;
 use serde_json::Value;
 
-use crate::report::table::Table;
+use crate::report::table::{TOTALS_GROUPS_MAX as GROUPS_MAX, Table};
 use crate::report::tally;
-use crate::run::cursor::{GROUPS_MAX, Groups};
 use crate::selection::Selection;
 use crate::warnings::{Usage, Warnings};
 
 /// The steps of one exact addition.
 const ADDITION_STEPS: usize = 12;
 
-/// Adds a document to its groups, or to the table of a report, and returns whether it matches.
+/// Adds a document to its groups, and returns whether it matches.
 pub(super) fn count(
     selection: &Selection,
     document: &Evaluation<'_>,
-    totals: &mut Groups,
-    table: Option<&mut Table>,
+    table: &mut Table,
     warnings: &mut Warnings,
 ) -> Result<bool, Refusal> {
     if !selection.matches(document, warnings) {
         return Ok(false);
     }
-    if let Some((report, table)) = selection.report.as_ref().zip(table) {
+    if let Some(report) = &selection.report {
         tally::Tally { report, filter: &selection.filter, document }.add_to(table, warnings)?;
         return Ok(true);
     }
-    let mut tally = Tally { selection, document, warnings, totals, groups: BTreeMap::new(), numbers: 0 };
+    let mut tally = Tally { selection, document, warnings, totals: table, groups: BTreeMap::new(), numbers: 0 };
     if let Some(elements) = &selection.grouped_elements {
         document.any(elements, None, &mut |element| tally.add(Some((elements, element))));
     }
@@ -46,7 +44,7 @@ pub(super) fn count(
         tally.warnings.add(path, WarningCause::AllElements);
     }
     for (key, (value, sum)) in tally.groups {
-        totals.add(key, || value, selection.sum.is_some().then_some(&sum))?;
+        table.add_total(key, value, 1, sum)?;
     }
     Ok(true)
 }
@@ -55,7 +53,7 @@ struct Tally<'a> {
     selection: &'a Selection,
     document: &'a Evaluation<'a>,
     warnings: &'a mut Warnings,
-    totals: &'a Groups,
+    totals: &'a Table,
     /// The sum of each group by its order key, with the JSON text of a group that is new.
     groups: BTreeMap<Vec<u8>, (Option<Bytes>, Decimal)>,
     /// How many were added.

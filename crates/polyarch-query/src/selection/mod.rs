@@ -13,6 +13,7 @@ use polyarch_model::catalog::Catalog;
 use polyarch_model::client::Refusal;
 use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX, WarningCause};
 
+use crate::index::Entries;
 use crate::report::Report;
 use crate::report::table::Table;
 use crate::run::cursor::{Cursor, invalid_cursor};
@@ -62,6 +63,19 @@ impl KeyRange {
             parts.reverse();
         }
         parts
+    }
+
+    pub(crate) fn is_everything(&self) -> bool {
+        self.start.is_empty() && self.end.is_none() && self.prefixes.first().is_some_and(Bytes::is_empty)
+    }
+
+    /// The number of entries that its keys have, up to a limit.
+    pub(crate) fn count(&self, entries: &Entries, limit: usize) -> usize {
+        if self.is_everything() {
+            return entries.len().min(limit);
+        }
+        let parts = self.parts(None, false, entries.last_key());
+        parts.iter().flat_map(|part| entries.of_keys(part, false)).take(limit).count()
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
@@ -196,12 +210,21 @@ impl Selection {
         self.catalog.declarations(self.keyspace).types.at(path.as_str()).is_some()
     }
 
-    /// Reads the cursor of a query. One of release 0.6 has other order keys for sums and for times in UTC.
+    /// Reads the cursor of a query.
     pub(crate) fn cursor(&self, query: &Query) -> Result<Cursor, Refusal> {
         if let Some(request) = &query.report {
             let table = Table::new(request, self.catalog.declarations(self.keyspace));
             return Cursor::of_report(query, self.keyspace, &self.types(), table).ok_or_else(invalid_cursor);
         }
+        let mut cursor = self.respelled_cursor(query)?;
+        if query.totals.is_some() {
+            cursor.table = Some(std::mem::take(&mut cursor.groups).into_table(self.sum.is_some())?);
+        }
+        Ok(cursor)
+    }
+
+    /// A cursor of release 0.6 has other order keys for sums and for times in UTC.
+    fn respelled_cursor(&self, query: &Query) -> Result<Cursor, Refusal> {
         let read = |types: &str| Cursor::of(query, self.keyspace, types);
         let path = match (&self.order.paths[..], &self.by) {
             ([path], _) | (_, Some(path)) if !self.is_declared(path) && query.after.is_some() => path,

@@ -20,7 +20,7 @@ pub(super) struct Threads {
 impl Threads {
     pub(super) const ONE: Self = Self { count: 1, page_len: 1_024, steps: 0 };
     const UNDIVIDED: Self = Self { page_len: usize::MAX, ..Self::ONE };
-    const SEVERAL: [Self; 3] = [
+    pub(super) const SEVERAL: [Self; 3] = [
         Self { count: 1, page_len: 15, steps: usize::MAX },
         Self { count: 2, page_len: 7, steps: 4 },
         Self { count: 3, page_len: 2, steps: usize::MAX },

@@ -64,5 +64,5 @@ fn entries_change_only_with_their_version() {
         hasher.update(&blocks(&documents.build_index(&owned(&[path]))).concat());
     }
     let advice = "unless only the generator has changed, raise ENTRY_VERSION: cache files have the earlier entries";
-    assert_eq!(&hasher.finalize().to_hex()[..16], "fdec863ee3eb7c8c", "{advice}");
+    assert_eq!(&hasher.finalize().to_hex()[..16], "d996e1768ada03c8", "{advice}");
 }

@@ -5,6 +5,7 @@ mod support;
 
 mod allocator;
 mod bounds;
+mod covered;
 mod divided;
 mod documents;
 mod generator;

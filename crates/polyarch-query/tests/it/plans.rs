@@ -26,7 +26,7 @@ fn each_query_of_a_list_screen_reads_only_its_results() {
         ("find", json!({"where": [active, either]}), "/created", 2),
         ("totals", json!({"where": [active, {"path": "/team", "op": "nin", "value": [1]}]}), "/active", 0),
         ("totals", json!({}), "/active", 0),
-        ("totals", json!({"by": "/active"}), "/active", 2),
+        ("totals", json!({"by": "/active"}), "/active", 0),
     ] {
         let page = users.page(route, &query);
         assert_eq!(json!([page["index"][0], page["examined"]]), json!([index, examined]), "{query}");
@@ -36,4 +36,18 @@ fn each_query_of_a_list_screen_reads_only_its_results() {
     assert!(users.page("find", &query)["index"].is_null());
     users.expire("7");
     assert_eq!(users.run(&json!({"where": [active]})).totals()[0]["count"], 899);
+}
+
+#[test]
+fn totals_scan_instead_of_reading_most_documents_by_an_index() {
+    let orders = Documents::new();
+    orders.fill((0..6_000).map(|n| (format!("{n:04}"), json!({"n": n, "total": 2}))));
+    orders.add_index(&["/n"]);
+    for (first, sum, index, examined) in
+        [(0, "/total", Value::Null, 6_000), (5_000, "/total", json!(["/n"]), 1_000), (0, "/n", json!(["/n"]), 0)]
+    {
+        let pages = orders.run(&json!({"where": [{"path": "/n", "op": "gte", "value": first}], "sum": sum}));
+        assert_eq!((pages.index(), pages.examined()), (&index, examined), "{first} {sum}");
+        assert_eq!(pages.totals()[0]["count"], 6_000 - first);
+    }
 }

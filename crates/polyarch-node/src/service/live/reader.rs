@@ -55,15 +55,13 @@ impl<'a> KeyReader<'a> {
         Self { steps: Steps::up_to(STEPS_MAX / 2), service, selection }
     }
 
-    /// The next keys that have records and may match at any time, and whether more may follow.
-    pub(super) fn keys(&self, prefix: &Bytes, after: Option<&[u8]>) -> Result<(Vec<Bytes>, bool), Refusal> {
+    /// The next keys that have records and may match at any time, and the key after which more may follow.
+    pub(super) fn keys(&self, prefix: &Bytes, after: Option<&[u8]>) -> Result<(Vec<Bytes>, Option<Bytes>), Refusal> {
         if self.selection.is_one_key {
-            return Ok((vec![prefix.clone()], false));
+            return Ok((vec![prefix.clone()], None));
         }
-        if let Some(filter) = self.selection.filter()
-            && let Some(keys) = self.service.indexed_keys(&self.selection.found, filter, (prefix, after), SCAN_KEYS_MAX)
-        {
-            return Ok(keys);
+        if let Some(filter) = self.selection.filter() {
+            return self.service.candidate_keys(&self.selection.found, filter, (prefix, after), SCAN_KEYS_MAX);
         }
         let Found { keyspace, kind, .. } = self.selection.found;
         let range = if keyspace.is_redis() {
@@ -74,12 +72,13 @@ impl<'a> KeyReader<'a> {
         } else {
             ScanRange::prefix_after(keyspace, prefix, after)
         };
-        let read = self.service.view.records.scan(&range, SCAN_BUDGET);
+        let read = self.service.view.records.scan_stored(&range, SCAN_BUDGET);
         let read = read.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let mut keys: Vec<Bytes> =
             read.records.iter().filter_map(|(key, _)| client_key(keyspace, kind, key.key())).collect();
         keys.dedup();
-        Ok((keys, read.is_full()))
+        let next = keys.last().filter(|_| read.is_full()).cloned();
+        Ok((keys, next))
     }
 
     /// Reads a key, and its [next deadline](Self::next_deadline).

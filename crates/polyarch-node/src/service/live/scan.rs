@@ -27,8 +27,8 @@ impl Scan {
     /// Returns the next keys, which can be none before the end.
     pub(super) fn step(&mut self, reader: &KeyReader<'_>) -> Result<Vec<Bytes>, Refusal> {
         let Some(prefix) = reader.selection.granted.get(self.prefix) else { return Ok(Vec::new()) };
-        let (keys, has_more) = reader.keys(prefix, self.after.as_deref())?;
-        self.after = keys.last().filter(|_| has_more).cloned();
+        let (keys, next) = reader.keys(prefix, self.after.as_deref())?;
+        self.after = next;
         self.prefix += usize::from(self.after.is_none());
         Ok(keys)
     }

@@ -210,6 +210,11 @@ impl Indexes {
         catalog.indexed_keyspaces().next().is_some() || !self.keyspaces.lock().is_empty()
     }
 
+    /// Whether a query could use the indexes of a keyspace without waiting for other work.
+    pub(super) fn is_idle(&self, keyspace: KeyspaceId) -> bool {
+        self.keyspaces.lock().get(&keyspace).is_some_and(|shared| !shared.state.is_locked())
+    }
+
     /// Works on the indexes of each keyspace, and returns whether work remains.
     pub(super) fn maintain(&self, service: &Service, slice: &Slice) -> bool {
         let catalog = service.view.published().catalog;

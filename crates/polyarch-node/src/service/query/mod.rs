@@ -3,6 +3,7 @@
 mod build;
 mod cache;
 mod indexes;
+mod lookups;
 mod source;
 mod workers;
 
@@ -16,7 +17,7 @@ use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::query::{IndexReport, IndexState, IndexView, Query, QueryPage};
 use polyarch_protocol::users::Access;
-use polyarch_query::{Run, Selection, proposed_keys, within};
+use polyarch_query::{Run, Selection, proposed_keys, scanned_keys, within};
 
 use super::access::permissions::Permissions;
 use super::admission::Client;
@@ -30,6 +31,8 @@ use workers::ScanWorkers;
 
 /// How long a query holds a scan permit, and the work on indexes their lock, at a time.
 const SLICE: Duration = Duration::from_millis(10);
+/// How long a lookup can run on the task of its connection.
+const LOOKUP_SLICE: Duration = Duration::from_micros(500);
 /// How long the node works on one request. Its cursor then has the rest, so no work outlasts a client by more.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -104,13 +107,19 @@ impl Service {
         self.await_first_builds(&found, &query, until).await;
         let service = self.clone();
         let client = Some(permissions.client.clone());
-        // Long conditions and cursors take time to parse.
-        let starting = self.in_slice(permissions, move |slice| {
+        let is_lookup = lookups::is_lookup(&found, &query, &granted) && self.indexes.is_idle(found.keyspace);
+        let start = move |slice: &Slice| {
             let run = Run::new(select(&found, &query, granted)?, query)?;
             let mut task = Box::new(QueryTask { client, ..QueryTask::new(run, found) });
             task.advance(&service, slice).map(|is_done| (task, is_done))
-        });
-        let (mut task, mut is_done) = starting.await?;
+        };
+        let (mut task, mut is_done) = if is_lookup {
+            let _permit = self.scan_permit(&permissions.client).await;
+            start(&Slice { end: Instant::now() + LOOKUP_SLICE, ..Slice::start() })?
+        } else {
+            // Long conditions and cursors take time to parse.
+            self.in_slice(permissions, start).await?
+        };
         // Reading the rows of a cursor must not take all the time.
         if has_rows {
             until = Instant::now() + REQUEST_TIME_MAX;
@@ -156,19 +165,23 @@ impl Service {
         (!awaited.is_empty()).then(|| format!("this node is building its indexes, which have {entries} entries so far"))
     }
 
-    /// The first keys after `after` that an index proposes for a filter, and whether more may follow. `None` if no index
-    /// serves the filter now. It blocks.
-    pub(super) fn indexed_keys(
+    /// The first keys after `after` that may match a filter at any time, and the key after which more may follow. It
+    /// blocks for about one slice.
+    pub(super) fn candidate_keys(
         &self,
         found: &Found,
         filter: &Filter,
         (prefix, after): (&Bytes, Option<&[u8]>),
         limit: usize,
-    ) -> Option<(Vec<Bytes>, bool)> {
-        let indexes = self.indexes.current(self, found, &mut None, &Slice::start())?;
-        let keys = proposed_keys(indexes, filter, prefix, after, limit)?;
-        let has_more = keys.len() == limit;
-        Some((keys, has_more))
+    ) -> Result<(Vec<Bytes>, Option<Bytes>), Refusal> {
+        let slice = Slice::start();
+        let indexes = self.indexes.current(self, found, &mut None, &slice);
+        let Some(keys) = indexes.and_then(|indexes| proposed_keys(indexes, filter, prefix, after, limit)) else {
+            let source = KeyspaceSource { service: self, found };
+            return scanned_keys(&source, filter, (prefix, after), limit, &|| slice.is_over());
+        };
+        let next = keys.last().filter(|_| keys.len() == limit).cloned();
+        Ok((keys, next))
     }
 
     /// The indexes of one keyspace, or of all.

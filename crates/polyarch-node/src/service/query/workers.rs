@@ -21,16 +21,19 @@ pub(super) struct ScanWorkers<'a> {
     pub(super) cores: &'a Semaphore,
 }
 
+/// Whether a keyspace has a merge rule in Lua.
+pub(super) fn has_lua(Found { catalog, keyspace, .. }: &Found) -> bool {
+    catalog.field_rules(*keyspace).iter().any(|one| catalog.stored_rule(&one.rule).is_some())
+}
+
 impl Workers for ScanWorkers<'_> {
     fn is_over(&self) -> bool {
         self.slice.is_over()
     }
 
     fn run(&self, work: &Work<'_>) {
-        let Found { catalog, keyspace, .. } = self.found;
         // The long runs of a rule in Lua take turns, so a slice would wait for one on each thread.
-        let has_lua = catalog.field_rules(*keyspace).iter().any(|one| catalog.stored_rule(&one.rule).is_some());
-        let client = self.client.filter(|_| !has_lua);
+        let client = self.client.filter(|_| !has_lua(self.found));
         let turns = iter::from_fn(|| SpareTurn::take(&client?.usage, self.cores)).take(THREADS_MAX - 1);
         thread::scope(|scope| {
             for turn in turns {

@@ -10,7 +10,7 @@ use polyarch_model::stored::StoredRecord;
 use super::Page;
 use crate::documents::Documents;
 use crate::report::table::Table;
-use crate::run::cursor::{Groups, Position};
+use crate::run::cursor::Position;
 use crate::run::totals;
 use crate::selection::Selection;
 use crate::source::Source;
@@ -33,7 +33,6 @@ pub(super) struct Part {
     pub(super) positions: Vec<Position>,
     /// For [`Goal::Totals`].
     pub(super) matches: u64,
-    pub(super) groups: Groups,
     pub(super) table: Option<Table>,
 }
 
@@ -48,7 +47,7 @@ pub(super) struct Examiner<'a> {
     pub(super) source: &'a dyn Source,
     pub(super) selection: &'a Selection,
     pub(super) goal: Goal,
-    /// That of a report.
+    /// That of totals or of a report.
     pub(super) table: Option<&'a Table>,
     pub(super) now_ms: u64,
 }
@@ -80,7 +79,7 @@ impl Examiner<'_> {
     }
 
     fn add(&self, key: &[u8], document: &Evaluation<'_>, part: &mut Part) -> Result<(), Refusal> {
-        let Part { warnings, groups, table, .. } = part;
+        let Part { warnings, table, .. } = part;
         match self.goal {
             Goal::Results => part.ends_with_result = self.selection.matches(document, warnings),
             Goal::Ranking => {
@@ -88,7 +87,8 @@ impl Examiner<'_> {
                 part.positions.extend(value.map(|value| Position::new(value, Bytes::copy_from_slice(key))));
             }
             Goal::Totals => {
-                part.matches += u64::from(totals::count(self.selection, document, groups, table.as_mut(), warnings)?);
+                let table = table.as_mut().expect("totals have a table");
+                part.matches += u64::from(totals::count(self.selection, document, table, warnings)?);
             }
         }
         Ok(())

@@ -58,7 +58,6 @@ impl Run {
         self.page.examined += part.len as u64;
         self.matches += part.matches;
         self.warnings.append(part.warnings);
-        self.cursor.groups.append(part.groups)?;
         if let Some((table, later)) = self.cursor.table.as_mut().zip(part.table) {
             table.append(later)?;
         }
