@@ -152,6 +152,7 @@ impl Committer {
             })
         };
         let indexed = IndexBacklog::select(replica.storage().staged_keys(), replica.catalog());
+        let checked = IndexBacklog::select_required(replica.storage().staged_keys(), replica.catalog());
         let is_large = replica.storage_mut().prepare_publication();
         let mut paused = view.waiters.wake(&replica.storage().staged_keys(), replica.catalog());
         if is_large || has_new_catalog {
@@ -160,9 +161,13 @@ impl Committer {
         let published = view.advance(|| {
             replica.storage_mut().publish_staged();
             view.index_backlog.push(indexed);
+            view.remnant_backlog.push(checked);
             if has_new_catalog || has_snapshot {
                 let is_indexed = |id| !old_catalog.indexes(id).is_empty() && !replica.catalog().indexes(id).is_empty();
                 view.index_backlog.end_unless(|keyspace| is_indexed(keyspace) && !has_snapshot);
+                let catalogs = [&old_catalog, replica.catalog()];
+                let is_checked = |id| catalogs.iter().all(|catalog| !catalog.declarations(id).required.is_empty());
+                view.remnant_backlog.end_unless(|keyspace| is_checked(keyspace) && !has_snapshot);
             }
             let applied = match self.durability {
                 Durability::Sync => replica.durable_applied(),

@@ -32,6 +32,7 @@ use crate::security::audit::AuditTrail;
 use crate::service::Service;
 use crate::service::access::AccessControl;
 use crate::service::admission::Clients;
+use crate::service::conflicts::RemnantIndex;
 use crate::service::load::Meters;
 use crate::service::merge::Merging;
 use crate::service::query::{IndexCache, Indexes};
@@ -108,6 +109,7 @@ impl Instance {
         let clients =
             Arc::new(Clients::new(root.map_or_else(|| config.roles.clone(), |root| root.clients.placement_roles())));
         let (incoming, connections) = unbounded_channel();
+        let remnants = Arc::new(RemnantIndex::new(view.clone()));
         let service = Arc::new_cyclic(|service: &Weak<Service>| Service {
             merging,
             host: Host {
@@ -143,6 +145,7 @@ impl Instance {
             meters: Meters::new(latencies, process.gateways.clone()),
             read_barrier: Default::default(),
             indexes: Indexes::new(process.index_memory.clone(), index_cache),
+            remnants,
         });
         let collector =
             config.metrics.listen.map(|_| Arc::new(Collector::new(service.clone(), process.cluster.clone(), alarms)));
@@ -156,6 +159,7 @@ impl Instance {
             tokio::spawn(watchdog.in_current_span()),
             tokio::spawn(service.access.audit.clone().maintain()),
             tokio::spawn(service.clone().maintain_indexes().in_current_span()),
+            tokio::spawn(service.remnants.clone().maintain()),
         ];
         if process.settings.http.listen.is_some() {
             tasks.push(tokio::spawn(service.clone().sample_load()));

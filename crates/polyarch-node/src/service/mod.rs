@@ -9,7 +9,7 @@
 pub(crate) mod access;
 pub(crate) mod admission;
 pub(crate) mod authorize;
-mod conflicts;
+pub(crate) mod conflicts;
 pub(crate) mod connector;
 mod edge;
 pub(crate) mod first_voters;
@@ -67,6 +67,7 @@ pub(crate) struct Service {
     pub(crate) merging: Arc<Merging>,
     pub(crate) read_barrier: read_barrier::ReadBarrier,
     pub(crate) indexes: query::Indexes,
+    pub(crate) remnants: Arc<conflicts::RemnantIndex>,
     pub(crate) redis: redis::Redis,
     pub(crate) sites: sites::Sites,
     pub(crate) meters: load::Meters,

@@ -40,6 +40,17 @@ impl IndexBacklog {
         changed.filter(|key| !catalog.indexes(key.keyspace()).is_empty()).cloned().collect()
     }
 
+    /// The same for the index of remnants.
+    pub(crate) fn select_required<'k>(
+        changed: impl Iterator<Item = &'k RecordKey>,
+        catalog: &Catalog,
+    ) -> Vec<RecordKey> {
+        if !catalog.has_declarations() {
+            return Vec::new();
+        }
+        changed.filter(|key| !catalog.declarations(key.keyspace()).required.is_empty()).cloned().collect()
+    }
+
     /// Adds keys whose records are published. No reader may have seen their write sets as applied yet.
     pub(crate) fn push(&self, keys: Vec<RecordKey>) {
         if keys.is_empty() {

@@ -61,6 +61,8 @@ pub(crate) struct View {
     pub(crate) waiters: Waiters,
     pub(crate) listeners: Listeners,
     pub(crate) index_backlog: IndexBacklog,
+    /// The same for the index of remnants.
+    pub(crate) remnant_backlog: IndexBacklog,
     pub(crate) stalls: Arc<Stalls>,
     pub(crate) rejections: Rejections,
     /// Whether the node has received the writes that it missed before its start, or has stopped waiting for them.
@@ -116,6 +118,7 @@ impl View {
             waiters: Waiters::default(),
             listeners: Listeners::new(published.mark()),
             index_backlog: IndexBacklog::default(),
+            remnant_backlog: IndexBacklog::default(),
             stalls: Arc::new(Stalls::new()),
             rejections: Rejections::default(),
             has_caught_up: AtomicBool::new(false),

@@ -1,8 +1,7 @@
 //! Reads of the conflict ledger.
 //!
 //! The ledger only indexes open conflicts, whose values are read from the records. Resolved conflicts are stored in the
-//! ledger. Remnants depend on the required fields and on the clock, so no index has them: a listing scans the keyspaces
-//! that have required fields. A value that an entry names but does not contain may be in another entry of its key, or in the log.
+//! ledger. Remnants have an index of their own, in `remnants`. A value that an entry names but does not contain may be in another entry of its key, or in the log.
 //!
 //! Three cases are listed differently than one would expect:
 //!
@@ -16,10 +15,11 @@
 //!   not listed as a conflict, and its empty values may be listed by GTID only.
 
 mod places;
+mod remnants;
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
@@ -34,15 +34,17 @@ use polyarch_protocol::conflict::{
 };
 use polyarch_protocol::response_size::RECORD_BYTES_MAX;
 use polyarch_protocol::users::Access;
-use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Review, Settled, WriteSet};
+use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Review, Settled, WriteSet, open_key};
 use polyarch_redis as redis;
 use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
 use self::places::{Place, logical_field, logical_value, scopes_of_key};
+pub(crate) use self::remnants::RemnantIndex;
 use crate::Reader;
 use crate::config::derived::now;
 use crate::service::Service;
 use crate::service::access::permissions::Permissions;
+use crate::service::reads::unreadable;
 
 /// The maximum number of entries in one page, and its approximate size.
 const PAGE_RECORDS: usize = 1_024;
@@ -56,6 +58,8 @@ const RESPONSE_BYTES: usize = 4 << 20;
 /// possible that none of them matches.
 const EXAMINED_MAX: usize = 10_000;
 const EXAMINED_BYTES_MAX: usize = 64 << 20;
+/// A page of the remnants' index counts as this many entries, because it can need a step of their build.
+const REMNANT_PAGE_ENTRIES: usize = 32;
 /// The bytes of examined entries that a request keeps, for values that other entries only name.
 const PASSED_BYTES_MAX: usize = 2 * RESPONSE_BYTES;
 /// The number of values that one request looks up in further entries of their keys. The client requests the rest
@@ -308,10 +312,14 @@ impl ConflictReader<'_> {
             None => None,
         };
         let mut last: Option<RecordKey> = None;
-        let scanned = self.scanned(scopes);
+        for (keyspace, scope) in self.with_remnants(scopes) {
+            if !self.take_keyspace(keyspace, scope, after.as_ref(), &mut last)? {
+                return Ok(last.map(|last| Bytes::copy_from_slice(last.as_bytes())));
+            }
+        }
         let open = scopes.iter().map(|scope| (KeyspaceId::OPEN, scope, scope.open_prefix()));
         let settled = scopes.iter().map(|scope| (KeyspaceId::SETTLED, scope, scope.settled_prefix()));
-        for (part, scope, prefix) in scanned.into_iter().chain(open).chain(settled) {
+        for (part, scope, prefix) in open.chain(settled) {
             if !is_read_for(self.query, part) {
                 continue;
             }
@@ -328,8 +336,7 @@ impl ConflictReader<'_> {
                 self.examined_bytes += entry.encoded_bytes();
                 let continues = match part {
                     KeyspaceId::OPEN => self.take_open(scope, &key, &entry)?,
-                    KeyspaceId::SETTLED => self.take_settled(scope, &key, entry),
-                    _ => self.take_scanned(scope, &key, entry)?,
+                    _ => self.take_settled(scope, &key, entry),
                 };
                 if !continues {
                     break;
@@ -343,35 +350,82 @@ impl ConflictReader<'_> {
         Ok(None)
     }
 
-    /// The keyspaces of the scopes that have required fields, in order, each with the prefix of its keys.
-    fn scanned<'s>(&self, scopes: &'s [LedgerScope]) -> Vec<(KeyspaceId, &'s LedgerScope, Vec<u8>)> {
-        let is_scanned = |(id, definition, _): &(KeyspaceId, &KeyspaceDefinition, bool)| {
-            self.is_scanned(*id) && self.permissions.allows_some(&definition.name, Access::Read)
+    /// The keyspaces of the scopes that have required fields, in order.
+    fn with_remnants<'s>(&self, scopes: &'s [LedgerScope]) -> Vec<(KeyspaceId, &'s LedgerScope)> {
+        let is_listed = |(id, definition, _): &(KeyspaceId, &KeyspaceDefinition, bool)| {
+            self.may_have_remnants(*id) && self.permissions.allows_some(&definition.name, Access::Read)
         };
-        let mut scanned = Vec::new();
-        for (id, ..) in self.catalog.keyspaces().filter(is_scanned) {
-            for scope in scopes {
-                match scope {
-                    LedgerScope::Key(key) if key.keyspace() == id => scanned.push((id, scope, key.key().to_vec())),
-                    _ if scope.includes(&RecordKey::new(id, b"")) => scanned.push((id, scope, Vec::new())),
-                    _ => {}
-                }
-            }
+        let mut found = Vec::new();
+        for (id, ..) in self.catalog.keyspaces().filter(is_listed).filter(|(id, ..)| is_read_for(self.query, *id)) {
+            let includes = |scope: &&LedgerScope| match scope {
+                LedgerScope::Key(key) => key.keyspace() == id,
+                _ => scope.includes(&RecordKey::new(id, b"")),
+            };
+            found.extend(scopes.iter().filter(includes).map(|scope| (id, scope)));
         }
-        scanned
+        found
     }
 
-    fn is_scanned(&self, keyspace: KeyspaceId) -> bool {
+    fn may_have_remnants(&self, keyspace: KeyspaceId) -> bool {
         !self.catalog.declarations(keyspace).required.is_empty()
     }
 
-    /// Collects the open conflicts of a scanned record. Returns whether the scan continues.
-    fn take_scanned(&mut self, scope: &LedgerScope, key: &RecordKey, record: Arc<Record>) -> Result<bool, Refusal> {
-        if !scope.includes(key) {
-            return Ok(false);
+    /// Collects the open conflicts and the remnants of a keyspace, in the order of their keys. Returns false if the request
+    /// has reached a limit after `last`.
+    fn take_keyspace(
+        &mut self,
+        keyspace: KeyspaceId,
+        scope: &LedgerScope,
+        cursor: Option<&RecordKey>,
+        last: &mut Option<RecordKey>,
+    ) -> Result<bool, Refusal> {
+        let mut next = match cursor.filter(|cursor| **cursor >= RecordKey::new(keyspace, b"")) {
+            Some(cursor) => (cursor.keyspace() == keyspace).then(|| cursor.key_bytes()),
+            None => Some(Bytes::new()),
+        };
+        while let Some(after) = next {
+            let (keys, through) = match scope {
+                LedgerScope::Key(key) => (BTreeSet::from_iter(Some(key.key_bytes()).filter(|key| *key > after)), None),
+                _ => self.next_keys(keyspace, &after)?,
+            };
+            for key in keys.iter().map(|key| RecordKey::new(keyspace, key)) {
+                if self.is_at_end() {
+                    return Ok(false);
+                }
+                let record = self.service.view.records.get(&key).map_err(unreadable)?;
+                self.examined += 1;
+                self.examined_bytes += record.encoded_bytes();
+                self.take_record(&key, &self.service.view.visible(record))?;
+                *last = Some(key);
+                if self.query.order == ConflictOrder::Newest {
+                    self.collected.shorten();
+                }
+            }
+            if let Some(through) = &through {
+                *last = Some(RecordKey::new(keyspace, through));
+                self.examined += REMNANT_PAGE_ENTRIES;
+                if self.is_at_end() {
+                    return Ok(false);
+                }
+            }
+            next = through;
         }
-        self.take_record(key, &self.service.view.visible(record))?;
         Ok(true)
+    }
+
+    /// The next keys that have an open entry or may have a remnant, and the key after which more may follow.
+    fn next_keys(&self, keyspace: KeyspaceId, after: &Bytes) -> Result<(BTreeSet<Bytes>, Option<Bytes>), Refusal> {
+        let (remnants, through) = self.service.remnants.page(keyspace, after)?;
+        let range = ScanRange::prefix(KeyspaceId::OPEN, &LedgerScope::Keyspace(keyspace).open_prefix());
+        let range = range.after(open_key(&RecordKey::new(keyspace, after)));
+        let budget = ScanBudget::new(PAGE_RECORDS, PAGE_BYTES);
+        let page = self.service.view.records.scan(&range, budget).map_err(unreadable)?;
+        let open = page.records.iter().filter_map(|(entry, _)| Some(RecordKey::from_bytes(entry.key())?.key_bytes()));
+        let mut keys: BTreeSet<Bytes> = open.collect();
+        let through = through.into_iter().chain(keys.last().filter(|_| page.is_full()).cloned()).min();
+        keys.extend(remnants);
+        keys.retain(|key| through.as_ref().is_none_or(|through| key <= through));
+        Ok((keys, through))
     }
 
     /// Whether the request has reached a limit.
@@ -385,7 +439,7 @@ impl ConflictReader<'_> {
         let Some(key) = RecordKey::from_bytes(ledger_key.key()).filter(|key| scope.includes(key)) else {
             return Ok(false);
         };
-        if self.is_scanned(key.keyspace()) || self.is_too_old(entry) {
+        if self.may_have_remnants(key.keyspace()) || self.is_too_old(entry) {
             return Ok(true);
         }
         let record = self.service.view.records.get(&key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
