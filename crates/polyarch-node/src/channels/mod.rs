@@ -21,6 +21,10 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc as tokio_mpsc, oneshot};
 use answers::Answer;
 use link::LinkHandle;
 
+/// The bytes of a feed that count as one input of the driver's group. Staged records take about five times their bytes
+/// in the log, and a feed can fill a group much faster than clients can.
+const FEED_BYTES_PER_INPUT: usize = 256;
+
 /// A message to the driver.
 pub(crate) enum ToDriver {
     Input(Box<Input>),
@@ -76,6 +80,9 @@ impl ToDriver {
     pub(crate) fn inputs(&self) -> usize {
         match self {
             Self::Requests(inputs) | Self::ParsedRequests(inputs, _) => inputs.len(),
+            Self::Input(input) if let Input::FeedGroup { write_sets, .. } = &**input => {
+                1 + write_sets.iter().map(|bytes| bytes.len()).sum::<usize>() / FEED_BYTES_PER_INPUT
+            }
             _ => 1,
         }
     }
