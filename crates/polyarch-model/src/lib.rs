@@ -78,6 +78,7 @@ pub use replication::snapshot::{
     SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep,
 };
 pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
+pub use replication::undo_filter::{FilteredLog, UndoFilter};
 pub use scan::{ScanBudget, ScanPage};
 pub use storage::{
     LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, ReserveUse, Storage, StorageError,

@@ -1,7 +1,7 @@
 //! Requests for backups.
 
 use polyarch_crdt::AppliedSet;
-use polyarch_model::{ChainHeads, IncrementFetch, Resume, SnapshotFetch};
+use polyarch_model::{ChainHeads, IncrementFetch, Resume, SnapshotFetch, UndoFilter};
 
 use super::snapshot::{Fetch, SnapshotStream};
 use crate::address::NodeAddress;
@@ -53,10 +53,21 @@ impl Client {
     /// node does not count it as its last backup.
     #[doc(hidden)]
     pub async fn read_for_undo(&self, node: &NodeAddress, since: Option<ChainHeads>) -> Result<SnapshotStream, Error> {
+        self.read_part_for_undo(node, since, None).await
+    }
+
+    /// Like [`read_for_undo`](Self::read_for_undo). A node of release 0.8 or earlier ignores the filter.
+    #[doc(hidden)]
+    pub async fn read_part_for_undo(
+        &self,
+        node: &NodeAddress,
+        since: Option<ChainHeads>,
+        filter: Option<UndoFilter>,
+    ) -> Result<SnapshotStream, Error> {
         let fetch = match since {
             Some(since) => Fetch::Increment(IncrementFetch { since }),
             None => Fetch::Snapshot(SnapshotFetch::default()),
         };
-        SnapshotStream::open(&self.only(node), Fetch::ForUndo(Box::new(fetch))).await
+        SnapshotStream::open(&self.only(node), Fetch::ForUndo(Box::new(fetch), filter.map(Box::new))).await
     }
 }

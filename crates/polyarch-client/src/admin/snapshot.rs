@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_model::codec::CodecError;
 use polyarch_model::limits::wire::LARGE_FRAME_BYTES_MAX;
-use polyarch_model::{IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
+use polyarch_model::{IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, UndoFilter, decompress_part};
 use polyarch_transport::{CloseReason, Connection, FrameReader, StreamError};
 
 use crate::address::NodeAddress;
@@ -20,6 +20,7 @@ use crate::nodes::Nodes;
 const FETCH_SINCE_VERSION: u8 = 2;
 /// The first client protocol that has [`IncrementFetch`].
 const INCREMENT_SINCE_VERSION: u8 = 3;
+const FILTER_SINCE_VERSION: u8 = 7;
 /// How long a snapshot transfer may stall on a low-latency path.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 
@@ -43,7 +44,7 @@ pub(crate) enum Fetch {
     Snapshot(SnapshotFetch),
     Increment(IncrementFetch),
     /// Either of them, for an undo. The caller has checked that the node has client protocol 4.
-    ForUndo(Box<Self>),
+    ForUndo(Box<Self>, Option<Box<UndoFilter>>),
 }
 
 impl Fetch {
@@ -53,7 +54,10 @@ impl Fetch {
             Self::Snapshot(fetch) if version >= FETCH_SINCE_VERSION => Some(fetch.encode()),
             Self::Snapshot(fetch) => Some(SnapshotRequest { resume: fetch.resume }.encode()),
             Self::Increment(fetch) => (version >= INCREMENT_SINCE_VERSION).then(|| fetch.encode()),
-            Self::ForUndo(fetch) => Some([&polyarch_model::UNDO_READ_HEADER[..], &fetch.encode(version)?].concat()),
+            Self::ForUndo(fetch, Some(filter)) if version >= FILTER_SINCE_VERSION => {
+                Some([filter.encode(), fetch.encode(version)?].concat())
+            }
+            Self::ForUndo(fetch, _) => Some([&polyarch_model::UNDO_READ_HEADER[..], &fetch.encode(version)?].concat()),
         }
     }
 }

@@ -8,6 +8,7 @@ use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, append_encoded};
 use serde::{Deserialize, Serialize};
 
+use self::by_record::take;
 pub use self::rules::{check_new_changes, has_duplicate_field};
 use crate::codec;
 use crate::limits::wire;
@@ -202,6 +203,37 @@ impl WriteSet {
         let (_, body) = versioned(bytes)?;
         let (dot, _) = postcard::take_from_bytes::<Dot>(body).map_err(|_| WriteSetError::Malformed("no dot"))?;
         Ok(dot)
+    }
+
+    /// Reads the dot, the timestamp and the dependencies, and whether the keyspace and the key of any change are wanted.
+    /// It copies no change, and checks nothing.
+    pub(crate) fn peek(
+        bytes: &[u8],
+        is_wanted: Option<impl Fn(KeyspaceId, &[u8]) -> bool>,
+    ) -> Result<(Dot, Hlc, Dependencies, bool), WriteSetError> {
+        let is_by_record = versioned(bytes)?.0 == VERSION_BY_RECORD;
+        let mut rest = body(bytes)?;
+        let mut read = || {
+            let (dot, hlc) = take(&mut rest)?;
+            let count: Option<usize> = is_by_record.then(|| take(&mut rest)).transpose()?;
+            let dependencies = take(&mut rest)?;
+            let Some(is_wanted) = &is_wanted else { return Ok((dot, hlc, dependencies, false)) };
+            let mut left = count.map_or_else(|| take(&mut rest), Ok)?;
+            while left > 0 {
+                let (keyspace, key) = take(&mut rest)?;
+                if is_wanted(keyspace, key) {
+                    return Ok((dot, hlc, dependencies, true));
+                }
+                let len = if is_by_record { take(&mut rest)? } else { 1 };
+                for _ in 0..len {
+                    // An option has the encoding of an effect.
+                    take::<(&[u8], Vec<Dot>, Option<&[u8]>)>(&mut rest)?;
+                }
+                left = left.saturating_sub(len);
+            }
+            Ok((dot, hlc, dependencies, false))
+        };
+        read().map_err(|_: postcard::Error| WriteSetError::Malformed("invalid postcard encoding"))
     }
 
     /// Reads only the dot and the timestamp, without checking the rest.

@@ -6,3 +6,4 @@ pub(crate) mod increment;
 pub mod pubsub;
 pub(crate) mod snapshot;
 pub(crate) mod snapshot_transfer;
+pub(crate) mod undo_filter;

@@ -237,7 +237,13 @@ impl Links {
         let _ = self.driver.send(Input::SnapshotSent { link, begins: true }.into());
         self.donor
             .clone()
-            .serve(request, writer, format!("member {server_id}"), is_site.then_some(server_id), false)
+            .serve(
+                request,
+                writer,
+                format!("member {server_id}"),
+                is_site.then_some(server_id),
+                super::snapshots::Purpose::Member,
+            )
             .await;
         let _ = self.driver.send(Input::SnapshotSent { link, begins: false }.into());
         self.fetching_sites.lock().remove(&server_id);

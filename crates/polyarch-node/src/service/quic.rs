@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_protocol::client::{ClientRequest, NodeCodec, Refusal};
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::{IncrementFetch, SnapshotRequest, UNDO_READ_HEADER};
+use polyarch_protocol::{IncrementFetch, SnapshotRequest, UNDO_READ_HEADER, UndoFilter};
 use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, StreamError};
 use tracing::warn;
 
@@ -15,7 +15,7 @@ use super::access::principal::Principal;
 use super::admission::{Client, RequestPermit};
 use super::edge::{self, Outgoing};
 use super::pipeline::{End, Pipeline, Received, Transport};
-use crate::peers::snapshots::give_up;
+use crate::peers::snapshots::{Purpose, give_up};
 use crate::security::audit::{Category, Source};
 
 /// Bytes of responses that are queued before they are sent.
@@ -58,7 +58,8 @@ impl Service {
             Some((frame, _))
                 if SnapshotRequest::is_kind(&frame)
                     || IncrementFetch::is_kind(&frame)
-                    || frame.starts_with(&UNDO_READ_HEADER) =>
+                    || frame.starts_with(&UNDO_READ_HEADER)
+                    || UndoFilter::is_kind(&frame) =>
             {
                 self.back_up(&client, &frame, writer).await;
                 Ok(())
@@ -74,11 +75,15 @@ impl Service {
     /// Sends a snapshot or an increment of this node to an administrator.
     async fn back_up(&self, client: &Principal, frame: &[u8], mut writer: FrameWriter) {
         let to = format!("client {}", client.name());
-        let of_undo = frame.strip_prefix(&UNDO_READ_HEADER);
-        let frame = of_undo.unwrap_or(frame);
+        let (purpose, frame) = match (UndoFilter::decode(frame), frame.strip_prefix(&UNDO_READ_HEADER)) {
+            (Ok((filter, request)), _) => (Purpose::Undo(Some(Box::new(filter))), request),
+            (_, Some(request)) => (Purpose::Undo(None), request),
+            _ => (Purpose::Backup, frame),
+        };
         let is_increment = IncrementFetch::is_kind(frame);
         let extent = if is_increment { "incremental" } else { "full" };
-        let detail = if of_undo.is_some() { format!("{extent}, read by an undo") } else { extent.to_owned() };
+        let detail =
+            if matches!(purpose, Purpose::Undo(_)) { format!("{extent}, read by an undo") } else { extent.to_owned() };
         let mut entry = client.source.entry(Some(client.name()), "backup", detail);
         if let Err(refusal) = self.authorize_backup(&client.permissions()) {
             refusal.code().clone_into(&mut entry.outcome);
@@ -89,9 +94,9 @@ impl Service {
         "ok".clone_into(&mut entry.outcome);
         self.access.audit.record(Category::Changes, entry);
         if is_increment {
-            self.donor.clone().serve_increment(frame, writer, to, of_undo.is_none()).await;
+            self.donor.clone().serve_increment(frame, writer, to, purpose).await;
         } else {
-            self.donor.clone().serve(frame, writer, to, None, of_undo.is_none()).await;
+            self.donor.clone().serve(frame, writer, to, None, purpose).await;
         }
     }
 }

@@ -45,7 +45,8 @@ impl RunId {
         Uuid::from_bytes(bytes)
     }
 
-    fn mark(self) -> [u8; 6] {
+    /// What follows the time in the idempotency keys of its writes.
+    pub fn mark(self) -> [u8; 6] {
         let [a, b, c, d] = ((self.0 >> 32) as u32 ^ self.0 as u32).to_be_bytes();
         [MARK[0], MARK[1], a, b, c, d]
     }

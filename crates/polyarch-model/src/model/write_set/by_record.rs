@@ -75,7 +75,7 @@ fn is_within_limits(changes: &[Change]) -> bool {
         && changes.iter().map(|change| change.key.len()).sum::<usize>() <= wire::WRITE_SET_BYTES_MAX
 }
 
-fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Error> {
+pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Error> {
     let (value, rest) = postcard::take_from_bytes(bytes)?;
     *bytes = rest;
     Ok(value)

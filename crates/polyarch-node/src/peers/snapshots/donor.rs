@@ -6,8 +6,8 @@ use std::time::Duration;
 use polyarch_crdt::AppliedSet;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{
-    IncrementError, IncrementFetch, IncrementSource, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart,
-    SnapshotSource, SnapshotStep, compress_part,
+    FilteredLog, IncrementError, IncrementFetch, IncrementSource, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId,
+    SnapshotPart, SnapshotSource, SnapshotStep, UndoFilter, compress_part,
 };
 use polyarch_store::DonorRecords;
 use polyarch_transport::{Alpn, CloseCode, FrameWriter};
@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use super::filtered::FilteredRecords;
 use super::resumable::{ResumableSnapshot, ResumableSnapshots};
 use crate::channels::{Pinned, SentBackup, ToDriver, ToDriverSender};
 use crate::view::View;
@@ -28,6 +29,19 @@ const PARTS_AHEAD: usize = 4;
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// The same for a member. Its reads are visible here only as flow-control credit, which comes once per MiB.
 const MEMBER_STALL_MAX: Duration = Duration::from_secs(600);
+
+/// Why a snapshot or an increment is requested.
+pub(crate) enum Purpose {
+    Member,
+    Backup,
+    Undo(Option<Box<UndoFilter>>),
+}
+
+impl Purpose {
+    fn into_filter(self) -> Option<UndoFilter> {
+        if let Self::Undo(filter) = self { filter.map(|filter| *filter) } else { None }
+    }
+}
 
 /// Serves snapshots.
 pub(crate) struct Donor {
@@ -63,7 +77,7 @@ impl Donor {
         mut writer: FrameWriter,
         to: String,
         site: Option<u32>,
-        is_backup: bool,
+        purpose: Purpose,
     ) {
         let (request, accepts_compression) = match SnapshotFetch::decode(frame) {
             Ok(request) => request,
@@ -81,7 +95,10 @@ impl Donor {
         let compresses = accepts_compression && self.compression.applies_to(writer.connection().remote_address());
         let donor = self.clone();
         let scanned = snapshot.clone();
-        match send(&mut writer, move |parts| donor.read(&scanned, &mut source, parts, compresses)).await {
+        let is_backup = matches!(purpose, Purpose::Backup);
+        let filter = purpose.into_filter();
+        let read = move |parts: &_| donor.read(&scanned, &mut source, filter.as_ref(), parts, compresses);
+        match send(&mut writer, read).await {
             Ok(records) => {
                 info!(%to, %id, records, "sent a snapshot");
                 self.snapshots.release(id);
@@ -103,7 +120,7 @@ impl Donor {
         frame: &[u8],
         mut writer: FrameWriter,
         to: String,
-        is_backup: bool,
+        purpose: Purpose,
     ) {
         let Ok(_permit) = self.transfers.clone().try_acquire_owned() else {
             return give_up(&mut writer, format!("the donor is already sending {SNAPSHOTS_MAX} snapshots")).await;
@@ -115,7 +132,9 @@ impl Donor {
         let compresses = self.compression.applies_to(writer.connection().remote_address());
         let applied = source.target().applied().clone();
         let donor = self.clone();
-        match send(&mut writer, move |parts| donor.read_increment(&mut source, parts, compresses)).await {
+        let is_backup = matches!(purpose, Purpose::Backup);
+        let filtered = purpose.into_filter().map(FilteredLog::new);
+        match send(&mut writer, move |parts| donor.read_increment(&mut source, filtered, parts, compresses)).await {
             Ok(()) => {
                 info!(%to, "sent an incremental backup");
                 if is_backup {
@@ -149,11 +168,16 @@ impl Donor {
     fn read_increment(
         &self,
         source: &mut IncrementSource,
+        mut filtered: Option<FilteredLog>,
         parts: &mpsc::Sender<Vec<u8>>,
         compresses: bool,
     ) -> Result<(), String> {
         while let Some(part) = source.next_part(&self.log).map_err(|error| error.to_string())? {
-            queue(parts, part.encode(), compresses)?;
+            let sent = match &mut filtered {
+                Some(log) => log.apply(part).map_err(|error| error.to_string())?,
+                None => vec![part],
+            };
+            sent.into_iter().try_for_each(|part| queue(parts, part.encode(), compresses))?;
         }
         Ok(())
     }
@@ -194,11 +218,13 @@ impl Donor {
         &self,
         snapshot: &ResumableSnapshot,
         source: &mut SnapshotSource,
+        filter: Option<&UndoFilter>,
         parts: &mpsc::Sender<Vec<u8>>,
         compresses: bool,
     ) -> Result<u64, String> {
         let published_end = || self.view.published().position;
-        let records = DonorRecords { records: &self.view.records, log: &self.log, published_end };
+        let all = DonorRecords { records: &self.view.records, log: &self.log, published_end };
+        let records = FilteredRecords { all, records: &self.view.records, filter };
         loop {
             if !snapshot.pin.is_valid() {
                 return Err("the donor merged another snapshot during the transfer".to_owned());

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use polyarch_client::{AppliedSet, ChainHeads, Client, Error, NodeAddress, Refusal, Session};
 use polyarch_crdt::document::Declarations;
 use polyarch_protocol::client::KeyspaceView;
-use polyarch_protocol::{SnapshotPart, SnapshotRecord, WriteSet};
+use polyarch_protocol::{SnapshotPart, SnapshotRecord, UndoFilter, WriteSet};
 use polyarch_store::BackupChain;
 use polyarch_undo::ReplayError;
 use tokio::task::yield_now;
@@ -25,6 +25,9 @@ pub(super) struct History {
     pub(super) unselectable: AppliedSet,
     /// The time up to which write sets can be unselectable, in Unix milliseconds.
     pub(super) unselectable_until_ms: Option<u64>,
+    /// Where the node's part begins, and what was requested of it.
+    since: ChainHeads,
+    filter: Option<UndoFilter>,
     /// The node's part of the history, as frames that follow their lengths. The file has no name.
     spool: File,
 }
@@ -47,6 +50,17 @@ impl NodeLog {
         &mut self,
         visit: &mut dyn FnMut(Vec<Bytes>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        self.heads = self.read(self.heads.clone(), None, visit).await?;
+        Ok(())
+    }
+
+    /// Returns the end of the log.
+    async fn read(
+        &self,
+        mut heads: ChainHeads,
+        filter: Option<UndoFilter>,
+        visit: &mut dyn FnMut(Vec<Bytes>) -> Result<(), Failure>,
+    ) -> Result<ChainHeads, Failure> {
         let unreadable = |error| match error {
             Error::SnapshotGivenUp { node, reason } => {
                 Failure::refused(format_args!("cannot read the log of {node}: {reason}"))
@@ -54,25 +68,27 @@ impl NodeLog {
             }
             error => error.into(),
         };
-        let mut stream = self.client.read_for_undo(&self.node, Some(self.heads.clone())).await.map_err(unreadable)?;
+        let opening = self.client.read_part_for_undo(&self.node, Some(heads.clone()), filter);
+        let mut stream = opening.await.map_err(unreadable)?;
         while let Some(frame) = stream.next().await.map_err(unreadable)? {
             match SnapshotPart::decode(&frame).map_err(invalid)? {
                 SnapshotPart::Log(write_sets) => visit(write_sets)?,
-                SnapshotPart::End(heads) => self.heads = heads,
+                SnapshotPart::End(end) => heads = end,
                 _ => {}
             }
         }
-        Ok(())
+        Ok(heads)
     }
 }
 
 impl History {
-    /// Copies the node's log from the end of `chain`, or else from its own start, into a temporary file.
+    /// Copies a part of the node's log from the end of `chain`, or else from its own start, into a temporary file.
     pub(super) async fn fetch(
         client: &Client,
         node: NodeAddress,
         log_start: ChainHeads,
         chain: Option<BackupChain>,
+        filter: UndoFilter,
     ) -> Result<Self, Failure> {
         let client = client.session();
         let heads = chain.as_ref().map_or(log_start, |chain| chain.heads().clone());
@@ -80,6 +96,8 @@ impl History {
             start: heads.applied().clone(),
             unselectable: heads.applied().clone(),
             unselectable_until_ms: None,
+            since: heads.clone(),
+            filter: None,
             log: NodeLog { client, node, heads },
             chain,
             spool: tempfile::tempfile().map_err(spool_failure)?,
@@ -91,13 +109,29 @@ impl History {
             }
             append(&history.spool, write_sets)
         };
-        history.log.catch_up(&mut store).await?;
+        history.log.heads = history.log.read(history.since.clone(), Some(filter), &mut store).await?;
         if history.chain.is_some() {
             history.survey_full_backup().await?;
         } else if !history.start.is_empty() {
             history.unselectable_until_ms = Some(first_ms.map_or(u64::MAX, |first_ms| first_ms.saturating_sub(1)));
         }
         Ok(history)
+    }
+
+    /// Replaces the copy with another part of the same write sets, or with all of them. A later one could be selected,
+    /// and have keys that the filter is missing.
+    pub(super) async fn fetch_again(&mut self, mut filter: Option<UndoFilter>) -> Result<(), Failure> {
+        let end = self.log.applied();
+        filter.iter_mut().for_each(|filter| filter.until = Some(end.clone()));
+        let spool = tempfile::tempfile().map_err(spool_failure)?;
+        let mut store = |mut write_sets: Vec<Bytes>| {
+            write_sets.retain(|bytes| WriteSet::peek_dot(bytes).ok().is_none_or(|dot| end.includes(dot)));
+            if write_sets.is_empty() { Ok(()) } else { append(&spool, write_sets) }
+        };
+        self.log.read(self.since.clone(), filter.clone(), &mut store).await?;
+        self.spool = spool;
+        self.filter = filter;
+        Ok(())
     }
 
     /// The records of a full backup are of no single moment between its start and its end.
@@ -174,7 +208,7 @@ impl polyarch_undo::History for History {
     }
 
     async fn read_records(&mut self, visit: &mut dyn FnMut(SnapshotRecord)) -> Result<(), Failure> {
-        let mut stream = self.log.client.read_for_undo(&self.log.node, None).await?;
+        let mut stream = self.log.client.read_part_for_undo(&self.log.node, None, self.filter.clone()).await?;
         while let Some(frame) = stream.next().await? {
             if let SnapshotPart::Records { records, .. } = SnapshotPart::decode(&frame).map_err(invalid)? {
                 records.into_iter().for_each(&mut *visit);

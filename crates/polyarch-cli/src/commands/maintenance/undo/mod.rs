@@ -3,12 +3,13 @@
 //! [`polyarch_undo`] plans the reverts. This module has its input and output:
 //!
 //! - `arguments` has the selection, `runs` adds the writes of bulk changes, and `survey` warns of what that leaves out.
-//! - `history` has the write sets of a chain of backups and of one node's log.
+//! - `history` has the write sets of a chain of backups, and those of one node's log that `filters` asks for.
 //! - `settings` restores dropped keyspaces.
 //! - `rounds` runs `write` for each key and replays the new write sets, until no difference is left.
 //! - `report` and `old_values` are the output.
 
 mod arguments;
+mod filters;
 mod history;
 mod old_values;
 mod report;
@@ -232,9 +233,11 @@ impl Undo {
         progress.enable_steady_tick(Duration::from_millis(100));
         let log_start = client.log_start().await?;
         let missing = self.synchronize(connection, &client).await?;
-        let mut history = History::fetch(&client, node, log_start, chain).await?;
+        let writes = filters::of_writes(&selection, &self.selection.runs);
+        let mut history = History::fetch(&client, node, log_start, chain, writes.clone()).await?;
         selection.gtids.extend(runs::writes_of(&self.selection.runs, &history).await?);
         survey::check_reach(&history, &selection)?;
+        history.fetch_again(filters::with_keys(writes, &selection, &history).await?).await?;
         let mut survey = Survey::default();
         let mut replay = Replay::of(&mut history, selection, &mut |write| survey.note(write)).await?;
         survey.check_period(&replay.selection)?;

@@ -20,7 +20,7 @@ const DOT_BYTES: usize = 20;
 /// The batches of one delete are less than this apart.
 const BATCH_GAP_MS: u64 = 5_000;
 /// A timestamp that is further ahead of this machine's clock shows that a clock is or was wrong.
-const AHEAD_MS_MAX: u64 = 10_000;
+pub(super) const AHEAD_MS_MAX: u64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct Survey {
