@@ -15,6 +15,7 @@ mod support;
 mod certified_upgrade;
 mod damaged_upgrade;
 mod databases_upgrade;
+mod declared_upgrade;
 mod documents;
 mod embedded;
 mod invitations;

@@ -74,10 +74,10 @@ The old values come from one node's log, and the command reports a key whose old
 --from-backup adds a backup chain whose full backup precedes the mistake, and which the log continues. The chain \
 needs no increment after the mistake.
 
-The command copies the log into $TMPDIR. Without a backup, it also reads all records of the node once, unless the \
-log reaches back to the creation of the keyspaces. It keeps the selected keys in memory: their values, about 1 KiB \
-for each key or element, and about 200 bytes for each short field of a document. Divide a very large undo with \
---prefix.
+The command copies the history of the selected keys from the node's log into $TMPDIR. For sets, Redis databases and \
+very many keys, that is the history of their keyspaces, and for a drop the whole log. It keeps the selected keys in \
+memory: their values, about 1 KiB for each key or element, and about 200 bytes for each short field of a document. \
+Divide a very large undo with --prefix.
 
 After Ctrl-C, the command finishes the keys that it has begun. To continue, also after a crash, repeat it with the \
 same absolute times. It recognizes its own writes in the log, and adds nothing twice. For that purpose, each revert \
