@@ -23,8 +23,8 @@ use crate::{Field, FieldPath, Record, Sibling, append_encoded};
 const VERSION: u8 = 2;
 const SUFFIX: &str = "/~!";
 const EMPTY: &[u8] = &[VERSION, 0];
-/// One missing member is enough, and an edit that sets this many is unlikely to omit another.
-pub(crate) const NAMES_MAX: usize = 32;
+/// The names of one tombstone. One missing member is enough, and an edit that sets this many is unlikely to omit another.
+const NAMES_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) fn field(object: &str) -> FieldPath {
     sums::marks_field(&[object, SUFFIX].concat())
@@ -35,8 +35,13 @@ pub(super) fn is_field(path: &[u8]) -> bool {
 }
 
 pub(crate) fn encode(names: &[&str]) -> Bytes {
+    let mut size = 0;
+    let fitting = names.iter().take_while(|name| {
+        size += 1 + name.len();
+        size <= NAMES_BYTES_MAX
+    });
     let mut bytes = vec![VERSION];
-    append_encoded(&names, &mut bytes);
+    append_encoded(&fitting.collect::<Vec<_>>(), &mut bytes);
     bytes.into()
 }
 

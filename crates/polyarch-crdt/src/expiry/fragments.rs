@@ -11,11 +11,20 @@ use super::content;
 use super::deadlines::Deadlines;
 use super::stored::Stored;
 use crate::FieldPath;
-use crate::document::{FIELD_BYTES_MAX, is_within, matching_start, parts, sums, tombstones};
+use crate::document::{FIELD_BYTES_MAX, matching_start, parts, sums, tombstones};
 
-/// The tombstones of the objects that have lost some of their members, by field. An expiry that a writer has found
-/// passed implies none, because that writer has stored them or created the objects again.
-pub(super) fn implied(deadlines: &Deadlines<'_>, now_ms: u64) -> Vec<(FieldPath, Bytes)> {
+/// The objects that get a tombstone.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Objects {
+    /// Those that have lost only some of their members.
+    Fragments,
+    /// Also those that have expired completely, because their values are removed while an edit may be on its way.
+    All,
+}
+
+/// The tombstones by field. An expiry that a writer has found passed implies none, because that writer has stored them
+/// or created the objects again.
+pub(super) fn implied(deadlines: &Deadlines<'_>, now_ms: u64, objects: Objects) -> Vec<(FieldPath, Bytes)> {
     let ended: BTreeSet<_> = deadlines.ended().map(|(dot, _)| dot).collect();
     let is_open = |one: &&Stored| !one.objects.is_empty() && one.passes_ms <= now_ms && !ended.contains(&one.dot);
     let passed: Vec<&Stored> = deadlines.stored.iter().filter(is_open).collect();
@@ -33,8 +42,14 @@ pub(super) fn implied(deadlines: &Deadlines<'_>, now_ms: u64) -> Vec<(FieldPath,
             missing.entry(object).or_default().extend(name);
         }
     }
-    let has_value = |outer: &str| surviving.iter().any(|(path, _)| is_within(path.as_str(), outer));
-    missing.retain(|object, _| has_value(object) || has_value(sums::totals_field(object).as_str()));
+    let surviving: BTreeSet<&str> = surviving.into_iter().map(|(path, _)| path.as_str()).collect();
+    let has_value = |outer: &str| {
+        let below = [outer, "/"].concat();
+        surviving.contains(outer) || surviving.range(&*below..).next().is_some_and(|path| path.starts_with(&below))
+    };
+    if objects == Objects::Fragments {
+        missing.retain(|object, _| has_value(object) || has_value(sums::totals_field(object).as_str()));
+    }
     if missing.iter().all(|(object, names)| names.iter().all(|name| has_value(&format!("{object}/{name}")))) {
         return Vec::new();
     }
@@ -42,7 +57,6 @@ pub(super) fn implied(deadlines: &Deadlines<'_>, now_ms: u64) -> Vec<(FieldPath,
     for (object, names) in missing {
         let mut names = Vec::from_iter(names);
         names.sort_by_cached_key(|name| has_value(&format!("{object}/{name}")));
-        names.truncate(tombstones::NAMES_MAX);
         let field = tombstones::field(object);
         if !names.is_empty() && field.as_str().len() <= FIELD_BYTES_MAX {
             implied.push((field, tombstones::encode(&names)));

@@ -36,6 +36,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::deadlines::Deadlines;
+use self::fragments::Objects;
 use self::stored::{Details, Stored};
 use self::writes::{Survivors, Writes};
 use crate::document::{FieldWrite, elements, sums};
@@ -137,7 +138,7 @@ impl Record {
         for (number, marks) in deadlines.marks(now_ms, |_| true) {
             visible.add_siblings(&sums::marks_field(number), [derived(sums::encode(&marks))]);
         }
-        for (field, tombstone) in fragments::implied(&deadlines, now_ms) {
+        for (field, tombstone) in fragments::implied(&deadlines, now_ms, Objects::Fragments) {
             visible.add_siblings(&field, [derived(tombstone)]);
         }
         Cow::Owned(visible)
@@ -175,6 +176,15 @@ pub fn deadline_of_value(record: &Record, dot: Dot) -> u64 {
 
 /// The deletes that remove the values that expired by `now_ms`, and the expiries that then cover nothing.
 pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
+    garbage_with(record, now_ms, Objects::Fragments)
+}
+
+/// Like [`garbage`], while the edits of an absent member can still arrive. The objects of a model leave tombstones.
+pub fn garbage_before_edits(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
+    garbage_with(record, now_ms, Objects::All)
+}
+
+fn garbage_with(record: &Record, now_ms: u64, objects: Objects) -> Vec<FieldWrite> {
     if !record.has_expiry() {
         return Vec::new();
     }
@@ -187,7 +197,7 @@ pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
     let witnesses = deadlines.stored.iter().filter(|one| one.ended.iter().any(stays)).map(|one| one.dot).collect();
     let removed = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false, &witnesses);
     writes.store_marks(record, &deadlines, &removed, now_ms);
-    writes.store_tombstones(&deadlines, now_ms);
+    writes.store_tombstones(&deadlines, now_ms, objects);
     writes.into_vec()
 }
 
@@ -272,7 +282,7 @@ fn complete_with(
     }
     let replaced = writes.remove_expiries(&deadlines, &survivors, now_ms, is_replaced, &kept);
     writes.store_marks(record, &deadlines, &replaced, now_ms);
-    writes.store_tombstones(&deadlines, now_ms);
+    writes.store_tombstones(&deadlines, now_ms, if puts { Objects::Fragments } else { Objects::All });
     // Only an expiry can tell slower clocks that the kept ones have passed.
     let is_only_witness = expiry.is_none() && puts && !kept.is_empty() && !deadlines.have_ended(&kept, &replaced);
     if let Some((deadline_ms, covered)) = expiry.or_else(|| is_only_witness.then(|| (NEVER, Survivors::default()))) {

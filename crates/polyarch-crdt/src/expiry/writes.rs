@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::deadlines::Deadlines;
+use super::fragments::Objects;
 use super::stored::{ListedTotal, Stored};
 use super::{Expiry, FIELD, fragments, values};
 use crate::document::sums::{self, Total};
@@ -167,8 +168,8 @@ impl Writes {
     }
 
     /// Stores the tombstones that passed expiries imply, unless these writes have their own.
-    pub(super) fn store_tombstones(&mut self, deadlines: &Deadlines<'_>, now_ms: u64) {
-        for (field, tombstone) in fragments::implied(deadlines, now_ms) {
+    pub(super) fn store_tombstones(&mut self, deadlines: &Deadlines<'_>, now_ms: u64, objects: Objects) {
+        for (field, tombstone) in fragments::implied(deadlines, now_ms, objects) {
             self.at(&field).put.get_or_insert(tombstone);
         }
     }

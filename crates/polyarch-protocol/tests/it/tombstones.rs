@@ -77,6 +77,7 @@ fn a_removal_wins_over_an_edit_but_not_over_a_new_object_and_the_sweep_changes_n
         ("expire 10", r#"patch {"title":"Tea","pay":{"ref":"b"}}"#, json!([null, ["", "/pay"]])),
         ("expire 10", recreation, json!([{"title": "Mate", "n": 1}, []])),
         ("expire 10", "expire 20", json!([null, []])),
+        ("expire 0; delete", r#"patch {"title":"Tea"}"#, json!([null, [""]])),
     ] {
         let mut cluster = after_cut(paris, rome);
         for _ in 0..12 {
@@ -116,4 +117,15 @@ fn a_document_that_is_created_after_an_expiry_needs_none_of_the_expired_fields()
         assert!(!document::sums::has_marks(&cluster.nodes[0].record(KEY)), "{rome}");
         cluster.assert_equal();
     }
+}
+
+#[test]
+fn an_edit_of_most_fields_of_a_wide_document_is_a_remnant_after_a_delete() {
+    let fields = |len: usize, value: u8| Value::from_iter((0..len).map(|at| (format!("field-{at:02}"), value)));
+    let mut cluster = after_cut(&format!("patch {}", fields(40, 1)), r#"patch {"title":"Tea"}"#);
+    cluster.part(&[0]);
+    run(&mut cluster.nodes[0], "delete");
+    run(&mut cluster.nodes[1], &format!(r#"patch {}; patch {{"title":"Mate"}}"#, fields(39, 2)));
+    cluster.heal();
+    assert_eq!(read(&mut cluster.nodes[1]), json!([null, [""]]));
 }

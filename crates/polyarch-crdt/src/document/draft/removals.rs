@@ -38,7 +38,7 @@ impl Draft<'_> {
         }
         let required = &self.node.declarations.required;
         let others = self.context.members(object).into_iter().filter(|member| !required.is_member(member));
-        let names: Vec<&str> = others.map(|member| &member[object.len() + 1..]).take(tombstones::NAMES_MAX).collect();
+        let names: Vec<&str> = others.map(|member| &member[object.len() + 1..]).collect();
         if !names.is_empty() && field.as_str().len() <= FIELD_BYTES_MAX {
             writes.at(&field).put = Some(tombstones::encode(&names));
         }

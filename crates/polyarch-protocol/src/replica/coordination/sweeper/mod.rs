@@ -223,11 +223,12 @@ impl Sweep {
     /// The expired values of a record, or else its unused marks and positions. A member that did not respond to the
     /// barrier may still have a change that needs a mark.
     fn timed_garbage(&self, record: &Record) -> Vec<FieldWrite> {
-        let expired = expiry::garbage(record, self.expired_by_ms());
+        let is_complete = self.horizon.is_some_and(|horizon| horizon.is_complete);
+        let garbage = if is_complete { expiry::garbage } else { expiry::garbage_before_edits };
+        let expired = garbage(record, self.expired_by_ms());
         if !expired.is_empty() {
             return expired;
         }
-        let is_complete = self.horizon.is_some_and(|horizon| horizon.is_complete);
         elements::garbage(record, &|sibling| is_complete && self.reached.includes(sibling.dot))
     }
 
