@@ -124,6 +124,7 @@ impl<'a> Reader<'a> {
         form.push_anchor(&mut self.path);
         self.add_marker()?;
         let anchor_len = self.path.len();
+        let id_len = anchor_len - array_len;
         let mut index = 0;
         self.items(place, depth, |reader, element| {
             let start = reader.stored.len();
@@ -135,7 +136,8 @@ impl<'a> Reader<'a> {
             if *form == ArrayForm::Set {
                 reader.add_marker()?;
             } else {
-                reader.count_path()?;
+                // A draft checks the path of the id even in a whole element.
+                reader.count_path().filter(|()| reader.path.len() + id_len <= FIELD_BYTES_MAX)?;
                 reader.positions.push((elements::position_field(&reader.path), index));
                 reader.split(element, depth + 1)?;
             }

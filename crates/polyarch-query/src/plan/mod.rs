@@ -44,7 +44,7 @@ const WIDE_LOOKUPS_MAX: usize = 8;
 /// An index of the sort is narrowed to the keys of another access if it has this many times their entries.
 const NARROWING_FACTOR: usize = 8;
 /// Reading a candidate costs as much as scanning this many documents.
-const SCANNED_PER_CANDIDATE: usize = 4;
+pub(crate) const SCANNED_PER_CANDIDATE: usize = 4;
 /// A document with more entries in one index is read instead, which has a limit of steps.
 const DECIDING_ENTRIES_MAX: usize = 128;
 

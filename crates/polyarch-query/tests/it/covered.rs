@@ -61,7 +61,7 @@ fn query() -> impl Strategy<Value = (&'static str, Value)> {
         functions.into_iter().for_each(|function| query[function] = json!(["/n"]));
         ("report", query)
     });
-    let others = one_of(json!([{}, {}, {"prefix": "1"}, {"start": "03"}, {"defaults": {"/shop": "north", "/n": 1}}]));
+    let others = one_of(json!([{}, {}, {"prefix": "1"}, {"start": "03"}, {"defaults": {"/shop": "North", "/n": 1}}]));
     (prop_oneof![totals, report], conditions(), others).prop_map(|((route, mut query), conditions, others)| {
         query["where"] = conditions.into();
         query.as_object_mut().unwrap().extend(others.as_object().unwrap().clone());

@@ -54,13 +54,13 @@ impl RemnantIndex {
         let mut keyspaces = self.keyspaces.lock();
         self.work_on(keyspace, keyspaces.entry(keyspace).or_default(), |remnants| {
             remnants.update(&self.view, usize::MAX)?;
-            while remnants.built_through.as_ref().is_some_and(|through| through <= after) {
-                remnants.build(&self.view.records)?;
-            }
+            remnants.build(&self.view.records)?;
             let rest = remnants.keys.range::<Bytes, _>((Bound::Excluded(after), Bound::Unbounded));
             let is_built = |key: &&Bytes| remnants.built_through.as_ref().is_none_or(|through| *key <= through);
             let keys: Vec<Bytes> = rest.take_while(is_built).take(STEP_LEN).cloned().collect();
-            let through = keys.get(STEP_LEN - 1).or(remnants.built_through.as_ref()).cloned();
+            // The build can be behind a cursor, which then stays where it is.
+            let built_through = remnants.built_through.as_ref().map(|through| through.max(after));
+            let through = keys.get(STEP_LEN - 1).or(built_through).cloned();
             Ok((keys, through))
         })
     }

@@ -8,13 +8,14 @@ use polyarch_protocol::query::{INDEX_PATHS_MAX, Query};
 
 use crate::service::reads::Found;
 
-/// The size of each value, default and list of fields.
+/// The size of each value, of the cursor, of the defaults and of the fields.
 const BYTES_MAX: usize = 256;
 
 /// Whether a query only gives a value for each path of an index, which then has its results in order.
 pub(super) fn is_lookup(found: &Found, query: &Query, granted: &[Bytes]) -> bool {
     let Query { conditions, options, .. } = query;
     let is_short = conditions.len() <= INDEX_PATHS_MAX
+        && query.after.as_ref().is_none_or(|after| after.len() <= BYTES_MAX)
         && options.fields.iter().map(|path| 1 + path.len()).sum::<usize>() <= BYTES_MAX
         && options.defaults.iter().map(|(path, value)| 1 + path.len() + value.len()).sum::<usize>() <= BYTES_MAX;
     // The entries of other keys could be many.

@@ -23,6 +23,7 @@ use super::access::permissions::Permissions;
 use super::admission::Client;
 use super::lua_rules::{RuleBudget, ScanPermit};
 use super::reads::Found;
+use super::usage::ScanTurn;
 use super::{Service, blocking};
 pub(crate) use cache::IndexCache;
 pub(crate) use indexes::{IndexMemory, Indexes};
@@ -107,18 +108,22 @@ impl Service {
         self.await_first_builds(&found, &query, until).await;
         let service = self.clone();
         let client = Some(permissions.client.clone());
-        let is_lookup = lookups::is_lookup(&found, &query, &granted) && self.indexes.is_idle(found.keyspace);
+        let is_lookup = lookups::is_lookup(&found, &query, &granted);
+        let keyspace = found.keyspace;
         let start = move |slice: &Slice| {
             let run = Run::new(select(&found, &query, granted)?, query)?;
             let mut task = Box::new(QueryTask { client, ..QueryTask::new(run, found) });
             task.advance(&service, slice).map(|is_done| (task, is_done))
         };
-        let (mut task, mut is_done) = if is_lookup {
-            let _permit = self.scan_permit(&permissions.client).await;
+        let permit = self.scan_permit(&permissions.client).await;
+        // An update of the indexes would wait for the queries that read them.
+        let is_current = || self.indexes.is_idle(keyspace) && self.view.index_backlog.len(keyspace) == Some(0);
+        let (mut task, mut is_done) = if is_lookup && is_current() {
+            let _permit = permit;
             start(&Slice { end: Instant::now() + LOOKUP_SLICE, ..Slice::start() })?
         } else {
             // Long conditions and cursors take time to parse.
-            self.in_slice(permissions, start).await?
+            with_permit(permit, start).await?
         };
         // Reading the rows of a cursor must not take all the time.
         if has_rows {
@@ -268,11 +273,17 @@ impl Service {
         permissions: &Permissions,
         work: impl FnOnce(&Slice) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let permit = self.scan_permit(&permissions.client).await;
-        let working = blocking(move || {
-            let _permit = ScanPermit::hold(permit);
-            work(&Slice::start())
-        });
-        working.await
+        with_permit(self.scan_permit(&permissions.client).await, work).await
     }
+}
+
+async fn with_permit<T: Send + 'static>(
+    permit: ScanTurn,
+    work: impl FnOnce(&Slice) -> Result<T, Refusal> + Send + 'static,
+) -> Result<T, Refusal> {
+    let working = blocking(move || {
+        let _permit = ScanPermit::hold(permit);
+        work(&Slice::start())
+    });
+    working.await
 }

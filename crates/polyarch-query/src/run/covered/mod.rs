@@ -2,7 +2,7 @@
 //!
 //! Totals need no order of keys, so `walk` visits the entries in the order of their values, and `sums` adds them up. A
 //! document is read only if its entry does not show the result: it has a deadline, a long value or a default, or it
-//! causes a warning. If that is true of most, the request starts again with its plan.
+//! causes a warning. If that is true of many, the request starts again with its plan.
 //!
 //! No cursor can continue such a walk, because a document could move across it between two requests. One request
 //! therefore finishes it. The memory limit of indexes bounds that time.
@@ -19,8 +19,8 @@ use polyarch_model::client::Refusal;
 use self::sums::{Outcome, Sums};
 use self::walk::Walk;
 use crate::index::Index;
-use crate::plan::Plan;
 use crate::plan::lookup::Lookup;
+use crate::plan::{Plan, SCANNED_PER_CANDIDATE};
 use crate::report::table::Table;
 use crate::run::divided::Workers;
 use crate::run::{Flow, Run};
@@ -30,8 +30,8 @@ use crate::warnings::Warnings;
 
 /// Reading a candidate costs as much as adding this many entries.
 const ENTRIES_PER_CANDIDATE: usize = 16;
-/// After this many reads, a walk ends if it reads most of its documents.
-const READS_MAX: u64 = 4_096;
+/// From the first of these numbers of reads on, a walk ends if a scan would be faster. At the second it ends in any case.
+const READS_MAX: [u64; 2] = [4_096, 65_536];
 
 pub(super) struct CoveredTotals {
     index: Arc<Index>,
@@ -113,7 +113,8 @@ impl Run {
         }
         let is_useful = covered.add_entries(&self.selection, workers.page_len().saturating_mul(4), &mut self.warnings);
         let reads = self.page.examined + covered.unread.len() as u64;
-        if !is_useful || (reads > READS_MAX && 2 * reads > covered.visited) {
+        let is_slow = reads > READS_MAX[0] && reads * SCANNED_PER_CANDIDATE as u64 > covered.visited;
+        if !is_useful || is_slow || reads > READS_MAX[1] {
             self.covered = None;
             self.cursor.table = self.cursor.table.as_ref().map(Table::emptied);
             self.warnings = Warnings::default();

@@ -154,7 +154,10 @@ impl Sums {
         self.repeated = None;
         let row = Row::of(flags, columns);
         let matches = if flags.is_uncertain { None } else { self.matches(&row, selection, warnings) };
-        let is_spelled = |one: &Grouping| matches!(flags.spelling(one.place), Spelling::Exact | Spelling::Date);
+        let is_spelled = |one: &Grouping| {
+            matches!(flags.spelling(one.place), Spelling::Exact | Spelling::Date)
+                && row.column(one.place, &one.path).is_some()
+        };
         if self.is_of_totals && matches != Some(false) && !self.by.iter().all(is_spelled) {
             return Err(Outcome::NeedsKeyOrder);
         }
