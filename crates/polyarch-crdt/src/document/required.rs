@@ -166,8 +166,12 @@ impl Required {
 
     /// Whether a stored object has no remnant. It is false for some that have none.
     pub(super) fn is_certainly_met(&self, record: &EncodedRecord<'_>) -> bool {
-        let has_tombstone = record.fields_from("-/").any(|one| tombstones::is_field(one.path));
-        !has_tombstone && self.patterns.iter().all(|pattern| is_certainly_met(pattern, record))
+        // Totals and marks sort before all values.
+        let has_sums = record.fields.first().is_none_or(|first| !first.path.starts_with(b"/"));
+        let has_tombstone = has_sums && record.fields_from("-/").any(|one| tombstones::is_field(one.path));
+        let is_met =
+            |pattern: &String| (!has_sums && is_in_each_element(pattern, record)) || is_certainly_met(pattern, record);
+        !has_tombstone && self.patterns.iter().all(is_met)
     }
 
     /// Omits the arrays, whole objects and elements of sets that are missing a member.
@@ -266,6 +270,37 @@ fn omit_object(
     if let Some(missing) = paths.find(|path| exists && !has_value(path)) {
         split.omit(object, missing, |path, sibling| is_member(path) || is_empty(path, sibling));
     }
+}
+
+/// Whether a pattern such as `/items/*/id` names a leaf of each element of a stored list.
+fn is_in_each_element(pattern: &str, record: &EncodedRecord<'_>) -> bool {
+    let Some(star) = pattern.bytes().position(|byte| byte == b'*') else { return false };
+    let list = &pattern[..star];
+    let member = &pattern.as_bytes()[star + 1..];
+    let has_two_names = list[1..].bytes().position(|byte| byte == b'/').is_some_and(|end| end + 2 == list.len())
+        && member.first() == Some(&b'/')
+        && !member[1..].contains(&b'/');
+    if !has_two_names {
+        return false;
+    }
+    let mut fields = record.fields_within(&list[..list.len() - 1]).map(|field| field.path.get(list.len()..));
+    let is_anchor = |rest: &[u8]| rest.starts_with(b"~[") && rest.ends_with(b"]") && !rest.contains(&b'/');
+    if !fields.next().flatten().is_some_and(|rest| is_anchor(rest) && !rest.starts_with(b"~[]")) {
+        return false;
+    }
+    let mut current = None;
+    let mut is_found = true;
+    for rest in fields.flatten() {
+        let Some((element, inner)) = rest.iter().position(|byte| *byte == b'/').map(|end| rest.split_at(end)) else {
+            return false;
+        };
+        if Some(element) != current && !std::mem::take(&mut is_found) {
+            return false;
+        }
+        current = Some(element);
+        is_found |= inner == member;
+    }
+    is_found
 }
 
 fn is_certainly_met(pattern: &str, record: &EncodedRecord<'_>) -> bool {

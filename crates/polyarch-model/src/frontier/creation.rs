@@ -1,6 +1,7 @@
-//! The changes that create a plain document, which are applied in one step.
+//! The changes that create a document, which are applied in one step.
 
 use polyarch_crdt::Record;
+use polyarch_crdt::document::elements;
 
 use crate::model::write_set::{Change, WriteSet};
 
@@ -10,17 +11,45 @@ pub(super) fn new_document(write_set: &WriteSet, first: usize) -> Option<Record>
     let changes = write_set.changes[first..].chunk_by(Change::shares_record).next()?;
     let keyspace = changes[0].keyspace;
     let is_document = changes.len() >= 2 && keyspace.is_of_clients() && !keyspace.is_redis();
-    if !is_document || !changes.iter().all(adds_member) || !changes.is_sorted_by(precedes_with_all_below) {
+    if !is_document || !changes.iter().all(|change| change.supersedes.is_empty() && change.effect.value().is_some()) {
+        return None;
+    }
+    let len = changes.iter().take_while(|change| change.field.as_str().starts_with('/')).count();
+    let (members, positions) = changes.split_at(len);
+    let has_one_shape = members.iter().all(is_usual) && members.is_sorted_by(precedes_in_one_shape);
+    let are_positions = positions.iter().all(|change| elements::element_of_position(&change.field).is_some());
+    if !has_one_shape || !are_positions || !positions.is_sorted_by(|one, next| one.field < next.field) {
         return None;
     }
     let values = changes.iter().map(|change| (&change.field, change.effect.value().expect("each adds a value")));
     Some(Record::of_values(write_set.dot, write_set.hlc, values))
 }
 
-/// The path of an element has a `~`.
-fn adds_member(change: &Change) -> bool {
-    let path = change.field.as_str().as_bytes();
-    path.starts_with(b"/") && !path.contains(&b'~') && change.supersedes.is_empty() && change.effect.value().is_some()
+/// Whether a path has no name below an anchor or an element of a set.
+fn is_usual(change: &Change) -> bool {
+    let path = change.field.as_str();
+    !has_tilde(path) || !path.split('/').rev().skip(1).any(has_no_members)
+}
+
+/// The path of an element has one.
+fn has_tilde(path: &str) -> bool {
+    path.as_bytes().contains(&b'~')
+}
+
+/// Whether a part of a path names an anchor or an element of a set.
+fn has_no_members(part: &str) -> bool {
+    part.starts_with("~[]") || (part.starts_with("~[") && part.ends_with(']'))
+}
+
+/// If this holds for all adjacent fields, no two fields have conflicting shapes.
+fn precedes_in_one_shape(one: &Change, next: &Change) -> bool {
+    let [path, next_path] = [one, next].map(|change| change.field.as_str());
+    if !has_tilde(path) && !has_tilde(next_path) {
+        return precedes_with_all_below(one, next);
+    }
+    let is_last = path.rsplit('/').next().is_some_and(has_no_members);
+    let precedes = if is_last { path < next_path } else { precedes_with_all_below(one, next) };
+    precedes && !elements::clash(path, next_path)
 }
 
 /// Whether a field, and every path below it, sorts before another field.
@@ -41,7 +70,28 @@ mod tests {
     use super::*;
     use crate::{Dependencies, Effect, Frontier, KeyspaceId, LedgerNotes, RecordKey, Records, StorageError};
 
-    const PATHS: [&str; 12] = ["", "+/a", "/a", "/a-b", "/a/b", "/a/c", "/a/~[]1", "/ab", "/b", "/c/d", "/d", "/e"];
+    const PATHS: [&str; 20] = [
+        "",
+        "+/a",
+        "/a",
+        "/a-b",
+        "/a/b",
+        "/a/c",
+        "/a/~[]",
+        "/a/~[]-1",
+        "/a/~[]/b",
+        "/a/~[]1",
+        "/a/~[id]",
+        "/a/~[id]1",
+        "/a/~[id]1.5/b",
+        "/a/~[id]1/b",
+        "/a/é",
+        "/ab",
+        "/c/d",
+        "@/a/~[]1",
+        "@/a/~[id]1",
+        "@/a/~[id]1/b/~[id]2",
+    ];
     const UNSEEN: Dot = Dot::new(Origin::new(2, 1), 1);
 
     #[derive(Debug, Default)]
@@ -86,10 +136,12 @@ mod tests {
     fn the_sorted_leaves_of_an_object_are_a_new_document() {
         let created = new_document(&write_set(["/a", "/ab", "/b/c", "/b/d"].map(put).into()), 0);
         assert_eq!(created.unwrap().fields().len(), 4);
+        let paths = ["/a", "/b/~[id]", "/b/~[id]1/id", "/c/~[]", "/c/~[]\"x\"", "@/b/~[id]1"];
+        assert_eq!(new_document(&write_set(paths.map(put).into()), 0).unwrap().fields().len(), 6);
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(1_000))]
+        #![proptest_config(ProptestConfig::with_cases(10_000))]
 
         #[test]
         fn one_step_has_the_effects_of_a_step_for_each_field(
