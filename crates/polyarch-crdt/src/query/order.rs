@@ -135,6 +135,7 @@ fn decimal_key(number: &Decimal) -> Vec<u8> {
 }
 
 /// The length of the key that these bytes begin with, or of all of them if they end within it.
+#[inline]
 pub fn key_len(bytes: &[u8]) -> usize {
     let len = match bytes {
         [2, ..] => 2,
@@ -146,7 +147,7 @@ pub fn key_len(bytes: &[u8]) -> usize {
             let magnitude = f64::from_bits(if bits >> 63 == 0 { !bits } else { bits }).abs();
             if magnitude >= FLOAT_EXACT_MAX { 11 } else { 9 }
         }
-        [3..=u8::MAX, ..] => bytes.iter().position(|byte| *byte == 0).map_or(bytes.len(), |end| end + 1),
+        [3..=u8::MAX, ..] => memchr::memchr(0, bytes).map_or(bytes.len(), |end| end + 1),
         _ => 1,
     };
     len.min(bytes.len())

@@ -87,12 +87,14 @@ impl Index {
         // Cloning an entry is cheapest while it is in the processor's cache.
         let mut unplaced = Vec::new();
         let mut bytes = 0;
+        let mut irregular = 0;
         while by_key.len() < count {
             let block = next_block()?;
             let mut rest = block.as_slice();
             while !rest.is_empty() {
                 let entry = take_entry(&mut rest)?;
                 bytes += entry.memory_bytes();
+                irregular += usize::from(entry.is_irregular());
                 unplaced.push(Some(entry.clone()));
                 by_key.push(ByKey(entry));
             }
@@ -107,7 +109,8 @@ impl Index {
         drop(unplaced);
         // From sorted input, `collect` builds a tree in linear time.
         let by_value = by_value.into_iter().collect();
-        let entries = Entries { by_value, by_key: by_key.into_iter().collect(), bytes, ..Entries::default() };
+        let entries =
+            Entries { by_value, by_key: by_key.into_iter().collect(), bytes, irregular, ..Entries::default() };
         let is_complete = entries.by_value.len() == count && entries.by_key.len() == count;
         *self.entries.get_mut() = entries;
         is_complete.then_some(self)

@@ -160,6 +160,10 @@ impl Entry {
         self.parts().0
     }
 
+    fn is_irregular(&self) -> bool {
+        self.flags() != Flags::default()
+    }
+
     /// Its flags, its columns and its key.
     #[inline]
     pub(crate) fn parts(&self) -> (Flags, &[u8], &[u8]) {
@@ -230,12 +234,18 @@ pub(crate) struct Entries {
     /// The same entries, for their removal. A changed record no longer has the values under which it was indexed.
     by_key: BTreeSet<ByKey>,
     bytes: usize,
+    /// The number of entries whose flags are not the default. Without any, equal columns stand for equal values.
+    irregular: usize,
     pub(crate) journals: Journals,
 }
 
 impl Entries {
     pub(crate) fn len(&self) -> usize {
         self.by_value.len()
+    }
+
+    pub(crate) fn are_regular(&self) -> bool {
+        self.irregular == 0
     }
 
     pub(crate) fn last_key(&self) -> &[u8] {
@@ -252,6 +262,7 @@ impl Entries {
         }
         for entry in outdated {
             self.bytes -= entry.memory_bytes();
+            self.irregular -= usize::from(entry.is_irregular());
             self.journals.note_removed(&entry);
             self.by_value.remove::<Entry>(&entry);
             self.by_key.remove(&ByKey(entry));
@@ -262,6 +273,7 @@ impl Entries {
 
     pub(crate) fn insert(&mut self, entry: Entry) {
         self.bytes += entry.memory_bytes();
+        self.irregular += usize::from(entry.is_irregular());
         self.journals.note_added(&entry);
         self.by_value.insert(entry.clone());
         self.by_key.insert(ByKey(entry));

@@ -30,6 +30,8 @@ use crate::warnings::Warnings;
 
 /// Reading a candidate costs as much as adding this many entries.
 const ENTRIES_PER_CANDIDATE: usize = 16;
+/// Visiting an entry costs as much as skipping this many.
+const SKIPPED_PER_VISIT: usize = 16;
 /// From the first of these numbers of reads on, a walk ends if a scan would be faster. At the second it ends in any case.
 const READS_MAX: [u64; 2] = [4_096, 65_536];
 
@@ -78,8 +80,18 @@ impl CoveredTotals {
 
     /// Adds the next entries. Returns false if they cannot give the result.
     fn add_entries(&mut self, selection: &Selection, limit: usize, warnings: &mut Warnings) -> bool {
+        let entries = self.index.entries.read();
+        if let Some(columns) = self.sums.repeated_columns() {
+            let skipped =
+                self.walk.skip_equal(&entries, &selection.range, columns, limit.saturating_mul(SKIPPED_PER_VISIT));
+            self.sums.repeat(skipped as u64);
+            self.visited += skipped as u64;
+            if skipped > 0 || self.walk.is_finished() {
+                return true;
+            }
+        }
         let mut is_useful = true;
-        self.walk.advance(&self.index.entries.read(), &selection.range, limit, |entry| {
+        self.walk.advance(&entries, &selection.range, limit, |entry| {
             self.visited += 1;
             match self.sums.add(entry, selection, warnings) {
                 Outcome::Done => {}
@@ -111,7 +123,7 @@ impl Run {
         if covered.walk.is_finished() {
             return Ok(self.finish_window(None));
         }
-        let is_useful = covered.add_entries(&self.selection, workers.page_len().saturating_mul(4), &mut self.warnings);
+        let is_useful = covered.add_entries(&self.selection, workers.page_len(), &mut self.warnings);
         let reads = self.page.examined + covered.unread.len() as u64;
         let is_slow = reads > READS_MAX[0] && reads * SCANNED_PER_CANDIDATE as u64 > covered.visited;
         if !is_useful || is_slow || reads > READS_MAX[1] {

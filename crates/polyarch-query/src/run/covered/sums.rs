@@ -18,6 +18,7 @@ use crate::warnings::{Usage, Warnings, is_quiet};
 
 /// The groups after which they are added to the table, which enforces the limits.
 const GROUPS_MAX: usize = 4_096;
+const RECENT_LEN: usize = 256;
 /// The length of `2026-03-01` and of `2026-03-01T09`.
 const DATE_BYTES: usize = 10;
 const HOUR_BYTES: usize = 13;
@@ -40,6 +41,8 @@ pub(super) struct Sums {
     groups: Vec<Group>,
     /// The place of each group, by its columns and the names of its periods.
     places: BTreeMap<Vec<u8>, usize>,
+    /// Some of those places by a hash, which spares most searches.
+    recent: Vec<usize>,
     /// The buffers of one entry.
     id: Vec<u8>,
     amounts: Vec<Option<Amount>>,
@@ -60,6 +63,7 @@ struct Grouping {
 }
 
 struct Group {
+    id: Vec<u8>,
     /// The order key of a group of totals.
     key: Vec<u8>,
     /// A group of totals has none if its documents have none.
@@ -116,6 +120,7 @@ impl Sums {
             is_of_totals: report.is_none(),
             groups: Vec::new(),
             places: BTreeMap::new(),
+            recent: vec![0; RECENT_LEN],
             id: Vec::new(),
             amounts: Vec::new(),
             repeated: None,
@@ -141,6 +146,19 @@ impl Sums {
             }
         }
         Outcome::Done
+    }
+
+    /// The columns of the last entry, if it was regular and further such entries only need counting.
+    pub(super) fn repeated_columns(&self) -> Option<&[u8]> {
+        let is_counted = self.measures.is_empty() && self.repeated.is_some_and(|(flags, _)| flags == Flags::default());
+        is_counted.then_some(&self.repeated_columns)
+    }
+
+    /// Counts that many such entries.
+    pub(super) fn repeat(&mut self, count: u64) {
+        if let Some((_, Some(place))) = self.repeated {
+            self.groups[place].count += count;
+        }
     }
 
     /// Finds the group of an entry that matches, and its amounts.
@@ -224,7 +242,13 @@ impl Sums {
             }
             self.columns.observe(one.place, &one.path, Usage::Group, column, warnings);
         }
+        let hash = self.id.iter().fold(0_usize, |hash, byte| hash.wrapping_mul(31).wrapping_add(usize::from(*byte)));
+        let recent = &mut self.recent[hash % RECENT_LEN];
+        if self.groups.get(*recent).is_some_and(|group| group.id == self.id) {
+            return Some(*recent);
+        }
         if let Some(place) = self.places.get(&self.id) {
+            *recent = *place;
             return Some(*place);
         }
         let mut values = Vec::new();
@@ -239,7 +263,13 @@ impl Sums {
         let key = self.by.first().map_or(ABSENT, |one| row.columns[one.place]).to_vec();
         let partial =
             |(function, ..): &(Aggregate, _, _)| Partial { millionths: 0, len: 0, others: initial(*function) };
-        self.groups.push(Group { key, values, count: 0, measures: self.measures.iter().map(partial).collect() });
+        self.groups.push(Group {
+            id: self.id.clone(),
+            key,
+            values,
+            count: 0,
+            measures: self.measures.iter().map(partial).collect(),
+        });
         self.places.insert(self.id.clone(), self.groups.len() - 1);
         Some(self.groups.len() - 1)
     }
@@ -252,7 +282,7 @@ impl Sums {
     pub(super) fn flush(&mut self, table: &mut Table) -> Result<(), Refusal> {
         self.places.clear();
         self.repeated = None;
-        for Group { key, values, count, measures } in self.groups.drain(..) {
+        for Group { key, values, count, measures, .. } in self.groups.drain(..) {
             let mut row = ReportRow::default();
             row.group = values.iter().map(document::text).collect();
             row.count = count;

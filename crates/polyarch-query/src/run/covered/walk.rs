@@ -5,10 +5,11 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use polyarch_crdt::query::successor;
 
 use crate::index::journal::Journal;
 use crate::index::search::is_in;
-use crate::index::{Entries, Entry};
+use crate::index::{Entries, Entry, Flags};
 use crate::selection::KeyRange;
 
 /// It meets a document that has one entry exactly once, whatever changes meanwhile.
@@ -41,6 +42,30 @@ impl Walk {
 
     pub(super) fn is_finished(&self) -> bool {
         self.spans.is_empty()
+    }
+
+    /// Passes the next entries, up to a limit, if their columns are these and stand for the same values. Returns their
+    /// number. It only follows the tree, so it is much faster than a visit.
+    pub(super) fn skip_equal(&mut self, entries: &Entries, allowed: &KeyRange, columns: &[u8], limit: usize) -> usize {
+        let (Order::ByValue(journal), Some(span)) = (&self.order, self.spans.first_mut()) else { return 0 };
+        if !entries.are_regular() || !allowed.is_everything() || !span.start.starts_with(columns) {
+            return 0;
+        }
+        let mut equal = span.start.clone()..successor(columns).min(span.end.clone());
+        let mut rest = entries.range(&equal, false);
+        let live = rest.by_ref().take(limit).count();
+        if let Some(next) = rest.next() {
+            equal.end = Borrow::<[u8]>::borrow(next).to_vec();
+        }
+        let journal = journal.lock();
+        let passed = (Bound::Included(&equal.start[..]), Bound::Excluded(&equal.end[..]));
+        if journal.removed.range::<[u8], _>(passed).any(|entry| entry.flags() != Flags::default()) {
+            return 0;
+        }
+        let [added, removed] = [&journal.added, &journal.removed].map(|set| set.range::<[u8], _>(passed).count());
+        span.start = equal.end;
+        self.spans.retain(|span| span.start < span.end);
+        live + removed - added
     }
 
     /// Passes about `limit` entries.
@@ -122,6 +147,28 @@ mod tests {
                 walk.advance(&entries, &allowed, limit, |entry| *visits.entry(entry.key()[0]).or_default() += 1);
             }
             prop_assert_eq!(visits, (0..end.unwrap_or(24)).map(|key| (key, 1)).collect::<BTreeMap<_, u32>>());
+        }
+
+        #[test]
+        fn skipped_entries_count_as_they_were_at_the_start(moves in vec((0..40_u8, 1..3_u8), 40), limit in 1..5_usize) {
+            let mut entries = Entries::default();
+            (0..40).for_each(|key| entries.set(&[key], [vec![1 + key % 2]].into(), Flags::default()));
+            let allowed = KeyRange { prefixes: vec![Default::default()], start: Default::default(), end: None };
+            let mut walk = Walk::new(&entries, Vec::from([vec![1]..vec![3]]), &allowed);
+            let mut counts = [0; 3];
+            let mut visits = 0;
+            for (key, value) in moves {
+                entries.set(&[key], [vec![value]].into(), Flags::default());
+                if !walk.is_finished() {
+                    walk.advance(&entries, &allowed, 1, |entry| {
+                        counts[usize::from(entry.columns()[0])] += 1;
+                        visits += 1;
+                    });
+                }
+                (1..3).for_each(|value| counts[usize::from(value)] += walk.skip_equal(&entries, &allowed, &[value], limit));
+            }
+            prop_assert!(walk.is_finished() && visits < 40);
+            prop_assert_eq!(counts, [0, 20, 20]);
         }
     }
 }
