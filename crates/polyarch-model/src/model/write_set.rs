@@ -209,7 +209,7 @@ impl WriteSet {
     /// It copies no change, and checks nothing.
     pub(crate) fn peek(
         bytes: &[u8],
-        is_wanted: Option<impl Fn(KeyspaceId, &[u8]) -> bool>,
+        is_wanted: Option<&impl Fn(KeyspaceId, &[u8]) -> bool>,
     ) -> Result<(Dot, Hlc, Dependencies, bool), WriteSetError> {
         let is_by_record = versioned(bytes)?.0 == VERSION_BY_RECORD;
         let mut rest = body(bytes)?;
@@ -217,7 +217,7 @@ impl WriteSet {
             let (dot, hlc) = take(&mut rest)?;
             let count: Option<usize> = is_by_record.then(|| take(&mut rest)).transpose()?;
             let dependencies = take(&mut rest)?;
-            let Some(is_wanted) = &is_wanted else { return Ok((dot, hlc, dependencies, false)) };
+            let Some(is_wanted) = is_wanted else { return Ok((dot, hlc, dependencies, false)) };
             let mut left = count.map_or_else(|| take(&mut rest), Ok)?;
             while left > 0 {
                 let (keyspace, key) = take(&mut rest)?;

@@ -101,7 +101,7 @@ impl FilteredLog {
         let filter = &self.filter;
         let has_keys = !filter.keys.is_empty() || !filter.marks.is_empty();
         let is_wanted = |keyspace, key: &[u8]| filter.has_key(keyspace, key);
-        let (dot, hlc, dependencies, has_key) = WriteSet::peek(&bytes, has_keys.then_some(is_wanted))?;
+        let (dot, hlc, dependencies, has_key) = WriteSet::peek(&bytes, has_keys.then_some(&is_wanted))?;
         if filter.until.as_ref().is_some_and(|until| !until.includes(dot)) {
             return Ok(());
         }
