@@ -1,5 +1,7 @@
 //! Required fields and declared forms on the command line.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use crate::support::{Cluster, EQUAL_MAX};
@@ -235,4 +237,41 @@ fn an_export_reports_the_conflicts_that_it_omits() {
     declare_shop(&cluster);
     concurrently(&cluster, &[r#"put shop a {"name":"tea"}"#], &[r#"put shop a {"name":"cup"}"#]);
     cluster.at(1, "export shop").ok().says("open conflicts in 1 document");
+}
+
+/// The documents fill several pages of the index of remnants. Each step changes which of them have one.
+#[test]
+fn the_listed_remnants_are_the_documents_that_an_export_omits() {
+    let mut cluster = Cluster::start(1);
+    let mut stored = BTreeSet::new();
+    cluster.at(1, "keyspace create shop --kind doc").ok();
+    let steps =
+        ["require shop /a --force", "", "restart", "require shop /b --force", "require shop /a --remove", "restart"];
+    for (round, step) in steps.into_iter().enumerate() {
+        let mut lines = String::new();
+        for number in (0..2_500).filter(|number| round == 0 || number % 97 == round) {
+            let key = format!("{number:04}");
+            let mut document = json!({"a": 1, "b": 1, "round": round});
+            let omitted = if round == 0 { ["a", "b", "a", "c"][number % 4] } else { "c" };
+            document.as_object_mut().unwrap().remove(omitted);
+            lines += &format!("{}\n", json!({"key": key, "document": document}));
+            stored.insert(key);
+        }
+        cluster.at_with_input(1, "import shop - --replace", lines.as_bytes()).ok();
+        match step {
+            "" => {}
+            "restart" => {
+                cluster.node(1).kill();
+                cluster.node(1).serve();
+            }
+            _ => _ = cluster.at(1, &format!("keyspace {step}")).ok(),
+        }
+        let keys = |line: &str| -> BTreeSet<String> {
+            let lines = cluster.at(1, line).ok().json_lines().into_iter();
+            lines.filter(|one| one["state"] != "settled").map(|one| one["key"].as_str().unwrap().to_owned()).collect()
+        };
+        let listed = keys("conflicts list --all");
+        assert!(listed.len() > 500, "{step}");
+        assert_eq!(listed, &stored - &keys("export shop"), "{step}");
+    }
 }
