@@ -41,10 +41,9 @@ fn check_isolation(node: &Api, keyspace: &str) {
         let report = red.post(&format!("/keyspaces/{keyspace}/report"), json!({"prefix": prefix})).ok();
         let counted = red.post(&format!("/keyspaces/{keyspace}/totals"), json!({"prefix": prefix, "sum": "/n"})).ok();
         assert_eq!(report["rows"][0]["count"], counted["totals"][0]["count"]);
-        assert_eq!(
-            json!([counted["totals"][0]["count"], counted["examined"]]),
-            json!([expected.len(), expected.len()])
-        );
+        // The index has all that this sum needs.
+        let examined = if counted["index"].is_null() { expected.len() } else { 0 };
+        assert_eq!(json!([counted["totals"][0]["count"], counted["examined"]]), json!([expected.len(), examined]));
     }
 }
 
