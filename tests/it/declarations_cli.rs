@@ -251,13 +251,13 @@ fn the_listed_remnants_are_the_documents_that_an_export_omits() {
         let mut lines = String::new();
         for number in (0..2_500).filter(|number| round == 0 || number % 97 == round) {
             let key = format!("{number:04}");
-            let mut document = json!({"a": 1, "b": 1, "round": round});
+            let mut document = json!({"key": key, "a": 1, "b": 1, "round": round});
             let omitted = if round == 0 { ["a", "b", "a", "c"][number % 4] } else { "c" };
             document.as_object_mut().unwrap().remove(omitted);
-            lines += &format!("{}\n", json!({"key": key, "document": document}));
+            lines += &format!("{document}\n");
             stored.insert(key);
         }
-        cluster.at_with_input(1, "import shop - --replace", lines.as_bytes()).ok();
+        cluster.at_with_input(1, "import shop - --key-field key --replace", lines.as_bytes()).ok();
         match step {
             "" => {}
             "restart" => {
