@@ -46,6 +46,6 @@ fn a_node_from_0_8_0_and_an_upgraded_one_store_and_count_the_same_orders() {
             assert_eq!(cluster.at(id, &format!("get orders {key}")).ok().json(), order);
         }
         let report = cluster.at(id, "report orders --by /shop --sum /total").ok();
-        assert!(report.text().ends_with("2      39.98\n"), "{}", report.text());
+        assert!(report.text().ends_with("\t2\t39.98\n"), "{}", report.text());
     }
 }
