@@ -79,6 +79,10 @@ impl KeyRange {
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        // With AVX-512, `memcmp` takes over 100 ns for an empty slice, whose address is not mapped.
+        if self.is_everything() {
+            return true;
+        }
         let last = self.prefixes.partition_point(|prefix| **prefix <= *key).checked_sub(1);
         last.is_some_and(|last| key.starts_with(&self.prefixes[last]))
             && *self.start <= *key
