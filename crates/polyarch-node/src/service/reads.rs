@@ -179,10 +179,16 @@ impl Service {
         if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
             return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind, action: "expiry".to_owned() });
         }
-        let record = self.view.records.get(&RecordKey::new(keyspace, key));
-        let record = record.map_err(unreadable)?;
+        let key = RecordKey::new(keyspace, key);
+        let stored = self.view.records.get_stored(&key).map_err(unreadable)?;
         let now_ms = self.view.expiry_clock();
         let required = &found.declarations().required;
+        // Over HTTP, each read of a keyspace with lists asks for this. Most of its documents have no deadline.
+        if stored.postcard().is_some_and(|bytes| document::InPlace::new(bytes, required).is_some()) {
+            let lifetime = lifetime_at(Some(expiry::NEVER), now_ms);
+            return Ok(Response::Lifetime { lifetime, token: self.view.published().token });
+        }
+        let record = self.view.records.decode(&key, &stored).map_err(unreadable)?;
         let is_remnant = !required.is_empty() && required.split(&record.visible(now_ms)).kept.is_deleted();
         let lifetime = lifetime_at(expiry::inherited_deadline(&record, now_ms).filter(|_| !is_remnant), now_ms);
         Ok(Response::Lifetime { lifetime, token: self.view.published().token })
