@@ -86,7 +86,8 @@ def without_absent(value: Any, plain: Any) -> Any:
     value = unwrapped(value)
     if isinstance(plain, dict):
         found = members_in_json(value, plain)
-        absent = fields_without_null(type(value))
+        model: Any = type(value)
+        absent = fields_without_null(model)
         result = plain | {name: without_absent(one.value, plain[name]) for name, one in found.items()}
         for name, one in found.items():
             if result[name] is None and one.name in absent:
@@ -102,6 +103,7 @@ def fields_without_null(model: Any) -> frozenset[str]:
     """The fields of a class that have the default `None`, and a type that rejects it."""
     from pydantic import TypeAdapter, ValidationError
 
+    types: dict[str, Any]
     if dataclasses.is_dataclass(model):
         types = {field.name: field.type for field in dataclasses.fields(model) if field.default is None}
     else:
