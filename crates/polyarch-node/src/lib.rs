@@ -39,6 +39,7 @@
 
 mod channels;
 mod config;
+mod directory;
 mod driver;
 mod embedded;
 mod error;
@@ -49,6 +50,7 @@ mod metrics;
 mod node;
 mod peers;
 mod placements;
+mod random;
 mod redis;
 mod request;
 mod security;
@@ -58,6 +60,7 @@ mod telemetry;
 mod view;
 
 pub use config::bootstrap::BootstrapConfig;
+pub use config::derived::HAS_SEEDED_BUGS;
 pub use config::gateway::{Gateway, GatewayConfig};
 pub use config::host::HostConfig;
 pub use config::jwt::JwtConfig;
@@ -70,12 +73,13 @@ pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
 };
+pub use directory::identity::NodeIdentity;
 pub use embedded::{Invitation, InvitationDraft, InvitationError, TestCluster};
 pub use error::StartError;
 pub use lifecycle::bootstrap::{bootstrap, bootstrap_from_sites};
 pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
-pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
+pub use lifecycle::init::{Founded, init, join, restore_is_unfinished};
 pub use lifecycle::placements::placement_directories;
 pub use lifecycle::purge::{PurgeDataError, purge};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
@@ -138,31 +142,4 @@ pub mod api {
     pub use polyarch_protocol::redis::{DatabaseId, Replies};
     pub use polyarch_protocol::users::{Access, Grant, Role, UserChange};
     pub use polyarch_redis::{ErrorReply, Invocation, Value};
-}
-
-/// Whether this build has the cargo feature `seeded-bugs`, with which an environment variable can switch off durability.
-/// Such a build is for tests only.
-pub const HAS_SEEDED_BUGS: bool = cfg!(feature = "seeded-bugs");
-
-/// Reads records on any thread.
-pub(crate) type Reader = polyarch_store::StateReader<polyarch_store::state::DiskState>;
-/// Reads the log on any thread.
-pub(crate) type LogReader = polyarch_store::log::LogReader<polyarch_store::files::Directory>;
-
-/// Random bytes from the system.
-///
-/// # Panics
-/// When the system provides no random numbers, without which epochs would not be unique.
-pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).expect("the system gives random numbers");
-    bytes
-}
-
-pub(crate) fn random_u64() -> u64 {
-    u64::from_le_bytes(random_bytes())
-}
-
-pub(crate) fn random_u128() -> u128 {
-    u128::from(random_u64()) << 64 | u128::from(random_u64())
 }

@@ -45,7 +45,7 @@ impl Inquiries {
 impl CallRouter {
     /// The response of a member, unless there is no route to it, or none arrives in time.
     pub(crate) async fn inquire(&self, member: u32, frame: Bytes, timeout: Duration) -> Option<Bytes> {
-        let number = crate::random_u64();
+        let number = crate::random::random_u64();
         let (sender, response) = oneshot::channel();
         self.inquiries.sent.lock().retain(|_, caller| !caller.is_closed());
         self.inquiries.sent.lock().insert((member, number), sender);

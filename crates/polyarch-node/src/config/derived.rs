@@ -10,7 +10,7 @@ use polyarch_store::{CheckpointConfig, LedgerBounds, StoreConfig};
 use polyarch_transport::TransportConfig;
 
 use super::NodeConfig;
-use crate::{random_u64, random_u128};
+use crate::random::{random_u64, random_u128};
 
 /// The current time, for use before the driver starts.
 pub(crate) fn now() -> Now {
@@ -110,3 +110,7 @@ pub(crate) fn transport_config(config: &NodeConfig) -> TransportConfig {
         ..defaults
     }
 }
+
+/// Whether this build has the cargo feature `seeded-bugs`, with which an environment variable can switch off durability.
+/// Such a build is for tests only.
+pub const HAS_SEEDED_BUGS: bool = cfg!(feature = "seeded-bugs");

@@ -8,7 +8,7 @@ use polyarch_protocol::{Durability, Input, LogPosition, Now, Replica, Storage};
 use polyarch_store::DiskStore;
 
 use crate::channels::ToDriverSender;
-use crate::lifecycle::markers::Markers;
+use crate::directory::markers::Markers;
 use crate::telemetry::events::EventLog;
 use crate::telemetry::latency::Latencies;
 use crate::view::index_backlog::IndexBacklog;

@@ -56,7 +56,7 @@ use crate::channels::ToDriver;
 use crate::channels::answers::Outbox;
 use crate::channels::link::Control;
 use crate::config::settings::NodeSettings;
-use crate::lifecycle::availability_files::AvailabilityFiles;
+use crate::directory::availability_files::AvailabilityFiles;
 use crate::view::availability::Availability;
 use background_scans::BackgroundScans;
 use catch_up::CatchUp;

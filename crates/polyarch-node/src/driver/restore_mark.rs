@@ -6,7 +6,7 @@ use polyarch_protocol::Input;
 use tracing::warn;
 
 use super::committer::Committer;
-use crate::lifecycle::restore::RESTORED_FILE;
+use crate::directory::RESTORED_FILE;
 
 /// Writes the mark, and then deletes the file that requests it.
 pub(super) struct RestoreMark {

@@ -21,8 +21,8 @@ use super::quorum::{QuorumTracker, Rejoin};
 use crate::channels::call_router::CallRouter;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::settings::{NodeSettings, RestartCheck};
-use crate::lifecycle::purge::{RAFT_DIRECTORY, recover_raft_log};
-use crate::random_u64;
+use crate::directory::raft_log::{RAFT_DIRECTORY, recover_raft_log};
+use crate::random::random_u64;
 use crate::telemetry::stalls::Stalls;
 
 /// How long a stopping node waits for its voter. A runtime that nothing drives would never end it.

@@ -16,8 +16,8 @@ use super::invitation::{Founding, Relation};
 use super::{Invitation, setup_error};
 use crate::config::NodeConfig;
 use crate::config::settings::{self, NodeSettings};
+use crate::directory::identity::NodeIdentity;
 use crate::error::StartError;
-use crate::lifecycle::init::NodeIdentity;
 
 pub(super) const PROFILE: &str = "client.toml";
 const PROFILE_HEADER: &str = "# The node updates this file at each start, unless you remove this line.\n";
@@ -113,7 +113,7 @@ impl NodeDirectory {
             return Ok(());
         }
         let claim = fs::read_to_string(certs.join(CLAIM)).ok().and_then(|text| text.parse().ok());
-        let claim: u128 = claim.unwrap_or_else(crate::random_u128);
+        let claim: u128 = claim.unwrap_or_else(crate::random::random_u128);
         write(&certs, CLAIM, &claim.to_string())?;
         let keys = invitation.redeem(claim.to_be_bytes()).await?;
         write(&certs, "ca.pem", &invitation.0.ca)?;

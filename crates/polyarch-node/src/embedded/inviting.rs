@@ -57,7 +57,8 @@ impl InvitationDraft {
         let credentials =
             Credentials::load(CertificateFiles::of_authority(directory).certificate, node, node.with_extension("key"))?;
         let server_id = credentials.identity().server_id().unwrap_or_default();
-        let name = InvitationName::new(server_id, replaces, &credentials.key_fingerprint().0, crate::random_u64());
+        let name =
+            InvitationName::new(server_id, replaces, &credentials.key_fingerprint().0, crate::random::random_u64());
         let keys = Keys { node: read_pair(node)?, gateway: gateway.map(read_pair).transpose()? };
         Ok(Self {
             name,

@@ -10,14 +10,13 @@ use tracing::{error, info, warn};
 
 use crate::config::derived::{now, replica_config, store_config};
 use crate::config::settings::{NodeSettings, RestartCheck};
+use crate::directory::availability_files::AvailabilityFiles;
+use crate::directory::identity::NodeIdentity;
+use crate::directory::markers::Markers;
 use crate::error::StartError;
 use crate::host::descriptors;
-use crate::lifecycle::availability_files::AvailabilityFiles;
-use crate::lifecycle::init::NodeIdentity;
-use crate::lifecycle::markers::Markers;
 use crate::lifecycle::rebuild::rebuild_if_requested;
-use crate::view::Published;
-use crate::{LogReader, Reader};
+use crate::view::{LogReader, Published, Reader};
 
 /// An open data directory.
 pub(crate) struct Data {

@@ -138,7 +138,7 @@ impl Instance {
                 passwords: process.passwords.clone(),
                 certificates: process.certificates.clone(),
                 audit: Arc::new(AuditTrail::new(&config.data_dir)),
-                cursor_key: crate::random_bytes(),
+                cursor_key: crate::random::random_bytes(),
             },
             sites: Sites::new(router.clone()),
             redis: Redis { scripts, script_runs: script_runs.clone(), broker: broker.clone(), router },

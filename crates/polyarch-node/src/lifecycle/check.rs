@@ -6,9 +6,10 @@ use polyarch_transport::Credentials;
 
 use super::admin_password::admin_password;
 use super::bootstrap::NO_FOUNDER;
-use super::init::{NodeIdentity, check_vacant, credentials, identified};
+use super::init::{check_vacant, credentials, identified};
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
+use crate::directory::identity::NodeIdentity;
 use crate::error::StartError;
 use crate::security::certificates::{expiry_alarms, gateway_expiry_alarm};
 use crate::security::jwt::Verifier;

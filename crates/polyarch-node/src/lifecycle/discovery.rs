@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::peers::links::SERVER_ID_QUERY;
-use crate::random_u128;
+use crate::random::random_u128;
 
 /// How long a peer may take to report its identity.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);

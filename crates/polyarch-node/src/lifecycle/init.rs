@@ -7,97 +7,28 @@ use polyarch_crdt::ClusterKey;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::users::{PasswordHash, Role, UserChange, UserUpdate};
-use polyarch_protocol::{Input, Level, Output, Replica, RequestTag, StorageError, Topology, one_line};
+use polyarch_protocol::{Input, Level, Output, Replica, RequestTag, StorageError, Topology};
 use polyarch_store::files::{Directory, Files, is_system_entry};
 use polyarch_store::{DirectoryLock, DiskStore, OpenError};
 use polyarch_transport::Credentials;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::discovery::{Member, Wait, ask_any, in_use_max, no_answer};
 use crate::config::NodeConfig;
 use crate::config::derived::{now, replica_config, store_config};
 use crate::config::placement::PLACEMENTS_DIRECTORY;
+use crate::directory::VOTERS_PENDING_FILE;
+use crate::directory::identity::{IDENTITY_FILE, NodeIdentity, identity};
 use crate::error::StartError;
-use crate::service::first_voters;
+use crate::random::{random_u64, random_u128};
 use crate::tasks::boxed::Boxed;
-use crate::{random_u64, random_u128};
 
-pub(crate) const IDENTITY_FILE: &str = "identity.toml";
 /// `identity.toml` of a directory that is not restored yet.
 pub(crate) const RESTORING_FILE: &str = "restoring.toml";
 /// `identity.toml` of a directory whose cluster is not created yet.
 const FOUNDING_FILE: &str = "founding.toml";
-/// The format of a directory that all releases can open.
-const FIRST_FORMAT: u32 = 1;
-/// The format of a directory whose cluster has finished its upgrade to this release.
-const NEWEST_FORMAT: u32 = Level::NEWEST.data_format();
-
 /// The pause before `join` asks again whether its server id is in use.
 const IN_USE_PAUSE: Duration = Duration::from_millis(500);
-
-/// `identity.toml`: the node that owns a data directory. Written by `init`, `join` or `restore`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct NodeIdentity {
-    /// Version of the directory's layout.
-    pub format: u32,
-    /// The cluster's name, as in its certificates.
-    pub cluster: String,
-    /// The cluster's id: 32 hexadecimal digits, generated at its initialization.
-    pub cluster_id: String,
-    /// This node's server id, as in its certificate.
-    pub server_id: u32,
-}
-
-impl NodeIdentity {
-    /// Reads the identity of a data directory; `None` when it has none yet.
-    ///
-    /// # Errors
-    /// When the file exists and is invalid.
-    pub fn read(directory: &Path) -> Result<Option<Self>, StartError> {
-        let path = directory.join(IDENTITY_FILE);
-        let text = match std::fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(StartError::Identity { path, problem: error.to_string() }),
-        };
-        Self::parse(&text).map(Some).map_err(|problem| StartError::Identity { path, problem })
-    }
-
-    /// Reads the text of the file.
-    ///
-    /// # Errors
-    /// A description of the problem, if the text is invalid.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        match toml::from_str::<Self>(text) {
-            Ok(identity) if identity.format > NEWEST_FORMAT => Err(format!(
-                "it has format version {}, but this binary supports up to version {NEWEST_FORMAT}",
-                identity.format
-            )),
-            Ok(identity) if identity.format >= FIRST_FORMAT && identity.parsed_cluster_id().is_some() => Ok(identity),
-            Ok(_) => Err("it contains invalid values".to_owned()),
-            Err(error) => Err(one_line(error.message())),
-        }
-    }
-
-    /// The cluster's id.
-    pub fn parsed_cluster_id(&self) -> Option<ClusterId> {
-        u128::from_str_radix(&self.cluster_id, 16).ok().map(ClusterId)
-    }
-
-    fn write(&self, directory: &Path) -> Result<(), StartError> {
-        self.write_as(IDENTITY_FILE, directory)
-    }
-
-    pub(crate) fn write_as(&self, file: &str, directory: &Path) -> Result<(), StartError> {
-        let problem = |problem: String| StartError::Identity { path: directory.join(file), problem };
-        let text = toml::to_string(self).map_err(|error| problem(error.to_string()))?;
-        let text = format!("# Identifies the node that owns this directory. Do not change or copy this file.\n{text}");
-        let files = Directory::open(directory).map_err(|error| problem(error.to_string()))?;
-        files.write_atomically(file, text.as_bytes()).map_err(|error| problem(error.to_string()))
-    }
-}
 
 /// The result of [`init`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,7 +105,7 @@ pub(super) fn found(
     write_first_records(&mut replica, level, founding.admin, founding.topology)?;
     let committed = Directory::existing(directory).and_then(|files| {
         if founding.has_voters {
-            files.write_atomically(first_voters::MARKER_FILE, b"")?;
+            files.write_atomically(VOTERS_PENDING_FILE, b"")?;
         }
         // Last, so that a directory with an identity is completely initialized.
         files.rename(FOUNDING_FILE, IDENTITY_FILE)?;
@@ -295,10 +226,6 @@ pub(crate) fn identified(config: &NodeConfig) -> Result<(Credentials, NodeIdenti
             wanted: format!("server {server_id} of cluster {cluster}"),
         }),
     }
-}
-
-pub(crate) fn identity(cluster: String, cluster_id: ClusterId, server_id: u32) -> NodeIdentity {
-    NodeIdentity { format: FIRST_FORMAT, cluster, cluster_id: cluster_id.to_string(), server_id }
 }
 
 pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {

@@ -10,9 +10,10 @@ use polyarch_protocol::peer::ClusterId;
 use polyarch_store::files::{Directory, Files};
 use polyarch_transport::PlacementName;
 
-use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials_of_any_date, found, identity, unusable};
+use super::init::{Founding, adopt, check_vacant, credentials_of_any_date, found, unusable};
 use crate::config::NodeConfig;
 use crate::config::placement::PLACEMENTS_DIRECTORY;
+use crate::directory::identity::{NodeIdentity, identity};
 use crate::error::StartError;
 
 /// A directory that is being deleted. No placement can have this name.

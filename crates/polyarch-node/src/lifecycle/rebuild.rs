@@ -5,8 +5,8 @@ use std::path::Path;
 use polyarch_store::{Rebuild, StoreConfig};
 use tracing::warn;
 
-use super::availability_files::AvailabilityFiles;
-use super::markers::discard_confirmation;
+use crate::directory::availability_files::AvailabilityFiles;
+use crate::directory::markers::discard_confirmation;
 use crate::error::StartError;
 
 /// Prepares the rebuild, if one was requested, and returns the damage that caused it.

@@ -12,9 +12,9 @@ use polyarch_store::{
 
 use crate::config::NodeConfig;
 use crate::config::derived::store_config;
+use crate::directory::availability_files::AvailabilityFiles;
 use crate::error::StartError;
 use crate::host::descriptors;
-use crate::lifecycle::availability_files::AvailabilityFiles;
 use crate::lifecycle::init::identified;
 
 /// Bytes of write sets that are read at a time.
@@ -85,7 +85,7 @@ pub fn repair(
 ) -> Result<RepairReport, RepairDataError> {
     descriptors::ensure_enough()?;
     identified(config)?;
-    super::markers::discard_confirmation(&config.data_dir)?;
+    crate::directory::markers::discard_confirmation(&config.data_dir)?;
     // Such a request relies on the log that the repair replaces.
     Rebuild::withdraw(&config.data_dir).map_err(|source| RepairError::Io { path: config.data_dir.clone(), source })?;
     Ok(polyarch_store::repair(&config.data_dir, &store_config(config), parting, may_continue)?)

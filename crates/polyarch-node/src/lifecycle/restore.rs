@@ -23,16 +23,14 @@ use crate::config::NodeConfig;
 use crate::config::derived::store_config;
 use crate::config::placement::PLACEMENTS_DIRECTORY;
 use crate::config::settings::NodeSettings;
+use crate::directory::RESTORED_FILE;
+use crate::directory::identity::{IDENTITY_FILE, NodeIdentity, identity};
 use crate::error::StartError;
 use crate::lifecycle::init::{
-    IDENTITY_FILE, NodeIdentity, RESTORING_FILE, check_vacant, credentials, identified, identity, lock_vacant,
-    restore_is_unfinished,
+    RESTORING_FILE, check_vacant, credentials, identified, lock_vacant, restore_is_unfinished,
 };
 use crate::lifecycle::placements::{create_directories, identity_in};
 use crate::security::audit::AuditTrail;
-
-/// Exists from a restore until the node has marked it in the history.
-pub(crate) const RESTORED_FILE: &str = "restored";
 
 /// The result of [`restore`].
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,13 +12,14 @@ use tracing::{error, info};
 use super::{Node, NodeBuilder};
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
+use crate::directory::identity::NodeIdentity;
 use crate::driver::RestartVotes;
 use crate::error::StartError;
 use crate::host::addresses::Addresses;
 use crate::host::descriptors;
 use crate::instance::data::Data;
 use crate::instance::{Instance, Process};
-use crate::lifecycle::init::{NodeIdentity, identified};
+use crate::lifecycle::init::identified;
 use crate::lifecycle::placements::stored;
 use crate::metrics::{self, Monitor};
 use crate::peers::dialling::Seed;
@@ -35,7 +36,7 @@ impl Node {
     pub(super) fn start_with(settings: &NodeSettings, builder: NodeBuilder) -> Result<Self, StartError> {
         let NodeSettings { config, network, .. } = settings;
         let NodeBuilder { rules, dropped_log_lines, loads_from_sites, .. } = builder;
-        if crate::HAS_SEEDED_BUGS {
+        if crate::config::derived::HAS_SEEDED_BUGS {
             error!(
                 "TEST BUILD with seeded bugs: POLYARCH_SEEDED_BUG can make it LOSE DATA. Never use it in production"
             );

@@ -15,7 +15,7 @@ use tracing::Instrument;
 use super::dial_log::DialLog;
 use super::links::{DialConfig, Links};
 use crate::channels::link::Targets;
-use crate::random_u64;
+use crate::random::random_u64;
 
 /// While links are up, the configured addresses are dialled again after this multiple of the maximum backoff.
 const SEEDS_PAUSE_TIMES: u32 = 3;

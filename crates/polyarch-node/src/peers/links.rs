@@ -30,6 +30,7 @@ use crate::channels::call_router::CallRouter;
 use crate::channels::calls::CallQueue;
 use crate::channels::link::{Control, LinkHandle, NewestFeed, Targets};
 use crate::channels::{ToDriver, ToDriverSender};
+use crate::config::CompressionConfig;
 use crate::peers::backlog::{Backlog, StreamLimits};
 use crate::peers::call_stream::{read_calls, write_calls};
 use crate::peers::dial_log::DialLog;
@@ -38,8 +39,7 @@ use crate::peers::feed_reader::FeedReader;
 use crate::peers::last_addresses::LastAddresses;
 use crate::peers::snapshots::{Donor, give_up};
 use crate::redis::pubsub::Broker;
-use crate::tasks::long_work::work_on_log;
-use crate::{CompressionConfig, LogReader};
+use crate::view::{LogReader, work_on_log};
 
 /// The most control messages that may be queued for a link. A peer that lets more accumulate loses the link.
 const CONTROL_MESSAGES_MAX: usize = 256;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{FieldRules, KeyspaceKind, MemberChange};
+use polyarch_protocol::client::Refusal;
 use polyarch_protocol::client::{
     BucketScan, PageRead, RecordRead, RequestClass, Response, ScanRequest, StatePage, StateRequest, WatchRequest,
 };
@@ -171,4 +172,8 @@ impl From<Report> for Request {
     fn from(report: Report) -> Self {
         Self::Read(Read::Report(report))
     }
+}
+
+pub(crate) fn unsupported() -> Refusal {
+    Refusal::Malformed("this node does not support the request".to_owned())
 }

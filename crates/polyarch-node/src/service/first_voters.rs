@@ -15,13 +15,12 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::config::settings::NodeSettings;
+use crate::directory::VOTERS_PENDING_FILE;
 use crate::service::Service;
 use crate::service::access::principal::Principal;
 use crate::service::admission::Client;
 use crate::service::local::LocalConnection;
 
-/// Exists while the voters remain to be set.
-pub(crate) const MARKER_FILE: &str = "voters-pending";
 const ATTEMPT_MS_MAX: u32 = 15_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How often the same obstacle is logged.
@@ -36,7 +35,7 @@ pub(crate) struct FirstVoters {
 
 impl FirstVoters {
     pub(crate) fn new(settings: &NodeSettings) -> Self {
-        let marker = settings.config.data_dir.join(MARKER_FILE);
+        let marker = settings.config.data_dir.join(VOTERS_PENDING_FILE);
         Self { is_pending: AtomicBool::new(marker.exists()), marker, voters: settings.bootstrap.voters.clone() }
     }
 

@@ -41,9 +41,7 @@ mod watch;
 
 use std::sync::Arc;
 
-use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::ClusterId;
-use tokio::task::spawn_blocking;
 
 use crate::channels::ToDriverSender;
 use crate::host::Host;
@@ -71,15 +69,4 @@ pub(crate) struct Service {
     pub(crate) redis: redis::Redis,
     pub(crate) sites: sites::Sites,
     pub(crate) meters: load::Meters,
-}
-
-/// Runs work on a blocking thread.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
-    spawn_blocking(work).await.unwrap_or_else(|error| {
-        if error.is_cancelled() { Err(Refusal::Stopping) } else { Err(Refusal::Unreadable(error.to_string())) }
-    })
-}
-
-fn unsupported() -> Refusal {
-    Refusal::Malformed("this node does not support the request".to_owned())
 }

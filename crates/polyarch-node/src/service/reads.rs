@@ -26,13 +26,13 @@ use polyarch_protocol::response_size::{
 use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, sets_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredRecord};
 
-use crate::request::{Read, Reply};
+use crate::request::{Read, Reply, unsupported};
+use crate::service::Service;
 use crate::service::access::permissions::Permissions;
 use crate::service::lua_rules::{RuleBudget, ScanPermit};
 use crate::service::render::{self, Renderer};
-use crate::service::{Service, blocking, unsupported};
-use crate::view::Published;
-use crate::view::buckets;
+use crate::tasks::blocking;
+use crate::view::{Published, buckets};
 
 /// The maximum number of records in one page of a scan.
 pub(super) const PAGE_RECORDS_MAX: usize = 1_000;

@@ -17,9 +17,8 @@ use tokio::time::{Instant, timeout_at};
 use super::Service;
 use super::access::permissions::Permissions;
 use super::access::principal::CachedPermissions;
-use crate::tasks::long_work::work_on_log;
-use crate::view::Published;
 use crate::view::listeners::{Interest, Subscription};
+use crate::view::{Published, work_on_log};
 
 /// The longest that a request may wait for a change.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -1,10 +1,7 @@
 //! Work on large messages. A node may have one network thread, and heartbeats need it.
 
-use polyarch_protocol::LogPosition;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
-
-use crate::LogReader;
 
 /// From this size on, work on a message is long.
 const LONG_BYTES: usize = 4 << 20;
@@ -21,12 +18,4 @@ pub(crate) fn wait_in_place<T>(wait: impl FnOnce() -> T) -> T {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(wait),
         _ => wait(),
     }
-}
-
-/// Does work on the write sets that follow a position, or any position if it is `None`. The first can be large.
-pub(crate) fn work_on_log<T>(log: &LogReader, from: Option<LogPosition>, work: impl FnOnce() -> T) -> T {
-    let end = log.durable_end();
-    let from = from.unwrap_or(LogPosition { segment: 1, offset: 0 });
-    let unread = if from.segment == end.segment { end.offset.saturating_sub(from.offset) as usize } else { usize::MAX };
-    work_on(unread, work)
 }

@@ -13,20 +13,24 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use polyarch_crdt::{AppliedSet, Dot, Record, SessionToken, expiry};
-use polyarch_protocol::CorrectedTime;
-use polyarch_protocol::LogPosition;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::disk::ShortHistory;
+use polyarch_protocol::{CorrectedTime, LogPosition};
 use tokio::sync::{Semaphore, watch};
 
-use crate::Reader;
 use crate::redis::blocking::Waiters;
 use crate::redis::pubsub;
 use crate::redis::rejections::Rejections;
+use crate::tasks::long_work::work_on;
 use crate::telemetry::stalls::Stalls;
 use crate::view::availability::{Availability, SharedAvailability};
 use crate::view::index_backlog::IndexBacklog;
 use crate::view::listeners::{Listeners, Mark};
+
+/// Reads records on any thread.
+pub(crate) type Reader = polyarch_store::StateReader<polyarch_store::state::DiskState>;
+/// Reads the log on any thread.
+pub(crate) type LogReader = polyarch_store::log::LogReader<polyarch_store::files::Directory>;
 
 /// The metadata of the published state.
 #[derive(Debug, Clone, Default)]
@@ -222,4 +226,12 @@ impl pubsub::Progress for View {
     fn postponed_ms(&self) -> u64 {
         self.stalls.postponed_ms()
     }
+}
+
+/// Does work on the write sets that follow a position, or any position if it is `None`. The first can be large.
+pub(crate) fn work_on_log<T>(log: &LogReader, from: Option<LogPosition>, work: impl FnOnce() -> T) -> T {
+    let end = log.durable_end();
+    let from = from.unwrap_or(LogPosition { segment: 1, offset: 0 });
+    let unread = if from.segment == end.segment { end.offset.saturating_sub(from.offset) as usize } else { usize::MAX };
+    work_on(unread, work)
 }

@@ -18,8 +18,9 @@ use tracing::{info, warn};
 use super::filtered::FilteredRecords;
 use super::resumable::{ResumableSnapshot, ResumableSnapshots};
 use crate::channels::{Pinned, SentBackup, ToDriver, ToDriverSender};
-use crate::view::View;
-use crate::{CompressionConfig, LogReader, random_u128};
+use crate::config::CompressionConfig;
+use crate::random::random_u128;
+use crate::view::{LogReader, View};
 
 /// The most concurrent snapshot scans. A member that is rejected retries.
 pub(super) const SNAPSHOTS_MAX: usize = 4;

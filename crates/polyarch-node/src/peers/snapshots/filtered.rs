@@ -10,7 +10,7 @@ use polyarch_protocol::{
 };
 use polyarch_store::state::{ScanRange, StateError};
 
-use crate::Reader;
+use crate::view::Reader;
 
 /// Without a filter, it has all records.
 pub(super) struct FilteredRecords<'a, R> {

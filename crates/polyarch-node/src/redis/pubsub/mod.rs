@@ -23,7 +23,7 @@ use polyarch_redis::{ChannelMessage, KeyEvent};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::random_u64;
+use crate::random::random_u64;
 use arrivals::Arrivals;
 use streams::PacketQueue;
 use subscriptions::{Subscriptions, fit_in_packet};

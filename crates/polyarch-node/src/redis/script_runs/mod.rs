@@ -20,7 +20,7 @@ use tracing::warn;
 
 use crate::channels::call_router::CallRouter;
 use crate::channels::{ToDriver, ToDriverSender};
-use crate::random_u64;
+use crate::random::random_u64;
 use state::State;
 
 /// How long a kill waits for the responses of other members.

@@ -18,9 +18,9 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::tokens;
-use crate::random_bytes;
+use crate::random::random_bytes;
 use crate::security::jwt::JwtError;
-use crate::service::blocking;
+use crate::tasks::blocking;
 
 const PASSWORD_BYTES: RangeInclusive<usize> = 8..=1_024;
 /// Failures of one user from one address that are allowed without a pause.

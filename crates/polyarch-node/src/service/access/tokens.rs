@@ -3,7 +3,7 @@
 use polyarch_protocol::users::{Secret, Token};
 
 use crate::config::derived::now;
-use crate::random_u128;
+use crate::random::random_u128;
 
 /// Distinguishes tokens from passwords, and lets secret scanners find them.
 const PREFIX: &str = "polyarch_";

@@ -40,11 +40,11 @@ use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
 use self::places::{Place, logical_field, logical_value, scopes_of_key};
 pub(crate) use self::remnants::RemnantIndex;
-use crate::Reader;
 use crate::config::derived::now;
 use crate::service::Service;
 use crate::service::access::permissions::Permissions;
 use crate::service::reads::unreadable;
+use crate::view::Reader;
 
 /// The maximum number of entries in one page, and its approximate size.
 const PAGE_RECORDS: usize = 1_024;

@@ -19,10 +19,9 @@ use polyarch_protocol::response_size::PAGE_BYTES;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
 
-use crate::Reader;
-use crate::service::blocking;
 use crate::service::reads::unreadable;
-use crate::view::View;
+use crate::tasks::blocking;
+use crate::view::{Reader, View};
 
 /// The records or keys of one step.
 const STEP_LEN: usize = 1_024;

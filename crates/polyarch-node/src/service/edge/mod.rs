@@ -13,11 +13,11 @@ use polyarch_protocol::client::{
 use polyarch_protocol::edit::EditRequest;
 use polyarch_protocol::redis::Commands;
 
+use super::Service;
 use super::access::permissions::Permissions;
 use super::admission::RequestPermit;
 use super::pipeline::Received;
-use super::{Service, unsupported};
-use crate::request::{Admin, Batch, Envelope, Read, Reply, Report, Request, Write};
+use crate::request::{Admin, Batch, Envelope, Read, Reply, Report, Request, Write, unsupported};
 use crate::tasks::long_work::work_on;
 
 /// A response in the form that a transport sends.

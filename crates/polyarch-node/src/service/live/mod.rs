@@ -42,11 +42,12 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::Service;
 use super::access::principal::CachedPermissions;
 use super::lua_rules::ScanPermit;
 use super::usage::ScanTurn;
 use super::watch::{Counted, WAIT_MAX};
-use super::{Service, blocking};
+use crate::tasks::blocking;
 pub(super) use follower::Follower;
 use selection::Selection;
 

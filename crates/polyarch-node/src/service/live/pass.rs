@@ -12,7 +12,7 @@ use super::reader::KeyReader;
 use super::scan::Scan;
 use super::selection::Selection;
 use crate::service::Service;
-use crate::tasks::long_work::work_on_log;
+use crate::view::work_on_log;
 
 /// A position must fit in a URL. After a shortened key, the keys that begin with it are repeated.
 const AFTER_BYTES_MAX: usize = 1 << 10;

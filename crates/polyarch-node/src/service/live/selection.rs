@@ -13,11 +13,10 @@ use polyarch_protocol::users::Access;
 use polyarch_protocol::{KeyspaceId, Watcher};
 use polyarch_query::within;
 
-use crate::service::Service;
 use crate::service::access::principal::CachedPermissions;
-use crate::service::query;
 use crate::service::reads::Found;
 use crate::service::render::{declared_types, hash_rendering};
+use crate::service::{Service, query};
 use crate::view::Published;
 
 /// What a request selects at one moment.

@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
 use crate::channels::ToDriver;
-use crate::request::{Admin, Read, Reply, Report, Request};
+use crate::request::{Admin, Read, Reply, Report, Request, unsupported};
 use crate::service::reads::Step;
 use crate::service::redis::is_script_kill;
 use crate::service::watch::Counted;
-use crate::service::{blocking, unsupported};
+use crate::tasks::blocking;
 use crate::telemetry::events::active_alarm;
 
 impl<T: Transport> Pipeline<T> {

@@ -19,12 +19,13 @@ use polyarch_protocol::query::{IndexReport, IndexState, IndexView, Query, QueryP
 use polyarch_protocol::users::Access;
 use polyarch_query::{Run, Selection, proposed_keys, scanned_keys, within};
 
+use super::Service;
 use super::access::permissions::Permissions;
 use super::admission::Client;
 use super::lua_rules::{RuleBudget, ScanPermit};
 use super::reads::Found;
 use super::usage::ScanTurn;
-use super::{Service, blocking};
+use crate::tasks::blocking;
 pub(crate) use cache::IndexCache;
 pub(crate) use indexes::{IndexMemory, Indexes};
 pub(super) use source::KeyspaceSource;

@@ -17,13 +17,14 @@ use polyarch_protocol::users::Access;
 use polyarch_protocol::{Event, Input, RedisLimit};
 use polyarch_redis::{Flag, KeySpec, Transaction};
 
+use super::Service;
 use super::access::permissions::Permissions;
 use super::admission::Client;
-use super::{Service, blocking};
 use crate::channels::ToDriver;
 use crate::channels::call_router::CallRouter;
 use crate::redis::pubsub::Broker;
 use crate::redis::script_runs::ScriptRuns;
+use crate::tasks::blocking;
 pub(super) use scripts::is_script_kill;
 use source::{PublishedRecords, ReadError, Usage};
 
@@ -155,6 +156,6 @@ pub(super) fn restrict(request: &mut Commands, permissions: &Permissions) -> Res
         .try_for_each(|(_, invocation)| invocation.check_limits())
         .map_err(Refusal::Malformed)?;
     request.limit_listings(|database| permissions.prefixes(database.keyspace(), Access::Read));
-    request.set_seeds(crate::random_u64);
+    request.set_seeds(crate::random::random_u64);
     Ok(())
 }

@@ -5,12 +5,12 @@ use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::users::Access;
 use polyarch_redis::{Audience, EventChannel, EventFlags, Invocation};
 
-use crate::Connector;
 use crate::channels::ToDriver;
 use crate::service::Service;
 use crate::service::access::permissions::Permissions;
 use crate::service::access::principal::Principal;
 use crate::service::authorize::Verb;
+use crate::service::connector::Connector;
 
 impl Connector {
     /// The value of `notify-keyspace-events` at this node, in the placement of a client.

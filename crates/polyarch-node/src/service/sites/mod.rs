@@ -23,11 +23,12 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use super::Service;
 use super::access::permissions::Permissions;
-use super::{Service, blocking, unsupported};
 use crate::channels::call_router::CallRouter;
 use crate::config::derived::now;
-use crate::request::Reply;
+use crate::request::{Reply, unsupported};
+use crate::tasks::blocking;
 
 /// A hub keeps the table in this file. It is only a hint.
 const FILE: &str = "sites.json";

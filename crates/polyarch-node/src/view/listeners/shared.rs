@@ -15,7 +15,7 @@ use polyarch_protocol::{
 };
 
 use super::Listeners;
-use crate::LogReader;
+use crate::view::LogReader;
 
 /// The encoded size of what each cache holds.
 const CACHE_BYTES_MAX: usize = 2 << 20;

@@ -20,8 +20,8 @@ use super::schedule::Schedule;
 use super::selection::Selection;
 use super::sent::SentKeys;
 use crate::service::Service;
-use crate::tasks::long_work::work_on_log;
 use crate::view::listeners::{Interest, Subscription};
+use crate::view::work_on_log;
 use limited::Limited;
 
 /// How often the keys of one page are read again while batches change them. Without a limit, a client would receive

@@ -9,7 +9,7 @@ use polyarch_store::DiskStore;
 use polyarch_store::files::{Directory, Files};
 use tracing::warn;
 
-use super::init::{IDENTITY_FILE, NodeIdentity};
+use super::identity::{IDENTITY_FILE, NodeIdentity};
 use crate::config::settings::RestartCheck;
 use crate::error::StartError;
 
