@@ -1,8 +1,7 @@
 //! The replica with its clock, and the steps that make its writes durable and visible.
 
-use std::cell::LazyCell;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use polyarch_protocol::{Durability, Input, LogPosition, Now, Replica, Storage};
 use polyarch_store::DiskStore;
@@ -11,12 +10,7 @@ use crate::channels::ToDriverSender;
 use crate::directory::markers::Markers;
 use crate::telemetry::events::EventLog;
 use crate::telemetry::latency::Latencies;
-use crate::view::index_backlog::IndexBacklog;
-use crate::view::listeners::possible_keys;
-use crate::view::{Published, View};
-
-/// How long one publication looks for the views of its values. It then wakes those of all values.
-const MATCHING_TIME_MAX: Duration = Duration::from_millis(10);
+use crate::view::View;
 
 /// What all parts of the driver work on.
 pub(crate) struct Committer {
@@ -134,53 +128,8 @@ impl Committer {
     }
 
     pub(super) fn publish(&mut self) {
-        let is_durable = !self.is_staged();
-        let view = self.view.clone();
-        let replica = &mut self.replica;
-        let old_catalog = view.published().catalog;
-        let has_new_catalog = !Arc::ptr_eq(&old_catalog, replica.catalog());
-        let has_snapshot = replica.storage().has_staged_snapshot();
-        let concerned = if has_new_catalog || has_snapshot {
-            view.listeners.all()
-        } else {
-            let started = LazyCell::new(Instant::now);
-            view.listeners.concerned_by(replica.storage().staged_keys(), |key, path| {
-                let new =
-                    replica.storage().unpublished_record(key).filter(|_| started.elapsed() < MATCHING_TIME_MAX)?;
-                let old = view.records.get(key).ok()?;
-                possible_keys([&old, new], path, old_catalog.declarations(key.keyspace()))
-            })
-        };
-        let indexed = IndexBacklog::select(replica.storage().staged_keys(), replica.catalog());
-        let checked = IndexBacklog::select_required(replica.storage().staged_keys(), replica.catalog());
-        let is_large = replica.storage_mut().prepare_publication();
-        let mut paused = view.waiters.wake(&replica.storage().staged_keys(), replica.catalog());
-        if is_large || has_new_catalog {
-            paused.wake_every_key();
-        }
-        let published = view.advance(|| {
-            replica.storage_mut().publish_staged();
-            view.index_backlog.push(indexed);
-            view.remnant_backlog.push(checked);
-            if has_new_catalog || has_snapshot {
-                let is_indexed = |id| !old_catalog.indexes(id).is_empty() && !replica.catalog().indexes(id).is_empty();
-                view.index_backlog.end_unless(|keyspace| is_indexed(keyspace) && !has_snapshot);
-                let catalogs = [&old_catalog, replica.catalog()];
-                let is_checked = |id| catalogs.iter().all(|catalog| !catalog.declarations(id).required.is_empty());
-                view.remnant_backlog.end_unless(|keyspace| is_checked(keyspace) && !has_snapshot);
-            }
-            let applied = match self.durability {
-                Durability::Sync => replica.durable_applied(),
-                Durability::Interval => replica.frontier().heads.applied(),
-            };
-            Published::new(applied.clone(), replica.catalog().clone(), replica.storage().staged_end())
-        });
-        drop(paused);
-        self.published_end = replica.storage().staged_end();
-        view.listeners.note_published(concerned, published, is_durable);
-        if has_new_catalog {
-            view.waiters.follow_users(&old_catalog, replica.catalog());
-        }
+        self.view.publish(&mut self.replica, self.durability);
+        self.published_end = self.replica.storage().staged_end();
     }
 
     pub(super) fn fail(&mut self, reason: String) {

@@ -86,14 +86,14 @@ impl Instance {
         let _ = tokio::time::timeout(STREAMS_END_MAX, self.service.streams.all_closed()).await;
         let audit = self.service.access.audit.clone();
         let _ = tokio::task::spawn_blocking(move || audit.finish()).await;
-        self.service.with_index_cache(|cache, _| cache.await_idle()).await;
-        let service = self.service.clone();
-        checkpoint.map(|checkpoint| checkpoint.followed_by(move |heads| service.indexes.cache.finish(&service, heads)))
+        let indexes = self.service.indexes.clone();
+        indexes.await_idle().await;
+        checkpoint.map(|checkpoint| checkpoint.followed_by(move |heads| indexes.finish(heads)))
     }
 
     fn begin_stop(&mut self) {
         self.tasks.drain(..).for_each(|task| task.abort());
-        self.service.indexes.cache.interrupt();
+        self.service.indexes.interrupt();
         // The driver may have ended already.
         let _ = self.service.driver.send(ToDriver::Stop);
     }

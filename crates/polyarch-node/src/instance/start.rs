@@ -32,10 +32,14 @@ use crate::security::audit::AuditTrail;
 use crate::service::Service;
 use crate::service::access::AccessControl;
 use crate::service::admission::Clients;
-use crate::service::conflicts::RemnantIndex;
+use crate::service::conflicts::Conflicts;
+use crate::service::live::LiveViews;
 use crate::service::load::Meters;
+use crate::service::log_search::LogSearches;
 use crate::service::merge::Merging;
 use crate::service::query::{IndexCache, Indexes};
+use crate::service::read_barrier::ReadBarrier;
+use crate::service::reads::Reads;
 use crate::service::redis::Redis;
 use crate::service::scope::Scope;
 use crate::service::sites::Sites;
@@ -101,6 +105,7 @@ impl Instance {
 
         let seeds = Seeds::new(seeds);
         let dial = dial_config(config, seeds.clone());
+        let reads = Arc::new(Reads::new(view.clone(), log.clone(), merging, cluster_id));
         let donor = Arc::new(Donor::new(view.clone(), log, driver.clone(), cluster_id, server_id, dial.compression));
         let endpoint = process.endpoint.for_placement(placement.clone());
         let links =
@@ -109,9 +114,10 @@ impl Instance {
         let clients =
             Arc::new(Clients::new(root.map_or_else(|| config.roles.clone(), |root| root.clients.placement_roles())));
         let (incoming, connections) = unbounded_channel();
-        let remnants = Arc::new(RemnantIndex::new(view.clone()));
+        let indexes = Arc::new(Indexes::new(reads.clone(), driver.clone(), process.index_memory.clone(), index_cache));
+        let streams = Arc::new(Streams::new(&config.limits));
         let service = Arc::new_cyclic(|service: &Weak<Service>| Service {
-            merging,
+            read_barrier: ReadBarrier::new(view.clone(), driver.clone(), streams.clone()),
             host: Host {
                 addresses: process.addresses.clone(),
                 data_dir: config.data_dir.clone(),
@@ -133,19 +139,20 @@ impl Instance {
             cluster_id,
             server_id,
             donor,
-            streams: Streams::new(&config.limits),
+            streams,
             access: AccessControl {
                 passwords: process.passwords.clone(),
                 certificates: process.certificates.clone(),
                 audit: Arc::new(AuditTrail::new(&config.data_dir)),
-                cursor_key: crate::random::random_bytes(),
             },
             sites: Sites::new(router.clone()),
             redis: Redis { scripts, script_runs: script_runs.clone(), broker: broker.clone(), router },
             meters: Meters::new(latencies, process.gateways.clone()),
-            read_barrier: Default::default(),
-            indexes: Indexes::new(process.index_memory.clone(), index_cache),
-            remnants,
+            live: LiveViews::new(reads.clone(), indexes.clone(), server_id),
+            conflicts: Conflicts::new(reads.clone()),
+            log_searches: LogSearches::new(server_id),
+            reads,
+            indexes,
         });
         let collector =
             config.metrics.listen.map(|_| Arc::new(Collector::new(service.clone(), process.cluster.clone(), alarms)));
@@ -158,8 +165,8 @@ impl Instance {
             tokio::spawn(script_runs.serve()),
             tokio::spawn(watchdog.in_current_span()),
             tokio::spawn(service.access.audit.clone().maintain()),
-            tokio::spawn(service.clone().maintain_indexes().in_current_span()),
-            tokio::spawn(service.remnants.clone().maintain()),
+            tokio::spawn(service.indexes.clone().maintain().in_current_span()),
+            tokio::spawn(service.conflicts.maintain()),
         ];
         if process.settings.http.listen.is_some() {
             tasks.push(tokio::spawn(service.clone().sample_load()));

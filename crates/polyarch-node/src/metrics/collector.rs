@@ -41,7 +41,7 @@ pub(crate) struct Monitor {
 impl Monitor {
     /// Why a placement or an index keeps the node from being ready, if one does.
     pub(super) fn unready_part(&self) -> Option<String> {
-        self.root.service.placements.unready().or_else(|| self.root.service.unready_index())
+        self.root.service.placements.unready().or_else(|| self.root.service.indexes.unready())
     }
 
     /// The metrics of the process, of the root, and of each placement whose driver responds.
@@ -164,18 +164,18 @@ impl Collector {
             disk: &answers.disk,
             dropped_log_lines: self.service.host.dropped_log_lines(),
             dropped_messages: self.service.redis.broker.dropped.load(Ordering::Relaxed),
-            waiting_watches: self.service.meters.waiting_watches.load(Ordering::Relaxed),
+            waiting_watches: self.service.live.waiting(),
             alarms_raised: self.alarms.load(Ordering::Relaxed),
             memtable_bytes: self.service.view.records.memtable_bytes(),
             request_bytes: self.service.scope.clients.request_bytes(),
-            contested_reads: self.service.meters.contested_reads.load(Ordering::Relaxed),
+            contested_reads: self.service.reads.contested.load(Ordering::Relaxed),
             rejections: &self.service.view.rejections.counts(),
             gateways: &self.service.meters.gateways,
             latencies: &self.service.meters.latencies,
         };
         text.placement = self.service.scope.placement.as_ref().map(ToString::to_string);
         measured.of_instance(text);
-        super::indexes::register(&self.service.index_views(), text);
+        super::indexes::register(&self.service.indexes.all_views(), text);
         if text.placement.is_none() {
             measured.of_process(text);
             let sites = if self.service.is_hub() { self.service.site_views() } else { Vec::new() };

@@ -1,7 +1,6 @@
 //! An instance's load: its counters, the task that samples them, and the gateways' access to the samples.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Instant, SystemTime};
 
 use polyarch_protocol::client::{Refusal, Request, Response};
@@ -23,10 +22,6 @@ use crate::telemetry::load::{INTERVAL, LoadHistory, LoadSample, Requests};
 pub(crate) struct Meters {
     pub(crate) latencies: Arc<Latencies>,
     pub(crate) gateways: Arc<AllGatewayStats>,
-    /// Reads that found a field with siblings.
-    pub(crate) contested_reads: AtomicU64,
-    /// Watch requests that are waiting for a change.
-    pub(crate) waiting_watches: AtomicUsize,
     load: LoadHistory,
 }
 
@@ -65,7 +60,7 @@ impl Service {
 
 impl Meters {
     pub(crate) fn new(latencies: Arc<Latencies>, gateways: Arc<AllGatewayStats>) -> Self {
-        Self { latencies, gateways, contested_reads: 0.into(), waiting_watches: 0.into(), load: LoadHistory::default() }
+        Self { latencies, gateways, load: LoadHistory::default() }
     }
 
     fn reading(&self, received: Option<u64>) -> Reading {

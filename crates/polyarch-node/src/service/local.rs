@@ -24,7 +24,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Service;
-use super::access::principal::{CachedPermissions, Principal};
+use super::access::credential::CachedPermissions;
+use super::access::principal::Principal;
 use super::admission::Client;
 use super::edge::{self, Outgoing};
 use super::pipeline::{Pipeline, Received, Transport};
@@ -71,7 +72,7 @@ impl LocalConnection {
         let (requests, receiver) = mpsc::channel(service.streams.requests_max);
         let channel = Channel { requests: receiver, callers: VecDeque::new() };
         let client = principal.client.clone();
-        let direct = Some((Arc::downgrade(&service), Arc::new(Mutex::new(CachedPermissions::new(principal.clone())))));
+        let direct = Some((Arc::downgrade(&service), Arc::new(Mutex::new(principal.cached_permissions()))));
         let pipeline = Pipeline::new(service, principal, channel);
         let number = pipeline.number;
         // The callers learn of the node's stop from their responses.
@@ -191,9 +192,9 @@ impl LocalConnection {
         let request::Request::Read(read) = service.authorized(&permissions, request)? else {
             unreachable!("the request for a lifetime is a read")
         };
-        let reply = match service.read(read)? {
+        let reply = match service.reads.read(read)? {
             Step::Done(reply) => reply,
-            Step::Range(read) => service.read_range(read, permissions).await?,
+            Step::Range(read) => service.reads.clone().read_range(read, permissions).await?,
         };
         Ok(edge::response(reply).into_frozen())
     }

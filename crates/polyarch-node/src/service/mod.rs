@@ -8,15 +8,16 @@
 
 pub(crate) mod access;
 pub(crate) mod admission;
+mod authorization;
 pub(crate) mod authorize;
 pub(crate) mod conflicts;
 pub(crate) mod connector;
 mod edge;
 pub(crate) mod first_voters;
-mod live;
+pub(crate) mod live;
 pub(crate) mod load;
 pub(crate) mod local;
-mod log_search;
+pub(crate) mod log_search;
 pub(crate) mod lua_rules;
 pub(crate) mod merge;
 mod pipeline;
@@ -24,20 +25,20 @@ pub(crate) mod placements;
 pub(crate) mod query;
 mod quic;
 pub(crate) mod read_barrier;
-mod reads;
+pub(crate) mod reads;
 pub(crate) mod redis;
 pub(crate) mod render;
 mod repetition;
 mod reverse_scan;
-mod rule_check;
+pub(crate) mod rule_check;
 mod rule_queries;
+mod scans;
 pub(crate) mod scope;
 pub(crate) mod sites;
 mod stats;
 pub(crate) mod streams;
 mod survey;
 pub(crate) mod usage;
-mod watch;
 
 use std::sync::Arc;
 
@@ -47,7 +48,6 @@ use crate::channels::ToDriverSender;
 use crate::host::Host;
 use crate::peers::snapshots::Donor;
 use crate::view::View;
-use merge::Merging;
 
 /// What all client streams share: the handles of their instance, and a part for each subject.
 pub(crate) struct Service {
@@ -60,12 +60,14 @@ pub(crate) struct Service {
     pub(crate) driver: ToDriverSender,
     pub(crate) donor: Arc<Donor>,
 
-    pub(crate) streams: streams::Streams,
+    pub(crate) streams: Arc<streams::Streams>,
     pub(crate) access: access::AccessControl,
-    pub(crate) merging: Arc<Merging>,
     pub(crate) read_barrier: read_barrier::ReadBarrier,
-    pub(crate) indexes: query::Indexes,
-    pub(crate) remnants: Arc<conflicts::RemnantIndex>,
+    pub(crate) reads: Arc<reads::Reads>,
+    pub(crate) indexes: Arc<query::Indexes>,
+    pub(crate) live: live::LiveViews,
+    pub(crate) conflicts: conflicts::Conflicts,
+    pub(crate) log_searches: log_search::LogSearches,
     pub(crate) redis: redis::Redis,
     pub(crate) sites: sites::Sites,
     pub(crate) meters: load::Meters,

@@ -3,6 +3,7 @@
 //! Before such a read, the node obtains from the leader a token of every committed transaction, and waits until it has
 //! applied that token. One request to the leader serves all reads that arrived before it was sent.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
@@ -11,18 +12,24 @@ use polyarch_protocol::{Input, RequestTag, Submission, Work};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
-use super::Service;
 use super::pipeline::missing;
+use super::streams::Streams;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::request::Read;
 use crate::telemetry::stalls::Deadline;
+use crate::view::View;
 
 /// How long a read waits if its request has no timeout.
 const WAIT_DEFAULT: Duration = Duration::from_secs(2);
 
-/// The last successful request to the leader: when it was sent, and its token.
-#[derive(Default)]
-pub(crate) struct ReadBarrier(Mutex<Option<(Instant, AppliedSet)>>);
+/// The barrier of one instance.
+pub(crate) struct ReadBarrier {
+    view: Arc<View>,
+    driver: ToDriverSender,
+    streams: Arc<Streams>,
+    /// The last successful request to the leader: when it was sent, and its token.
+    last: Mutex<Option<(Instant, AppliedSet)>>,
+}
 
 /// A connection to the driver for one request.
 struct Connection<'a>(&'a ToDriverSender, u64);
@@ -34,9 +41,13 @@ impl Drop for Connection<'_> {
     }
 }
 
-impl Service {
+impl ReadBarrier {
+    pub(crate) fn new(view: Arc<View>, driver: ToDriverSender, streams: Arc<Streams>) -> Self {
+        Self { view, driver, streams, last: Mutex::default() }
+    }
+
     /// Whether a read that is not stale must pass the barrier first.
-    pub(super) fn needs_barrier(&self, read: &Read) -> bool {
+    pub(super) fn applies_to(&self, read: &Read) -> bool {
         let name = match read {
             _ if !self.view.routes_writes() => return false,
             Read::Get { keyspace, .. } | Read::Lifetime { keyspace, .. } => keyspace,
@@ -56,7 +67,7 @@ impl Service {
     }
 
     /// Waits until this node has every transaction that was committed before `arrived`.
-    pub(super) async fn pass_barrier(&self, arrived: Instant, wait: Duration) -> Result<(), Refusal> {
+    pub(super) async fn pass(&self, arrived: Instant, wait: Duration) -> Result<(), Refusal> {
         let deadline = self.view.stalls.deadline(arrived, if wait.is_zero() { WAIT_DEFAULT } else { wait });
         let token =
             deadline.wait(self.committed_at(arrived, deadline)).await.unwrap_or_else(|| Err(self.no_quorum()))?;
@@ -77,7 +88,7 @@ impl Service {
     }
 
     async fn committed_at(&self, arrived: Instant, deadline: Deadline<'_>) -> Result<AppliedSet, Refusal> {
-        let mut last = self.read_barrier.0.lock().await;
+        let mut last = self.last.lock().await;
         loop {
             if let Some((_, token)) = last.as_ref().filter(|(sent, _)| *sent > arrived) {
                 return Ok(token.clone());

@@ -9,43 +9,52 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use polyarch_crdt::document::{self, Declarations};
+use polyarch_crdt::document::{self};
 use polyarch_crdt::{Field, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::{
-    BucketScan, FieldRulesView, KeyspaceView, PageRead, RecordRead, RecordView, Refusal, Response, ScanRequest,
-};
+use polyarch_protocol::client::{BucketScan, FieldRulesView, KeyspaceView, RecordView, Refusal, Response, ScanRequest};
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
-use polyarch_protocol::response_size::{
-    PAGE_BYTES, RECORD_BYTES_MAX, RESPONSE_BYTES_MAX, VIEW_BYTES, bytes_of, bytes_of_document, check_fits, too_long,
-};
-use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, sets_prefix, split_element};
-use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredRecord};
+use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::response_size::{RECORD_BYTES_MAX, VIEW_BYTES, bytes_of, check_fits};
+use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, split_element};
+use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
 
 use crate::request::{Read, Reply, unsupported};
-use crate::service::Service;
 use crate::service::access::permissions::Permissions;
-use crate::service::lua_rules::{RuleBudget, ScanPermit};
+use crate::service::admission::Client;
+use crate::service::lua_rules::ScanPermit;
+use crate::service::merge::Merging;
 use crate::service::render::{self, Renderer};
+use crate::service::rule_check::RuleChecks;
+use crate::service::stats::keyspace_stats;
+use crate::service::usage::ScanTurn;
 use crate::tasks::blocking;
-use crate::view::{Published, buckets};
+use crate::view::{Found, LogReader, Published, View, buckets};
 
-/// The maximum number of records in one page of a scan.
-pub(super) const PAGE_RECORDS_MAX: usize = 1_000;
 /// The maximum number of a set's elements in one response.
 const ELEMENTS_MAX: usize = 250_000;
 /// The most that is read of a set. A stored element also has a keyspace id and siblings, so it is larger than in a response.
 const SET_BUDGET: ScanBudget = ScanBudget::new(ELEMENTS_MAX + 1, 3 * RECORD_BYTES_MAX);
 
-/// The outcome of [`Service::read`].
+/// What every read needs: the published state, the log, and the merge rules.
+pub(crate) struct Reads {
+    pub(crate) view: Arc<View>,
+    pub(crate) log: LogReader,
+    pub(crate) merging: Arc<Merging>,
+    pub(crate) cluster_id: ClusterId,
+    /// The number of reads that found a field with siblings.
+    pub(crate) contested: AtomicU64,
+}
+
+/// The outcome of [`Reads::read`].
 pub(crate) enum Step {
     /// The response.
     Done(Reply),
-    /// The request reads a key range: pass it to [`Service::read_range`].
+    /// The request reads a key range: pass it to [`Reads::read_range`].
     Range(RangeRead),
 }
 
@@ -62,23 +71,36 @@ pub(crate) enum RangeRead {
     RedisLifetime(Found, Bytes),
 }
 
-impl Service {
+impl Reads {
+    pub(crate) fn new(view: Arc<View>, log: LogReader, merging: Arc<Merging>, cluster_id: ClusterId) -> Self {
+        Self { view, log, merging, cluster_id, contested: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn rule_checks(&self) -> RuleChecks<'_> {
+        RuleChecks { view: &self.view, merging: &self.merging }
+    }
+
+    /// Waits for a core, after the scans that are already waiting.
+    pub(crate) async fn scan_turn(&self, client: &Arc<Client>) -> ScanTurn {
+        ScanTurn::take(client, &self.view.scans).await
+    }
+
     /// Executes a read, unless it reads a key range.
     pub(crate) fn read(&self, read: Read) -> Result<Step, Refusal> {
         let done = |response| Step::Done(Reply::Plain(response));
         Ok(match read {
-            Read::Get { keyspace, key } => match self.resolve(&keyspace)? {
+            Read::Get { keyspace, key } => match self.view.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Step::Range(RangeRead::GetSet(keyspace, key)),
                 found if found.keyspace.is_redis() => Step::Range(RangeRead::GetRedis(found, key)),
                 found => Step::Done(self.get(&found, &key)?),
             },
-            Read::Explain { keyspace, key } => match self.resolve(&keyspace)? {
+            Read::Explain { keyspace, key } => match self.view.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Step::Range(RangeRead::ExplainSet(keyspace, key)),
                 found if found.keyspace.is_redis() => Step::Range(RangeRead::ExplainRedis(found, key)),
                 found => done(self.explain(&found, &key)?),
             },
             Read::FieldRules { keyspace } => done(self.field_rules(&keyspace)?),
-            Read::Lifetime { keyspace, key } => match self.resolve(&keyspace)? {
+            Read::Lifetime { keyspace, key } => match self.view.resolve(&keyspace)? {
                 found if found.keyspace.is_redis() => Step::Range(RangeRead::RedisLifetime(found, key)),
                 found => done(self.lifetime(&keyspace, &found, &key)?),
             },
@@ -98,15 +120,14 @@ impl Service {
         read: RangeRead,
         permissions: Permissions,
     ) -> Result<Reply, Refusal> {
-        let permit = self.scan_permit(&permissions.client).await;
-        let reading = blocking(move || {
-            let _permit = ScanPermit::hold(permit);
+        let turn = self.scan_turn(&permissions.client).await;
+        let reading = in_turn(turn, move || {
             let record = |view: RecordView| Reply::Record(view.into(), self.view.published().token);
             let result = match read {
                 RangeRead::Scan(scan) => return self.granted_scan(&scan, &permissions),
                 RangeRead::ReverseScan(scan) => return self.reverse_scan(&scan, &permissions),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
-                RangeRead::Stats(keyspace, after) => self.keyspace_stats(&keyspace, after.as_deref()),
+                RangeRead::Stats(keyspace, after) => keyspace_stats(&self.view, &keyspace, after.as_deref()),
                 RangeRead::GetSet(keyspace, key) => return self.get_set(keyspace, &key).map(record),
                 RangeRead::ExplainSet(keyspace, key) => self.explain_set(keyspace, &key),
                 RangeRead::GetRedis(found, key) => return self.get_redis(&found, &key).map(record),
@@ -123,30 +144,28 @@ impl Service {
         let stored = match found.kind {
             KeyspaceKind::Doc => self.view.records.get_stored(&record_key),
             _ => self.view.records.get(&record_key).map(StoredRecord::Decoded),
-        };
-        let stored = stored.map_err(unreadable)?;
+        }?;
         // Read after the record, so that the token includes the record and matches the rules.
         let Published { token, catalog, .. } = self.view.published();
         let found = Found { catalog, ..*found };
         if let Some(read) = self.renderer(&found).in_place(&record_key, &stored, true) {
             return Ok(Reply::Record(read, token));
         }
-        let record = self.view.records.decode(&record_key, &stored).map_err(unreadable)?;
+        let record = self.view.records.decode(&record_key, &stored)?;
         let expiry_dots = record.expiry_dots();
         let record = self.view.visible(record);
         check_fits(bytes_of(&record))?;
         let agrees = |field: &Field| found.kind == KeyspaceKind::Doc && document::have_one_value(field.siblings());
         if record.fields().iter().any(|field| field.is_in_conflict() && !agrees(field)) {
-            self.meters.contested_reads.fetch_add(1, Ordering::Relaxed);
+            self.contested.fetch_add(1, Ordering::Relaxed);
         }
         Ok(Reply::Record(self.renderer(&found).read(&record_key, &record, &expiry_dots), token))
     }
 
     /// All elements of a set, if they fit in a response.
-    pub(super) fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<RecordView, Refusal> {
+    pub(crate) fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<RecordView, Refusal> {
         let range = ScanRange::prefix(keyspace, &elements_prefix(key));
-        let elements = self.view.records.scan(&range, SET_BUDGET);
-        let elements = elements.map_err(unreadable)?;
+        let elements = self.view.records.scan(&range, SET_BUDGET)?;
         let bytes = elements.records.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
         if elements.is_full() || check_fits(bytes).is_err() {
             return Err(Refusal::Document(
@@ -164,7 +183,7 @@ impl Service {
 
     fn explain(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
-        let record = self.view.records.get(&record_key).map_err(unreadable)?;
+        let record = self.view.records.get(&record_key)?;
         let record = self.view.visible(record);
         let Published { token, catalog, .. } = self.view.published();
         // Each value can occur twice: as a sibling, and in the result.
@@ -180,7 +199,7 @@ impl Service {
             return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind, action: "expiry".to_owned() });
         }
         let key = RecordKey::new(keyspace, key);
-        let stored = self.view.records.get_stored(&key).map_err(unreadable)?;
+        let stored = self.view.records.get_stored(&key)?;
         let now_ms = self.view.expiry_clock();
         let required = &found.declarations().required;
         // Over HTTP, each read of a keyspace with lists asks for this. Most of its documents have no deadline.
@@ -188,14 +207,14 @@ impl Service {
             let lifetime = lifetime_at(Some(expiry::NEVER), now_ms);
             return Ok(Response::Lifetime { lifetime, token: self.view.published().token });
         }
-        let record = self.view.records.decode(&key, &stored).map_err(unreadable)?;
+        let record = self.view.records.decode(&key, &stored)?;
         let is_remnant = !required.is_empty() && required.split(&record.visible(now_ms)).kept.is_deleted();
         let lifetime = lifetime_at(expiry::inherited_deadline(&record, now_ms).filter(|_| !is_remnant), now_ms);
         Ok(Response::Lifetime { lifetime, token: self.view.published().token })
     }
 
     fn field_rules(&self, keyspace: &str) -> Result<Response, Refusal> {
-        let Found { keyspace, catalog, .. } = self.resolve(keyspace)?;
+        let Found { keyspace, catalog, .. } = self.view.resolve(keyspace)?;
         let rules = FieldRules { rules: catalog.field_rules(keyspace).to_vec() };
         let names: BTreeSet<&str> = rules.rules.iter().map(|rule| rule.rule.as_str()).collect();
         let disagreements = names.iter().map(|name| ((*name).to_owned(), catalog.members_without(name)));
@@ -207,113 +226,22 @@ impl Service {
         Ok(Response::FieldRules(Box::new(view)))
     }
 
-    pub(super) fn scan(&self, scan: &ScanRequest) -> Result<Reply, Refusal> {
-        let found = self.resolve(&scan.keyspace)?;
-        let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
-        if limit == 0 {
-            return Ok(Reply::Page((Vec::new(), None), self.view.published().token));
-        }
-        if found.keyspace.is_redis() {
-            return self.scan_redis(&found, scan, limit);
-        }
-        let is_set = found.kind == KeyspaceKind::Set;
-        let range = if is_set {
-            ScanRange::prefix(found.keyspace, &sets_prefix(&scan.prefix))
-        } else {
-            ScanRange::prefix(found.keyspace, &scan.prefix)
-        };
-        let range = match &scan.after {
-            // The position after a set's key is after all its elements, but a page can end at one of them.
-            Some(after) if is_set && split_element(after).is_none() => {
-                range.after(RecordKey::new(found.keyspace, &[&sets_prefix(after)[..], &[0, 2]].concat()))
-            }
-            Some(after) => range.after(RecordKey::new(found.keyspace, after)),
-            None => range,
-        };
-        let budget = ScanBudget::new(limit, PAGE_BYTES);
-        let read = match found.kind {
-            KeyspaceKind::Doc => self.view.records.scan_stored(&range, budget),
-            _ => self.view.records.scan(&range, budget).map(Into::into),
-        };
-        let read = read.map_err(unreadable)?;
-        let token = self.view.published().token;
-        let has_more = read.is_full();
-        Ok(Reply::Page(self.render_page(&found, read.records, has_more)?, token))
-    }
-
-    /// Renders as many of `records` as fit a response. `has_more`: whether the scan continues after the last of them.
-    pub(super) fn render_page(
-        &self,
-        found: &Found,
-        records: Vec<(RecordKey, StoredRecord)>,
-        mut has_more: bool,
-    ) -> Result<PageRead, Refusal> {
-        let is_set = found.kind == KeyspaceKind::Set;
-        let renderer = self.renderer(found);
-        let mut page = Vec::new();
-        let mut bytes = 0;
-        let mut last = None;
-        let rules = RuleBudget::start();
-        for (record_key, stored) in records {
-            let fits = |read: &RecordRead| bytes + bytes_of_document(read) <= RESPONSE_BYTES_MAX;
-            if let Some(read) = renderer.in_place(&record_key, &stored, true).filter(fits) {
-                bytes += record_key.key().len() + bytes_of_document(&read);
-                page.push((last.insert(record_key.key_bytes()).clone(), read));
-                continue;
-            }
-            let record = self.view.records.decode(&record_key, &stored).map_err(unreadable)?;
-            let expiry_dots = record.expiry_dots();
-            let record = self.view.visible(record);
-            let len = bytes_of(&record);
-            if (bytes + len > RESPONSE_BYTES_MAX || rules.is_spent()) && !page.is_empty() {
-                has_more = true;
-                break;
-            }
-            check_fits(len).map_err(|_| too_long(&record_key, len))?;
-            last = Some(record_key.key_bytes());
-            // Each element of a set is an entry under the set's key.
-            let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
-                Some((set, element)) => (set.into(), RecordRead::from(render::set([(element, &*record)]))),
-                None => (record_key.key_bytes(), renderer.read(&record_key, &record, &expiry_dots)),
-            };
-            if !shown.view.siblings.is_empty() {
-                bytes += record_key.key().len() + len;
-                page.push((key, shown));
-            }
-        }
-        Ok((page, last.filter(|_| has_more)))
-    }
-
-    pub(crate) fn resolve(&self, name: &str) -> Result<Found, Refusal> {
-        let catalog = self.view.published().catalog;
-        let found = catalog.keyspace(name).map(|(id, definition)| (id, definition.kind));
-        let (keyspace, kind) = found.ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned()))?;
-        Ok(Found { keyspace, kind, catalog })
-    }
-
-    pub(super) fn renderer<'a>(&'a self, found: &'a Found) -> Renderer<'a> {
+    pub(crate) fn renderer<'a>(&'a self, found: &'a Found) -> Renderer<'a> {
         let Found { keyspace, kind, catalog } = found;
         Renderer { catalog, merging: &self.merging, cluster_id: self.cluster_id, keyspace: *keyspace, kind: *kind }
     }
 }
 
-/// A keyspace that a request names.
-#[derive(Clone)]
-pub(crate) struct Found {
-    pub(crate) keyspace: KeyspaceId,
-    pub(crate) kind: KeyspaceKind,
-    pub(super) catalog: Arc<Catalog>,
-}
-
-impl Found {
-    pub(super) fn declarations(&self) -> &Declarations {
-        self.catalog.declarations(self.keyspace)
-    }
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]
-pub(super) fn unreadable(error: StateError) -> Refusal {
-    Refusal::Unreadable(error.to_string())
+/// Runs a scan on a blocking thread. A long run of a merge rule ends the turn early.
+pub(crate) async fn in_turn<T: Send + 'static>(
+    turn: ScanTurn,
+    scan: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
+) -> Result<T, Refusal> {
+    let scanning = blocking(move || {
+        let _permit = ScanPermit::hold(turn);
+        scan()
+    });
+    scanning.await
 }
 
 pub(super) fn lifetime_at(deadline_ms: Option<u64>, now_ms: u64) -> Lifetime {

@@ -11,17 +11,18 @@ use polyarch_protocol::{RecordKey, elements_prefix, sets_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredPage};
 
 use crate::request::Reply;
-use crate::service::Service;
 use crate::service::access::permissions::Permissions;
-use crate::service::reads::{Found, PAGE_RECORDS_MAX};
+use crate::service::reads::Reads;
+use crate::service::scans::PAGE_RECORDS_MAX;
+use crate::view::Found;
 
 /// How many keys are listed at a time.
 const LISTED_KEYS: usize = 64;
 
-impl Service {
+impl Reads {
     /// Returns a page from the last granted prefix that has keys left. Like a forward scan, it reads no other key.
     pub(super) fn reverse_scan(&self, scan: &ScanRequest, permissions: &Permissions) -> Result<Reply, Refusal> {
-        let found = self.resolve(&scan.keyspace)?;
+        let found = self.view.resolve(&scan.keyspace)?;
         if found.keyspace.is_redis() {
             let keyspace = scan.keyspace.clone();
             return Err(Refusal::WrongKind { keyspace, kind: found.kind, action: "reverse scans".to_owned() });
@@ -57,15 +58,14 @@ impl Service {
         });
         let before = before.map(|before| RecordKey::new(found.keyspace, &before));
         let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
-        let page = self.last_records(&range, before, ScanBudget::new(limit, PAGE_BYTES));
-        let page = page.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let page = self.last_records(&range, before, ScanBudget::new(limit, PAGE_BYTES))?;
         let has_more = page.is_full();
         self.render_page(found, page.records, has_more)
     }
 
     /// The last records of a range that are before a key, in descending order. It passes over deleted keys, as a forward
     /// scan does.
-    pub(super) fn last_records(
+    pub(crate) fn last_records(
         &self,
         range: &ScanRange,
         mut before: Option<RecordKey>,

@@ -20,8 +20,9 @@ use polyarch_protocol::rules::RuleCheck;
 use polyarch_store::state::{ScanBudget, ScanRange};
 use serde_json::Value;
 
-use crate::service::Service;
 use crate::service::lua_rules::accounting;
+use crate::service::merge::Merging;
+use crate::view::View;
 
 /// The number of records from which values are sampled.
 const RECORDS_SAMPLED: usize = 200;
@@ -30,7 +31,13 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The check of a rule in Lua tries no further case after this many steps.
 const CHECK_STEPS_MAX: usize = 10_000_000;
 
-impl Service {
+/// The checks and trials of merge rules. They block while a rule runs.
+pub(crate) struct RuleChecks<'a> {
+    pub(crate) view: &'a View,
+    pub(crate) merging: &'a Merging,
+}
+
+impl RuleChecks<'_> {
     /// Validates each assignment.
     pub(crate) fn check_field_rules(&self, keyspace: &str, mut rules: FieldRules) -> Result<FieldRules, Refusal> {
         for assignment in &mut rules.rules {
@@ -120,7 +127,7 @@ impl Service {
         RuleDefinition::new("", texts.to_vec()).check_size().map_err(Refusal::FieldRules)?;
         let mut samples = Samples { path: String::new(), values: field_values(texts)? };
         if let Some(keyspace) = keyspace {
-            let id = self.resolve(keyspace)?.keyspace;
+            let id = self.view.resolve(keyspace)?.keyspace;
             let catalog = self.view.published().catalog;
             let is_assigned = catalog.field_rules(id).iter().any(|assignment| assignment.rule == rule);
             self.add_samples(&mut samples, id, &|path| !is_assigned || has_rule(&catalog, id, path, rule))?;
@@ -137,7 +144,7 @@ impl Service {
     ) -> Result<(), Refusal> {
         let budget = ScanBudget::new(RECORDS_SAMPLED, PAGE_BYTES);
         for entry in self.view.records.iter(ScanRange::prefix(keyspace, b""), budget).take(RECORDS_SAMPLED) {
-            let (_, record) = entry.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+            let (_, record) = entry?;
             let fields = record.fields().iter().filter(|field| field.path().is_of_the_application());
             for field in fields.filter(|field| is_sampled(field.path())) {
                 samples.path = field.path().as_str().to_owned();

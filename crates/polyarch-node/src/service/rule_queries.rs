@@ -7,12 +7,10 @@ use polyarch_protocol::catalog::{Catalog, RuleDefinition};
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial, StoredRuleView};
 
-use crate::service::Service;
 use crate::service::lua_rules::accounting;
-use crate::service::rule_check::{check_source, field_values};
+use crate::service::rule_check::{RuleChecks, check_source, field_values};
 
-impl Service {
-    /// Blocks while a rule runs.
+impl RuleChecks<'_> {
     pub(crate) fn query_rules(&self, query: RuleQuery) -> Result<RuleReport, Refusal> {
         let catalog = self.view.published().catalog;
         match query {

@@ -8,40 +8,38 @@ use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::{RecordKey, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange};
 
-use super::Service;
-use super::reads::Found;
+use crate::service::redis::native::redis_stats;
+use crate::view::{Found, View};
 
 const PAGE: ScanBudget = ScanBudget::new(16_384, 8 << 20);
 
-impl Service {
-    pub(super) fn keyspace_stats(&self, name: &str, after: Option<&[u8]>) -> Result<Response, Refusal> {
-        let found = self.resolve(name)?;
-        let Found { keyspace, kind, .. } = found;
-        let range = ScanRange::prefix(keyspace, b"");
-        let range = match after {
-            Some(after) => range.after(RecordKey::new(keyspace, after)),
-            None => range,
-        };
-        let page = self.view.records.scan(&range, PAGE).map_err(|error| Refusal::Unreadable(error.to_string()))?;
-        let (mut stats, now_ms) = (KeyspaceStats::default(), self.view.expiry_clock());
-        let live = || page.records.iter().filter(|(_, record)| !record.is_deleted());
-        // A page of a set ends at a live element if it has one, so the next page knows that the set was counted.
-        let mut counted_set = after.and_then(split_element).map(|(set, _)| set);
-        for (key, record) in live() {
-            match split_element(key.key()).filter(|_| kind == KeyspaceKind::Set) {
-                Some((set, element)) => {
-                    let is_new = counted_set.as_ref() != Some(&set);
-                    stats.keys += u64::from(is_new);
-                    stats.bytes += (element.len() + if is_new { set.len() } else { 0 }) as u64;
-                    counted_set = Some(set);
-                }
-                None if keyspace.is_redis() => stats += self.redis_stats(key, record)?,
-                None => stats += of_record(key.key(), record, &found, now_ms),
+pub(super) fn keyspace_stats(view: &View, name: &str, after: Option<&[u8]>) -> Result<Response, Refusal> {
+    let found = view.resolve(name)?;
+    let Found { keyspace, kind, .. } = found;
+    let range = ScanRange::prefix(keyspace, b"");
+    let range = match after {
+        Some(after) => range.after(RecordKey::new(keyspace, after)),
+        None => range,
+    };
+    let page = view.records.scan(&range, PAGE)?;
+    let (mut stats, now_ms) = (KeyspaceStats::default(), view.expiry_clock());
+    let live = || page.records.iter().filter(|(_, record)| !record.is_deleted());
+    // A page of a set ends at a live element if it has one, so the next page knows that the set was counted.
+    let mut counted_set = after.and_then(split_element).map(|(set, _)| set);
+    for (key, record) in live() {
+        match split_element(key.key()).filter(|_| kind == KeyspaceKind::Set) {
+            Some((set, element)) => {
+                let is_new = counted_set.as_ref() != Some(&set);
+                stats.keys += u64::from(is_new);
+                stats.bytes += (element.len() + if is_new { set.len() } else { 0 }) as u64;
+                counted_set = Some(set);
             }
+            None if keyspace.is_redis() => stats += redis_stats(view, key, record)?,
+            None => stats += of_record(key.key(), record, &found, now_ms),
         }
-        let last = live().next_back().or(page.records.last()).filter(|_| page.is_full());
-        Ok(Response::KeyspaceStats { stats, next: last.map(|(key, _)| key.key_bytes()) })
     }
+    let last = live().next_back().or(page.records.last()).filter(|_| page.is_full());
+    Ok(Response::KeyspaceStats { stats, next: last.map(|(key, _)| key.key_bytes()) })
 }
 
 fn of_record(key: &[u8], record: &Record, found: &Found, now_ms: u64) -> KeyspaceStats {

@@ -9,13 +9,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use polyarch_protocol::Event;
+use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::logins::{LoginReport, LoginView};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::Service;
-use super::access::principal::Principal;
-use super::admission::Client;
-use crate::channels::ToDriver;
+use super::admission::{Client, Clients};
 
 /// How long the alarm outlasts a login's last rejection.
 const ALARM_TIME: Duration = Duration::from_secs(60);
@@ -104,7 +102,7 @@ pub(crate) struct ScanTurn {
 }
 
 impl ScanTurn {
-    async fn take(client: &Arc<Client>, cores: &Arc<Semaphore>) -> Self {
+    pub(crate) async fn take(client: &Arc<Client>, cores: &Arc<Semaphore>) -> Self {
         let turn = client.usage.scan_turns.clone().acquire_owned().await.expect("it is never closed");
         let core = cores.clone().acquire_owned().await.expect("it is never closed");
         Self { client: client.clone(), began: Instant::now(), _permits: [core, turn] }
@@ -149,33 +147,17 @@ impl Drop for SpareTurn<'_> {
     }
 }
 
-impl Principal {
-    /// The same object for all connections of the login.
-    #[doc(hidden)]
-    pub fn usage(&self) -> &LoginUsage {
-        &self.client.usage
-    }
-
-    /// Counts a request that has exceeded a share, and raises the alarm.
-    #[doc(hidden)]
-    pub fn report_rejection(&self, share: &'static str) {
-        self.usage().rejections.fetch_add(1, Relaxed);
-        let last = self.usage().last_rejection.lock().replace((Instant::now(), share));
-        if last.is_none_or(|(at, _)| at.elapsed() >= ALARM_TIME)
-            && let Some(service) = self.scope.service.upgrade()
-        {
-            // Sending fails only if the node is stopping.
-            let _ = service.driver.send(ToDriver::LogEvent(alarm(&self.client, share)));
-        }
+impl Client {
+    /// Counts a request that has exceeded a share. Returns the alarm, if that is new.
+    pub(crate) fn note_rejection(&self, share: &'static str) -> Option<Event> {
+        self.usage.rejections.fetch_add(1, Relaxed);
+        let last = self.usage.last_rejection.lock().replace((Instant::now(), share));
+        last.is_none_or(|(at, _)| at.elapsed() >= ALARM_TIME).then(|| alarm(self, share))
     }
 }
 
-impl Service {
-    pub(super) async fn scan_permit(&self, client: &Arc<Client>) -> ScanTurn {
-        ScanTurn::take(client, &self.view.scans).await
-    }
-
-    pub(super) fn login_report(&self) -> LoginReport {
+impl Clients {
+    pub(crate) fn report(&self, catalog: &Catalog) -> LoginReport {
         let measures: [fn(&LoginView) -> u64; 5] = [
             |view| view.streams,
             |view| view.scan_ms,
@@ -183,7 +165,7 @@ impl Service {
             |view| view.response_bytes,
             |view| view.rejections,
         ];
-        let clients = self.scope.clients.all();
+        let clients = self.all();
         // A certificate and a user can have the same name.
         let mut views: Vec<_> = clients.iter().map(|client| client.usage.view(&client.name)).enumerate().collect();
         let mut heaviest = BTreeMap::new();
@@ -195,13 +177,13 @@ impl Service {
         }
         let mut report = LoginReport::default();
         report.logins = heaviest.into_values().collect();
-        report.blocked = self.view.published().catalog.schema().blocked().iter().cloned().collect();
+        report.blocked = catalog.schema().blocked().iter().cloned().collect();
         report
     }
 
     /// An alarm for each of the logins that are limited the most.
-    pub(super) fn login_alarms(&self) -> Vec<Event> {
-        let clients = self.scope.clients.all();
+    pub(crate) fn alarms(&self) -> Vec<Event> {
+        let clients = self.all();
         let mut limited: Vec<_> =
             clients.iter().filter_map(|client| Some((client, client.usage.exceeded_share()?))).collect();
         limited.sort_by_cached_key(|(client, _)| Reverse(client.usage.rejections.load(Relaxed)));

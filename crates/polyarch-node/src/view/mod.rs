@@ -2,8 +2,10 @@
 
 pub(crate) mod availability;
 pub(crate) mod buckets;
+mod found;
 pub(crate) mod index_backlog;
 pub(crate) mod listeners;
+mod publication;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -26,6 +28,7 @@ use crate::telemetry::stalls::Stalls;
 use crate::view::availability::{Availability, SharedAvailability};
 use crate::view::index_backlog::IndexBacklog;
 use crate::view::listeners::{Listeners, Mark};
+pub(crate) use found::Found;
 
 /// Reads records on any thread.
 pub(crate) type Reader = polyarch_store::StateReader<polyarch_store::state::DiskState>;
@@ -200,7 +203,7 @@ impl View {
     }
 
     /// Calls `publish` to publish records, and stores the metadata that it returns.
-    pub(crate) fn advance(&self, publish: impl FnOnce() -> Published) -> Mark {
+    fn advance(&self, publish: impl FnOnce() -> Published) -> Mark {
         let mut published = self.published.write();
         let before = std::mem::replace(&mut *published, publish());
         if !Arc::ptr_eq(&before.catalog, &published.catalog) {

@@ -35,6 +35,7 @@ use std::time::Duration;
 use std::{io, iter};
 
 use polyarch_crdt::Record;
+use polyarch_model::client::Refusal;
 use polyarch_model::{Digest, RecordKey};
 
 use crate::files::is_full;
@@ -372,6 +373,12 @@ pub enum StateError {
         "the state store accepts no more writes because the disk was full ({0}); free disk space and restart the node"
     )]
     StoppedFull(String),
+}
+
+impl From<StateError> for Refusal {
+    fn from(error: StateError) -> Self {
+        Self::Unreadable(error.to_string())
+    }
 }
 
 impl StateError {

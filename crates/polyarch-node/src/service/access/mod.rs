@@ -1,12 +1,13 @@
 //! Users: their authentication, their permissions, and the requests that change them.
 
-pub(super) mod filter;
+pub(crate) mod credential;
+pub(crate) mod cursors;
+mod events;
+mod filter;
 pub(crate) mod passwords;
 pub(crate) mod permissions;
 pub(crate) mod principal;
 pub(crate) mod tokens;
-mod trial;
-mod unavailable;
 
 use std::sync::Arc;
 
@@ -21,13 +22,11 @@ pub(crate) struct AccessControl {
     pub(crate) passwords: Arc<passwords::Passwords>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) audit: Arc<AuditTrail>,
-    /// Protects the ledger and log positions that users receive.
-    pub(crate) cursor_key: [u8; 32],
 }
 
 impl AccessControl {
     /// Replaces the secret of a change with its hash. Also returns the id and the text of a generated token.
-    pub(super) async fn user_update(
+    pub(crate) async fn user_update(
         &self,
         change: UserChange,
     ) -> Result<(UserUpdate, Option<(String, Secret)>), Refusal> {

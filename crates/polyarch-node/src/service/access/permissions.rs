@@ -26,7 +26,7 @@ pub struct Permissions {
     bearer: Option<Arc<Bearer>>,
     is_valid: bool,
     /// The role from the configuration file.
-    pub(super) listed: Option<Verb>,
+    pub(crate) listed: Option<Verb>,
     account: Option<Arc<Account>>,
     catalog: Arc<Catalog>,
     /// Only a connection that writes needs it.
@@ -34,7 +34,7 @@ pub struct Permissions {
 }
 
 impl Permissions {
-    pub(super) fn new(
+    pub(crate) fn new(
         client: &Arc<Client>,
         bearer: Option<Arc<Bearer>>,
         is_valid: bool,
@@ -148,7 +148,7 @@ impl Permissions {
         }
     }
 
-    pub(super) fn check_commands(&self, commands: &Commands, class: RequestClass) -> Result<(), Refusal> {
+    pub(crate) fn check_commands(&self, commands: &Commands, class: RequestClass) -> Result<(), Refusal> {
         if self.is_decided_by_role(class) {
             return self.require_role(class.verb);
         }
@@ -175,7 +175,7 @@ impl Permissions {
     }
 
     /// Authorizes a request that needs a role.
-    pub(in crate::service) fn check_by_class(&self, class: RequestClass) -> Result<(), Refusal> {
+    pub(crate) fn check_by_class(&self, class: RequestClass) -> Result<(), Refusal> {
         if self.is_decided_by_role(class) { self.require_role(class.verb) } else { self.check_class(class) }
     }
 
@@ -248,7 +248,7 @@ impl Permissions {
         }
     }
 
-    pub(super) fn check_batch(&self, batch: &Batch) -> Result<(), Refusal> {
+    pub(crate) fn check_batch(&self, batch: &Batch) -> Result<(), Refusal> {
         // Even without edits, a commit can write a receipt.
         if batch.commit().is_some() {
             self.demand(self.own_grants().any(|grant| grant.access == Access::Write), || Verb::Write.to_string())?;
@@ -259,7 +259,7 @@ impl Permissions {
         commit.conditions.iter().try_for_each(|read| self.require(&read.keyspace, &read.key, Access::Read))
     }
 
-    pub(in crate::service) fn require_operator(&self) -> Result<(), Refusal> {
+    pub(crate) fn require_operator(&self) -> Result<(), Refusal> {
         self.demand(self.role().is_some(), || {
             "inspect or operate the cluster, which needs the role `operate`".to_owned()
         })

@@ -5,18 +5,19 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::users::{Access, PasswordHash, Role};
+use polyarch_protocol::users::Role;
 use polyarch_transport::PlacementName;
-use tokio::sync::watch;
 
+use super::credential::{CachedPermissions, Credential};
 use super::permissions::Permissions;
+use crate::channels::ToDriver;
 use crate::config::derived::now;
 use crate::security::audit::Source;
 use crate::security::jwt::Bearer;
 use crate::service::Service;
 use crate::service::admission::Client;
 use crate::service::scope::Scope;
+use crate::service::usage::LoginUsage;
 
 /// An authenticated client, from a [`Connector`](crate::Connector). Its permissions follow changes of users and roles.
 ///
@@ -29,21 +30,6 @@ pub struct Principal {
     pub(crate) bearer: Option<Arc<Bearer>>,
     pub(crate) scope: Arc<Scope>,
     pub(crate) source: Source,
-}
-
-/// The proof of a principal's name.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Credential {
-    /// A name from this process, or from the QUIC transport, which enforces revocations itself.
-    Trusted,
-    /// The key of a client certificate.
-    Certificate([u8; 32]),
-    /// The hash of a token.
-    Token([u8; 32]),
-    /// The hash of a JWT.
-    Jwt([u8; 32]),
-    Password(PasswordHash),
-    Anonymous(Access),
 }
 
 impl Principal {
@@ -75,7 +61,7 @@ impl Principal {
     /// Whether the credential is still valid. If not, all requests fail with `Refusal::Unauthenticated`.
     pub fn is_valid(&self) -> bool {
         let catalog = self.scope.catalog.borrow().clone();
-        self.is_valid_in(&catalog) && !self.scope.is_closed()
+        self.credential.is_valid(self.name(), &catalog, &self.scope.root_catalog) && !self.scope.is_closed()
     }
 
     /// The time until the client's JWT expires, which is zero afterwards. `None` for any other credential.
@@ -87,7 +73,31 @@ impl Principal {
     /// What the client may do now.
     pub fn permissions(&self) -> Permissions {
         let catalog = self.scope.catalog.borrow().clone();
-        Permissions::new(&self.client, self.bearer.clone(), self.is_valid_in(&catalog), catalog)
+        let is_valid = self.credential.is_valid(self.name(), &catalog, &self.scope.root_catalog);
+        Permissions::new(&self.client, self.bearer.clone(), is_valid, catalog)
+    }
+
+    /// The permissions of a new connection.
+    pub(crate) fn cached_permissions(&self) -> CachedPermissions {
+        let catalogs = [self.scope.catalog.clone(), self.scope.root_catalog.clone()];
+        CachedPermissions::new(self.client.clone(), self.credential, self.bearer.clone(), catalogs)
+    }
+
+    /// The same object for all connections of the login.
+    #[doc(hidden)]
+    pub fn usage(&self) -> &LoginUsage {
+        &self.client.usage
+    }
+
+    /// Counts a request that has exceeded a share, and raises the alarm.
+    #[doc(hidden)]
+    pub fn report_rejection(&self, share: &'static str) {
+        if let Some(alarm) = self.client.note_rejection(share)
+            && let Some(service) = self.scope.service.upgrade()
+        {
+            // Sending fails only if the node is stopping.
+            let _ = service.driver.send(ToDriver::LogEvent(alarm));
+        }
     }
 
     /// Records the login if it is an administrator's. Others log in too often, and can change less.
@@ -96,17 +106,6 @@ impl Principal {
             && let Some(service) = self.scope.service.upgrade()
         {
             service.access.audit.record_login(self.name(), self.source);
-        }
-    }
-
-    fn is_valid_in(&self, catalog: &Catalog) -> bool {
-        match &self.credential {
-            Credential::Trusted | Credential::Anonymous(_) | Credential::Jwt(_) => true,
-            Credential::Certificate(key) => !self.scope.root_catalog.borrow().schema().revoked().contains_key(key),
-            Credential::Token(hash) => catalog.users().token_holder(hash) == Some(self.name()),
-            Credential::Password(hash) => {
-                catalog.users().get(self.name()).is_some_and(|user| user.password == Some(*hash))
-            }
         }
     }
 }
@@ -128,35 +127,5 @@ impl Hash for Principal {
 impl fmt::Debug for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Principal").field("name", &self.name()).finish_non_exhaustive()
-    }
-}
-
-/// A connection's permissions, which are computed again only when the catalog or `[roles]` has changed.
-pub(crate) struct CachedPermissions {
-    principal: Principal,
-    /// The catalogs of the principal's scope and of the root.
-    catalogs: [watch::Receiver<Arc<Catalog>>; 2],
-    cached: Option<Permissions>,
-}
-
-impl CachedPermissions {
-    pub(crate) fn new(principal: Principal) -> Self {
-        let catalogs = [principal.scope.catalog.clone(), principal.scope.root_catalog.clone()];
-        Self { principal, catalogs, cached: None }
-    }
-
-    /// The permissions that [`CachedPermissions::current`] has last returned.
-    pub(crate) fn last(&self) -> &Permissions {
-        self.cached.as_ref().expect("a request was authorized")
-    }
-
-    pub(crate) fn current(&mut self) -> &Permissions {
-        let Self { principal, catalogs, cached } = self;
-        let has_changed = catalogs.iter().any(|catalog| catalog.has_changed().unwrap_or(true));
-        cached.take_if(|cached| has_changed || cached.listed != principal.client.role());
-        cached.get_or_insert_with(|| {
-            catalogs.iter_mut().for_each(watch::Receiver::mark_unchanged);
-            principal.permissions()
-        })
     }
 }

@@ -19,7 +19,6 @@ use polyarch_protocol::response_size::PAGE_BYTES;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
 
-use crate::service::reads::unreadable;
 use crate::tasks::blocking;
 use crate::view::{Reader, View};
 
@@ -28,7 +27,7 @@ const STEP_LEN: usize = 1_024;
 /// Changes that arrive within this time are examined together. A listing examines them itself.
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) struct RemnantIndex {
+pub(super) struct RemnantIndex {
     view: Arc<View>,
     keyspaces: Mutex<BTreeMap<KeyspaceId, Option<Remnants>>>,
 }
@@ -43,7 +42,7 @@ struct Remnants {
 }
 
 impl RemnantIndex {
-    pub(crate) fn new(view: Arc<View>) -> Self {
+    pub(super) fn new(view: Arc<View>) -> Self {
         let keyspaces = with_required_fields(&view.published().catalog).map(|keyspace| (keyspace, None)).collect();
         Self { view, keyspaces: Mutex::new(keyspaces) }
     }
@@ -65,7 +64,7 @@ impl RemnantIndex {
     }
 
     /// Keeps the index current until the node stops.
-    pub(crate) async fn maintain(self: Arc<Self>) {
+    pub(super) async fn maintain(self: Arc<Self>) {
         loop {
             let index = self.clone();
             if !blocking(move || index.step()).await.unwrap_or(false) {
@@ -124,7 +123,7 @@ impl Remnants {
         let backlog = &view.remnant_backlog;
         for _ in 0..backlog.len(self.keyspace).unwrap_or(0).min(limit) {
             let Some(key) = backlog.pop(self.keyspace) else { break };
-            self.examine(&view.records, &key, &view.records.get_stored(&key).map_err(unreadable)?)?;
+            self.examine(&view.records, &key, &view.records.get_stored(&key)?)?;
         }
         Ok(())
     }
@@ -133,7 +132,7 @@ impl Remnants {
     fn build(&mut self, records: &Reader) -> Result<(), Refusal> {
         let Some(after) = &self.built_through else { return Ok(()) };
         let range = ScanRange::prefix_after(self.keyspace, b"", Some(after));
-        let page = records.scan_stored(&range, ScanBudget::new(STEP_LEN, PAGE_BYTES)).map_err(unreadable)?;
+        let page = records.scan_stored(&range, ScanBudget::new(STEP_LEN, PAGE_BYTES))?;
         page.records.iter().try_for_each(|(key, stored)| self.examine(records, key, stored))?;
         self.built_through = page.end().map(RecordKey::key_bytes);
         Ok(())
@@ -144,7 +143,7 @@ impl Remnants {
         if stored.postcard().is_some_and(|bytes| InPlace::new(bytes, &self.required).is_some()) {
             return Ok(());
         }
-        let record = records.decode(key, stored).map_err(unreadable)?;
+        let record = records.decode(key, stored)?;
         let mut time_ms = 0;
         while time_ms != expiry::NEVER {
             if !self.required.split(&record.visible(time_ms)).remnants.is_empty() {

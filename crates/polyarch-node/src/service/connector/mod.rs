@@ -23,11 +23,13 @@ use crate::host::memory::{self, MemoryUse};
 use crate::security::audit::{Category, Source};
 use crate::security::jwt::Verifier;
 use crate::service::Service;
+use crate::service::access::credential::Credential;
 use crate::service::access::passwords::{AuthError, Passwords};
-use crate::service::access::principal::{Credential, Principal};
+use crate::service::access::principal::Principal;
 use crate::service::access::tokens;
 use crate::service::local::LocalConnection;
 use crate::service::placements::Registry;
+use crate::service::repetition::adds_to_sum;
 use crate::service::scope::Scope;
 use crate::telemetry::gateway_stats::{AllGatewayStats, GatewayStats};
 use crate::view::availability::Availability;
@@ -345,7 +347,7 @@ impl Connector {
     /// A function from the text of a keyspace's document to the patterns and types that show which strings are numbers.
     #[doc(hidden)]
     pub fn types_of_strings(&self, keyspace: &str) -> Option<impl Fn(&[u8]) -> Vec<[String; 2]> + Send + Sync + use<>> {
-        let found = self.scope.service.upgrade()?.resolve(keyspace).ok()?;
+        let found = self.scope.service.upgrade()?.view.resolve(keyspace).ok()?;
         Some(move |printed: &[u8]| {
             let types = found.declarations().types_of_strings(printed).into_iter();
             types.map(|(pattern, declared)| [pattern.to_owned(), declared.to_string()]).collect()
@@ -355,7 +357,7 @@ impl Connector {
     /// Whether a put or a patch would add to a sum, so that its repetition would count twice.
     #[doc(hidden)]
     pub fn adds_to_sum(&self, edit: &polyarch_protocol::edit::Edit) -> bool {
-        self.scope.service.upgrade().and_then(|service| service.adds_to_sum(edit)).unwrap_or(false)
+        self.scope.service.upgrade().and_then(|service| adds_to_sum(&service.reads, edit)).unwrap_or(false)
     }
 
     /// Stops the attempts to reach a leader for the Redis commands that wait on a [connection](LocalConnection::number).

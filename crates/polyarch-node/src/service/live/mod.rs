@@ -33,8 +33,10 @@ mod scan;
 mod schedule;
 mod selection;
 mod sent;
+mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use polyarch_protocol::client::{Refusal, StatePage, StatePosition, StateRequest};
@@ -42,36 +44,56 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Service;
-use super::access::principal::CachedPermissions;
-use super::lua_rules::ScanPermit;
+use super::access::credential::CachedPermissions;
+use super::query::Indexes;
+use super::reads::{Reads, in_turn};
 use super::usage::ScanTurn;
-use super::watch::{Counted, WAIT_MAX};
-use crate::tasks::blocking;
-pub(super) use follower::Follower;
+pub(crate) use follower::Follower;
+use reader::KeyReader;
 use selection::Selection;
+pub(crate) use watch::{Counted, Watch};
 
+/// The longest that a request may wait for a change.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long a node that is behind a cursor waits before it resets the client's copy.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
-impl Service {
+/// The live views and the watches of one instance. Each connection keeps its own [`Follower`] and [`Watch`].
+pub(crate) struct LiveViews {
+    reads: Arc<Reads>,
+    indexes: Arc<Indexes>,
+    server_id: u32,
+    next_page_number: AtomicU64,
+    waiting: AtomicUsize,
+}
+
+impl LiveViews {
+    pub(crate) fn new(reads: Arc<Reads>, indexes: Arc<Indexes>, server_id: u32) -> Self {
+        Self { reads, indexes, server_id, next_page_number: AtomicU64::new(1), waiting: AtomicUsize::new(0) }
+    }
+
+    /// The number of requests that wait for a change.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting.load(Ordering::Relaxed)
+    }
+
     /// Responds with the next page, which is empty if the wait ends. `kept` is the follower of the connection's last
     /// request.
-    pub(super) async fn follow_state(
-        self: &Arc<Self>,
+    pub(crate) async fn follow_state(
+        &self,
         request: &StateRequest,
         kept: &mut Option<Box<Follower>>,
         permissions: &mut CachedPermissions,
     ) -> Result<StatePage, Refusal> {
-        let _counted = Counted::new(&self.meters.waiting_watches);
+        let _counted = Counted::new(&self.waiting);
         let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
         let follower = match kept.take().filter(|follower| follower.last_page == request.previous) {
             Some(follower) => Some(follower),
             None => self.resume_follower(request, permissions).await?,
         };
         let (mut follower, mut page) = self.next_state_page(request, follower, permissions, until).await?;
-        page.id = (self.server_id, self.streams.take_number());
-        page.token = self.view.published().token;
+        page.id = (self.server_id, self.next_page_number.fetch_add(1, Ordering::Relaxed));
+        page.token = self.reads.view.published().token;
         follower.last_page = Some(page.id);
         *kept = Some(follower);
         Ok(page)
@@ -88,13 +110,15 @@ impl Service {
         };
         let cursor = &position.cursor;
         let until = Instant::now() + CATCH_UP_MAX;
-        let mut advanced = self.view.advanced();
+        let mut advanced = self.reads.view.advanced();
         loop {
-            let selection = Selection::of(self, request, Some(cursor.keyspace()), permissions)?;
+            let selection = Selection::of(&self.reads.view, request, Some(cursor.keyspace()), permissions)?;
             let is_behind = !cursor.is_included_in(&selection.applied)
                 || (selection.is_expiring() && selection.now_ms < cursor.clock_ms());
             if !is_behind {
-                return Ok(Follower::resume(self, &selection, &position, request.position.is_none()).map(Box::new));
+                return Ok(
+                    Follower::resume(&self.reads, &selection, &position, request.position.is_none()).map(Box::new)
+                );
             }
             if Instant::now() >= until {
                 return Ok(None);
@@ -106,24 +130,24 @@ impl Service {
     /// Runs a follower until it has a page to send. A follower that is missing or cannot continue is replaced with one
     /// that lists all keys.
     async fn next_state_page(
-        self: &Arc<Self>,
+        &self,
         request: &StateRequest,
         mut current: Option<Box<Follower>>,
         permissions: &mut CachedPermissions,
         until: Instant,
     ) -> Result<(Box<Follower>, StatePage), Refusal> {
-        let mut advanced = self.view.advanced();
+        let mut advanced = self.reads.view.advanced();
         let mut followed = current.as_deref().map(Follower::keyspace).or(request.followed());
         loop {
             // Other users' changes must not keep the thread busy.
             consume_budget().await;
-            let selection = Selection::of(self, request, followed, permissions)?;
+            let selection = Selection::of(&self.reads.view, request, followed, permissions)?;
             followed = Some(selection.found.keyspace);
             let mut follower = match current.take().take_if(|follower| follower.adapt_to(&selection)) {
                 Some(follower) => follower,
-                None => Box::new(Follower::start(self, &selection)?),
+                None => Box::new(Follower::start(&self.reads, &selection)?),
             };
-            match follower.poll_log(self, &selection, &selection.applied) {
+            match follower.poll_log(&self.reads, &selection, &selection.applied) {
                 Err(Refusal::WatchGap) => continue,
                 polled => drop(polled?),
             }
@@ -134,13 +158,13 @@ impl Service {
             if follower.is_catching_up() {
                 yield_now().await;
             } else if is_late || idle_time.is_zero() {
-                let permit = self.scan_permit(&permissions.current().client).await;
-                (follower, page) = match self.clone().read_state_page(follower, selection, permit).await {
+                let turn = self.reads.scan_turn(&permissions.current().client).await;
+                (follower, page) = match self.read_state_page(follower, selection, turn).await {
                     Err(Refusal::WatchGap) => continue,
                     read => read?,
                 };
                 // Access may have been revoked during the read.
-                if !follower.adapt_to(&Selection::of(self, request, followed, permissions)?) {
+                if !follower.adapt_to(&Selection::of(&self.reads.view, request, followed, permissions)?) {
                     continue;
                 }
             } else {
@@ -155,14 +179,15 @@ impl Service {
     }
 
     async fn read_state_page(
-        self: Arc<Self>,
+        &self,
         mut follower: Box<Follower>,
         selection: Selection,
-        permit: ScanTurn,
+        turn: ScanTurn,
     ) -> Result<(Box<Follower>, StatePage), Refusal> {
-        let reading = blocking(move || {
-            let _permit = ScanPermit::hold(permit);
-            let page = follower.next_page(&self, &selection)?;
+        let reads = self.reads.clone();
+        let indexes = self.indexes.clone();
+        let reading = in_turn(turn, move || {
+            let page = follower.next_page(&KeyReader::new(&reads, &indexes, &selection))?;
             Ok((follower, page))
         });
         reading.await

@@ -11,7 +11,7 @@ use super::changed::{Cause, ChangedKeys, KEYS_BYTES_MAX};
 use super::reader::KeyReader;
 use super::scan::Scan;
 use super::selection::Selection;
-use crate::service::Service;
+use crate::service::reads::Reads;
 use crate::view::work_on_log;
 
 /// A position must fit in a URL. After a shortened key, the keys that begin with it are repeated.
@@ -42,14 +42,14 @@ impl Pass {
 
     /// Continues a pass that ends with the write sets `end`.
     pub(super) fn resume(
-        service: &Service,
+        reads: &Reads,
         selection: &Selection,
         position: &PassPosition,
         end: &AppliedSet,
     ) -> Result<Self, Refusal> {
         let mut pass = Self { position: position.clone(), ..Self::default() };
         match &position.from {
-            Some(from) => pass.replay = Some((selection.watcher(service, Some(from.clone()))?, end.clone())),
+            Some(from) => pass.replay = Some((selection.watcher(reads, Some(from.clone()))?, end.clone())),
             None => {
                 pass.scan = Some(position.after.as_ref().map(|key| Scan::after(selection, key)).unwrap_or_default());
             }
@@ -78,10 +78,10 @@ impl Pass {
     /// write sets are not on disk yet, it returns the position from which the follower must start again.
     pub(super) fn replay(&mut self, reader: &KeyReader<'_>) -> Result<Option<Cursor>, Refusal> {
         let Some((watcher, end)) = &mut self.replay else { return Ok(None) };
-        let KeyReader { service, selection, .. } = reader;
-        let log = &service.donor.log;
+        let KeyReader { reads, selection, .. } = reader;
+        let log = &reads.log;
         let step = work_on_log(log, watcher.position(), || {
-            watcher.poll_keys_within(&service.view.listeners.log(log), selection.found.kind, &selection.applied, end)
+            watcher.poll_keys_within(&reads.view.listeners.log(log), selection.found.kind, &selection.applied, end)
         })?;
         for key in step.write_sets.into_iter().flatten() {
             if selection.contains(&key) && Some(&key) > self.position.after.as_ref() {

@@ -15,9 +15,10 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use super::changed::Cause;
 use super::selection::Selection;
-use crate::service::Service;
-use crate::service::query::KeyspaceSource;
-use crate::service::reads::Found;
+use crate::service::query::{Indexes, KeyspaceSource};
+use crate::service::reads::Reads;
+use crate::service::redis::native::next_redis_deadline;
+use crate::view::Found;
 use crate::view::listeners::Rendering;
 
 /// The records that one step of a scan reads.
@@ -46,13 +47,14 @@ impl Fetched {
 pub(super) struct KeyReader<'a> {
     /// Those of all documents. Beyond their limit, the rest of a page waits for the next scan permit.
     pub(super) steps: Steps,
-    pub(super) service: &'a Service,
+    pub(super) reads: &'a Reads,
+    pub(super) indexes: &'a Indexes,
     pub(super) selection: &'a Selection,
 }
 
 impl<'a> KeyReader<'a> {
-    pub(super) fn new(service: &'a Service, selection: &'a Selection) -> Self {
-        Self { steps: Steps::up_to(STEPS_MAX / 2), service, selection }
+    pub(super) fn new(reads: &'a Reads, indexes: &'a Indexes, selection: &'a Selection) -> Self {
+        Self { steps: Steps::up_to(STEPS_MAX / 2), reads, indexes, selection }
     }
 
     /// The next keys that have records and may match at any time, and the key after which more may follow.
@@ -61,7 +63,7 @@ impl<'a> KeyReader<'a> {
             return Ok((vec![prefix.clone()], None));
         }
         if let Some(filter) = self.selection.filter() {
-            return self.service.candidate_keys(&self.selection.found, filter, (prefix, after), SCAN_KEYS_MAX);
+            return self.indexes.candidate_keys(&self.selection.found, filter, (prefix, after), SCAN_KEYS_MAX);
         }
         let Found { keyspace, kind, .. } = self.selection.found;
         let range = if keyspace.is_redis() {
@@ -72,8 +74,7 @@ impl<'a> KeyReader<'a> {
         } else {
             ScanRange::prefix_after(keyspace, prefix, after)
         };
-        let read = self.service.view.records.scan_stored(&range, SCAN_BUDGET);
-        let read = read.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let read = self.reads.view.records.scan_stored(&range, SCAN_BUDGET)?;
         let mut keys: Vec<Bytes> =
             read.records.iter().filter_map(|(key, _)| client_key(keyspace, kind, key.key())).collect();
         keys.dedup();
@@ -85,9 +86,9 @@ impl<'a> KeyReader<'a> {
     pub(super) fn fetch(&self, key: &[u8], now_ms: u64) -> Result<(Fetched, u64), Refusal> {
         let found = &self.selection.found;
         let (view, deadline_ms) = if found.keyspace.is_redis() {
-            (self.service.get_redis(found, key)?, self.next_deadline(key, now_ms)?)
+            (self.reads.get_redis(found, key)?, self.next_deadline(key, now_ms)?)
         } else if found.kind == KeyspaceKind::Set {
-            (self.service.get_set(found.keyspace, key)?, expiry::NEVER)
+            (self.reads.get_set(found.keyspace, key)?, expiry::NEVER)
         } else {
             let record = self.record(key)?;
             let deadline_ms = expiry::next_deadline(&record, now_ms);
@@ -122,15 +123,14 @@ impl<'a> KeyReader<'a> {
         let record_key = RecordKey::new(found.keyspace, key);
         let len = bytes_of(&visible);
         check_fits(len).map_err(|_| too_long(&record_key, len))?;
-        let render = || {
-            self.service.renderer(found).read(&record_key, &visible, &record.expiry_dots()).with_remnants(Vec::new())
-        };
+        let render =
+            || self.reads.renderer(found).read(&record_key, &visible, &record.expiry_dots()).with_remnants(Vec::new());
         if cause == Cause::Listed || found.kind != KeyspaceKind::Doc {
             return Ok(render());
         }
         let deadline_ms = expiry::next_deadline(&record, now_ms);
         let rendering = Rendering { record: record.clone(), catalog: found.catalog.clone(), deadline_ms };
-        Ok(self.service.view.listeners.render(&record_key, rendering, len, render))
+        Ok(self.reads.view.listeners.render(&record_key, rendering, len, render))
     }
 
     fn matches(&self, key: &[u8], visible: &Record) -> Result<bool, Refusal> {
@@ -158,20 +158,19 @@ impl<'a> KeyReader<'a> {
     }
 
     fn source(&self) -> KeyspaceSource<'_> {
-        KeyspaceSource { service: self.service, found: &self.selection.found }
+        KeyspaceSource { reads: self.reads, found: &self.selection.found }
     }
 
     /// The first time after `now_ms` at which a deadline changes a key, which may be [`expiry::NEVER`].
     pub(super) fn next_deadline(&self, key: &[u8], now_ms: u64) -> Result<u64, Refusal> {
         let keyspace = self.selection.found.keyspace;
         if keyspace.is_redis() {
-            return self.service.next_redis_deadline(keyspace, key, now_ms);
+            return next_redis_deadline(&self.reads.view, keyspace, key, now_ms);
         }
         Ok(expiry::next_deadline(&*self.record(key)?, now_ms))
     }
 
     pub(super) fn record(&self, key: &[u8]) -> Result<Arc<Record>, Refusal> {
-        let record = self.service.view.records.get(&RecordKey::new(self.selection.found.keyspace, key));
-        record.map_err(|error| Refusal::Unreadable(error.to_string()))
+        Ok(self.reads.view.records.get(&RecordKey::new(self.selection.found.keyspace, key))?)
     }
 }

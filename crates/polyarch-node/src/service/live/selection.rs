@@ -13,11 +13,11 @@ use polyarch_protocol::users::Access;
 use polyarch_protocol::{KeyspaceId, Watcher};
 use polyarch_query::within;
 
-use crate::service::access::principal::CachedPermissions;
-use crate::service::reads::Found;
+use crate::service::access::credential::CachedPermissions;
+use crate::service::query;
+use crate::service::reads::Reads;
 use crate::service::render::{declared_types, hash_rendering};
-use crate::service::{Service, query};
-use crate::view::Published;
+use crate::view::{Found, Published, View};
 
 /// What a request selects at one moment.
 pub(super) struct Selection {
@@ -48,15 +48,15 @@ impl Selection {
     /// Authorizes a request. Its keyspace is the one that has the name now, as for a scan. If none has, it is `followed`,
     /// which may have been renamed.
     pub(super) fn of(
-        service: &Service,
+        view: &View,
         request: &StateRequest,
         followed: Option<KeyspaceId>,
         permissions: &mut CachedPermissions,
     ) -> Result<Self, Refusal> {
-        if let Some(refusal) = service.view.availability.get().refusal() {
+        if let Some(refusal) = view.availability.get().refusal() {
             return Err(refusal);
         }
-        let Published { applied, catalog, .. } = service.view.published();
+        let Published { applied, catalog, .. } = view.published();
         let permissions = permissions.current();
         let found = catalog.keyspace(&request.keyspace).or_else(|| catalog.keyspace(&followed?.to_string()));
         let Some((keyspace, definition)) = found else {
@@ -94,7 +94,7 @@ impl Selection {
             untyped,
             is_in_parts: request.is_in_parts,
             applied,
-            now_ms: service.view.expiry_clock(),
+            now_ms: view.expiry_clock(),
         })
     }
 
@@ -109,12 +109,12 @@ impl Selection {
     }
 
     /// A watcher of the prefix, from a cursor or from now on.
-    pub(super) fn watcher(&self, service: &Service, after: Option<Cursor>) -> Result<Watcher, Refusal> {
+    pub(super) fn watcher(&self, reads: &Reads, after: Option<Cursor>) -> Result<Watcher, Refusal> {
         let mut request = WatchRequest::default();
         request.keyspace = self.found.keyspace.to_string();
         request.prefix = self.prefix.clone();
         request.after = after;
-        Watcher::new(&request, service.cluster_id, &self.found.catalog, &self.applied)
+        Watcher::new(&request, reads.cluster_id, &self.found.catalog, &self.applied)
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {

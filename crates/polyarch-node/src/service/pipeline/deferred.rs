@@ -10,9 +10,10 @@ use tokio::time::Instant;
 use super::{Pipeline, Transport};
 use crate::channels::ToDriver;
 use crate::request::{Admin, Read, Reply, Report, Request, unsupported};
+use crate::service::live::Counted;
 use crate::service::reads::Step;
 use crate::service::redis::is_script_kill;
-use crate::service::watch::Counted;
+use crate::service::{Service, survey};
 use crate::tasks::blocking;
 use crate::telemetry::events::active_alarm;
 
@@ -27,7 +28,7 @@ impl<T: Transport> Pipeline<T> {
                 self.watcher = None;
                 Err(Refusal::Stopping)
             }
-            result = self.service.watch(request, &mut self.watcher, &mut self.permissions) => result,
+            result = self.service.live.watch(request, &mut self.watcher, &mut self.permissions) => result,
         }
     }
 
@@ -38,7 +39,7 @@ impl<T: Transport> Pipeline<T> {
             // As for a watch, this returns only when the driver has ended.
             _ = self.answers.recv() => return Err(Refusal::Stopping),
             () = self.transport.abandoned() => return Err(Refusal::Stopping),
-            page = self.service.follow_state(request, &mut self.follower, &mut self.permissions) => page?,
+            page = self.service.live.follow_state(request, &mut self.follower, &mut self.permissions) => page?,
         };
         Ok(Reply::State(Box::new(page)))
     }
@@ -66,19 +67,20 @@ impl<T: Transport> Pipeline<T> {
         let is_kill = is_script_kill(&request);
         let result = match request {
             Request::Redis(commands) if is_kill => {
-                Ok(Reply::Plain(self.service.kill_script(&commands, self.permissions.current()).await))
+                let Service { redis, view, .. } = &*self.service;
+                Ok(Reply::Plain(redis.kill_script(&commands, self.permissions.current(), view).await))
             }
             Request::Redis(commands) => self.read_commands(commands).await.map(Reply::Plain),
             Request::Read(Read::Query(query)) => {
                 self.transport.flush().await?;
                 let permissions = self.permissions.current().clone();
-                self.service.clone().query(*query, &permissions).await.map(|page| Reply::Query(Box::new(page)))
+                self.service.indexes.clone().query(*query, &permissions).await.map(|page| Reply::Query(Box::new(page)))
             }
-            Request::Read(read) => match self.service.read(read) {
+            Request::Read(read) => match self.service.reads.read(read) {
                 Ok(Step::Done(reply)) => Ok(reply),
                 Ok(Step::Range(read)) => {
                     self.transport.flush().await?;
-                    self.service.clone().read_range(read, self.permissions.current().clone()).await
+                    self.service.reads.clone().read_range(read, self.permissions.current().clone()).await
                 }
                 Err(refusal) => Err(refusal),
             },
@@ -119,7 +121,7 @@ impl<T: Transport> Pipeline<T> {
                 }
             }
             Admin::SetFieldRules { keyspace, rules } => {
-                let check = move || Ok((service.check_field_rules(&keyspace, rules)?, keyspace));
+                let check = move || Ok((service.reads.rule_checks().check_field_rules(&keyspace, rules)?, keyspace));
                 let (rules, keyspace) = blocking(check).await?;
                 self.call_driver(Input::SetFieldRules(tag, keyspace, rules).into()).await
             }
@@ -152,7 +154,7 @@ impl<T: Transport> Pipeline<T> {
             Report::Disk => blocking(move || Ok(Reply::Plain(Response::Disk(Box::new(service.host.disk()))))).await,
             Report::Digest => self.driver_report(Input::Digest(tag).into()).await,
             Report::Users => Ok(Reply::Plain(Response::Users(service.view.published().catalog.users().views()))),
-            Report::Logins => Ok(Reply::Logins(service.login_report())),
+            Report::Logins => Ok(Reply::Logins(service.scope.clients.report(&service.view.published().catalog))),
             Report::Audit(query) => {
                 let trail = service.access.audit.clone();
                 let unreadable = |error: std::io::Error| Refusal::Unreadable(format!("the audit trail: {error}"));
@@ -160,20 +162,21 @@ impl<T: Transport> Pipeline<T> {
             }
 
             Report::ChainHash(dot) => self.driver_report(ToDriver::ChainHash(tag, dot)).await,
-            Report::LogStart => Ok(Reply::LogStart(service.donor.log.complete_after().into())),
+            Report::LogStart => Ok(Reply::LogStart(service.reads.log.complete_after().into())),
             Report::ShortHistory => Ok(Reply::ShortHistory(*service.view.short_history.read())),
             Report::FindWrites(query) => {
                 let permissions = self.permissions.current().clone();
-                let _permit = self.service.scan_permit(&self.client).await;
-                let page = blocking(move || service.find_writes(&query, &permissions)).await?;
+                let _turn = service.reads.scan_turn(&self.client).await;
+                let page = blocking(move || service.log_searches.page(&service.reads, &query, &permissions)).await?;
                 Ok(Reply::FoundWrites(Box::new(page)))
             }
 
             Report::Conflicts(query) => {
                 let permissions = self.permissions.current().clone();
-                blocking(move || service.granted_conflicts(*query, &permissions)).await.map(Reply::Plain)
+                let page = blocking(move || service.conflicts.list(*query, &permissions)).await?;
+                Ok(Reply::Plain(Response::Conflicts(Box::new(page))))
             }
-            Report::ConflictValue(query) => blocking(move || service.conflict_value(&query)).await.map(Reply::Plain),
+            Report::ConflictValue(query) => blocking(move || service.conflicts.value(&query)).await.map(Reply::Plain),
             Report::ConflictRates => self.driver_report(Input::ConflictRates(tag).into()).await,
 
             Report::Ranges { keyspace } => self.driver_report(Input::Ranges(tag, keyspace).into()).await,
@@ -181,7 +184,7 @@ impl<T: Transport> Pipeline<T> {
                 size_limit_of(&service.view.published().catalog, &keyspace).map(Reply::SizeLimit)
             }
             Report::Sequence { keyspace } => {
-                let found = service.resolve(&keyspace)?;
+                let found = service.view.resolve(&keyspace)?;
                 Ok(Reply::Sequence(found.catalog.sequence(found.keyspace)))
             }
             Report::Schema { keyspace } => {
@@ -189,20 +192,22 @@ impl<T: Transport> Pipeline<T> {
             }
             Report::Sites(request) => service.site_request(*request, self.permissions.current()).await,
             Report::Required { keyspace } => {
-                let found = service.resolve(&keyspace)?;
+                let found = service.view.resolve(&keyspace)?;
                 Ok(Reply::Required(found.declarations().required.patterns().to_vec()))
             }
             Report::Indexes { keyspace } => {
-                service.index_report(keyspace.as_deref(), self.permissions.current()).map(Reply::Indexes)
+                service.indexes.report(keyspace.as_deref(), self.permissions.current()).map(Reply::Indexes)
             }
             Report::Survey(survey) => {
-                let _permit = self.service.scan_permit(&self.client).await;
-                let page = blocking(move || service.survey(&survey)).await?;
+                let _turn = service.reads.scan_turn(&self.client).await;
+                let page = blocking(move || survey::survey(&service.reads, &survey)).await?;
                 Ok(Reply::Survey(Box::new(page)))
             }
-            Report::Rules(query) => blocking(move || service.query_rules(*query)).await.map(Reply::Rules),
+            Report::Rules(query) => {
+                blocking(move || service.reads.rule_checks().query_rules(*query)).await.map(Reply::Rules)
+            }
             Report::CheckMergeRule { rule, keyspace } => {
-                blocking(move || service.check_merge_rule(&rule, &[], keyspace.as_deref())).await?;
+                blocking(move || service.reads.rule_checks().check_merge_rule(&rule, &[], keyspace.as_deref())).await?;
                 Ok(Reply::Plain(Response::Done))
             }
         }
@@ -210,7 +215,8 @@ impl<T: Transport> Pipeline<T> {
 
     async fn alarms(&mut self, tag: RequestTag) -> Result<Reply, Refusal> {
         let service = &self.service;
-        let mut alarms = [service.index_alarms(), service.login_alarms(), service.redis.script_runs.alarms()].concat();
+        let mut alarms =
+            [service.indexes.alarms(), service.scope.clients.alarms(), service.redis.script_runs.alarms()].concat();
         if service.scope.placement.is_none() {
             alarms = [service.access.certificates.alarms(), service.placements.alarms(), alarms].concat();
             alarms.extend(service.host.addresses.alarms());
@@ -231,7 +237,7 @@ impl<T: Transport> Pipeline<T> {
         let service = self.service.clone();
         match command {
             Command::DefineRule { .. } | Command::AssignRule { .. } | Command::Ensure { .. } => {
-                let command = blocking(move || service.check_rule_command(command)).await?;
+                let command = blocking(move || service.reads.rule_checks().check_rule_command(command)).await?;
                 self.call_driver(Input::Administer(tag, command, timeout_ms).into()).await
             }
             Command::TryWrite { mut login, commit } => {

@@ -26,12 +26,13 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Service;
-use super::access::principal::{CachedPermissions, Principal};
+use super::access::credential::CachedPermissions;
+use super::access::principal::Principal;
 use super::admission::{Client, PERMIT_UNIT_BYTES, RequestPermit};
 use super::edge::{outgoing, outgoing_plain};
-use super::live::Follower;
+use super::live::{Follower, Watch};
 use super::redis::is_script_kill;
-use super::watch::Watch;
+use super::repetition::prepare_directives;
 use crate::channels::answers::Answer;
 use crate::channels::{Parsed, ToDriver};
 use crate::request::{Envelope, Read, Reply, Request, Write};
@@ -92,7 +93,7 @@ impl<T: Transport> Pipeline<T> {
             audits: Audits::new(service.access.audit.clone(), &principal),
             service,
             client: principal.client.clone(),
-            permissions: CachedPermissions::new(principal),
+            permissions: principal.cached_permissions(),
             transport,
             number,
             answers,
@@ -211,7 +212,7 @@ impl<T: Transport> Pipeline<T> {
             return self.reject(id, refusal);
         }
         if let Request::Write(write) = &mut envelope.request {
-            self.service.prepare_directives(write);
+            prepare_directives(&self.service.reads, write);
         }
         let routes_writes = self.service.view.routes_writes();
         let start = match &envelope.request {

@@ -72,7 +72,7 @@ impl<T: Transport> Pipeline<T> {
     }
 
     fn needs_barrier(&self, request: &Request, class: RequestClass) -> bool {
-        !class.is_stale && matches!(request, Request::Read(read) if self.service.needs_barrier(read))
+        !class.is_stale && matches!(request, Request::Read(read) if self.service.read_barrier.applies_to(read))
     }
 
     pub(super) async fn wait_to_read(
@@ -83,7 +83,7 @@ impl<T: Transport> Pipeline<T> {
         wait: Duration,
     ) -> Result<(), Refusal> {
         if self.needs_barrier(request, class) {
-            let passed = self.service.pass_barrier(since, wait).await;
+            let passed = self.service.read_barrier.pass(since, wait).await;
             // A shortened wait must not shorten others, or no read could succeed again.
             if matches!(passed, Err(Refusal::NoQuorum { .. })) && since.elapsed() >= BACKLOG_TIME {
                 self.no_quorum_at = Some(Instant::now());

@@ -105,7 +105,7 @@ impl Registry {
                     if !service.view.has_caught_up.load(Ordering::Acquire) {
                         return Some(Shortfall::CatchingUp);
                     }
-                    if service.unready_index().is_some() {
+                    if service.indexes.unready().is_some() {
                         return Some(Shortfall::Indexing);
                     }
                     (!service.view.is_voter_ready.load(Ordering::Relaxed)).then_some(Shortfall::VoterBehind)

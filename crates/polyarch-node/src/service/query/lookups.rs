@@ -6,7 +6,7 @@ use polyarch_crdt::document::ValueType;
 use polyarch_crdt::query::{Condition, Operator};
 use polyarch_protocol::query::{INDEX_PATHS_MAX, Query};
 
-use crate::service::reads::Found;
+use crate::view::Found;
 
 /// The size of each value, of the cursor, of the defaults and of the fields.
 const BYTES_MAX: usize = 256;

@@ -11,12 +11,12 @@ use polyarch_query::Source;
 use polyarch_store::state::{ScanBudget, ScanRange, StoredPage, StoredRecord};
 use serde_json::Value;
 
-use crate::service::Service;
-use crate::service::reads::{Found, unreadable};
+use crate::service::reads::Reads;
+use crate::view::Found;
 
-pub(in crate::service) struct KeyspaceSource<'a> {
-    pub(in crate::service) service: &'a Service,
-    pub(in crate::service) found: &'a Found,
+pub(crate) struct KeyspaceSource<'a> {
+    pub(crate) reads: &'a Reads,
+    pub(crate) found: &'a Found,
 }
 
 impl KeyspaceSource<'_> {
@@ -31,7 +31,7 @@ impl Source for KeyspaceSource<'_> {
     }
 
     fn get(&self, key: &[u8]) -> Result<StoredRecord, Refusal> {
-        self.service.view.records.get_stored(&self.key(key)).map_err(unreadable)
+        self.reads.view.records.get_stored(&self.key(key)).map_err(Refusal::from)
     }
 
     fn scan(&self, prefix: &[u8], start: Bound<&[u8]>, budget: ScanBudget) -> Result<StoredPage, Refusal> {
@@ -41,27 +41,27 @@ impl Source for KeyspaceSource<'_> {
             Bound::Excluded(key) => all.after(self.key(key)),
             Bound::Unbounded => all,
         };
-        self.service.view.records.scan_stored(&range, budget).map_err(unreadable)
+        self.reads.view.records.scan_stored(&range, budget).map_err(Refusal::from)
     }
 
     fn scan_back(&self, prefix: &[u8], before: Option<&[u8]>, budget: ScanBudget) -> Result<StoredPage, Refusal> {
         let all = ScanRange::prefix(self.found.keyspace, prefix);
-        self.service.last_records(&all, before.map(|key| self.key(key)), budget).map_err(unreadable)
+        self.reads.last_records(&all, before.map(|key| self.key(key)), budget).map_err(Refusal::from)
     }
 
     fn decode(&self, key: &[u8], stored: &StoredRecord) -> Result<Arc<Record>, Refusal> {
-        self.service.view.records.decode(&self.key(key), stored).map_err(unreadable)
+        self.reads.view.records.decode(&self.key(key), stored).map_err(Refusal::from)
     }
 
     fn merge(&self, path: &FieldPath, siblings: &[Sibling]) -> Value {
-        self.service.merging.field(&self.found.catalog, self.found.keyspace, path, siblings).merged.into_value()
+        self.reads.merging.field(&self.found.catalog, self.found.keyspace, path, siblings).merged.into_value()
     }
 
     fn render(&self, key: &[u8], visible: &Record, expiry_dots: Option<&[Dot]>) -> RecordRead {
-        self.service.renderer(self.found).document(&self.key(key), visible, expiry_dots)
+        self.reads.renderer(self.found).document(&self.key(key), visible, expiry_dots)
     }
 
     fn render_in_place(&self, key: &[u8], stored: &StoredRecord, has_context: bool) -> Option<RecordRead> {
-        self.service.renderer(self.found).in_place(&self.key(key), stored, has_context)
+        self.reads.renderer(self.found).in_place(&self.key(key), stored, has_context)
     }
 }

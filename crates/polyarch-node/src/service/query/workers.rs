@@ -7,8 +7,8 @@ use tokio::sync::Semaphore;
 
 use super::Slice;
 use crate::service::admission::Client;
-use crate::service::reads::Found;
 use crate::service::usage::SpareTurn;
+use crate::view::Found;
 
 /// One thread at a time reads a page, so more would only wait.
 const THREADS_MAX: usize = 8;

@@ -3,7 +3,7 @@
 //! A read of several records is valid if nothing was published meanwhile. Otherwise the driver repeats it on the staged
 //! state, unless it is so large that writes would wait noticeably. The driver also runs the reads that need an index.
 
-mod native;
+pub(crate) mod native;
 mod notifications;
 mod pubsub;
 mod scripts;
@@ -15,7 +15,7 @@ use polyarch_protocol::client::{Refusal, Response, Written};
 use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_protocol::users::Access;
 use polyarch_protocol::{Event, Input, RedisLimit};
-use polyarch_redis::{Flag, KeySpec, Transaction};
+use polyarch_redis::{Audience, Flag, KeySpec, Transaction};
 
 use super::Service;
 use super::access::permissions::Permissions;
@@ -68,6 +68,14 @@ impl Service {
         let _ = self.driver.send(ToDriver::Requests(vec![Input::StopRetries(connection)]));
     }
 
+    /// Wakes the driver if it may have to start following deadlines.
+    fn follow_subscribers(&self) {
+        if self.redis.broker.subscriptions.key_events().announces_any() {
+            // The driver may have stopped.
+            let _ = self.driver.send(ToDriver::Requests(Vec::new()));
+        }
+    }
+
     /// Counts a rejection that the replica has not made, and raises its alarm.
     pub(super) fn report_rejection(&self, alarm: Event) {
         if self.view.rejections.note(&alarm) {
@@ -100,7 +108,7 @@ impl Service {
             Ok(None) | Err(ReadError::WouldBlock) => {}
             result => return Attempt::of(result, request),
         }
-        let permit = self.scan_permit(client).await;
+        let permit = self.reads.scan_turn(client).await;
         let reading = blocking(move || {
             let _permit = permit;
             Attempt::of(self.run_reads(&mut request, &mut Usage::default(), prefers_index), request)

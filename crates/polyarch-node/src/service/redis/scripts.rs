@@ -10,9 +10,9 @@ use polyarch_redis::{CHANNELS, ErrorReply, ScriptGrants, Value};
 
 use super::Redis;
 use crate::request::Request;
-use crate::service::Service;
 use crate::service::access::permissions::Permissions;
 use crate::service::authorize::Verb;
+use crate::view::View;
 
 impl Redis {
     /// Gives each script of a request its text, its caller and the client's grants, in place of any that the client has sent.
@@ -35,13 +35,16 @@ impl Redis {
             invocation.set_caller(self.script_runs.add_connection(connection), permissions.script_owner());
         }
     }
-}
 
-impl Service {
     /// Runs a request for which [`is_script_kill`] holds.
-    pub(in crate::service) async fn kill_script(&self, request: &Commands, permissions: &Permissions) -> Response {
+    pub(in crate::service) async fn kill_script(
+        &self,
+        request: &Commands,
+        permissions: &Permissions,
+        view: &View,
+    ) -> Response {
         let user = (!permissions.has(Verb::Administer)).then(|| permissions.script_owner());
-        let reply = match self.redis.script_runs.kill(user).await {
+        let reply = match self.script_runs.kill(user).await {
             Ok(KillOutcome::Killed) => Ok(Value::OK),
             Ok(KillOutcome::Forbidden) => {
                 Err(ErrorReply::fixed("NOPERM the script belongs to another user. An administrator can end it"))
@@ -51,7 +54,7 @@ impl Service {
                 "members {silent:?} did not respond in time, and no other member runs a script that this user can end"
             ))),
         };
-        let written = Written { dot: None, hlc: None, token: self.view.published().token };
+        let written = Written { dot: None, hlc: None, token: view.published().token };
         Response::Replies(request.replies(vec![reply.unwrap_or_else(Value::Error)], written))
     }
 }

@@ -88,7 +88,7 @@ impl Source for PublishedRecords<'_> {
         self.usage.start_read(false)?;
         let Some(keyspace) = self.keyspace else { return Ok(Record::default()) };
         let record = self.view.records.get(&RecordKey::new(keyspace, key));
-        Ok(record.map(Arc::unwrap_or_clone).map_err(|error| Refusal::Unreadable(error.to_string()))?)
+        Ok(record.map(Arc::unwrap_or_clone).map_err(Refusal::from)?)
     }
 
     fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, ReadError> {
@@ -98,7 +98,7 @@ impl Source for PublishedRecords<'_> {
             .view
             .records
             .scan(&ScanRange::prefix_after(keyspace, prefix, after), ScanBudget::new(limit, PAGE_BYTES));
-        let page = page.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let page = page.map_err(Refusal::from)?;
         self.usage.records += page.records.len();
         Ok(page.into())
     }

@@ -5,36 +5,33 @@ use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::Refusal;
 use polyarch_store::state::{ScanBudget, ScanRange};
 
-use crate::service::Service;
+use crate::view::View;
 
 /// The records that any member writes by itself.
 const ROUTINE: [&str; 7] = ["base/", "claimed/", "clock-", "expiring/", "level", "member-rules/", "restore"];
 /// A site can write any number of records in its placement.
 const CHANGES_MAX: usize = 1_000;
 
-impl Service {
-    /// The keys of the system keyspace that have a value of this server. It blocks.
-    pub(super) fn changes_of(&self, server_id: u32) -> Result<Vec<String>, Refusal> {
-        let range = ScanRange::prefix_after(KeyspaceId::SYSTEM, b"", None);
-        let page = self.view.records.scan(&range, ScanBudget::UNLIMITED);
-        let records = page.map_err(|error| Refusal::Unreadable(error.to_string()))?.records;
-        let catalog = self.view.published().catalog;
-        let own_suffix = format!("/{server_id:010}");
-        let mut changes = Vec::new();
-        for (key, record) in &records {
-            let mut siblings = record.fields().iter().flat_map(|field| field.siblings());
-            let key = String::from_utf8_lossy(key.key());
-            let is_own = key.ends_with(&own_suffix) && (key.starts_with("member/") || key.starts_with("placement/"));
-            let is_routine = is_own || ROUTINE.iter().any(|prefix| key.starts_with(prefix));
-            if !is_routine && siblings.any(|sibling| sibling.dot.origin.server_id == server_id) {
-                changes.push(with_keyspace_name(&key, &catalog));
-            }
+/// The keys of the system keyspace that have a value of this server. It blocks.
+pub(super) fn changes_of(view: &View, server_id: u32) -> Result<Vec<String>, Refusal> {
+    let range = ScanRange::prefix_after(KeyspaceId::SYSTEM, b"", None);
+    let records = view.records.scan(&range, ScanBudget::UNLIMITED)?.records;
+    let catalog = view.published().catalog;
+    let own_suffix = format!("/{server_id:010}");
+    let mut changes = Vec::new();
+    for (key, record) in &records {
+        let mut siblings = record.fields().iter().flat_map(|field| field.siblings());
+        let key = String::from_utf8_lossy(key.key());
+        let is_own = key.ends_with(&own_suffix) && (key.starts_with("member/") || key.starts_with("placement/"));
+        let is_routine = is_own || ROUTINE.iter().any(|prefix| key.starts_with(prefix));
+        if !is_routine && siblings.any(|sibling| sibling.dot.origin.server_id == server_id) {
+            changes.push(with_keyspace_name(&key, &catalog));
         }
-        // Users and members are the most urgent.
-        changes.sort_by_key(|key| !key.starts_with("user/") && !key.starts_with("member/"));
-        changes.truncate(CHANGES_MAX);
-        Ok(changes)
     }
+    // Users and members are the most urgent.
+    changes.sort_by_key(|key| !key.starts_with("user/") && !key.starts_with("member/"));
+    changes.truncate(CHANGES_MAX);
+    Ok(changes)
 }
 
 /// The second part of a key can be the id of a keyspace.

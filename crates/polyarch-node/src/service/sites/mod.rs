@@ -72,8 +72,8 @@ impl Service {
             SiteRequest::Relay { to, frame } => return self.relay(to, &frame, permissions).await,
             SiteRequest::Gaps => SiteResponse::Gaps(self.gaps(permissions).await?),
             SiteRequest::Changes(server_id) => {
-                let service = self.clone();
-                SiteResponse::Changes(blocking(move || service.changes_of(server_id)).await?)
+                let view = self.view.clone();
+                SiteResponse::Changes(blocking(move || changes::changes_of(&view, server_id)).await?)
             }
             _ if self.scope.placement.is_some() => {
                 return Err(Refusal::Placement("sites belong to the whole cluster, so use the root".to_owned()));

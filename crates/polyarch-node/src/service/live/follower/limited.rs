@@ -96,8 +96,8 @@ impl Follower {
             return Err(Refusal::WatchGap);
         }
         let position = self.watcher.cursor();
-        let applied = reader.service.view.published().applied;
-        let has_batches = !self.poll_log(reader.service, reader.selection, &applied)?.is_empty() || self.is_behind;
+        let applied = reader.reads.view.published().applied;
+        let has_batches = !self.poll_log(reader.reads, reader.selection, &applied)?.is_empty() || self.is_behind;
         view.rounds += 1;
         if (has_moved || has_batches) && view.rounds < ROUNDS_MAX {
             draft.clear();
@@ -117,7 +117,7 @@ impl Follower {
         let slice = Slice::start();
         while !slice.is_over() {
             if let Some(mut task) = view.refill.take() {
-                if !task.advance(reader.service, &slice)? {
+                if !task.advance(reader.indexes, &slice)? {
                     view.refill = Some(task);
                     break;
                 }

@@ -19,7 +19,7 @@ use super::scan::Scan;
 use super::schedule::Schedule;
 use super::selection::Selection;
 use super::sent::SentKeys;
-use crate::service::Service;
+use crate::service::reads::Reads;
 use crate::view::listeners::{Interest, Subscription};
 use crate::view::work_on_log;
 use limited::Limited;
@@ -34,7 +34,7 @@ const PART_BYTES_MIN: usize = 64 << 10;
 ///
 /// **Architecture Invariant:** a key that differs is in `draft`, `pass` or `changed`, in the log after `watcher`, ahead of
 /// `deadlines`, or has a deadline after `clock_ms`.
-pub(in crate::service) struct Follower {
+pub(crate) struct Follower {
     /// The id of the last page that was sent.
     pub(super) last_page: Option<(u32, u64)>,
     keyspace: KeyspaceId,
@@ -79,19 +79,19 @@ enum Phase {
 
 impl Follower {
     /// Begins with a listing. Its position in the log precedes the listing, so that no write is missed.
-    pub(super) fn start(service: &Service, selection: &Selection) -> Result<Self, Refusal> {
+    pub(super) fn start(reads: &Reads, selection: &Selection) -> Result<Self, Refusal> {
         if let Some(limited) = Limited::of(selection) {
             // The expiry of one value can move any document among the first.
             let deadlines = selection.is_expiring().then(Scan::default);
-            return Ok(Self { limited: Some(limited), deadlines, ..Self::new(service, selection, None)? });
+            return Ok(Self { limited: Some(limited), deadlines, ..Self::new(reads, selection, None)? });
         }
         let sent = if selection.filter().is_some() { SentKeys::none() } else { SentKeys::default() };
-        Ok(Self { sent, pass: Pass::listing(), ..Self::new(service, selection, None)? })
+        Ok(Self { sent, pass: Pass::listing(), ..Self::new(reads, selection, None)? })
     }
 
     /// Continues the copy at a position that this node has reached. Returns `None` if the copy is of another selection.
     pub(super) fn resume(
-        service: &Service,
+        reads: &Reads,
         selection: &Selection,
         position: &StatePosition,
         is_complete: bool,
@@ -105,16 +105,16 @@ impl Follower {
             phase: if is_complete { Phase::Updating } else { Phase::Listing },
             deadlines: selection.is_expiring().then(Scan::default),
             known_at_ms: position.known_at_ms,
-            ..Self::new(service, selection, Some(position.cursor.log().clone())).ok()?
+            ..Self::new(reads, selection, Some(position.cursor.log().clone())).ok()?
         };
         if let Some(pass) = &position.pass {
-            follower.pass = Pass::resume(service, selection, pass, follower.watcher.passed()).ok()?;
+            follower.pass = Pass::resume(reads, selection, pass, follower.watcher.passed()).ok()?;
         }
         follower.adapt_to(selection).then_some(follower)
     }
 
-    fn new(service: &Service, selection: &Selection, after: Option<Cursor>) -> Result<Self, Refusal> {
-        let watcher = selection.watcher(service, after)?;
+    fn new(reads: &Reads, selection: &Selection, after: Option<Cursor>) -> Result<Self, Refusal> {
+        let watcher = selection.watcher(reads, after)?;
         let implied = selection.filter().map(|filter| filter.implied().0);
         let interest = if selection.is_one_key {
             Interest::Key
@@ -128,7 +128,7 @@ impl Follower {
             phase: Phase::Reset,
             pass_end: watcher.cursor(),
             watcher,
-            subscription: service.view.listeners.subscribe(
+            subscription: reads.view.listeners.subscribe(
                 selection.found.keyspace,
                 selection.found.kind,
                 selection.granted.clone(),
@@ -190,7 +190,7 @@ impl Follower {
     /// [`Refusal::WatchGap`] if the log is missing a write set.
     pub(super) fn poll_log(
         &mut self,
-        service: &Service,
+        reads: &Reads,
         selection: &Selection,
         applied: &AppliedSet,
     ) -> Result<Vec<Bytes>, Refusal> {
@@ -199,8 +199,8 @@ impl Follower {
             self.is_behind = true;
             return Ok(batched);
         }
-        let log = &service.donor.log;
-        let shared = service.view.listeners.log(log);
+        let log = &reads.log;
+        let shared = reads.view.listeners.log(log);
         self.subscription.skip(&mut self.watcher);
         let KeyStep { write_sets, has_more } = work_on_log(log, self.watcher.position(), || {
             self.watcher.poll_keys(&shared, selection.found.kind, applied)
@@ -221,14 +221,13 @@ impl Follower {
     /// # Errors
     /// [`Refusal::WatchGap`] if the log is missing a write set, a new type affects the copy, or differences that must
     /// fit in a page do not. The follower is then unusable.
-    pub(super) fn next_page(&mut self, service: &Service, selection: &Selection) -> Result<StatePage, Refusal> {
-        let reader = KeyReader::new(service, selection);
+    pub(super) fn next_page(&mut self, reader: &KeyReader<'_>) -> Result<StatePage, Refusal> {
         let mut draft = match self.draft.take() {
             Some(draft) => draft,
-            None if self.prepare(&reader)? => self.draft_page(&reader)?,
+            None if self.prepare(reader)? => self.draft_page(reader)?,
             None => return Ok(StatePage::default()),
         };
-        if draft.render(&reader, &mut self.sent, self.clock_ms)? {
+        if draft.render(reader, &mut self.sent, self.clock_ms)? {
             if draft.page.cursor.is_some() {
                 self.known_at_ms = self.clock_ms;
             }
@@ -245,7 +244,7 @@ impl Follower {
                 new_types: take(&mut self.new_types),
                 deadlines: self.deadlines.take(),
                 known_at_ms: self.known_at_ms,
-                ..Self::new(reader.service, reader.selection, Some(from))?
+                ..Self::new(reader.reads, reader.selection, Some(from))?
             };
             return Ok(false);
         }
@@ -297,7 +296,7 @@ impl Follower {
 
     /// Call it after the reads, because it names the write sets that they may have seen.
     fn position(&self, reader: &KeyReader<'_>, end: Cursor, pass: Option<PassPosition>) -> StatePosition {
-        let applied = reader.service.view.published().applied;
+        let applied = reader.reads.view.published().applied;
         let mut position = StatePosition::from(StateCursor::new(end, &applied, self.selection, self.clock_ms));
         position.known_at_ms = self.known_at_ms;
         position.pass = pass;
@@ -362,8 +361,8 @@ impl Follower {
             }
             self.pass_end = self.watcher.cursor();
             let was_behind = self.is_behind;
-            let applied = reader.service.view.published().applied;
-            let batched = self.poll_log(reader.service, reader.selection, &applied)?;
+            let applied = reader.reads.view.published().applied;
+            let batched = self.poll_log(reader.reads, reader.selection, &applied)?;
             let is_atomic = !batched.iter().any(|key| draft.contains(key));
             if !was_behind && !self.is_behind && (is_atomic || round == ROUNDS_MAX || draft.is_full()) {
                 return Ok(Some(StateCursor::new(self.pass_end.clone(), &applied, self.selection, self.clock_ms)));

@@ -12,7 +12,8 @@ use polyarch_store::files::LogFile;
 use super::file::{CacheFile, IndexHeader};
 use super::replay::Replay;
 use crate::service::query::KeyspaceSource;
-use crate::service::query::indexes::{ReadyIndexes, rendering};
+use crate::service::query::indexes::{Indexes, ReadyIndexes};
+use crate::service::query::keyspace::rendering;
 
 /// A build is faster than decoding more log than this, and this much for each entry.
 const LOG_BYTES_BASE: usize = 16 << 20;
@@ -39,6 +40,7 @@ pub(super) enum Unusable {
 
 /// A load, which holds no lock that a query needs.
 pub(super) struct Load<'a> {
+    pub(super) indexes: &'a Indexes,
     pub(super) source: &'a KeyspaceSource<'a>,
     /// The chain heads at which the keyspace's backlog began.
     pub(super) heads: &'a ChainHeads,
@@ -48,7 +50,7 @@ pub(super) struct Load<'a> {
 impl Load<'_> {
     /// Installs the file's indexes. Returns them, and the end of the log when the file was written.
     pub(super) fn run(&self, file: impl LogFile) -> Result<(ReadyIndexes, LogPosition), Unusable> {
-        let indexes = &self.source.service.indexes;
+        let indexes = self.indexes;
         let found = self.source.found;
         let (mut file, header) = CacheFile::open(file).ok_or(Unusable::Damaged)?;
         let rendering = rendering(found);
@@ -59,7 +61,7 @@ impl Load<'_> {
         let reservation = indexes.memory.reserve(sum(|index| index.memory_bytes)).ok_or(Unusable::Memory)?;
         let log_bytes = sum(|index| index.entries).saturating_mul(LOG_BYTES_PER_ENTRY);
         let replay = Replay {
-            log: &self.source.service.donor.log,
+            log: &indexes.reads.log,
             keyspace: found.keyspace,
             target: self.heads,
             log_bytes_max: log_bytes.saturating_add(LOG_BYTES_BASE),
@@ -76,14 +78,14 @@ impl Load<'_> {
         }
         self.update(&ready, &keys)?;
         drop(reservation);
-        indexes.install(self.source.service, found, &ready);
+        indexes.install(found, &ready);
         Ok((ready, header.log_end))
     }
 
     /// The keys are in order, so each part of the state store is read once.
     fn update(&self, ready: &ReadyIndexes, keys: &BTreeSet<Bytes>) -> Result<(), Unusable> {
         let indexes: Vec<_> = ready.indexes.iter().map(|(_, index)| index.clone()).collect();
-        let indexer = Indexer::new(self.source, &indexes, self.source.service.indexes.memory.free_bytes());
+        let indexer = Indexer::new(self.source, &indexes, self.indexes.memory.free_bytes());
         for key in keys {
             if (self.is_stopping)() || indexer.update(key).is_err() {
                 return Err(Unusable::RecordUnread);

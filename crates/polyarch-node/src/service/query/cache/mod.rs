@@ -43,9 +43,8 @@ use super::KeyspaceSource;
 use super::indexes::ReadyIndexes;
 use crate::channels::ToDriver;
 use crate::config::NodeConfig;
-use crate::service::Service;
-use crate::service::reads::Found;
-use crate::view::View;
+use crate::service::query::Indexes;
+use crate::view::{Found, View};
 use load::Load;
 use save::Save;
 use schedule::{Lag, Phase, pause_after};
@@ -134,12 +133,12 @@ impl IndexCache {
     }
 
     /// Ends the loading and the background writes soon. It does not block.
-    pub(crate) fn interrupt(&self) {
+    pub(super) fn interrupt(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// Waits for the work that was interrupted.
-    pub(crate) fn await_idle(&self) {
+    pub(super) fn await_idle(&self) {
         drop(self.state.lock());
     }
 
@@ -148,14 +147,14 @@ impl IndexCache {
     }
 
     /// Installs the indexes of the usable files, and removes the others.
-    pub(super) fn load(&self, service: &Service) {
+    pub(super) fn load(&self, indexes: &Indexes) {
         let mut state = self.state.lock();
         let Some((heads, catalog)) = state.start.take() else { return };
         for found in indexed_keyspaces(&catalog) {
             let Ok(file) = self.directory.open_to_read(&file_name(found.keyspace)) else { continue };
             let keyspace = catalog.name_of(found.keyspace);
-            let source = &KeyspaceSource { service, found: &found };
-            let loaded = Load { source, heads: &heads, is_stopping: &|| self.is_stopping() }.run(file);
+            let source = &KeyspaceSource { reads: &indexes.reads, found: &found };
+            let loaded = Load { indexes, source, heads: &heads, is_stopping: &|| self.is_stopping() }.run(file);
             match loaded {
                 Ok((ready, log_end)) => {
                     info!(keyspace, entries = ready.size().0, changed = ready.updates, "loaded the index cache");
@@ -175,14 +174,14 @@ impl IndexCache {
     }
 
     /// Writes and removes the files of a running node that are due.
-    pub(super) fn maintain(&self, service: &Service) {
-        let save = Save { service, heads: &|| durable_heads(service), is_stopping: &|| self.is_stopping() };
+    pub(super) fn maintain(&self, indexes: &Indexes) {
+        let save = Save { indexes, heads: &|| durable_heads(indexes), is_stopping: &|| self.is_stopping() };
         self.review(&save, Phase::Running);
     }
 
     /// The same after the driver has stopped at `heads`. The data directory must still be locked.
-    pub(crate) fn finish(&self, service: &Service, heads: &ChainHeads) {
-        self.review(&Save { service, heads: &|| Some(heads.clone()), is_stopping: &|| false }, Phase::Stopping);
+    pub(super) fn finish(&self, indexes: &Indexes, heads: &ChainHeads) {
+        self.review(&Save { indexes, heads: &|| Some(heads.clone()), is_stopping: &|| false }, Phase::Stopping);
     }
 
     fn review(&self, save: &Save<'_>, phase: Phase) {
@@ -190,7 +189,7 @@ impl IndexCache {
         if self.is_loading() || (save.is_stopping)() {
             return;
         }
-        let wanted = self.wanted(save.service);
+        let wanted = self.wanted(save.indexes);
         let is_unwanted = |keyspace: &KeyspaceId, _: &mut Written| !wanted.contains_key(keyspace);
         state.files.extract_if(.., is_unwanted).for_each(|(keyspace, _)| self.remove(&file_name(keyspace)));
         if phase == Phase::Running && Instant::now() < state.paused_until {
@@ -198,7 +197,7 @@ impl IndexCache {
         }
         let mut spent = Duration::ZERO;
         for (found, ready) in wanted.into_values() {
-            let log_end = save.service.view.published().position;
+            let log_end = save.indexes.reads.view.published().position;
             let is_due = state.files.get(&found.keyspace).is_none_or(|file| file.is_due(&ready, log_end, phase))
                 || !self.directory.path().join(file_name(found.keyspace)).exists();
             if !is_due {
@@ -215,14 +214,14 @@ impl IndexCache {
     }
 
     /// The indexes that should have a file.
-    fn wanted(&self, service: &Service) -> BTreeMap<KeyspaceId, (Found, ReadyIndexes)> {
-        let catalog = service.view.published().catalog;
+    fn wanted(&self, indexes: &Indexes) -> BTreeMap<KeyspaceId, (Found, ReadyIndexes)> {
+        let catalog = indexes.reads.view.published().catalog;
         // Until the upgrade is finished, the node can return to a release whose purge would leave the files.
         if catalog.schema().level() < Level::V8 || !self.has_space(self.reserve_bytes) {
             return BTreeMap::new();
         }
         let with_indexes = |found: Found| {
-            let ready = service.indexes.ready(service, &found).filter(|ready| ready.size().0 >= ENTRIES_MIN)?;
+            let ready = indexes.ready(&found).filter(|ready| ready.size().0 >= ENTRIES_MIN)?;
             Some((found.keyspace, (found, ready)))
         };
         indexed_keyspaces(&catalog).into_iter().filter_map(with_indexes).collect()
@@ -287,8 +286,8 @@ fn file_name(keyspace: KeyspaceId) -> String {
 }
 
 /// The driver syncs the log for a pin, so a file is not ahead of the disk even with `durability = "interval"`.
-fn durable_heads(service: &Service) -> Option<ChainHeads> {
+fn durable_heads(indexes: &Indexes) -> Option<ChainHeads> {
     let (sender, pinned) = oneshot::channel();
-    service.driver.send(ToDriver::Pin(sender)).ok()?;
+    indexes.driver.send(ToDriver::Pin(sender)).ok()?;
     Some(pinned.blocking_recv().ok()?.pin.start().heads.clone())
 }

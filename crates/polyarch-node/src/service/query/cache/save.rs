@@ -12,15 +12,15 @@ use polyarch_store::files::{Directory, Files};
 
 use super::file::{CacheFile, Header, IndexHeader};
 use super::file_name;
-use crate::service::Service;
+use crate::service::query::Indexes;
 use crate::service::query::indexes::ReadyIndexes;
-use crate::service::reads::Found;
+use crate::view::Found;
 
 /// The file that is being written.
 const UNFINISHED: &str = "unfinished";
 
 pub(super) struct Save<'a> {
-    pub(super) service: &'a Service,
+    pub(super) indexes: &'a Indexes,
     /// Returns the chain heads of all that is published, or `None` if the node has failed or is stopping.
     pub(super) heads: &'a dyn Fn() -> Option<ChainHeads>,
     pub(super) is_stopping: &'a dyn Fn() -> bool,
@@ -30,7 +30,7 @@ impl Save<'_> {
     /// Replaces the file. The error is [`io::ErrorKind::Interrupted`] if the node is stopping or an index was replaced.
     pub(super) fn run(&self, found: &Found, ready: &ReadyIndexes) -> io::Result<()> {
         let (header, images) = self.copy(found, ready).ok_or(io::ErrorKind::Interrupted)?;
-        let directory = Directory::open(self.service.indexes.cache.directory.path())?;
+        let directory = Directory::open(self.indexes.cache.directory.path())?;
         let written = self.write(&directory, &header, images);
         let replaced = written.and_then(|()| directory.rename(UNFINISHED, &file_name(found.keyspace)));
         // The next start removes it otherwise.
@@ -39,8 +39,8 @@ impl Save<'_> {
 
     /// A key that is not stale had the same record and the same entries during the copy and at the heads.
     fn copy(&self, found: &Found, ready: &ReadyIndexes) -> Option<(Header, Vec<IndexImage>)> {
-        let indexes = &self.service.indexes;
-        indexes.begin_copy(self.service, found)?;
+        let indexes = self.indexes;
+        indexes.begin_copy(found)?;
         let mut headers = Vec::new();
         let mut images = Vec::new();
         for (paths, index) in &ready.indexes {
@@ -51,9 +51,9 @@ impl Save<'_> {
             images.push(image);
         }
         let heads = (self.heads)().filter(|_| !(self.is_stopping)());
-        let stale_keys = indexes.end_copy(self.service, found, ready)?;
+        let stale_keys = indexes.end_copy(found, ready)?;
         let fingerprint = indexes.cache.fingerprint(found.keyspace, ready.rendering);
-        let log_end = self.service.view.published().position;
+        let log_end = indexes.reads.view.published().position;
         Some((Header { fingerprint, heads: heads?, stale_keys, log_end, indexes: headers }, images))
     }
 

@@ -14,61 +14,57 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-use super::Service;
-use super::access::permissions::Permissions;
-use super::access::principal::CachedPermissions;
+use super::{LiveViews, WAIT_MAX};
+use crate::service::access::credential::CachedPermissions;
+use crate::service::access::permissions::Permissions;
 use crate::view::listeners::{Interest, Subscription};
-use crate::view::{Published, work_on_log};
-
-/// The longest that a request may wait for a change.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+use crate::view::{Published, View, work_on_log};
 
 /// A connection's position in the log after its last watch request.
-pub(super) struct Watch {
+pub(crate) struct Watch {
     watcher: Watcher,
     subscription: Option<Subscription>,
 }
 
 impl Watch {
     /// Follows the keys of a request that the client may read.
-    fn subscribe(&mut self, service: &Service, request: &WatchRequest, catalog: &Catalog, permissions: &Permissions) {
+    fn subscribe(&mut self, view: &View, request: &WatchRequest, catalog: &Catalog, permissions: &Permissions) {
         let Some(keyspace) = request.after.as_ref().map(Cursor::keyspace) else { return };
         let prefixes = within(permissions.prefixes(&keyspace.to_string(), Access::Read), &request.prefix);
         if !self.subscription.as_ref().is_some_and(|subscription| subscription.follows(&prefixes)) {
-            self.subscription = catalog
-                .kind(keyspace)
-                .map(|kind| service.view.listeners.subscribe(keyspace, kind, prefixes, Interest::All));
+            self.subscription =
+                catalog.kind(keyspace).map(|kind| view.listeners.subscribe(keyspace, kind, prefixes, Interest::All));
         }
     }
 }
 
-impl Service {
+impl LiveViews {
     /// Responds with the next changes, or without any when the wait ends. `kept` is the watcher of the connection's last
     /// request, which saves a seek in the log.
-    pub(super) async fn watch(
+    pub(crate) async fn watch(
         &self,
         request: &WatchRequest,
         kept: &mut Option<Box<Watch>>,
         permissions: &mut CachedPermissions,
     ) -> Result<Response, Refusal> {
-        let _counted = Counted::new(&self.meters.waiting_watches);
+        let _counted = Counted::new(&self.waiting);
         let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
-        let mut advanced = self.view.advanced();
-        let published = self.view.published();
+        let mut advanced = self.reads.view.advanced();
+        let published = self.reads.view.published();
         let mut watch = match kept.take().filter(|watch| watch.watcher.continues(request)) {
             Some(watch) => watch,
             None => {
-                let watcher = Watcher::new(request, self.cluster_id, &published.catalog, &published.applied)?;
+                let watcher = Watcher::new(request, self.reads.cluster_id, &published.catalog, &published.applied)?;
                 Box::new(Watch { watcher, subscription: None })
             }
         };
         let mut events = Vec::new();
         while request.after.is_some() {
-            let Published { catalog, applied, .. } = self.view.published();
-            watch.subscribe(self, request, &catalog, permissions.current());
+            let Published { catalog, applied, .. } = self.reads.view.published();
+            watch.subscribe(&self.reads.view, request, &catalog, permissions.current());
             let Watch { watcher, subscription } = &mut *watch;
-            let log = &self.donor.log;
-            let shared = self.view.listeners.log(log);
+            let log = &self.reads.log;
+            let shared = self.reads.view.listeners.log(log);
             subscription.as_ref().inspect(|subscription| _ = subscription.skip(watcher));
             match (work_on_log(log, watcher.position(), || watcher.poll(&shared, &catalog, &applied))?, subscription) {
                 (WatchStep::Events(found), _) => events = found,
@@ -77,7 +73,7 @@ impl Service {
                 }
                 (WatchStep::Again | WatchStep::Idle, _) => yield_now().await,
             }
-            if let Some(refusal) = self.view.availability.get().refusal() {
+            if let Some(refusal) = self.reads.view.availability.get().refusal() {
                 return Err(refusal);
             }
             // A change of a user is a write, so it also ends the wait.
@@ -95,10 +91,10 @@ impl Service {
 }
 
 /// Counts a request for as long as it runs.
-pub(super) struct Counted<'a>(&'a AtomicUsize);
+pub(crate) struct Counted<'a>(&'a AtomicUsize);
 
 impl<'a> Counted<'a> {
-    pub(super) fn new(count: &'a AtomicUsize) -> Self {
+    pub(crate) fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }

@@ -1,12 +1,17 @@
-//! The requests that a node accepts while it serves no data.
+//! The authorization of requests, by the client's permissions and the state of the node.
+
+use std::sync::Arc;
 
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{Refusal, RequestClass};
 use polyarch_protocol::commit::Commit;
+use polyarch_protocol::controls::Login;
 use polyarch_protocol::redis::Commands;
 
-use super::permissions::Permissions;
-use crate::request::{Admin, Read, Request, Write};
+use super::access::permissions::Permissions;
+use super::access::principal::Principal;
+use crate::request::{Admin, Batch, Read, Request, Write};
+use crate::security::jwt::JWT_NAME_PREFIX;
 use crate::service::Service;
 use crate::service::authorize::Verb;
 use crate::view::availability::Availability;
@@ -91,5 +96,23 @@ impl Service {
             Some(refusal) if permissions.listed < Some(Verb::Administer) => Err(refusal),
             _ => permissions.require_role(Verb::Administer),
         }
+    }
+
+    /// Checks the grants of a user or a certificate, and adds its groups and role. Those of a JWT depend on its claims.
+    pub(crate) fn complete_login(&self, login: &mut Login, commit: &Commit) -> Result<(), Refusal> {
+        if login.name.starts_with(JWT_NAME_PREFIX) {
+            return Ok(());
+        }
+        let client = Arc::new(self.scope.clients.unconnected(&login.name));
+        let permissions = Principal::trusted(client, self).permissions();
+        if permissions.listed.is_none() && self.view.published().catalog.users().get(&login.name).is_none() {
+            return Err(Refusal::NoSuchUser(login.name.chars().take(128).collect()));
+        }
+        if !permissions.has(Verb::Write) {
+            permissions.check_batch(&Batch::of_commit(Box::new(commit.clone()), None))?;
+        }
+        login.groups.extend_from_slice(permissions.groups());
+        login.is_admin = permissions.login().is_admin;
+        Ok(())
     }
 }
