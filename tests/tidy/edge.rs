@@ -31,8 +31,8 @@ fn versioned_messages_stay_at_the_edge() {
 #[test]
 fn a_versioned_message_behind_the_edge_is_detected() {
     let files = [
-        RepositoryFile::example("crates/polyarch-node/src/service/reads.rs", "fn read(request: RequestV3) {}"),
+        RepositoryFile::example("crates/polyarch-node/src/reads/mod.rs", "fn read(request: RequestV3) {}"),
         RepositoryFile::example("crates/polyarch-node/src/service/local.rs", "fn send(request: RequestV3) {}"),
     ];
-    assert_objects(&check_edge(&files), "reads.rs:1");
+    assert_objects(&check_edge(&files), "reads/mod.rs:1");
 }

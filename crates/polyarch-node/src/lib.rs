@@ -37,8 +37,10 @@
 //! # }
 //! ```
 
+mod access;
 mod channels;
 mod config;
+mod conflicts;
 mod directory;
 mod driver;
 mod embedded;
@@ -46,19 +48,28 @@ mod error;
 mod host;
 mod instance;
 mod lifecycle;
+mod live;
 mod metrics;
 mod node;
 mod peers;
 mod placements;
+mod query;
 mod random;
+mod reads;
 mod redis;
 mod request;
+mod rules;
 mod security;
 mod service;
 mod tasks;
 mod telemetry;
 mod view;
 
+pub use access::passwords::AuthError;
+pub use access::permissions::Permissions;
+pub use access::roles::Verb;
+#[doc(hidden)]
+pub use access::usage::LoginUsage;
 pub use config::bootstrap::BootstrapConfig;
 pub use config::derived::HAS_SEEDED_BUGS;
 pub use config::gateway::{Gateway, GatewayConfig};
@@ -109,14 +120,9 @@ pub use security::jwt::JWT_NAME_PREFIX;
 pub use security::jwt::JwtError;
 #[doc(hidden)]
 pub use security::jwt::fuzzing::{granted_prefixes, signed_jwt};
-pub use service::access::passwords::AuthError;
-pub use service::access::permissions::Permissions;
-pub use service::access::principal::Principal;
-pub use service::authorize::Verb;
 pub use service::connector::{Connector, Login};
 pub use service::local::{LocalConnection, PendingResponse};
-#[doc(hidden)]
-pub use service::usage::LoginUsage;
+pub use service::principal::Principal;
 pub use tasks::long_work::work_on;
 pub use telemetry::gateway_stats::{GatewayStats, Tally};
 pub use telemetry::load::LoadSample;

@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tracing::warn;
 
+use crate::access::passwords::Passwords;
 use crate::channels::ToDriver;
 use crate::config::settings::NodeSettings;
 use crate::driver::{LastCheckpoint, RestartVotes, hand_over};
@@ -24,7 +25,6 @@ use crate::peers::dialling::Seeds;
 use crate::security::certificates::Certificates;
 use crate::security::jwt::Verifier;
 use crate::service::Service;
-use crate::service::access::passwords::Passwords;
 use crate::service::placements::Registry;
 use crate::telemetry::gateway_stats::AllGatewayStats;
 
@@ -46,7 +46,7 @@ pub(crate) struct Process {
     pub(crate) jwt: Option<Arc<Verifier>>,
     pub(crate) gateways: Arc<AllGatewayStats>,
     pub(crate) scan_permits: Arc<Semaphore>,
-    pub(crate) index_memory: Arc<crate::service::query::IndexMemory>,
+    pub(crate) index_memory: Arc<crate::query::IndexMemory>,
     pub(crate) rules: MergeRules,
     pub(crate) restart: RestartVotes,
     pub(crate) dropped_log_lines: Option<LineCounter>,

@@ -2,9 +2,9 @@
 
 use polyarch_protocol::users::Secret;
 
+use crate::access::passwords;
 use crate::config::bootstrap::BootstrapConfig;
 use crate::error::StartError;
-use crate::service::access::passwords;
 
 const PASSWORD_FILE_BYTES_MAX: u64 = 4 << 10;
 

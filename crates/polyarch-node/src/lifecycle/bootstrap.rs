@@ -22,13 +22,13 @@ use super::admin_password::admin_password;
 use super::callers::{Callers, LISTENING};
 use super::discovery::{Problem, Report, Wait, ask, in_use_max, no_answer, report_empty};
 use super::init::{Founding, adopt, check_vacant, credentials, found, lock_vacant};
+use crate::access::passwords;
 use crate::config::bootstrap::BootstrapConfig;
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
 use crate::directory::identity::{NodeIdentity, identity};
 use crate::error::StartError;
 use crate::metrics::serve_probes_while_joining;
-use crate::service::access::passwords;
 use crate::tasks::boxed::Boxed;
 
 pub(super) const NO_FOUNDER: &str = "`bootstrap.founder` is not set, so this node can only join an existing cluster; for \

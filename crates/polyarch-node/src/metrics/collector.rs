@@ -17,12 +17,12 @@ use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
 use super::text::Exposition;
+use crate::access::admission::Client;
+use crate::access::roles::Verb;
 use crate::service::Service;
-use crate::service::access::principal::Principal;
-use crate::service::admission::Client;
-use crate::service::authorize::Verb;
 use crate::service::first_voters::FirstVoters;
 use crate::service::local::LocalConnection;
+use crate::service::principal::Principal;
 
 /// How long collected metrics are cached, so that many scrapes cost the driver one request.
 const FRESH: Duration = Duration::from_secs(1);

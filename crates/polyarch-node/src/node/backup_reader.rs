@@ -18,8 +18,9 @@ use polyarch_store::{
 };
 
 use crate::node::NodeBuilder;
-use crate::service::merge::Merging;
-use crate::service::render::{self, Renderer};
+use crate::reads::render;
+use crate::reads::render::Renderer;
+use crate::rules::merge::Merging;
 
 /// The records that are in memory at a time.
 const PAGE: ScanBudget = ScanBudget::new(1_000, PAGE_BYTES);

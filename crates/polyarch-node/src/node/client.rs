@@ -12,9 +12,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::Node;
-use crate::service::access::principal::Principal;
 use crate::service::local::LocalConnection;
 use crate::service::placements::Registry;
+use crate::service::principal::Principal;
 
 /// It keeps no store open, so that a remaining client does not prevent the next start.
 struct WeakNode {

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tracing::info;
 
+use crate::access::admission::Client;
 use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
@@ -24,10 +25,9 @@ use crate::instance::{Instance, Process};
 use crate::node::reload::Reloader;
 use crate::placements::Placements;
 use crate::service::Service;
-use crate::service::access::principal::Principal;
-use crate::service::admission::Client;
 use crate::service::connector::Connector;
 use crate::service::local::LocalConnection;
+use crate::service::principal::Principal;
 use crate::tasks::boxed::Boxed;
 
 /// The builder of a node, from [`Node::builder`].

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tracing::{error, info};
 
 use super::{Node, NodeBuilder};
+use crate::access::passwords::Passwords;
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
 use crate::directory::identity::NodeIdentity;
@@ -26,7 +27,6 @@ use crate::peers::dialling::Seed;
 use crate::placements::Placements;
 use crate::security::certificates::Certificates;
 use crate::security::jwt::Verifier;
-use crate::service::access::passwords::Passwords;
 use crate::service::first_voters::FirstVoters;
 use crate::service::placements::Registry;
 use crate::view::availability::Availability;
@@ -76,7 +76,7 @@ impl Node {
             jwt: jwt.clone(),
             gateways: Arc::default(),
             scan_permits: scan_permits(),
-            index_memory: Arc::new(crate::service::query::IndexMemory::new(settings.indexes.memory_bytes())),
+            index_memory: Arc::new(crate::query::IndexMemory::new(settings.indexes.memory_bytes())),
             rules,
             restart: RestartVotes::default(),
             dropped_log_lines,

@@ -1,4 +1,4 @@
-//! Certificates, JSON Web Tokens and the audit trail. Users and their grants are in [`crate::service::access`].
+//! Certificates, JSON Web Tokens and the audit trail. Users and their grants are in [`crate::access`].
 
 pub(crate) mod audit;
 pub(crate) mod certificates;

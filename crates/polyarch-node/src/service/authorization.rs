@@ -8,12 +8,12 @@ use polyarch_protocol::commit::Commit;
 use polyarch_protocol::controls::Login;
 use polyarch_protocol::redis::Commands;
 
-use super::access::permissions::Permissions;
-use super::access::principal::Principal;
+use super::principal::Principal;
+use crate::access::permissions::Permissions;
+use crate::access::roles::Verb;
 use crate::request::{Admin, Batch, Read, Request, Write};
 use crate::security::jwt::JWT_NAME_PREFIX;
 use crate::service::Service;
-use crate::service::authorize::Verb;
 use crate::view::availability::Availability;
 
 impl Service {

@@ -14,12 +14,12 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use crate::access::admission::Client;
 use crate::config::settings::NodeSettings;
 use crate::directory::VOTERS_PENDING_FILE;
 use crate::service::Service;
-use crate::service::access::principal::Principal;
-use crate::service::admission::Client;
 use crate::service::local::LocalConnection;
+use crate::service::principal::Principal;
 
 const ATTEMPT_MS_MAX: u32 = 15_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -9,10 +9,10 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use super::Service;
-use super::access::principal::Principal;
-use super::admission::Client;
-use super::authorize::Verb;
 use super::local::LocalConnection;
+use super::principal::Principal;
+use crate::access::admission::Client;
+use crate::access::roles::Verb;
 use crate::host::memory::MemoryUse;
 use crate::telemetry::gateway_stats::AllGatewayStats;
 use crate::telemetry::latency::Latencies;

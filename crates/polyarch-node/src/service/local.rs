@@ -24,12 +24,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Service;
-use super::access::credential::CachedPermissions;
-use super::access::principal::Principal;
-use super::admission::Client;
 use super::edge::{self, Outgoing};
 use super::pipeline::{Pipeline, Received, Transport};
-use super::reads::Step;
+use super::principal::Principal;
+use crate::access::admission::Client;
+use crate::access::credential::CachedPermissions;
+use crate::reads::Step;
 use crate::redis::blocking::KeyWaiter;
 use crate::request;
 use crate::tasks::long_work::work_on;

@@ -3,50 +3,39 @@
 //! All requests pass through a [`pipeline`], whether they come over [`quic`] or from this process ([`local`]). Both
 //! convert them at the [`edge`].
 //!
-//! The service consists of parts that own their state: streams, access control, merging, the read barrier, indexes,
-//! Redis and meters.
+//! The service hands each request to the part that runs it. Most parts are in folders of lower layers, and none of those
+//! receives the service.
 
-pub(crate) mod access;
-pub(crate) mod admission;
 mod authorization;
-pub(crate) mod authorize;
-pub(crate) mod conflicts;
 pub(crate) mod connector;
 mod edge;
 pub(crate) mod first_voters;
-pub(crate) mod live;
 pub(crate) mod load;
 pub(crate) mod local;
-pub(crate) mod log_search;
-pub(crate) mod lua_rules;
-pub(crate) mod merge;
 mod pipeline;
 pub(crate) mod placements;
-pub(crate) mod query;
+pub(crate) mod principal;
 mod quic;
 pub(crate) mod read_barrier;
-pub(crate) mod reads;
 pub(crate) mod redis;
-pub(crate) mod render;
 mod repetition;
-mod reverse_scan;
-pub(crate) mod rule_check;
-mod rule_queries;
-mod scans;
 pub(crate) mod scope;
 pub(crate) mod sites;
-mod stats;
 pub(crate) mod streams;
-mod survey;
-pub(crate) mod usage;
 
 use std::sync::Arc;
 
 use polyarch_protocol::peer::ClusterId;
 
+use crate::access::AccessControl;
 use crate::channels::ToDriverSender;
+use crate::conflicts::Conflicts;
 use crate::host::Host;
+use crate::live::LiveViews;
 use crate::peers::snapshots::Donor;
+use crate::query::Indexes;
+use crate::reads::Reads;
+use crate::reads::log_search::LogSearches;
 use crate::view::View;
 
 /// What all client streams share: the handles of their instance, and a part for each subject.
@@ -61,13 +50,13 @@ pub(crate) struct Service {
     pub(crate) donor: Arc<Donor>,
 
     pub(crate) streams: Arc<streams::Streams>,
-    pub(crate) access: access::AccessControl,
+    pub(crate) access: AccessControl,
     pub(crate) read_barrier: read_barrier::ReadBarrier,
-    pub(crate) reads: Arc<reads::Reads>,
-    pub(crate) indexes: Arc<query::Indexes>,
-    pub(crate) live: live::LiveViews,
-    pub(crate) conflicts: conflicts::Conflicts,
-    pub(crate) log_searches: log_search::LogSearches,
+    pub(crate) reads: Arc<Reads>,
+    pub(crate) indexes: Arc<Indexes>,
+    pub(crate) live: LiveViews,
+    pub(crate) conflicts: Conflicts,
+    pub(crate) log_searches: LogSearches,
     pub(crate) redis: redis::Redis,
     pub(crate) sites: sites::Sites,
     pub(crate) meters: load::Meters,

@@ -11,10 +11,10 @@ use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, Stream
 use tracing::warn;
 
 use super::Service;
-use super::access::principal::Principal;
-use super::admission::{Client, RequestPermit};
 use super::edge::{self, Outgoing};
 use super::pipeline::{End, Pipeline, Received, Transport};
+use super::principal::Principal;
+use crate::access::admission::{Client, RequestPermit};
 use crate::peers::snapshots::{Purpose, give_up};
 use crate::security::audit::{Category, Source};
 

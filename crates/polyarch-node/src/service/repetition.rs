@@ -8,7 +8,7 @@ use polyarch_protocol::conflict::ReviewAction;
 use polyarch_protocol::edit::{Action, Edit};
 use polyarch_protocol::{Feature, RecordKey, context_scope};
 
-use super::reads::Reads;
+use crate::reads::Reads;
 use crate::request::Write;
 use crate::view::Found;
 

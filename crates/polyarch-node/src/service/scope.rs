@@ -7,7 +7,7 @@ use polyarch_transport::{Connection, PlacementName};
 use tokio::sync::{mpsc, watch};
 
 use super::Service;
-use super::admission::Clients;
+use crate::access::admission::Clients;
 use crate::view::availability::SharedAvailability;
 
 /// It keeps no store open. A placement that is opened again has a new scope.

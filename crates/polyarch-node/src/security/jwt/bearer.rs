@@ -1,7 +1,7 @@
 //! What the claims of a verified JWT mean: a name, a lifetime, a placement, grants and groups.
 //!
 //! **Architecture Invariant:** the holder of a JWT is named `jwt:SUB`, has no role, and is never looked up among the
-//! users. `shares/` in `polyarch-http` limits each login, and `service/usage.rs` counts its use.
+//! users. `shares/` in `polyarch-http` limits each login, and `access/usage.rs` counts its use.
 
 use std::sync::Arc;
 

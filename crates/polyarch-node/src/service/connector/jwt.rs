@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::Connector;
+use crate::access::credential::Credential;
+use crate::access::passwords::AuthError;
 use crate::config::gateway::Gateway;
 use crate::security::audit::{Category, Source};
 use crate::security::jwt::{JwtError, TokenClock};
-use crate::service::access::credential::Credential;
-use crate::service::access::passwords::AuthError;
-use crate::service::access::principal::Principal;
+use crate::service::principal::Principal;
 
 impl Connector {
     /// Verifies a JWT at the root's connector. The principal does not expire by itself, so that no request stops

@@ -14,9 +14,9 @@ use polyarch_protocol::edit::EditRequest;
 use polyarch_protocol::redis::Commands;
 
 use super::Service;
-use super::access::permissions::Permissions;
-use super::admission::RequestPermit;
 use super::pipeline::Received;
+use crate::access::admission::RequestPermit;
+use crate::access::permissions::Permissions;
 use crate::request::{Admin, Batch, Envelope, Read, Reply, Report, Request, Write, unsupported};
 use crate::tasks::long_work::work_on;
 

@@ -17,12 +17,12 @@ use polyarch_protocol::sites::{SiteReport, SiteRequest, SiteResponse};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::access::admission::Client;
+use crate::access::permissions::Permissions;
 use crate::request::{Reply, unsupported};
 use crate::service::Service;
-use crate::service::access::permissions::Permissions;
-use crate::service::access::principal::Principal;
-use crate::service::admission::Client;
 use crate::service::local::LocalConnection;
+use crate::service::principal::Principal;
 
 /// The client protocol of the frames.
 const VERSION: u8 = 6;

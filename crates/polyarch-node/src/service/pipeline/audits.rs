@@ -9,11 +9,11 @@ use polyarch_protocol::history::AuditEntry;
 use polyarch_protocol::redis::{DatabaseId, Mode};
 use polyarch_redis::Value;
 
+use crate::access::admission::Client;
 use crate::request::Request;
 use crate::security::audit::actions::Action;
 use crate::security::audit::{AuditTrail, Category, Source};
-use crate::service::access::principal::Principal;
-use crate::service::admission::Client;
+use crate::service::principal::Principal;
 
 /// The audited requests of one connection.
 pub(super) struct Audits {

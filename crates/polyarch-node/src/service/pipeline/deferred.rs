@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
 use crate::channels::ToDriver;
+use crate::live::Counted;
+use crate::reads::{Step, survey};
 use crate::request::{Admin, Read, Reply, Report, Request, unsupported};
-use crate::service::live::Counted;
-use crate::service::reads::Step;
+use crate::service::Service;
 use crate::service::redis::is_script_kill;
-use crate::service::{Service, survey};
 use crate::tasks::blocking;
 use crate::telemetry::events::active_alarm;
 

@@ -20,21 +20,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
-use polyarch_protocol::client::{Execution, Refusal};
+use polyarch_protocol::client::{Execution, Refusal, Verb};
 use polyarch_protocol::{Input, RequestTag};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Service;
-use super::access::credential::CachedPermissions;
-use super::access::principal::Principal;
-use super::admission::{Client, PERMIT_UNIT_BYTES, RequestPermit};
 use super::edge::{outgoing, outgoing_plain};
-use super::live::{Follower, Watch};
+use super::principal::Principal;
 use super::redis::is_script_kill;
 use super::repetition::prepare_directives;
+use crate::access::admission::{Client, PERMIT_UNIT_BYTES, RequestPermit};
+use crate::access::credential::CachedPermissions;
 use crate::channels::answers::Answer;
 use crate::channels::{Parsed, ToDriver};
+use crate::live::{Follower, Watch};
 use crate::request::{Envelope, Read, Reply, Request, Write};
 use crate::tasks::long_work::work_on;
 use audits::Audits;
@@ -236,7 +236,7 @@ impl<T: Transport> Pipeline<T> {
                 // The class of a read does not show that it is routed to the leader of a certified database.
                 let is_commands = matches!(envelope.request, Request::Redis(_));
                 let written_since = (class.execution == Execution::Routed || is_commands).then(Instant::now);
-                let is_read = class.verb == super::authorize::Verb::Read;
+                let is_read = class.verb == Verb::Read;
                 if !is_read {
                     let units = permit.as_ref().map_or(1, OwnedSemaphorePermit::num_permits);
                     self.client.usage.note_write(units * PERMIT_UNIT_BYTES);

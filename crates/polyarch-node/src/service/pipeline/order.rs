@@ -10,8 +10,8 @@ use polyarch_protocol::client::{ClientResponse, Execution, Refusal, RequestClass
 use tokio::time::Instant;
 
 use super::pending_reads::{PendingReads, ReadScope};
+use crate::access::admission::RequestPermit;
 use crate::request::{Request, Write};
-use crate::service::admission::RequestPermit;
 
 /// A request for more ids starts only when all earlier responses are sent, so that large responses do not accumulate.
 const PIPELINED_IDS_MAX: u32 = 128;

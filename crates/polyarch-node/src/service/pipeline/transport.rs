@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use polyarch_protocol::client::Refusal;
 
+use crate::access::admission::RequestPermit;
 use crate::request::{Envelope, Request};
-use crate::service::admission::RequestPermit;
 use crate::service::edge::Outgoing;
 
 /// The source of a pipeline's requests and the destination of its responses. An error is the reason to end it.

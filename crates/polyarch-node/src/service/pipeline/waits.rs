@@ -7,8 +7,8 @@ use polyarch_protocol::client::{Execution, Refusal, RequestClass};
 use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
+use crate::access::admission::RequestPermit;
 use crate::request::{Envelope, Request};
-use crate::service::admission::RequestPermit;
 use crate::service::redis::is_script_kill;
 
 /// How long a read waits for the forwarded writes of its connection to be replicated to this node.

@@ -3,11 +3,9 @@
 //! A read of several records is valid if nothing was published meanwhile. Otherwise the driver repeats it on the staged
 //! state, unless it is so large that writes would wait noticeably. The driver also runs the reads that need an index.
 
-pub(crate) mod native;
 mod notifications;
 mod pubsub;
 mod scripts;
-mod source;
 
 use std::sync::Arc;
 
@@ -18,15 +16,15 @@ use polyarch_protocol::{Event, Input, RedisLimit};
 use polyarch_redis::{Audience, Flag, KeySpec, Transaction};
 
 use super::Service;
-use super::access::permissions::Permissions;
-use super::admission::Client;
+use crate::access::admission::Client;
+use crate::access::permissions::Permissions;
 use crate::channels::ToDriver;
 use crate::channels::call_router::CallRouter;
+use crate::reads::redis_source::{PublishedRecords, ReadError, Usage};
 use crate::redis::pubsub::Broker;
 use crate::redis::script_runs::ScriptRuns;
 use crate::tasks::blocking;
 pub(super) use scripts::is_script_kill;
-use source::{PublishedRecords, ReadError, Usage};
 
 /// The most records of a single command that the driver reads.
 const ATOMIC_RECORDS_MAX: usize = 10_000;

@@ -3,9 +3,9 @@
 use polyarch_protocol::client::Refusal;
 use polyarch_redis::EventFlags;
 
-use crate::service::access::principal::Principal;
-use crate::service::authorize::Verb;
+use crate::access::roles::Verb;
 use crate::service::connector::Connector;
+use crate::service::principal::Principal;
 
 impl Connector {
     /// The value of `notify-keyspace-events` at this node, in the placement of a client.

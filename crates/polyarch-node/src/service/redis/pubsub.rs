@@ -10,10 +10,10 @@ use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, Sub
 use polyarch_protocol::users::Access;
 use polyarch_redis::{Audience, CHANNELS, ChannelMessage, EventChannel};
 
+use crate::access::permissions::Permissions;
 use crate::redis::pubsub::Broker;
 use crate::redis::pubsub::mailboxes::ReceivedMessage;
 use crate::redis::pubsub::subscriptions::{PATTERN_BYTES_MAX, PATTERN_COMPARISONS_MAX, Subscriber};
-use crate::service::access::permissions::Permissions;
 use crate::service::local::LocalConnection;
 use crate::view::availability::Availability;
 

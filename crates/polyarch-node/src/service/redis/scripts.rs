@@ -9,9 +9,9 @@ use polyarch_protocol::users::Access;
 use polyarch_redis::{CHANNELS, ErrorReply, ScriptGrants, Value};
 
 use super::Redis;
+use crate::access::permissions::Permissions;
+use crate::access::roles::Verb;
 use crate::request::Request;
-use crate::service::access::permissions::Permissions;
-use crate::service::authorize::Verb;
 use crate::view::View;
 
 impl Redis {

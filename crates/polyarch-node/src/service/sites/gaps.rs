@@ -9,9 +9,9 @@ use polyarch_protocol::client::{Refusal, Request, Response, Verb};
 use polyarch_protocol::sites::Gaps;
 
 use super::revoked;
+use crate::access::permissions::Permissions;
 use crate::request::unsupported;
 use crate::service::Service;
-use crate::service::access::permissions::Permissions;
 
 const WAIT_MS: u32 = 5_000;
 /// If a holder is unreachable, the check fails anyway. The others get this long.

@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::Service;
-use super::access::permissions::Permissions;
+use crate::access::permissions::Permissions;
 use crate::channels::call_router::CallRouter;
 use crate::config::derived::now;
 use crate::request::{Reply, unsupported};

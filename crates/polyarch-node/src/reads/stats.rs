@@ -1,0 +1,72 @@
+//! Counts the keys and bytes of a keyspace, one page per request.
+
+use polyarch_crdt::document::Split;
+use polyarch_crdt::{Record, counter, document, expiry};
+use polyarch_protocol::admin::KeyspaceStats;
+use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::{RecordKey, split_element};
+use polyarch_store::state::{ScanBudget, ScanRange};
+
+use super::redis::redis_stats;
+use crate::view::{Found, View};
+
+const PAGE: ScanBudget = ScanBudget::new(16_384, 8 << 20);
+
+pub(super) fn keyspace_stats(view: &View, name: &str, after: Option<&[u8]>) -> Result<Response, Refusal> {
+    let found = view.resolve(name)?;
+    let Found { keyspace, kind, .. } = found;
+    let range = ScanRange::prefix(keyspace, b"");
+    let range = match after {
+        Some(after) => range.after(RecordKey::new(keyspace, after)),
+        None => range,
+    };
+    let page = view.records.scan(&range, PAGE)?;
+    let (mut stats, now_ms) = (KeyspaceStats::default(), view.expiry_clock());
+    let live = || page.records.iter().filter(|(_, record)| !record.is_deleted());
+    // A page of a set ends at a live element if it has one, so the next page knows that the set was counted.
+    let mut counted_set = after.and_then(split_element).map(|(set, _)| set);
+    for (key, record) in live() {
+        match split_element(key.key()).filter(|_| kind == KeyspaceKind::Set) {
+            Some((set, element)) => {
+                let is_new = counted_set.as_ref() != Some(&set);
+                stats.keys += u64::from(is_new);
+                stats.bytes += (element.len() + if is_new { set.len() } else { 0 }) as u64;
+                counted_set = Some(set);
+            }
+            None if keyspace.is_redis() => stats += redis_stats(view, key, record)?,
+            None => stats += of_record(key.key(), record, &found, now_ms),
+        }
+    }
+    let last = live().next_back().or(page.records.last()).filter(|_| page.is_full());
+    Ok(Response::KeyspaceStats { stats, next: last.map(|(key, _)| key.key_bytes()) })
+}
+
+fn of_record(key: &[u8], record: &Record, found: &Found, now_ms: u64) -> KeyspaceStats {
+    let mut stats = KeyspaceStats::default();
+    let unexpired = record.visible(now_ms);
+    let Split { kept: visible, remnants, .. } = found.declarations().required.split(&unexpired);
+    let value_bytes = match found.kind {
+        KeyspaceKind::Counter => counter::shown(record).map(|shown| shown.value.len()),
+        _ if visible.is_deleted() => None,
+        _ => {
+            let siblings =
+                visible.fields().iter().flat_map(|field| field.siblings().iter().map(move |one| (field, one)));
+            Some(siblings.map(|(field, sibling)| field.path().as_str().len() + sibling.value.len()).sum())
+        }
+    };
+    match value_bytes {
+        None => stats.expired_keys = u64::from(record.has_expiry() && remnants.is_empty()),
+        Some(value_bytes) => {
+            (stats.keys, stats.bytes) = (1, (key.len() + value_bytes) as u64);
+            stats.conflicting_keys = u64::from(match found.kind {
+                KeyspaceKind::Doc => document::conflicting(&visible).next().is_some(),
+                _ => visible.contested().next().is_some(),
+            });
+            stats.expiring_keys =
+                u64::from(expiry::inherited_deadline(record, now_ms).is_some_and(|at| at != expiry::NEVER));
+        }
+    }
+    stats.conflicting_keys |= u64::from(!remnants.is_empty());
+    stats
+}
