@@ -45,6 +45,8 @@ mod directory;
 mod driver;
 mod embedded;
 mod error;
+#[cfg(test)]
+mod fixtures;
 mod host;
 mod instance;
 mod lifecycle;

@@ -71,7 +71,7 @@ mod tests {
     use polyarch_crdt::{Dot, Hlc, Origin};
 
     use super::*;
-    use crate::driver::chain_hash::tests::Log;
+    use crate::fixtures::Log;
 
     #[test]
     fn a_late_value_of_the_resolving_write_is_no_conflicting_shape() {

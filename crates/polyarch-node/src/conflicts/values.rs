@@ -132,7 +132,7 @@ mod tests {
     use polyarch_crdt::Origin;
 
     use super::*;
-    use crate::driver::chain_hash::tests::Log;
+    use crate::fixtures::Log;
 
     #[test]
     fn a_value_is_read_from_the_log_unless_a_snapshot_brought_it() {

@@ -8,7 +8,7 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// The hash of the origin's chain up to `dot`; `None` if the log ends before it or begins after it. It starts at the
 /// last seek point before `dot`, so it reads at most one segment, or the log between two seek points.
-pub(crate) fn chain_hash(log: &impl LogSource, dot: Dot) -> Result<Option<ChainHash>, LogReadError> {
+pub(super) fn chain_hash(log: &impl LogSource, dot: Dot) -> Result<Option<ChainHash>, LogReadError> {
     let Some(mark) = log.last_mark(&|heads| heads.applied().seq(dot.origin) <= dot.seq) else { return Ok(None) };
     let (mut head, mut position) = (mark.heads.head(dot.origin), mark.position);
     while head.seq < dot.seq {
@@ -40,83 +40,14 @@ pub(crate) fn chain_hash(log: &impl LogSource, dot: Dot) -> Result<Option<ChainH
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use std::cell::Cell;
-    use std::sync::Arc;
-
-    use bytes::Bytes;
-    use polyarch_crdt::{FieldPath, Hlc, Origin};
-    use polyarch_protocol::{
-        ChainHeads, Change, Dependencies, Effect, KeyspaceId, LogBatch, LogMark, LogPosition, RecordKey,
-    };
+mod tests {
+    use polyarch_crdt::Origin;
 
     use super::*;
+    use crate::fixtures::Log;
 
     const O: Origin = Origin { server_id: 1, epoch: 2 };
     const OTHER: Origin = Origin { server_id: 2, epoch: 2 };
-
-    /// A log whose positions count write sets, with seek points at some of them. Each write set puts its GTID under one
-    /// key.
-    #[derive(Default)]
-    pub(crate) struct Log {
-        write_sets: Vec<Bytes>,
-        heads: ChainHeads,
-        marks: Vec<LogMark>,
-        /// The position at which a snapshot was merged, and the chain heads after it.
-        joined: Option<(usize, Arc<ChainHeads>)>,
-        pub(crate) reads: Cell<u32>,
-    }
-
-    impl Log {
-        /// The record that all write sets change.
-        pub(crate) fn key() -> RecordKey {
-            RecordKey::new(KeyspaceId { dot: Dot::new(O, 1), index: 0 }, b"k")
-        }
-
-        pub(crate) fn append(&mut self, origin: Origin) -> Dot {
-            let dot = Dot::new(origin, self.heads.applied().seq(origin) + 1);
-            let dependencies = match dot.seq {
-                1 => Dependencies::Whole { predecessor: None, applied: Default::default() },
-                _ => Dependencies::Changed(Default::default()),
-            };
-            let (keyspace, key, field) = (Self::key().keyspace(), Self::key().key_bytes(), FieldPath::opaque());
-            let effect = Effect::Put(dot.to_string().into());
-            let changes = vec![Change { keyspace, key, field, supersedes: Vec::new(), effect }];
-            let hlc = Hlc::new(self.write_sets.len() as u64, 0);
-            let bytes = WriteSet { dot, hlc, dependencies, changes }.encode();
-            self.heads.extend(dot, &bytes);
-            self.write_sets.push(bytes);
-            dot
-        }
-
-        pub(crate) fn mark(&mut self) {
-            let position = LogPosition { segment: 1, offset: self.write_sets.len() as u64 };
-            self.marks.push(LogMark { position, heads: self.heads.clone() });
-        }
-
-        /// A snapshot brings two write sets of an origin that are not in the log.
-        pub(crate) fn join(&mut self, origin: Origin) {
-            (1..=2).for_each(|seq| self.heads.extend(Dot::new(origin, seq), b"in no log"));
-            self.joined = Some((self.write_sets.len(), Arc::new(self.heads.clone())));
-            self.mark();
-        }
-    }
-
-    impl LogSource for Log {
-        fn last_mark(&self, reached: &dyn Fn(&ChainHeads) -> bool) -> Option<LogMark> {
-            self.marks.iter().rfind(|mark| reached(&mark.heads)).cloned()
-        }
-
-        fn read(&self, from: LogPosition, _bytes_max: usize) -> Result<LogBatch, LogReadError> {
-            self.reads.set(self.reads.get() + 1);
-            let from = from.offset as usize;
-            let write_sets: Vec<Bytes> = self.write_sets.iter().skip(from).take(2).cloned().collect();
-            let next = from + write_sets.len();
-            let joined = self.joined.as_ref().filter(|(at, _)| (from..next).contains(at));
-            let joined = joined.map(|(_, heads)| Arc::clone(heads));
-            Ok(LogBatch { write_sets, next: LogPosition { segment: 1, offset: next as u64 }, joined })
-        }
-    }
 
     #[test]
     fn a_hash_is_found_only_after_the_first_seek_point() {

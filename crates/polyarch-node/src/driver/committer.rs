@@ -5,6 +5,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use polyarch_protocol::{Durability, Input, LogPosition, Now, Replica, Storage};
 use polyarch_store::DiskStore;
+use tokio::runtime::Handle;
 
 use crate::channels::ToDriverSender;
 use crate::directory::markers::Markers;
@@ -19,6 +20,8 @@ pub(crate) struct Committer {
     pub(super) events: EventLog,
     /// The driver's own inbox, for the results of background work.
     pub(super) inbox: ToDriverSender,
+    /// For work in the background.
+    pub(super) runtime: Handle,
     pub(super) durability: Durability,
     latencies: Arc<Latencies>,
     markers: Markers,
@@ -43,17 +46,18 @@ impl Committer {
         latencies: Arc<Latencies>,
         markers: Markers,
     ) -> Self {
-        let (synced, started) = (Instant::now(), Instant::now());
+        let started = Instant::now();
         let committer = Self {
             published_end: replica.storage().staged_end(),
             replica,
             view,
             events,
             inbox,
+            runtime: Handle::current(),
             durability,
             latencies,
             markers,
-            synced,
+            synced: started,
             failed: false,
             started,
             postponed_ms: 0,

@@ -73,7 +73,7 @@ mod tests {
     use polyarch_crdt::Origin;
 
     use super::*;
-    use crate::driver::chain_hash::tests::Log;
+    use crate::fixtures::Log;
 
     const A: Origin = Origin::new(1, 1);
     const B: Origin = Origin::new(2, 1);
