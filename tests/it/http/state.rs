@@ -297,18 +297,6 @@ fn a_move_sends_only_the_differences_unless_the_node_is_missing_writes() {
     copy.reaches(&["b", "c", "of-one", "of-two"]);
 }
 
-#[test]
-fn differences_that_exceed_a_page_cause_a_reset() {
-    let sites = Sites::start(1, "");
-    let api = sites.admin(1);
-    let mut copy = LiveCopy::open(&api, "lww", "");
-    let keys = ["a", "b", "c", "d", "e", "f"];
-    keys.iter().for_each(|key| _ = api.put(&format!("/keyspaces/lww/keys/{key}"), "x".repeat(1_000_000)).ok());
-    copy.move_to(&api);
-    assert_eq!(copy.resets, 2);
-    assert!(copy.keys.keys().eq(&keys));
-}
-
 /// During a cut, the sweeper deletes no expired key, so the log does not show the expiry.
 #[test]
 fn keys_leave_a_copy_at_their_deadlines() {

@@ -61,37 +61,6 @@ fn an_invalid_query_is_rejected_with_its_cause() {
 }
 
 #[test]
-fn a_long_sort_names_the_index_with_which_it_continues() {
-    const COUNT: usize = 11_000;
-    let sites = Sites::start(1, "");
-    let documents = Documents::at(sites.admin(1));
-    documents.fill((0..COUNT).map(|n| (format!("{n:05}"), json!({"n": COUNT - n}))));
-    let mut pages = Pages::of(&json!({"sort": "/n", "limit": 999, "context": false}));
-    let rejected = loop {
-        let reply = documents.post("find", pages.request());
-        if reply.status != 200 {
-            break reply;
-        }
-        pages.responses.push(reply.json());
-        assert!(!pages.is_finished(), "the sort has no limit");
-    };
-    assert_eq!(rejected.json()["reason"], "missing-index");
-    assert_malformed(rejected, "`polyarch index add doc /n`");
-    assert_eq!(pages.items().count(), 10_000);
-    documents.add_index(&["/n"]);
-    pages.finish(&documents);
-    assert!(pages.keys().into_iter().eq((0..COUNT).rev().map(|n| format!("{n:05}"))));
-}
-
-#[test]
-fn totals_with_too_many_groups_are_rejected() {
-    let sites = Sites::start(1, "");
-    let documents = Documents::at(sites.admin(1));
-    documents.put("k", &json!({"list": (0..10_001).collect::<Value>()}));
-    assert_malformed(documents.post("totals", json!({"by": "/list/*"})), "at most 10000 groups");
-}
-
-#[test]
 fn each_kind_of_error_has_its_code() {
     let sites = Sites::start(1, "");
     let documents = Documents::at(sites.admin(1));

@@ -34,36 +34,6 @@ fn queries_with_every_option_equal_a_filtered_scan() {
 }
 
 #[test]
-fn a_query_reads_only_the_candidates_of_its_best_index() {
-    let sites = Sites::start(1, "");
-    let documents = Documents::at(sites.admin(1));
-    documents.fill((0..200).map(|n| (format!("{n:03}"), json!({"customer": n % 10, "created": n}))));
-    let customer = json!({"path": "/customer", "value": 3});
-    let newest = json!({"where": [customer], "sort": "/created", "reverse": true, "limit": 2});
-    let between = json!({"limit": 100, "where": [
-        {"path": "/created", "op": "gte", "value": 100}, {"path": "/created", "op": "lt", "value": 120}, customer,
-    ]});
-    assert_eq!(documents.run(&between).examined(), 200);
-    documents.add_index(&["/created"]);
-    let pages = documents.run(&between);
-    assert_eq!((pages.index(), pages.examined()), (&json!(["/created"]), 20));
-    documents.add_index(&["/customer", "/created"]);
-    let pages = documents.run(&between);
-    assert_eq!((pages.index(), pages.examined()), (&json!(["/customer", "/created"]), 2));
-    assert_eq!(pages.keys(), ["103", "113"]);
-    assert_eq!(documents.run(&newest).examined(), 20);
-
-    documents.delete("103");
-    documents.put("113", &json!({"customer": 4, "created": 113}));
-    let pages = documents.run(&between);
-    assert_eq!((pages.keys().len(), pages.examined()), (0, 0));
-    for index in documents.indexes() {
-        assert_eq!((text(&index["state"]), index["entries"].as_u64()), ("ready", Some(199)));
-        assert!(index["bytes"].as_u64().unwrap() > 0);
-    }
-}
-
-#[test]
 fn a_sum_is_exact_and_a_document_counts_once_in_each_of_its_groups() {
     let sites = Sites::start(1, "");
     let documents = Documents::at(sites.admin(1));

@@ -81,17 +81,6 @@ fn a_filtered_view_with_an_index_equals_the_query_once_writes_pause() {
     check_view(true);
 }
 
-#[test]
-fn a_listing_from_an_index_has_all_its_pages() {
-    let sites = Sites::start(1, "");
-    let documents = Documents::at(sites.admin(1));
-    let owner = |number: u32| if number < 1_100 { "ada" } else { "bob" };
-    documents.fill((0..1_200).map(|number| (number.to_string(), json!({"owner": owner(number)}))));
-    documents.add_index(&["/owner"]);
-    let view = View::filtered(&documents.api, &of_owner("ada"));
-    assert_eq!((view.items.len(), view.named.len()), (1_100, 1_100));
-}
-
 #[track_caller]
 fn wait_for_first(view: &mut View, documents: &Documents, query: &Value) {
     let scan = documents.scan();
@@ -143,28 +132,4 @@ fn a_limited_view_equals_its_query_after_departures_cuts_and_resumptions() {
     nodes[0].edit("z", json!({"ttl": 1}));
     views[0].until(|items| !items.contains_key("z"));
     wait_for_first(&mut views[0], &nodes[0], &queries[0]);
-}
-
-#[test]
-fn a_limited_view_can_be_larger_than_a_page() {
-    let sites = Sites::start(1, "");
-    let documents = Documents::at(sites.admin(1));
-    (0..8).for_each(|n| _ = documents.put(&n.to_string(), &json!({"n": n, "body": "x".repeat(900_000)})));
-    let view = View::open(&documents.api, "keyspace=doc&sort=-/n&limit=7");
-    assert_eq!((view.order.concat(), view.items.len()), ("7654321".to_owned(), 7));
-}
-
-#[test]
-fn a_view_of_one_key_has_no_longer_key() {
-    let sites = Sites::start(1, "");
-    let api = sites.admin(1);
-    for keyspace in ["doc", "lww", "set"] {
-        let put = |key: &str| api.put(&format!("/keyspaces/{keyspace}/keys/{key}"), "1").ok();
-        put("10");
-        let mut view = View::open(&api, &format!("keyspace={keyspace}&key=1"));
-        put("11");
-        put("1");
-        view.reaches(&["1"]);
-        assert!(view.named.iter().eq(["1"]));
-    }
 }

@@ -20,6 +20,8 @@ mod entries;
 mod places;
 mod reader;
 mod remnants;
+#[cfg(test)]
+mod tests;
 mod values;
 
 use std::sync::Arc;

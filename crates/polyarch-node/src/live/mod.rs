@@ -33,6 +33,8 @@ mod scan;
 mod schedule;
 mod selection;
 mod sent;
+#[cfg(test)]
+mod tests;
 mod watch;
 
 use std::sync::Arc;

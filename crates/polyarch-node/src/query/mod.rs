@@ -9,6 +9,8 @@ mod maintenance;
 mod memory;
 mod reports;
 mod source;
+#[cfg(test)]
+mod tests;
 mod workers;
 
 use std::sync::Arc;

@@ -15,6 +15,8 @@ mod reverse_scans;
 mod scans;
 mod stats;
 pub(crate) mod survey;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
