@@ -18,6 +18,7 @@ mod ignored_tests;
 mod layers;
 mod metrics;
 mod monitoring;
+mod node_layers;
 mod paths;
 mod promises;
 mod purity;

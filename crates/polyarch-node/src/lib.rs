@@ -1,30 +1,31 @@
 //! A Polyarch server: the replica, the store and the transport wired together.
 //!
-//! Starting and stopping:
+//! The folders, from the highest layer to the lowest:
 //!
-//! - `node`: a running node, the reload of its configuration, and offline reads of a backup.
 //! - `embedded`: nodes that an application opens with one call, and clusters for its tests.
-//! - `config`: the configuration file and environment variables.
-//! - `lifecycle`: init, join, bootstrap, restore, repair and conversion of the state store.
-//! - `instance`: the root or one placement, with its driver, service and links. A node runs one of each.
+//! - `node`: a running node, the reload of its configuration, and offline reads of a backup.
 //! - `placements`: the creation, opening and erasure of placements.
-//!
-//! The path of a request:
-//!
-//! - `service`: client requests, from QUIC, from gateways or from this process.
-//! - `request`: the one form in which the service runs the requests of all client protocols.
-//! - `driver`: the one thread that owns the replica and the log; group commit happens here.
-//! - `view`: the published state that reads see, and its listeners.
-//! - `peers`: the links to other members, with their feeds and snapshots.
-//! - `channels`: the messages between the driver and those tasks.
-//! - `redis`: blocked clients, channels and running scripts.
-//!
-//! Around them:
-//!
-//! - `security`: certificates, JSON Web Tokens and the audit trail.
-//! - `telemetry`: events, latencies, load and stalls.
+//! - `instance`: the root or one placement, with its driver, service and links. A node runs one of each.
+//! - `lifecycle`: init, join, bootstrap, restore, repair and conversion of the state store.
 //! - `metrics`: the Prometheus and health endpoints.
+//! - `service`: client requests, from QUIC, from gateways or from this process.
+//! - `live`: live views and watches.
+//! - `query`: queries and their indexes.
+//! - `conflicts`: the listings of the conflict ledger.
+//! - `reads`: reads of keys, scans, and searches of the log.
+//! - `driver`: the one thread that owns the replica and the log; group commit happens here.
+//! - `peers`: the links to other members, with their feeds and snapshots.
+//! - `access`: permissions, passwords, and each client's share of the node.
+//! - `security`: certificates, JSON Web Tokens and the audit trail.
+//! - `rules`: the runs and checks of merge rules.
+//! - `directory`: the identity and the marker files of a data directory.
+//! - `view`: the published state that reads see, and its listeners.
+//! - `redis`: blocked clients, channels and running scripts.
+//! - `channels`: the messages between the driver and the tasks around it.
+//! - `telemetry`: events, latencies, load and stalls.
+//! - `config`: the configuration file and environment variables.
 //! - `host`: file descriptors, disk space and memory.
+//! - `request`: the one form in which the service runs the requests of all client protocols.
 //! - `tasks`: boxed futures, and long work on the runtime.
 //!
 //! ```no_run
