@@ -1,29 +1,13 @@
-//! The requests with which a program adds its schema to a cluster.
+//! A program's way to add its schema to a cluster, and the warnings for that program.
 
 use polyarch_crdt::document::Form;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::{Aspect, FieldSettings, ModelFields, RuleDefinition, Setting};
+use polyarch_model::catalog::{Aspect, ModelFields, RuleDefinition, Setting};
 use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
-use polyarch_model::redis::DatabaseId;
 use polyarch_model::rules::{RuleQuery, RuleReport};
-use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
+use polyarch_model::survey::{SurveyPage, SurveySubject};
 
-use crate::{KeyspaceSchema, Schema, plan};
-
-/// A session with a cluster.
-pub trait Cluster: Sync {
-    /// The failure of a request.
-    type Error: Send;
-
-    /// Sends a read.
-    fn read(&self, request: RequestV3) -> impl Future<Output = Result<ResponseV3, Self::Error>> + Send;
-    /// Runs a command.
-    fn run(&self, command: Command) -> impl Future<Output = Result<(), Self::Error>> + Send;
-    /// The error for a refusal.
-    fn refused(refusal: Refusal) -> Self::Error;
-    /// The refusal in an error.
-    fn refusal(error: &Self::Error) -> Option<&Refusal>;
-}
+use crate::cluster::{Cluster, unexpected};
+use crate::{KeyspaceSchema, Mode, Obstacle, Schema, Target, steps};
 
 /// The result of [`Schema::ensure`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,49 +21,32 @@ pub struct Ensured {
     pub warnings: Vec<String>,
 }
 
-/// A keyspace whose additions have been checked.
-struct Addition<'a> {
-    name: &'a str,
-    held: Option<KeyspaceSchema>,
-    wanted: KeyspaceSchema,
-    target: KeyspaceSchema,
-}
-
 impl Schema {
     /// Adds what the cluster is missing. All keyspaces are checked before the first change.
     ///
     /// # Errors
     /// [`Refusal::FieldRules`] if a stored setting or document contradicts the schema, and the errors of the requests.
     pub async fn ensure<C: Cluster>(&self, cluster: &C) -> Result<Ensured, C::Error> {
-        let mut additions = Vec::new();
+        let mut targets = Vec::new();
         for name in self.keyspaces.keys() {
-            additions.push(self.addition(cluster, name).await?);
+            targets.push(self.target(cluster, name).await?);
         }
-        let mut ensured = Ensured::default();
-        for (rule, definition) in self.missing_rules(cluster).await? {
-            ensured.added.push(format!("rule {rule}"));
-            cluster.run(Command::DefineRule { rule, definition }).await?;
+        let rules = self.missing_rules(cluster).await?;
+        for step in steps(&rules, &targets) {
+            step.run(cluster).await?;
         }
-        for addition in &additions {
-            addition.write(cluster).await?;
-            if addition.target.is_strict && !addition.held.as_ref().is_some_and(|held| held.is_strict) {
-                cluster.run(Command::SetStrict { keyspace: addition.name.to_owned(), is_strict: true }).await?;
-            }
-            addition.report(cluster, &mut ensured).await?;
-            ensured.warnings.extend(self.findings.warnings(addition.name, &addition.target));
-            ensured.warnings.extend(addition.guard_warnings());
-        }
-        // A history needs its keyspace.
-        for Addition { name, held, target, .. } in additions {
-            for command in held.map(|held| held.controls).unwrap_or_default().commands_to(&target.controls, name) {
-                cluster.run(command).await?;
-            }
+        let added = rules.iter().map(|(name, _)| format!("rule {name}")).collect();
+        let mut ensured = Ensured { added, ..Ensured::default() };
+        for target in &targets {
+            target.report(cluster, &mut ensured).await?;
+            ensured.warnings.extend(self.findings.warnings(&target.name, &target.settings));
+            ensured.warnings.extend(target.guard_warnings());
         }
         Ok(ensured)
     }
 
-    async fn addition<'a, C: Cluster>(&self, cluster: &C, name: &'a str) -> Result<Addition<'a>, C::Error> {
-        let refused = |cause: String| C::refused(KeyspaceSchema::refusal(name, &cause));
+    async fn target<C: Cluster>(&self, cluster: &C, name: &str) -> Result<Target, C::Error> {
+        let refused = |cause: &str| C::refused(KeyspaceSchema::refusal(name, cause));
         let ResponseV3::Schema(held) = cluster.read(RequestV3::Schema { keyspace: name.to_owned() }).await? else {
             return Err(unexpected::<C>());
         };
@@ -91,47 +58,11 @@ impl Schema {
                 adapt(&mut wanted, held);
             }
             None if wanted.kind.is_none() && wanted.is_certified => {
-                return Err(refused("a certified Redis database is created by `polyarch schema apply`".to_owned()));
+                return Err(refused("a certified Redis database is created by `polyarch schema apply`"));
             }
             _ => {}
         }
-        let target = held.as_ref().unwrap_or(&wanted.bare()).ensuring(name, &wanted).map_err(refused)?;
-        // `ensure` only adds.
-        debug_assert!(held.iter().all(|held| held.required.is_subset(&target.required)));
-        debug_assert!(held.iter().all(|held| held.indexes.is_subset(&target.indexes)));
-        if wanted.controls.history_of.is_some()
-            && held.as_ref().is_some_and(|held| held.controls.history_of.is_none())
-            && survey(cluster, name, SurveySubject::Remnants).await?.examined > 0
-        {
-            return Err(refused("it has documents, so it cannot store a history".to_owned()));
-        }
-        let new: Vec<String> =
-            held.iter().flat_map(|held| wanted.required.difference(&held.required)).cloned().collect();
-        if !new.is_empty()
-            && let SurveyPage { first: Some(key), found, .. } =
-                survey(cluster, name, SurveySubject::Incomplete(new.clone())).await?
-        {
-            return Err(refused(format!(
-                "the program requires {}, and stored documents are incomplete ({found}, such as {:?}). Give new fields \
-                 a default",
-                listed(&new),
-                String::from_utf8_lossy(&key)
-            )));
-        }
-        let added = held.iter().flat_map(|held| target.fields.missing_from(&held.fields));
-        let types: FieldSettings = added.filter(|one| one.aspect() == Aspect::Type).cloned().collect();
-        if !types.all().is_empty()
-            && let SurveyPage { first: Some(key), found, .. } =
-                survey(cluster, name, SurveySubject::Mistyped(types.clone())).await?
-        {
-            return Err(refused(format!(
-                "stored documents do not fit one of {} ({found}, such as {:?}). Correct them, or give that field \
-                 `x-type: any`",
-                listed(&Vec::from_iter(types.all().iter().map(ToString::to_string))),
-                String::from_utf8_lossy(&key)
-            )));
-        }
-        Ok(Addition { name, held, wanted, target })
+        Target::survey(cluster, name, held, wanted, Mode::Add).await?.map_err(|obstacle| refused(&explained(obstacle)))
     }
 
     async fn missing_rules<C: Cluster>(&self, cluster: &C) -> Result<Vec<(String, RuleDefinition)>, C::Error> {
@@ -142,7 +73,7 @@ impl Schema {
             Ok(ResponseV3::Rules(RuleReport::List(stored))) => stored,
             Ok(_) => return Err(unexpected::<C>()),
             // Only an administrator can read sources. A rule that a keyspace uses exists.
-            Err(error) if is_forbidden::<C>(&error) => return Ok(Vec::new()),
+            Err(error) if matches!(C::refusal(&error), Some(Refusal::Forbidden { .. })) => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };
         let mut missing = self.rules.clone();
@@ -160,13 +91,13 @@ impl Schema {
     }
 }
 
-impl Addition<'_> {
+impl Target {
     /// The probable mistakes in the program's guards. In a new keyspace, no document can justify an odd path.
     fn guard_warnings(&self) -> Vec<String> {
-        let declarations = self.target.fields.declarations();
+        let declarations = self.settings.fields.declarations();
         let mut all = Vec::new();
         for name in self.wanted.controls.guards.keys() {
-            let Ok(guard) = self.target.controls.guards[name].parse() else { continue };
+            let Ok(guard) = self.settings.controls.guards[name].parse() else { continue };
             let mut warnings = guard.warnings(&declarations);
             if self.held.is_none() {
                 warnings.extend(guard.probes().into_iter().filter(|probe| probe.is_suspect).map(|probe| probe.warning));
@@ -176,46 +107,13 @@ impl Addition<'_> {
         all
     }
 
-    async fn write<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {
-        let Self { held, wanted, target, .. } = self;
-        if held.as_ref() == Some(target) {
-            return Ok(());
-        }
-        let name = self.name.to_owned();
-        let creation = match wanted.kind {
-            _ if held.is_some() => None,
-            None => DatabaseId::named(&name).map(Command::CreateDatabase),
-            Some(kind) => wanted.is_certified.then(|| Command::CreateCertified {
-                name: name.clone(),
-                kind,
-                sequence: wanted.sequence,
-            }),
-        };
-        if let Some(creation) = creation
-            && let Err(error) = cluster.run(creation).await
-            && !matches!(C::refusal(&error), Some(Refusal::KeyspaceExists(_)))
-        {
-            return Err(error);
-        }
-        let command = match target.max_bytes {
-            Some(bytes) => Command::SetSizeLimit { keyspace: name, bytes: Some(bytes) },
-            None => Command::Ensure { keyspace: name, wanted: Box::new(wanted.clone()) },
-        };
-        let Err(error) = cluster.run(command).await else { return Ok(()) };
-        let Some(Refusal::Forbidden { name, .. }) = C::refusal(&error) else { return Err(error) };
-        // The model can have new objects although no setting is missing.
-        let Some(first) = plan(held.as_ref(), target).into_iter().next() else { return Ok(()) };
-        let verb = format!("add {:?} for `{}`, which needs the role `admin`", first.setting, self.name);
-        Err(C::refused(Refusal::Forbidden { name: name.clone(), verb }))
-    }
-
     async fn report<C: Cluster>(&self, cluster: &C, ensured: &mut Ensured) -> Result<(), C::Error> {
-        let Self { name, held, wanted, target } = self;
-        ensured.added.extend(plan(held.as_ref(), target).iter().map(|one| format!("{name}: {}", one.setting)));
+        let Self { name, held, wanted, settings: target, .. } = self;
+        ensured.added.extend(self.plan().iter().map(|one| format!("{name}: {}", one.setting)));
         let Some(held) = held else { return Ok(()) };
         let needs_conversion = |setting: &Setting| matches!(setting, Setting::Form(form) if *form != Form::Sum);
         if target.fields.missing_from(&held.fields).any(|new| needs_conversion(&new.setting)) {
-            let found = survey(cluster, name, SurveySubject::Unconverted).await?.found;
+            let found = self.find(cluster, SurveySubject::Unconverted).await?.found;
             ensured.unconverted += found;
             if found > 0 {
                 ensured.warnings.push(format!(
@@ -260,32 +158,28 @@ fn adapt(wanted: &mut KeyspaceSchema, held: &KeyspaceSchema) {
     }
 }
 
-/// It finds nothing for a login that may read only some keys. Such a login cannot change the schema either.
-async fn survey<C: Cluster>(cluster: &C, name: &str, subject: SurveySubject) -> Result<SurveyPage, C::Error> {
-    let mut survey = Survey::new(name, subject);
-    let mut sum = SurveyPage::default();
-    loop {
-        match cluster.read(RequestV3::Survey(Box::new(survey.clone()))).await {
-            Ok(ResponseV3::Survey(page)) => sum.add(&page),
-            Ok(_) => return Err(unexpected::<C>()),
-            Err(error) if is_forbidden::<C>(&error) => return Ok(sum),
-            Err(error) => return Err(error),
-        }
-        survey.after.clone_from(&sum.next);
-        if survey.after.is_none() {
-            return Ok(sum);
-        }
+/// The cause, and the remedy for a program.
+fn explained(obstacle: Obstacle) -> String {
+    let examples = |page: SurveyPage| {
+        format!("({}, such as {:?})", page.found, String::from_utf8_lossy(&page.first.unwrap_or_default()))
+    };
+    match obstacle {
+        Obstacle::OtherDefinition { held, wanted } => format!("it exists as {held}, and the program needs {wanted}"),
+        Obstacle::Invalid(cause) => cause,
+        Obstacle::InUse => "it has documents, so it cannot store a history".to_owned(),
+        Obstacle::Incomplete { fields, found } => format!(
+            "the program requires {}, and stored documents are incomplete {}. Give new fields a default",
+            listed(&fields),
+            examples(found)
+        ),
+        Obstacle::Mistyped { types, found } => format!(
+            "stored documents do not fit one of {} {}. Correct them, or give that field `x-type: any`",
+            listed(&Vec::from_iter(types.all().iter().map(ToString::to_string))),
+            examples(found)
+        ),
     }
 }
 
 fn listed(fields: &[String]) -> String {
     fields.iter().map(|field| format!("`{}`", field.escape_debug())).collect::<Vec<_>>().join(", ")
-}
-
-fn is_forbidden<C: Cluster>(error: &C::Error) -> bool {
-    matches!(C::refusal(error), Some(Refusal::Forbidden { .. }))
-}
-
-fn unexpected<C: Cluster>() -> C::Error {
-    C::refused(Refusal::Malformed("the node's response does not match the request".to_owned()))
 }

@@ -1,16 +1,19 @@
 //! The schema of an application's keyspaces.
 //!
-//! A [`Schema`] comes from a file or from the JSON Schema of a model. [`plan`] lists the steps between two schemas of a
-//! keyspace. [`Schema::ensure`] takes those that only add, for the Rust client and the HTTP API alike.
+//! A [`Schema`] comes from a file or from the JSON Schema of a model. A [`Target`] is what a keyspace
+//! will have, and [`steps()`] lead there. `polyarch schema apply` and [`Schema::ensure`] both run those steps.
 //!
 //! **Architecture Invariant:** this crate does no I/O. Files and the cluster are arguments.
 
+mod cluster;
 mod derive;
 mod ensure;
 mod file;
 mod findings;
 mod plan;
 mod shape;
+mod steps;
+mod target;
 #[cfg(test)]
 mod tests;
 
@@ -21,8 +24,11 @@ pub use polyarch_model::catalog::KeyspaceSchema;
 use polyarch_model::catalog::RuleDefinition;
 use serde_json::Value;
 
-pub use self::ensure::{Cluster, Ensured};
-pub use self::plan::{Change, Difference, Part, applied, plan};
+pub use self::cluster::{Cluster, Progress, survey};
+pub use self::ensure::Ensured;
+pub use self::plan::{Change, Difference, Part, plan};
+pub use self::steps::{Step, steps};
+pub use self::target::{Mode, Obstacle, Target};
 
 /// The size limit of a schema file or a JSON Schema.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;

@@ -46,7 +46,7 @@ pub struct Difference {
 }
 
 /// The settings after an operator has applied `wanted`. Those that only `held` has stay, unless it `prunes`.
-pub fn applied(held: &KeyspaceSchema, wanted: &KeyspaceSchema, prunes: bool) -> KeyspaceSchema {
+pub(crate) fn applied(held: &KeyspaceSchema, wanted: &KeyspaceSchema, prunes: bool) -> KeyspaceSchema {
     let mut target = wanted.clone();
     let effective = held.fields.effective();
     target.fields = effective.clone();

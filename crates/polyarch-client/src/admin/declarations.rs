@@ -104,18 +104,10 @@ impl Client {
     /// As [`Client::get`].
     pub async fn survey(
         &self,
-        mut survey: Survey,
+        survey: Survey,
         progress: &mut (dyn FnMut(&SurveyPage) + Send),
     ) -> Result<SurveyPage, Error> {
-        let mut sum = SurveyPage::default();
-        loop {
-            sum.add(&self.survey_page(&survey).await?);
-            progress(&sum);
-            survey.after.clone_from(&sum.next);
-            if survey.after.is_none() {
-                return Ok(sum);
-            }
-        }
+        polyarch_schema::survey(self, survey, progress).await
     }
 
     /// Rewrites the documents of a keyspace that are not stored in their declared form. `progress` receives the sums

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use polyarch_model::admin::Command;
+use polyarch_model::catalog::FieldRules;
 use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
 use polyarch_schema::{Cluster, Ensured, FILE_BYTES_MAX, Schema, SchemaError};
 
@@ -48,7 +49,7 @@ impl Client {
     /// As [`Client::get`]; the call can be repeated. [`Refusal::FieldRules`] if a stored setting contradicts the schema,
     /// or stored documents are missing a required field.
     pub async fn ensure_schema(&self, schema: &Schema) -> Result<Ensured, Error> {
-        let ensured = schema.ensure(&Requests(self.in_session())).await?;
+        let ensured = schema.ensure(&self.in_session()).await?;
         for warning in &ensured.warnings {
             tracing::warn!("{warning}");
         }
@@ -77,17 +78,23 @@ pub fn read_schema(path: impl AsRef<Path>) -> Result<Schema, SchemaError> {
     Schema::parse(&read(path).map_err(SchemaError::Source)?, &|file| read(&path.with_file_name(file)))
 }
 
-struct Requests(Client);
-
-impl Cluster for Requests {
+#[doc(hidden)]
+impl Cluster for Client {
     type Error = Error;
 
     async fn read(&self, request: RequestV3) -> Result<ResponseV3, Error> {
-        self.0.read(request, Some).await
+        Self::read(self, request, Some).await
     }
 
     async fn run(&self, command: Command) -> Result<(), Error> {
-        self.0.administer(command, written).await.map(drop)
+        match command {
+            Command::CertifyDatabase(database) => self.certify_database(database, |_| {}).await.map(drop),
+            command => self.administer(command, written).await.map(drop),
+        }
+    }
+
+    async fn set_fields(&self, keyspace: &str, rules: FieldRules) -> Result<(), Error> {
+        self.set_field_rules(keyspace, rules).await.map(drop)
     }
 
     fn refused(refusal: Refusal) -> Error {

@@ -1,6 +1,7 @@
 //! The schema that a program declares at each start.
 
 use polyarch_model::admin::Command;
+use polyarch_model::catalog::FieldRules;
 use polyarch_model::client::{Refusal, Request, RequestV3, ResponseV3};
 use polyarch_schema::{Cluster, Ensured, Schema};
 use serde::{Deserialize, Serialize};
@@ -79,6 +80,10 @@ impl Cluster for Call {
 
     async fn run(&self, command: Command) -> Result<(), Refusal> {
         self.send(Request::Administer { command, timeout_ms: self.timeout_ms }).await.map(drop)
+    }
+
+    async fn set_fields(&self, keyspace: &str, rules: FieldRules) -> Result<(), Refusal> {
+        self.send(Request::SetFieldRules { keyspace: keyspace.to_owned(), rules }).await.map(drop)
     }
 
     fn refused(refusal: Refusal) -> Refusal {

@@ -1,18 +1,15 @@
-//! `polyarch schema apply`: prints the plan of each keyspace, and makes its calls.
-//!
-//! Each call is atomic, and the next run finds what remains. Rules come before their assignments.
+//! `polyarch schema apply`: prints each step, and adds what an operator needs around it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Args;
-use polyarch_client::redis::DatabaseId;
 use polyarch_client::{
     Client, Error, FieldRule, Filter, HistorySetting, KeyspaceKind, Misfits, Refusal, RuleRef, Survey, SurveySubject,
 };
 use polyarch_crdt::document::{self, Types, ValueType};
 use polyarch_protocol::catalog::{Aspect, FieldSetting};
-use polyarch_schema::{Change, KeyspaceSchema, Part, Schema, applied, plan, samples_of};
+use polyarch_schema::{Change, Mode, Obstacle, Part, Schema, Step, Target, plan, samples_of, steps};
 use serde::Serialize;
 
 use crate::commands::data::forms::survey;
@@ -64,27 +61,21 @@ struct Applying<'a> {
 pub(crate) async fn apply(schema: &Schema, client: &Client, options: ApplyOptions) -> Result<(), Failure> {
     let session = client.session();
     let held = super::of_cluster(&session, |name| schema.keyspaces.contains_key(name)).await?;
+    let mode = if options.prune { Mode::Prune } else { Mode::Replace };
     let mut targets = Vec::new();
     for (name, wanted) in &schema.keyspaces {
-        targets.push(checked_target(&session, name, held.keyspaces.get(name), wanted, options.prune).await?);
+        let target = Target::survey(&*session, name, held.keyspaces.get(name).cloned(), wanted.clone(), mode).await?;
+        let target = target.map_err(|obstacle| explained(name, obstacle))?;
+        if wanted.is_certified && target.held.is_none() && session.certification().await?.group.is_none() {
+            return Err(refused(name, "a certified keyspace needs voters").hint("run `polyarch certify voters`"));
+        }
+        targets.push(target);
     }
     check_rules(&session, schema, &held).await?;
+    let rules: Vec<_> = schema.changed_rules(&held).map(|(name, rule)| (name.clone(), rule.clone())).collect();
     let mut applying = Applying { client: &session, options, differences: 0, remaining: Vec::new() };
-    for (name, rule) in schema.changed_rules(&held) {
-        if applying.announce("add", None, &format!("rule {name}"))? {
-            session.define_merge_rule(name, &rule.source, &samples_of(rule)).await?;
-        }
-    }
-    for ((name, wanted), target) in schema.keyspaces.iter().zip(&targets) {
-        for surplus in plan(Some(target), wanted) {
-            note(&printable_line(&format!("`{name}` also has {}; --prune removes it", surplus.setting)));
-        }
-        let applied = applying.keyspace(name, held.keyspaces.get(name), target).await;
-        applied.map_err(|failure| failure.or_hint("fix the cause; the command is safe to repeat"))?;
-    }
-    // A history needs its keyspace.
-    for (name, target) in schema.keyspaces.keys().zip(&targets) {
-        applying.controls(name, held.keyspaces.get(name), target).await?;
+    for step in steps(&rules, &targets) {
+        applying.step(step).await?;
     }
     if !applying.remaining.is_empty() {
         return Err(Failure::incomplete(applying.remaining.join("; ")));
@@ -97,34 +88,20 @@ pub(crate) async fn apply(schema: &Schema, client: &Client, options: ApplyOption
     Ok(())
 }
 
-/// The settings that a keyspace will have, unless a node would reject them.
-async fn checked_target(
-    client: &Client,
-    name: &str,
-    held: Option<&KeyspaceSchema>,
-    wanted: &KeyspaceSchema,
-    prunes: bool,
-) -> Result<KeyspaceSchema, Failure> {
-    let refused = |cause: &str| Failure::refused(format_args!("`{name}`: {cause}; nothing was changed"));
-    let bare = wanted.bare();
-    let own = held.unwrap_or(&bare);
-    if own.bare() != bare {
-        let message = format!("`{name}` exists as {}, and the file has {}", own.definition(), wanted.definition());
-        return Err(Failure::refused(format_args!("{message}; nothing was changed"))
-            .hint("correct the file, or see `polyarch keyspace alter` and `polyarch keyspace certify`"));
+fn explained(name: &str, obstacle: Obstacle) -> Failure {
+    match obstacle {
+        Obstacle::OtherDefinition { held, wanted } => {
+            Failure::refused(format_args!("`{name}` exists as {held}, and the file has {wanted}; nothing was changed"))
+                .hint("correct the file, or see `polyarch keyspace alter` and `polyarch keyspace certify`")
+        }
+        Obstacle::Invalid(cause) => refused(name, &cause),
+        Obstacle::InUse => refused(name, "it has documents or another history, so it cannot store this one"),
+        _ => refused(name, "its documents do not fit the file"),
     }
-    if wanted.controls.history_of.is_some()
-        && held.is_some_and(|held| held.controls.history_of != wanted.controls.history_of)
-        && (own.controls.history_of.is_some() || client.scan(name, "").limit(1).next().await?.is_some())
-    {
-        return Err(refused("it has documents or another history, so it cannot store this one"));
-    }
-    let target = applied(own, wanted, prunes);
-    target.check(name, own).map_err(|cause| refused(&cause))?;
-    if wanted.is_certified && held.is_none() && client.certification().await?.group.is_none() {
-        return Err(refused("a certified keyspace needs voters").hint("run `polyarch certify voters`"));
-    }
-    Ok(target)
+}
+
+fn refused(name: &str, cause: &str) -> Failure {
+    Failure::refused(format_args!("`{name}`: {cause}; nothing was changed"))
 }
 
 async fn check_rules(client: &Client, schema: &Schema, held: &Schema) -> Result<(), Failure> {
@@ -146,17 +123,6 @@ async fn check_rules(client: &Client, schema: &Schema, held: &Schema) -> Result<
             checked => checked?,
         }
     }
-    Ok(())
-}
-
-async fn create(client: &Client, name: &str, keyspace: &KeyspaceSchema) -> Result<(), Error> {
-    let database = || DatabaseId::named(name).expect("the file was checked");
-    match (keyspace.kind, keyspace.is_certified) {
-        (None, true) => client.certify_database(database(), |_| {}).await?,
-        (None, false) => client.create_database(database()).await?,
-        (Some(kind), true) => client.create_certified_keyspace_with(name, kind, keyspace.sequence).await?,
-        (Some(kind), false) => client.create_keyspace_with_sequence(name, kind, keyspace.sequence).await?,
-    };
     Ok(())
 }
 
@@ -197,74 +163,75 @@ impl Applying<'_> {
         output.flush().map(|()| !self.options.dry_run)
     }
 
-    /// The same for one part of a plan. It returns false if that has no differences.
-    fn announce_part(&mut self, name: &str, plan: &[polyarch_schema::Difference], part: Part) -> Result<bool, Failure> {
+    async fn step(&mut self, step: Step<'_>) -> Result<(), Failure> {
+        match step {
+            Step::Rule(name, _) => {
+                if self.announce("add", None, &format!("rule {name}"))? {
+                    step.run(self.client).await?;
+                }
+                Ok(())
+            }
+            Step::Part(target, Part::Controls) => self.controls(target).await,
+            Step::Part(target, part) => {
+                let result = self.part(target, part).await;
+                result.map_err(|failure| failure.or_hint("fix the cause; the command is safe to repeat"))
+            }
+            _ => Ok(step.run(self.client).await?),
+        }
+    }
+
+    /// Prints the differences of a part, and returns whether to remove any.
+    fn announce_part(&mut self, target: &Target, part: Part) -> Result<bool, Failure> {
         let mut is_due = false;
-        for difference in plan.iter().filter(|difference| difference.part == part) {
+        for difference in target.plan().iter().filter(|difference| difference.part == part) {
             let change = if difference.change == Change::Add { "add" } else { "remove" };
-            is_due = self.announce(change, Some(name), &difference.setting)?;
+            is_due = self.announce(change, Some(&target.name), &difference.setting)?;
         }
         Ok(is_due)
     }
 
-    async fn keyspace(
-        &mut self,
-        name: &str,
-        held: Option<&KeyspaceSchema>,
-        target: &KeyspaceSchema,
-    ) -> Result<(), Failure> {
-        let plan = plan(held, target);
-        let has_documents = held.is_some() && target.kind == Some(KeyspaceKind::Doc);
-        let bare = target.bare();
-        let held = held.unwrap_or(&bare);
-        if self.announce_part(name, &plan, Part::Keyspace)? {
-            create(self.client, name, target).await?;
-        }
-        if self.announce_part(name, &plan, Part::Strict)? {
-            self.client.set_strict(name, target.is_strict).await?;
-        }
-        if self.announce_part(name, &plan, Part::SizeLimit)? {
-            self.client.set_size_limit(name, target.max_bytes).await?;
-        }
-        if self.announce_part(name, &plan, Part::Fields)? {
-            self.client.set_field_rules(name, target.fields.clone().into()).await?;
-        }
-        if has_documents {
-            self.note_effects(name, target.fields.missing_from(&held.fields.effective()).collect()).await?;
-        }
-        if has_documents && !target.is_certified {
-            self.convert(name).await?;
-        }
-        let is_due = self.announce_part(name, &plan, Part::Required)?;
-        if is_due || (has_documents && !target.required.is_subset(&held.required)) {
-            self.require(name, held, target).await?;
-        }
-        if self.announce_part(name, &plan, Part::Indexes)? {
-            for paths in held.indexes.difference(&target.indexes) {
-                self.client.remove_index(name, paths).await?;
+    async fn part(&mut self, target: &Target, part: Part) -> Result<(), Failure> {
+        let Target { name, settings, .. } = target;
+        if part == Part::Keyspace {
+            for surplus in plan(Some(settings), &target.wanted) {
+                note(&printable_line(&format!("`{name}` also has {}; --prune removes it", surplus.setting)));
             }
-            for paths in target.indexes.difference(&held.indexes) {
-                self.client.add_index(name, paths).await?;
+        }
+        let step = Step::Part(target, part);
+        let held = target.held.as_ref().filter(|_| settings.kind == Some(KeyspaceKind::Doc));
+        let mut result = Ok(());
+        if self.announce_part(target, part)? {
+            result = step.run(self.client).await;
+        } else if part == Part::Required && held.is_some_and(|held| !settings.required.is_subset(&held.required)) {
+            let progress = spinner("documents");
+            result = step.check(self.client, &mut |sum| progress.set_position(sum.examined)).await;
+        }
+        match result {
+            Err(Error::Refused(Refusal::DocumentsAffected { count, key })) => {
+                self.remaining.push(still_incomplete(target, count, &key));
+            }
+            result => result?,
+        }
+        if let Some(held) = held.filter(|_| part == Part::Fields) {
+            self.note_effects(name, settings.fields.missing_from(&held.fields.effective()).collect()).await?;
+            if !settings.is_certified {
+                self.convert(name).await?;
             }
         }
         Ok(())
     }
 
-    async fn controls(
-        &mut self,
-        name: &str,
-        held: Option<&KeyspaceSchema>,
-        target: &KeyspaceSchema,
-    ) -> Result<(), Failure> {
-        if self.announce_part(name, &plan(held, target), Part::Controls)? {
-            let old = held.and_then(|held| held.controls.history.as_ref());
-            let longer = target.controls.history.as_ref().filter(|new| extends(new, old));
+    async fn controls(&mut self, target: &Target) -> Result<(), Failure> {
+        let Target { name, held, settings, .. } = target;
+        if self.announce_part(target, Part::Controls)? {
+            let old = held.as_ref().and_then(|held| held.controls.history.as_ref());
+            let longer = settings.controls.history.as_ref().filter(|new| extends(new, old));
             // Once the setting is stored, a repetition after an interruption finds no difference.
             let raised = longer.filter(|new| old.is_some_and(|old| old.into == new.into));
             if let Some(history) = raised {
                 extend_entries(self.client, history).await?;
             }
-            self.client.set_controls(name, &target.controls).await?;
+            Step::Part(target, Part::Controls).run(self.client).await?;
             if let Some(history) = raised {
                 await_retention(self.client, name, history).await;
             }
@@ -272,11 +239,11 @@ impl Applying<'_> {
                 extend_entries(self.client, history).await?;
             }
         }
-        if target.controls.guards.is_empty() {
+        if settings.controls.guards.is_empty() {
             return Ok(());
         }
-        let survey = GuardSurvey::new(self.client, name, target.fields.declarations(), held.is_some()).await?;
-        for (guard_name, guard) in &target.controls.guards {
+        let survey = GuardSurvey::new(self.client, name, settings.fields.declarations(), held.is_some()).await?;
+        for (guard_name, guard) in &settings.controls.guards {
             let findings = survey.examine(guard).await?;
             if !self.options.quiet {
                 note(&format!("guard `{guard_name}` of `{name}` {}", findings.summary));
@@ -317,29 +284,21 @@ impl Applying<'_> {
         self.remaining.push(format!("the conversion of `{name}` {cause}, so run `polyarch merge convert {name}`"));
         Ok(())
     }
+}
 
-    async fn require(&mut self, name: &str, held: &KeyspaceSchema, target: &KeyspaceSchema) -> Result<(), Failure> {
-        let members = Vec::from_iter(target.required.clone());
-        let fill = |path| format!("--fill {}", shell_word(Path::new(&format!("{path}=VALUE"))));
-        let fills: Vec<String> = target.required.difference(&held.required).map(fill).collect();
-        let result = if self.options.dry_run {
-            let incomplete = survey(self.client, Survey::new(name, SurveySubject::Incomplete(members))).await?;
-            incomplete.check_unaffected().map_err(Error::Refused)
-        } else {
-            self.client.set_required(name, &members).await.map(drop)
-        };
-        match result {
-            Err(Error::Refused(Refusal::DocumentsAffected { count, key })) => self.remaining.push(format!(
-                "the required fields of `{name}` are unchanged, because reads would omit parts of {}, such as {}. Complete \
-                 them with `polyarch update {name} {}`, or run `polyarch keyspace require` with --force",
-                counted(count, "document"),
-                quoted(&key),
-                fills.join(" ")
-            )),
-            result => result?,
-        }
-        Ok(())
-    }
+/// What an operator must do before a keyspace can have its required fields.
+fn still_incomplete(target: &Target, count: u64, key: &[u8]) -> String {
+    let name = &target.name;
+    let is_new = |path: &&String| target.held.as_ref().is_none_or(|held| !held.required.contains(*path));
+    let fill = |path| format!("--fill {}", shell_word(Path::new(&format!("{path}=VALUE"))));
+    let fills: Vec<String> = target.settings.required.iter().filter(is_new).map(fill).collect();
+    format!(
+        "the required fields of `{name}` are unchanged, because reads would omit parts of {}, such as {}. Complete \
+         them with `polyarch update {name} {}`, or run `polyarch keyspace require` with --force",
+        counted(count, "document"),
+        quoted(key),
+        fills.join(" ")
+    )
 }
 
 /// Whether stored entries can have a shorter lifetime than the new setting gives them.

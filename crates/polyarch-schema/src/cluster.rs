@@ -1,0 +1,65 @@
+//! The requests that a schema needs.
+
+use polyarch_model::admin::Command;
+use polyarch_model::catalog::FieldRules;
+use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
+use polyarch_model::survey::{Survey, SurveyPage};
+
+/// A session with a cluster.
+pub trait Cluster: Sync {
+    /// The failure of a request.
+    type Error: Send;
+
+    /// Sends a read.
+    fn read(&self, request: RequestV3) -> impl Future<Output = Result<ResponseV3, Self::Error>> + Send;
+    /// Runs a command to its end.
+    fn run(&self, command: Command) -> impl Future<Output = Result<(), Self::Error>> + Send;
+    /// Replaces the types, forms and merge rules of a keyspace.
+    fn set_fields(&self, keyspace: &str, rules: FieldRules) -> impl Future<Output = Result<(), Self::Error>> + Send;
+    /// The error for a refusal.
+    fn refused(refusal: Refusal) -> Self::Error;
+    /// The refusal in an error.
+    fn refusal(error: &Self::Error) -> Option<&Refusal>;
+}
+
+/// Receives the sum of a survey's pages so far.
+pub type Progress<'a> = &'a mut (dyn FnMut(&SurveyPage) + Send);
+
+/// Returns the sum of all pages of a survey.
+///
+/// # Errors
+/// Those of the requests.
+pub async fn survey<C: Cluster>(
+    cluster: &C,
+    mut survey: Survey,
+    progress: Progress<'_>,
+) -> Result<SurveyPage, C::Error> {
+    let mut sum = SurveyPage::default();
+    loop {
+        sum.add(&survey_page(cluster, survey.clone()).await?);
+        progress(&sum);
+        survey.after.clone_from(&sum.next);
+        if survey.after.is_none() {
+            return Ok(sum);
+        }
+    }
+}
+
+pub(crate) async fn survey_page<C: Cluster>(cluster: &C, survey: Survey) -> Result<SurveyPage, C::Error> {
+    match cluster.read(RequestV3::Survey(Box::new(survey))).await? {
+        ResponseV3::Survey(page) => Ok(*page),
+        _ => Err(unexpected::<C>()),
+    }
+}
+
+/// A login that may read only a part of the cluster finds nothing. Such a login cannot change the schema either.
+pub(crate) fn empty_if_forbidden<C: Cluster, T: Default>(result: Result<T, C::Error>) -> Result<T, C::Error> {
+    match result {
+        Err(error) if matches!(C::refusal(&error), Some(Refusal::Forbidden { .. })) => Ok(T::default()),
+        result => result,
+    }
+}
+
+pub(crate) fn unexpected<C: Cluster>() -> C::Error {
+    C::refused(Refusal::Malformed("the node's response does not match the request".to_owned()))
+}
