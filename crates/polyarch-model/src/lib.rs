@@ -92,6 +92,7 @@ pub mod client {
     //! A client's stream carries [`ClientRequest`]s one way and [`ClientResponse`]s the other.
     //! Responses come in the order of the requests, and a read waits for the writes before it.
 
+    pub use crate::api::causes;
     pub use crate::api::codecs::{ClientCodec, NodeCodec};
     pub use crate::api::documents::{OpenConflict, PageRead, RecordRead};
     pub use crate::api::state::{

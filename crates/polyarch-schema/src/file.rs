@@ -205,7 +205,7 @@ impl Source<'_> {
             keyspace.required.insert(member.get_ref().clone());
         }
         for paths in &table.indexes {
-            index_paths(paths.get_ref()).map_err(|error| self.error(paths, error))?;
+            index_paths(paths.get_ref()).map_err(|error| self.error(paths, Refusal::from(error)))?;
             keyspace.indexes.insert(paths.get_ref().clone());
         }
         let mut fields: Vec<_> = table.fields.iter().collect();

@@ -197,7 +197,7 @@ impl KeyspaceSchema {
             return Err(format!("{indexes} indexes, the limit is {INDEXES_MAX}"));
         }
         for paths in &self.indexes {
-            index_paths(paths).map_err(|error| error.to_string())?;
+            index_paths(paths).map_err(|error| Refusal::from(error).to_string())?;
         }
         let objects = self.model.objects.len();
         if objects > OBJECTS_MAX.max(before.model.objects.len()) {

@@ -64,7 +64,7 @@ use crate::model::chain::ChainHash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replication::digest_diff::PeerDigest;
 pub use class::{Execution, RequestClass, Verb};
-pub use refusal::{Refusal, RefusalKind, RefusalOutcome, RetryAdvice};
+pub use refusal::{Refusal, RefusalKind, RefusalOutcome, RetryAdvice, causes};
 pub use status::{AlarmView, CountersView, EventView, FeedView, PeerView, StatusView};
 
 /// One request, numbered by the client. `R` is [`Request`] or [`RequestV3`](v3::RequestV3).

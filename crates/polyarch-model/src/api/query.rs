@@ -5,7 +5,7 @@ use polyarch_crdt::query::QueryPath;
 pub use polyarch_crdt::query::{Condition, Operator};
 use serde::{Deserialize, Serialize};
 
-use crate::api::Refusal;
+use crate::api::causes::IndexError;
 use crate::api::documents::RecordRead;
 pub use crate::api::query_fault::QueryFault;
 pub use crate::api::query_warning::{QueryWarning, WarningCause};
@@ -270,18 +270,18 @@ pub struct IndexSuggestion {
 /// Parses the paths of an index.
 ///
 /// # Errors
-/// [`Refusal::Malformed`] with the cause.
-pub fn index_paths(paths: &[String]) -> Result<Vec<QueryPath>, Refusal> {
+/// If no index can have them.
+pub fn index_paths(paths: &[String]) -> Result<Vec<QueryPath>, IndexError> {
     if !(1..=INDEX_PATHS_MAX).contains(&paths.len()) {
-        return Err(Refusal::Malformed(format!("an index has 1 to {INDEX_PATHS_MAX} paths, not {}", paths.len())));
+        return Err(IndexError::PathCount { len: paths.len(), max: INDEX_PATHS_MAX });
     }
     let parsed: Result<Vec<QueryPath>, _> = paths.iter().map(|path| QueryPath::parse(path)).collect();
-    let parsed = parsed.map_err(|error| Refusal::Malformed(error.to_string()))?;
+    let parsed = parsed?;
     if parsed.iter().filter(|path| path.has_wildcard()).count() > 1 {
-        return Err(Refusal::Malformed("at most one path of an index can have `*`".to_owned()));
+        return Err(IndexError::SeveralWildcards);
     }
     if paths.iter().enumerate().any(|(at, path)| paths[..at].contains(path)) {
-        return Err(Refusal::Malformed("an index has each path once".to_owned()));
+        return Err(IndexError::RepeatedPath);
     }
     Ok(parsed)
 }

@@ -27,6 +27,7 @@ mod values;
 use std::sync::Arc;
 
 use polyarch_protocol::LedgerScope;
+use polyarch_protocol::client::causes::RequestError;
 use polyarch_protocol::client::{Refusal, Response, Verb};
 use polyarch_protocol::conflict::{ConflictPage, ConflictQuery, ConflictValueQuery};
 
@@ -59,8 +60,9 @@ impl Conflicts {
         if permissions.has(Verb::Read) {
             return self.page(&query, permissions);
         }
-        let invalid = || Refusal::Malformed("the page cursor is not from this node process; list again".to_owned());
-        query.after = query.after.map(|after| self.cursor_key.open(&after).ok_or_else(invalid)).transpose()?;
+        if let Some(sealed) = &query.after {
+            query.after = Some(self.cursor_key.open(sealed).ok_or(RequestError::ForeignListing)?);
+        }
         let mut page = self.page(&query, permissions)?;
         page.next = page.next.map(|next| self.cursor_key.seal(&next));
         Ok(page)
@@ -77,7 +79,7 @@ impl Conflicts {
         let view = &self.reads.view;
         let scopes = match (&query.keyspace, &query.key) {
             (None, None) => vec![LedgerScope::Everything],
-            (None, Some(_)) => return Err(Refusal::Malformed("a key filter requires a keyspace".to_owned())),
+            (None, Some(_)) => return Err(RequestError::KeyWithoutKeyspace.into()),
             (Some(name), None) => vec![LedgerScope::Keyspace(view.resolve(name)?.keyspace)],
             (Some(name), Some(key)) => places::scopes_of_key(view.resolve(name)?.keyspace, key),
         };

@@ -8,6 +8,7 @@ use polyarch_crdt::merge::Merged;
 use polyarch_crdt::{Field, FieldPath, Hlc, Record, document};
 use polyarch_protocol::catalog::{Catalog, KeyspaceDefinition, KeyspaceKind};
 use polyarch_protocol::client::Refusal;
+use polyarch_protocol::client::causes::RequestError;
 use polyarch_protocol::conflict::{
     ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView, REMNANT_RULE, Settler,
 };
@@ -71,10 +72,7 @@ impl<'a> ConflictReader<'a> {
     /// Scans the requested part of the ledger within the limits of one request. Returns the position of the next page.
     pub(super) fn scan(&mut self, scopes: &[LedgerScope]) -> Result<Option<Bytes>, Refusal> {
         let after = match &self.query.after {
-            Some(after) => {
-                let place = RecordKey::from_bytes(after.clone());
-                Some(place.ok_or_else(|| Refusal::Malformed("invalid page cursor".to_owned()))?)
-            }
+            Some(after) => Some(RecordKey::from_bytes(after.clone()).ok_or(RequestError::InvalidCursor)?),
             None => None,
         };
         let mut last: Option<RecordKey> = None;

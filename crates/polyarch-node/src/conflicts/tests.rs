@@ -1,5 +1,6 @@
 //! Listings of the conflicts that real writes leave.
 
+use polyarch_protocol::client::causes::RequestError;
 use polyarch_protocol::client::{Response, Supersede};
 use polyarch_protocol::conflict::{ConflictOrder, ConflictQuery, ConflictState, ConflictValueQuery};
 use polyarch_protocol::edit::Action;
@@ -61,7 +62,8 @@ async fn a_user_gets_only_the_granted_keys_and_a_cursor_of_this_process() {
         let Some(next) = page.next else { break };
         assert!(!next.windows(4).any(|part| part == b"mine"));
         query.after = Some(next);
-        assert!(Conflicts::new(store.reads.clone()).list(query.clone(), ada.current()).is_err());
+        let elsewhere = Conflicts::new(store.reads.clone()).list(query.clone(), ada.current());
+        assert_eq!(elsewhere.unwrap_err(), RequestError::ForeignListing.into());
     }
     assert_eq!(keys, ["mine/1", "mine/2"]);
 }

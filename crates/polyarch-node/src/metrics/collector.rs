@@ -184,10 +184,8 @@ impl Collector {
     }
 }
 
-/// Whether a status reports [`Refusal::DiskFull`]. The status carries only the message.
 fn is_disk_full(message: &str) -> bool {
-    let template = Refusal::DiskFull { reason: "\0".to_owned() }.to_string();
-    template.split_once('\0').is_some_and(|(prefix, _)| message.starts_with(prefix))
+    Refusal::is_message_of(|reason| Refusal::DiskFull { reason }, message)
 }
 
 /// The driver's responses.

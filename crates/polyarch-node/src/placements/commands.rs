@@ -5,6 +5,7 @@ use std::time::Duration;
 use polyarch_protocol::Feature;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::client::causes::RequestError;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::placements::{HolderView, PlacementView};
 use polyarch_transport::PlacementName;
@@ -25,7 +26,7 @@ impl Supervisor {
         match command {
             Command::CreatePlacement(name) => self.create(&parse(&name)?).await,
             Command::ErasePlacement { placement, force } => self.erase(&parse(&placement)?, force).await,
-            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            _ => Err(RequestError::Unsupported.into()),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use polyarch_protocol::LogSearch;
 use polyarch_protocol::client::Refusal;
+use polyarch_protocol::client::causes::RequestError;
 use polyarch_protocol::history::{LogPage, LogQuery};
 use polyarch_protocol::users::Access;
 
@@ -39,9 +40,10 @@ impl LogSearches {
         Ok(page)
     }
 
-    fn open(&self, cursor: &[u8]) -> Result<LogSearch, Refusal> {
-        self.cursor_key.open(cursor).and_then(|state| serde_json::from_slice(&state).ok()).ok_or_else(|| {
-            Refusal::Malformed("the search began on another node or before a restart; start it again".to_owned())
-        })
+    fn open(&self, cursor: &[u8]) -> Result<LogSearch, RequestError> {
+        self.cursor_key
+            .open(cursor)
+            .and_then(|state| serde_json::from_slice(&state).ok())
+            .ok_or(RequestError::ForeignSearch)
     }
 }

@@ -26,6 +26,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::{self};
 use polyarch_crdt::{Field, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
+use polyarch_protocol::client::causes::ContentsError;
 use polyarch_protocol::client::{BucketScan, FieldRulesView, KeyspaceView, RecordView, Refusal, Response, ScanRequest};
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
@@ -179,9 +180,7 @@ impl Reads {
         let elements = self.view.records.scan(&range, SET_BUDGET)?;
         let bytes = elements.records.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
         if elements.is_full() || check_fits(bytes).is_err() {
-            return Err(Refusal::Document(
-                "the set is too large for one response; read it in pages with `scan`".to_owned(),
-            ));
+            return Err(ContentsError::SetTooLarge.into());
         }
         Ok(render::set(elements.records.iter().filter_map(element_of)))
     }

@@ -28,10 +28,9 @@ pub(crate) fn survey(reads: &Reads, survey: &Survey) -> Result<SurveyPage, Refus
         return Err(Refusal::WrongKind { keyspace: survey.keyspace.clone(), kind: found.kind, action });
     }
     let proposed = match &survey.subject {
-        SurveySubject::Incomplete(members) => Required::parse(members),
-        _ => Ok(Required::NONE),
+        SurveySubject::Incomplete(members) => Required::parse(members)?,
+        _ => Required::NONE,
     };
-    let proposed = proposed.map_err(|error| Refusal::FieldRules(error.to_string()))?;
     let mut types = Declarations::NONE;
     if let SurveySubject::Mistyped(fields) = &survey.subject {
         fields.check(&FieldSettings::default()).map_err(Refusal::FieldRules)?;

@@ -9,6 +9,7 @@ use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{FieldRules, KeyspaceKind, MemberChange};
 use polyarch_protocol::client::Refusal;
+use polyarch_protocol::client::causes::RequestError;
 use polyarch_protocol::client::{
     BucketScan, PageRead, RecordRead, RequestClass, Response, ScanRequest, StatePage, StateRequest, WatchRequest,
 };
@@ -175,5 +176,5 @@ impl From<Report> for Request {
 }
 
 pub(crate) fn unsupported() -> Refusal {
-    Refusal::Malformed("this node does not support the request".to_owned())
+    RequestError::Unsupported.into()
 }

@@ -10,12 +10,13 @@ use parking_lot::Mutex;
 use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{self, value_of};
 use polyarch_crdt::merge::law::{self, SAMPLES_MAX};
-use polyarch_crdt::merge::{Candidate, PathPattern, PatternError, is_built_in};
+use polyarch_crdt::merge::{Candidate, PathPattern, is_built_in};
 use polyarch_lua::rule::Accounting;
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{Catalog, FieldRule, FieldRules, RuleDefinition};
 use polyarch_protocol::client::Refusal;
+use polyarch_protocol::client::causes::RuleError;
 use polyarch_protocol::rules::RuleCheck;
 use polyarch_store::state::{ScanBudget, ScanRange};
 use serde_json::Value;
@@ -72,8 +73,7 @@ impl RuleChecks<'_> {
             assignment.is_unlawful = false;
             return Ok(());
         }
-        let pattern: PathPattern =
-            assignment.pattern.parse().map_err(|error: PatternError| Refusal::FieldRules(error.to_string()))?;
+        let pattern: PathPattern = assignment.pattern.parse()?;
         let mut samples = Samples::default();
         if let Some((id, _)) = catalog.keyspace(keyspace) {
             self.add_samples(&mut samples, id, &|path| pattern.matches(path))?;
@@ -172,10 +172,10 @@ struct Samples {
 pub(super) fn check_source(rule: &str, definition: &RuleDefinition) -> Result<(), Refusal> {
     definition.check_size().map_err(Refusal::FieldRules)?;
     if definition.source.trim().is_empty() {
-        return Err(Refusal::FieldRules(format!("the source of merge rule `{rule}` is empty")));
+        return Err(RuleError::EmptySource { rule: rule.to_owned() }.into());
     }
     polyarch_lua::rule::check_syntax(&definition.source)
-        .map_err(|error| Refusal::FieldRules(format!("merge rule `{rule}` is not valid Lua: {error}")))
+        .map_err(|error| RuleError::Syntax { rule: rule.to_owned(), message: error.to_string() }.into())
 }
 
 /// Parses the JSON texts of samples or candidates.
@@ -190,7 +190,7 @@ pub(super) fn field_values(texts: &[Bytes]) -> Result<Vec<Value>, Refusal> {
 /// Validates a new definition. One without samples gets those of the definition that it replaces.
 fn complete_definition(catalog: &Catalog, rule: &str, definition: &mut RuleDefinition) -> Result<(), Refusal> {
     if is_built_in(rule) {
-        return Err(Refusal::FieldRules(format!("`{rule}` is a built-in merge rule; choose another name")));
+        return Err(RuleError::BuiltIn { rule: rule.to_owned() }.into());
     }
     check_source(rule, definition)?;
     if let Some(earlier) = catalog.stored_rule(rule).filter(|_| definition.samples.is_empty()) {

@@ -5,6 +5,7 @@ use polyarch_crdt::document;
 use polyarch_crdt::merge::{is_field_result, law};
 use polyarch_protocol::catalog::{Catalog, RuleDefinition};
 use polyarch_protocol::client::Refusal;
+use polyarch_protocol::client::causes::RequestError;
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial, StoredRuleView};
 
 use super::check::{RuleChecks, check_source, field_values};
@@ -24,7 +25,7 @@ impl RuleChecks<'_> {
             RuleQuery::Try { rule, source, values } => {
                 self.try_rule(&catalog, &rule, source.as_deref(), &values).map(RuleReport::Try)
             }
-            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            _ => Err(RequestError::Unsupported.into()),
         }
     }
 

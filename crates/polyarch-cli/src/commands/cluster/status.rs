@@ -543,9 +543,7 @@ const RELEASED_STORAGE_FAILED: &str = "this node's storage failed";
 
 /// Whether a status reports [`Refusal::WritesStopped`]. The status carries only the message.
 fn is_storage_failure(message: &str) -> bool {
-    let template = Refusal::WritesStopped("\0".to_owned()).to_string();
-    let prefix = template.split('\0').next().unwrap_or(&template);
-    message.starts_with(prefix) || message.starts_with(RELEASED_STORAGE_FAILED)
+    Refusal::is_message_of(Refusal::WritesStopped, message) || message.starts_with(RELEASED_STORAGE_FAILED)
 }
 
 /// The first lines for a node whose storage has failed.

@@ -1,11 +1,11 @@
 //! The errors with which a node rejects a request.
 
+pub mod causes;
 mod class;
 mod text;
 
 use bytes::Bytes;
-use polyarch_crdt::document::DocumentError;
-use polyarch_crdt::{ContextError, Dot, Origin};
+use polyarch_crdt::{Dot, Origin};
 use polyarch_redis::CommandError;
 use serde::{Deserialize, Serialize};
 
@@ -671,16 +671,4 @@ pub enum Refusal {
          certified reads to a hub, or select the site's placement"
     )]
     Restricted,
-}
-
-impl From<ContextError> for Refusal {
-    fn from(error: ContextError) -> Self {
-        Self::Context(error.to_string())
-    }
-}
-
-impl From<DocumentError> for Refusal {
-    fn from(error: DocumentError) -> Self {
-        Self::Document(error.to_string())
-    }
 }

@@ -11,6 +11,13 @@ impl Refusal {
     #[doc(hidden)]
     pub const OF_THE_ROOT: &str = "which is in the root, with a login of the placement";
 
+    /// Whether a message is that of one variant. A released status has only the message of its refusal.
+    #[doc(hidden)]
+    pub fn is_message_of(variant: impl FnOnce(String) -> Self, message: &str) -> bool {
+        let template = variant("\0".to_owned()).to_string();
+        template.split_once('\0').is_some_and(|(prefix, _)| message.starts_with(prefix))
+    }
+
     pub(super) fn advice_on(verb: &str) -> &'static str {
         if verb.contains(Self::OF_THE_ROOT) {
             "use a second login, from `polyarch user add` without --placement"

@@ -4,6 +4,7 @@ use polyarch_crdt::seeded_bug;
 
 use super::barrier::Purpose;
 use crate::api::admin::Command;
+use crate::api::causes::RequestError;
 use crate::api::forward::Work;
 use crate::api::v3::ResponseV3;
 use crate::api::{Refusal, Response, Written};
@@ -175,7 +176,7 @@ impl<S: Storage> Replica<S> {
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),
-            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            _ => Err(RequestError::Unsupported.into()),
         }
     }
 

@@ -6,6 +6,7 @@
 use polyarch_crdt::Dot;
 
 use crate::api::admin::{QuiesceView, Release};
+use crate::api::causes::RequestError;
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
@@ -55,7 +56,7 @@ impl<S: Storage> Replica<S> {
                 let keyspace = self.write_view().keyspace_id(name)?;
                 self.quiesce_deletes(|_, held| held.keyspace == Some(keyspace))?
             }
-            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            _ => return Err(RequestError::Unsupported.into()),
         };
         if changes.is_empty() { Ok(self.nothing_written()) } else { self.write_changes(now, |_, _| changes) }
     }

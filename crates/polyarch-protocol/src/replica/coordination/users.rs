@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::api::causes::RequestError;
 use crate::api::controls::check_group;
 use crate::api::event::Event;
 use crate::api::users::{UserChange, UserUpdate};
@@ -138,7 +139,7 @@ fn plan(users: &Users, name: &str, update: UserUpdate) -> Result<(Option<UserPar
         UserChange::CreateToken { .. } | UserChange::SetPassword(_) => {
             return invalid("the secret is not hashed");
         }
-        _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
+        _ => return Err(RequestError::Unsupported.into()),
     };
     Ok(put(UserPart::Account(Some(account))))
 }

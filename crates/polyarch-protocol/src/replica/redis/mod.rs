@@ -19,6 +19,8 @@ use smallvec::SmallVec;
 
 use super::write::catalog::schema::redis_creation;
 use super::{Now, Replica, Requester};
+use crate::api::causes::RedisWatchError;
+use crate::api::causes::RequestError;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::level::Feature;
@@ -87,7 +89,7 @@ impl<S: Storage> Replica<S> {
         }
         let result = match (request.mode, tag) {
             (Mode::Watch | Mode::WatchMore | Mode::Watched | Mode::Unwatch, Requester::Member { .. }) => {
-                Err(Refusal::Watch("the request was forwarded".to_owned()))
+                Err(RedisWatchError::Forwarded.into())
             }
             (Mode::Watch | Mode::WatchMore, Requester::Client(tag)) => {
                 let now_ms = self.writes.wall_ms();
@@ -106,7 +108,7 @@ impl<S: Storage> Replica<S> {
                 let result = self.run_commands(request, &mut opened, now);
                 result.inspect_err(|refusal| self.report_limit_of(refusal, request, &opened))
             }
-            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            _ => Err(RequestError::Unsupported.into()),
         };
         self.refresh_indexes(&[]);
         if has_scripts {

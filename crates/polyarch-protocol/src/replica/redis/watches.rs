@@ -15,6 +15,7 @@ use polyarch_redis::{Part, Place, Transaction};
 use super::source::{Staged, Usage};
 use crate::api::Refusal;
 use crate::api::batch::WatchId;
+use crate::api::causes::RedisWatchError;
 use crate::api::redis::{Commands, DatabaseId, Mode};
 use crate::cluster::catalog::Catalog;
 use crate::model::write_set::Change;
@@ -109,7 +110,7 @@ impl Watches {
         let Some(watch) = self.by_id.get_mut(&id) else { return Ok(()) };
         if watch.bytes + key.len() > WATCH_BYTES_MAX {
             self.remove(id);
-            return Err(Refusal::Watch(format!("a connection can watch at most {WATCH_BYTES_MAX} bytes of keys")));
+            return Err(RedisWatchError::TooLarge { bytes_max: WATCH_BYTES_MAX }.into());
         }
         self.by_key.entry((database, key.clone(), id)).or_insert_with(|| {
             watch.keys.push((database, key.clone()));

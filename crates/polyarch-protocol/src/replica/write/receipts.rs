@@ -28,6 +28,7 @@ use super::saved_reads;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
+use crate::api::causes::IdempotencyError;
 use crate::api::commit::{Commit, Idempotency};
 use crate::api::{Refusal, Written};
 use crate::cluster::level::Feature;
@@ -166,9 +167,7 @@ impl<S: Storage> Receipts<'_, S> {
         match (is_too_old, is_ahead) {
             (true, _) if is_retry => Err(Refusal::RetryTooLate),
             (false, false) => Ok(()),
-            _ => Err(Refusal::IdempotencyUnavailable(
-                "its time is more than 10 minutes from the cluster's; check the client's clock".to_owned(),
-            )),
+            _ => Err(IdempotencyError::Clock.into()),
         }
     }
 

@@ -3,6 +3,7 @@
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, Hlc, Origin, Record, SealedContext, SessionToken, seeded_bug};
 
 use super::WritePath;
+use crate::api::causes::SupersedeError;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, KeyspaceDefinition};
 use crate::cluster::certification::COPY_SUFFIX;
@@ -136,9 +137,7 @@ impl<'a> WriteView<'a> {
         let own = self.state.open_origin();
         let unwritten = opened.iter().find(|dot| Some(dot.origin) == own && !self.applied.includes(*dot));
         match unwritten {
-            Some(dot) => Err(Refusal::Context(format!(
-                "this context refers to {dot}, which was never written; read the key again"
-            ))),
+            Some(dot) => Err(SupersedeError::Unwritten { dot }.into()),
             None => Ok(opened),
         }
     }

@@ -19,6 +19,9 @@ use polyarch_redis::KeySpec;
 
 use super::{Queued, Router};
 use crate::api::Refusal;
+use crate::api::causes::IdempotencyError;
+use crate::api::causes::OwnerError;
+use crate::api::causes::RedisWatchError;
 use crate::api::commit::{Commit, Idempotency};
 use crate::api::redis::Commands;
 use crate::cluster::catalog::{Catalog, MemberStatus};
@@ -148,8 +151,7 @@ impl Router<'_> {
         to: u32,
     ) -> Result<Needs, Refusal> {
         if to != self.config.server_id && !queued.tag.is_forwarded() && !self.is_reachable(to) {
-            let problem = format!("the new owner, member {to}, is unreachable, so nobody could write the range");
-            return Err(Refusal::InvalidRange(problem));
+            return Err(OwnerError::NewOwnerUnreachable { server_id: to }.into());
         }
         let mut owners = Owners::default();
         for (tenure, owner) in self.catalog.ownership(keyspace).map(|held| held.tenures_in(range)).unwrap_or_default() {
@@ -171,7 +173,7 @@ impl Router<'_> {
             }
         }
         if let Some(owner) = owners.servers.keys().find(|owner| **owner != own).filter(|_| request.uses_watch()) {
-            return Err(Refusal::Watch(format!("member {owner} owns one of the keys. Connect to that member")));
+            return Err(RedisWatchError::NotOwner { owner: *owner }.into());
         }
         if request.typed().is_none() && owners.servers.keys().any(|owner| *owner != own) {
             check_feature(self.catalog, Feature::RedisInvocations)?;
@@ -242,9 +244,7 @@ impl Router<'_> {
         let (_, keyspace) = servers.iter().find(|(server_id, _)| **server_id != self.config.server_id)?;
         match needs.idempotency {
             None => Some(Ok(Route::Misrouted(*keyspace))),
-            Some(Idempotency { is_retry: false, .. }) => {
-                Some(Err(Refusal::IdempotencyUnavailable("no single owner of its keys is reachable".to_owned())))
-            }
+            Some(Idempotency { is_retry: false, .. }) => Some(Err(IdempotencyError::NoOwner.into())),
             Some(_) => None,
         }
     }
@@ -274,9 +274,13 @@ impl Router<'_> {
         if now.mono_ms < queued.deadline_ms && (is_joining || !needs.owners.servers.is_empty()) && is_prompt {
             return Ok(Route::Wait);
         }
-        let state =
-            if is_joining { "still joining" } else { "not confirmed since it started or since the ranges changed" };
-        Err(Refusal::IdempotencyUnavailable(format!("member {} is {state}", self.config.server_id)))
+        let server_id = self.config.server_id;
+        let cause = if is_joining {
+            IdempotencyError::Joining { server_id }
+        } else {
+            IdempotencyError::Unconfirmed { server_id }
+        };
+        Err(cause.into())
     }
 
     /// Counts a write that runs here although another member owns one of its keys.

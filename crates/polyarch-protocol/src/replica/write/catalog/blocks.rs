@@ -5,6 +5,7 @@ use polyarch_crdt::FieldPath;
 
 use super::{CatalogEditor, Decision};
 use crate::api::Refusal;
+use crate::api::causes::RequestError;
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Effect};
@@ -20,17 +21,14 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.admission.check_administrable()?;
         let subject = login.strip_prefix("jwt:").unwrap_or_default();
         if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) || subject.contains(char::is_control) {
-            let reason = "name the holder of a JWT, as in `jwt:ada`; to stop a user, revoke its grants or tokens";
-            return Err(Refusal::Malformed(reason.to_owned()));
+            return Err(RequestError::NotAJwtHolder.into());
         }
         let blocked = self.view.catalog.schema().blocked();
         let key = Bytes::from(format!("blocked/{login}"));
         match (blocked.contains(login), is_blocked) {
-            (false, false) => Err(Refusal::Malformed(format!("`{login}` is not blocked; see `polyarch user blocked`"))),
+            (false, false) => Err(RequestError::NotBlocked { login: login.to_owned() }.into()),
             (true, false) => Ok(Decision::write(self.system_deletes([key])?)),
-            (false, true) if blocked.len() >= BLOCKS_MAX => {
-                Err(Refusal::Malformed(format!("at most {BLOCKS_MAX} logins can be blocked; unblock one")))
-            }
+            (false, true) if blocked.len() >= BLOCKS_MAX => Err(RequestError::TooManyBlocks { max: BLOCKS_MAX }.into()),
             (_, true) => Ok(Decision::write(vec![Change {
                 keyspace: KeyspaceId::SYSTEM,
                 supersedes: self.held(&key)?,

@@ -2,6 +2,7 @@
 
 use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
+use crate::api::causes::IndexError;
 use crate::cluster::catalog::{KeyspaceKind, SystemRecord, index_key};
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
@@ -17,7 +18,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             return Ok(Decision::Nothing);
         }
         if defined.len() >= INDEXES_MAX {
-            return Err(Refusal::Malformed(format!("a keyspace can have at most {INDEXES_MAX} indexes; remove one")));
+            return Err(IndexError::TooMany { max: INDEXES_MAX }.into());
         }
         self.put(index_key(id, &paths), &SystemRecord::Index(paths))
     }
@@ -26,8 +27,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let id = self.indexed_keyspace(name, paths)?;
         let deletes = self.system_deletes([index_key(id, paths)])?;
         if deletes.is_empty() {
-            let reason = "the keyspace has no index with these paths in this order; `polyarch index list` lists them";
-            return Err(Refusal::Malformed(reason.to_owned()));
+            return Err(IndexError::Unknown.into());
         }
         Ok(Decision::write(deletes))
     }

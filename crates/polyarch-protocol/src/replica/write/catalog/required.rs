@@ -71,5 +71,5 @@ impl<S: Storage> CatalogEditor<'_, S> {
 }
 
 fn parse(members: &[String]) -> Result<Required, Refusal> {
-    Required::parse(members).map_err(|error| Refusal::FieldRules(error.to_string()))
+    Ok(Required::parse(members)?)
 }

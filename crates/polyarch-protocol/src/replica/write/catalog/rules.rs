@@ -6,6 +6,7 @@ use polyarch_crdt::merge::{PREFER_PREFIX, PathPattern};
 use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
 use super::{CatalogEditor, Decision};
 use crate::api::Refusal;
+use crate::api::causes::RuleError;
 use crate::api::event::Event;
 use crate::api::health::MergeRuleView;
 use crate::cluster::catalog::{
@@ -27,7 +28,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
     /// Adds or replaces one assignment, and keeps the others.
     pub(in crate::replica) fn assign_rule(&mut self, name: &str, assignment: FieldRule) -> Result<Decision, Refusal> {
         let mut settings = self.settings_of(name)?;
-        let pattern = parse_pattern(&assignment.pattern)?;
+        let pattern = assignment.pattern.parse::<PathPattern>()?;
         if assignment.removes_type() {
             settings.remove(&pattern, Aspect::Type);
             return self.set_fields(name, settings, Some((pattern.as_str(), Aspect::Type)));
@@ -41,16 +42,14 @@ impl<S: Storage> CatalogEditor<'_, S> {
 
     /// Removes the merge rule with a pattern, or else its form, or else its type, and keeps the other assignments.
     pub(in crate::replica) fn unassign_rule(&mut self, name: &str, fields: &str) -> Result<Decision, Refusal> {
-        let pattern = parse_pattern(fields)?;
+        let pattern = fields.parse::<PathPattern>()?;
         let mut settings = self.settings_of(name)?;
         let assigned = settings.all().iter().filter(|one| one.pattern == pattern).map(FieldSetting::aspect).max();
         // A removal that has won against a concurrent change can be repeated, to end the alarm.
         let mut kept = self.view.catalog.fields(self.view.keyspace_id(name)?).lost().iter().map(|one| &one.kept);
         let removed = kept.find(|one| matches!(one, FieldChange::Removed(own, _) if own == pattern.as_str()));
         let Some(aspect) = assigned.max(removed.map(|one| one.place().1)) else {
-            return Err(Refusal::FieldRules(format!(
-                "keyspace `{name}` has no merge rule with the pattern `{fields}`"
-            )));
+            return Err(RuleError::NotAssigned { keyspace: name.to_owned(), pattern: fields.to_owned() }.into());
         };
         settings.remove(&pattern, aspect);
         self.set_fields(name, settings, Some((pattern.as_str(), aspect)))
@@ -109,7 +108,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let Some(rule) = setting.rule() else { return Ok(()) };
         let is_own = self.view.config.merge_rules.iter().any(|(own, _)| own == rule);
         if !is_own && !is_in_a_binary(self.view.catalog, rule) && self.view.catalog.stored_rule(rule).is_none() {
-            return Err(Refusal::FieldRules(format!("there is no merge rule `{rule}`")));
+            return Err(RuleError::Unknown { rule: rule.to_owned() }.into());
         }
         Ok(())
     }
@@ -167,10 +166,6 @@ pub(super) fn change_events(before: &Catalog, after: &Catalog) -> Vec<Event> {
         }
     }
     events
-}
-
-fn parse_pattern(text: &str) -> Result<PathPattern, Refusal> {
-    text.parse::<PathPattern>().map_err(|error| Refusal::FieldRules(error.to_string()))
 }
 
 /// The alarms for assignments and definitions that lost against concurrent ones.

@@ -5,6 +5,7 @@ use polyarch_crdt::seeded_bug;
 
 use super::{CatalogEditor, Decision};
 use crate::api::Refusal;
+use crate::api::causes::RuleError;
 use crate::api::event::Event;
 use crate::cluster::catalog::{Catalog, RuleDefinition, SystemRecord, stored_rule_key};
 use crate::cluster::level::Feature;
@@ -31,9 +32,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
 
     fn check_new_rule(&self, name: &str) -> Result<(), Refusal> {
         if is_in_a_binary(self.view.catalog, name) {
-            Err(Refusal::FieldRules(format!("a node's binary has a merge rule `{name}`; choose another name")))
+            Err(RuleError::Custom { rule: name.to_owned() }.into())
         } else if self.view.catalog.stored_rules().count() >= STORED_RULES_MAX {
-            Err(Refusal::FieldRules(format!("the limit of {STORED_RULES_MAX} stored merge rules is reached")))
+            Err(RuleError::TooMany { max: STORED_RULES_MAX }.into())
         } else {
             Ok(())
         }
@@ -42,14 +43,12 @@ impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn undefine_rule(&mut self, name: &str) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
         if self.view.catalog.stored_rule(name).is_none() {
-            return Err(Refusal::FieldRules(format!("there is no stored merge rule `{name}`")));
+            return Err(RuleError::NotStored { rule: name.to_owned() }.into());
         }
         if let Some((keyspace, assignment)) = self.view.catalog.assignments(name).next() {
             let keyspace = self.view.catalog.name_of(keyspace);
-            let pattern = &assignment.pattern;
-            return Err(Refusal::FieldRules(format!(
-                "keyspace `{keyspace}` uses merge rule `{name}` for `{pattern}`; remove that assignment first"
-            )));
+            let pattern = assignment.pattern.to_string();
+            return Err(RuleError::InUse { rule: name.to_owned(), keyspace, pattern }.into());
         }
         let deletes = self.system_deletes([stored_rule_key(name)])?;
         Ok(Decision::write(deletes))

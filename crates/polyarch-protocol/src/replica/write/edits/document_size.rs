@@ -9,6 +9,7 @@ use polyarch_crdt::{Field, FieldPath, Record, Sibling};
 use super::Editor;
 use super::documents::Documents;
 use crate::api::Refusal;
+use crate::api::causes::ContentsError;
 use crate::model::keyspace::RecordKey;
 use crate::model::write_set::Change;
 use crate::replica::write::sizes::{CHANGE_BYTES, DOT_BYTES};
@@ -90,7 +91,7 @@ impl<S: Storage> Editor<'_, S> {
         }
         match self.exceeded_limit(&before, &DocumentSize::of(key, &fields)) {
             None => Ok(()),
-            Some((max, what)) => Err(Refusal::Document(format!("a document can have at most {max} {what}; split it"))),
+            Some((max, unit)) => Err(ContentsError::DocumentTooLarge { max, unit }.into()),
         }
     }
 

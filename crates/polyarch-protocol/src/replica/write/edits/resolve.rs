@@ -11,6 +11,7 @@ use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, counter, seede
 
 use super::documents::{Documents, check_distinct_sums};
 use super::{Editor, Writer};
+use crate::api::causes::SupersedeError;
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
 use crate::cluster::catalog::KeyspaceKind;
@@ -61,10 +62,7 @@ impl<S: Storage> Editor<'_, S> {
         }
         let target = EditTarget::new(keyspace, key);
         if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) && matches!(supersede, Supersede::Shown(_)) {
-            let kind = kind.as_str();
-            return Err(Refusal::Context(format!(
-                "a {kind} write does not accept a context; it applies to the node's current value"
-            )));
+            return Err(SupersedeError::NotAccepted { kind: kind.as_str() }.into());
         }
         let written_as = match writer {
             Writer::Application | Writer::Leader => kind,

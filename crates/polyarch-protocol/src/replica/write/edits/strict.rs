@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use polyarch_crdt::FieldPath;
 
 use super::Editor;
+use crate::api::causes::SupersedeError;
 use crate::api::commit::Commit;
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
@@ -52,11 +53,6 @@ impl<S: Storage> Editor<'_, S> {
         if self.view.visible_part(record).siblings(&FieldPath::opaque()).is_empty() {
             return Ok(());
         }
-        Err(Refusal::Context(format!(
-            "keyspace `{}` is strict, so a delete needs the context of a read; nothing was written. To delete all values \
-             of `{}`, use the option `replace` or the context `*`",
-            definition.name,
-            String::from_utf8_lossy(&edit.key).escape_debug()
-        )))
+        Err(SupersedeError::Strict { keyspace: definition.name.clone(), key: edit.key.clone() }.into())
     }
 }

@@ -11,6 +11,7 @@ use polyarch_crdt::document::{self, EMPTY_OBJECT, FieldWrite, elements};
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record};
 
 use crate::api::Refusal;
+use crate::api::causes::ContentsError;
 
 /// Restricts the writes of an application, which has `seen` these dots, to the values that its document had.
 ///
@@ -39,11 +40,7 @@ pub(super) fn keep_conflicts_open(
         };
         supersedes.retain(is_replaceable);
         if is_open && put.is_none() && !supersedes.is_empty() {
-            return Err(Refusal::Document(format!(
-                "field `{}` has a conflict under the rule `review`, so it cannot be removed and nothing was written; \
-                 resolve the conflict first",
-                path.as_str().escape_debug()
-            )));
+            return Err(ContentsError::UnderReview { path: path.as_str().to_owned() }.into());
         }
     }
     Ok(())

@@ -34,6 +34,7 @@ use polyarch_crdt::{Dot, FieldPath, seeded_bug};
 use super::staged::Staged;
 use super::view::WriteView;
 use crate::api::Refusal;
+use crate::api::causes::RequestError;
 use crate::api::ranges::{IDS_MAX, IdRequest};
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::sequence::{snowflake_id, snowflake_index};
@@ -143,7 +144,7 @@ impl<S: Storage> IdIssuer<'_, S> {
         self.view.check_not_quiesced(keyspace)?;
         match request.count {
             1..=IDS_MAX => Ok(keyspace),
-            _ => Err(Refusal::Malformed(format!("a request is for 1 to {IDS_MAX} ids"))),
+            _ => Err(RequestError::IdCount { max: IDS_MAX.into() }.into()),
         }
     }
 

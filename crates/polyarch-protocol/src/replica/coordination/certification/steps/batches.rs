@@ -7,6 +7,8 @@ use bytes::Bytes;
 use polyarch_crdt::{Record, seeded_bug};
 
 use crate::api::batch::{Batch, Ticket, WatchId};
+use crate::api::causes::IdempotencyError;
+use crate::api::causes::RequestError;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Written, forward};
 use crate::model::keyspace::RecordKey;
@@ -101,8 +103,7 @@ impl<S: Storage> Replica<S> {
     fn recorded_outcomes(&mut self, ticket: Ticket, is_repeat: bool) -> Result<Option<Vec<Bytes>>, Refusal> {
         // A sweep may have deleted only some of them.
         if key_ms(ticket.session) <= self.receipts().floor_ms()? {
-            let ended = Refusal::IdempotencyUnavailable("the session of the batch has ended".to_owned());
-            return Err(if is_repeat { Refusal::RetryTooLate } else { ended });
+            return Err(if is_repeat { Refusal::RetryTooLate } else { IdempotencyError::SessionEnded.into() });
         }
         let mut outcomes: Option<Vec<Bytes>> = None;
         for index in (0..u16::MAX).take_while(|_| !seeded_bug("retry-without-receipt")) {
@@ -182,7 +183,7 @@ impl<S: Storage> Replica<S> {
                 return Ok(Some(outcome(no_replies.with_aborted(true))));
             }
             Mode::Single | Mode::Transaction | Mode::Watched => {}
-            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            _ => return Err(RequestError::Unsupported.into()),
         }
         let outcome = match self.decide_commands(run.stream, request, run.events_for.is_some(), now)? {
             Decision::Later => return Ok(None),

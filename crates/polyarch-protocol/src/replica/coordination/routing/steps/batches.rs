@@ -1,6 +1,8 @@
 //! The steps of a client's node for certified Redis databases: it collects requests in batches, and sends their copies.
 
 use crate::api::Refusal;
+use crate::api::causes::RedisWatchError;
+use crate::api::causes::RequestError;
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
 use crate::api::redis::{Commands, DatabaseId, Mode};
 use crate::cluster::level::Feature;
@@ -64,14 +66,14 @@ impl<S: Storage> Replica<S> {
             Mode::Single | Mode::Transaction => return Ok(false),
             Mode::WatchMore | Mode::Watched if !is_mixed => return Ok(is_at_leader),
             Mode::Watch | Mode::Unwatch | Mode::WatchMore | Mode::Watched => {}
-            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            _ => return Err(RequestError::Unsupported.into()),
         }
         batches.end_watch(connection);
         self.watches.remove(connection.into());
         if matches!(request.mode, Mode::Watch | Mode::Unwatch) {
             return Ok(false);
         }
-        Err(Refusal::Watch("a transaction and its watched keys must all be in certified databases, or none".to_owned()))
+        Err(RedisWatchError::MixedDatabases.into())
     }
 
     /// Makes `first`, and the requests for certified databases that follow it, the stream's batch.

@@ -10,6 +10,7 @@ use super::route::{self, Needs};
 use super::served::Unaccepted;
 use super::streams::{Rejections, Stream};
 use super::{Queued, Route, Router, Target};
+use crate::api::causes::OwnerError;
 use crate::api::conflict::{ReviewAction, ReviewRequest};
 use crate::api::controls::Login;
 use crate::api::forward::{self, Submission, Work};
@@ -198,7 +199,7 @@ impl<S: Storage> Replica<S> {
             Work::Ids(request) => {
                 let keyspace = self.check_id_request(request)?;
                 if queued.tag.is_forwarded() && self.catalog.id_owners(keyspace).is_empty() {
-                    return Err(Refusal::InvalidRange("the ranges have changed; repeat the request".to_owned()));
+                    return Err(OwnerError::RangesChanged.into());
                 }
                 self.router().ids_needs(keyspace, request.is_snowflake)
             }
