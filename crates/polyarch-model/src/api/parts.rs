@@ -12,25 +12,11 @@ impl RequestV3 {
         match self {
             Self::Frozen(Request::Commit(commit)) => Some(commit),
             Self::AuditedCommit(audited) => Some(&audited.commit),
-            Self::Frozen(_)
-            | Self::Placements
-            | Self::SizeLimit { .. }
-            | Self::Rules(_)
-            | Self::State(_)
-            | Self::FindWrites(_)
-            | Self::Audit(_)
-            | Self::LogStart
-            | Self::ShortHistory
-            | Self::Logins
-            | Self::Required { .. }
-            | Self::Schema { .. }
-            | Self::Sites(_)
-            | Self::Sequence { .. }
-            | Self::Survey(_)
-            | Self::Query(_)
-            | Self::Indexes { .. }
-            | Self::AuditUndo(_)
-            | Self::ReverseScan { .. } => None,
+            Self::Frozen(_) => None,
+            _ => {
+                debug_assert!(!self.class().is_write, "a new write must return its commit");
+                None
+            }
         }
     }
 
@@ -39,25 +25,7 @@ impl RequestV3 {
         match self {
             Self::Frozen(Request::Commit(commit)) => Some(commit),
             Self::AuditedCommit(audited) => Some(&mut audited.commit),
-            Self::Frozen(_)
-            | Self::Placements
-            | Self::SizeLimit { .. }
-            | Self::Rules(_)
-            | Self::State(_)
-            | Self::FindWrites(_)
-            | Self::Audit(_)
-            | Self::LogStart
-            | Self::ShortHistory
-            | Self::Logins
-            | Self::Required { .. }
-            | Self::Schema { .. }
-            | Self::Sites(_)
-            | Self::Sequence { .. }
-            | Self::Survey(_)
-            | Self::Query(_)
-            | Self::Indexes { .. }
-            | Self::AuditUndo(_)
-            | Self::ReverseScan { .. } => None,
+            _ => None,
         }
     }
 
@@ -67,26 +35,14 @@ impl RequestV3 {
             Self::Frozen(Request::Get { keyspace, .. } | Request::Lifetime { keyspace, .. }) => Some(keyspace),
             Self::Frozen(Request::Scan(scan)) | Self::ReverseScan { scan, is_stale: false } => Some(&scan.keyspace),
             Self::Query(query) if !query.is_stale => Some(&query.keyspace),
-            Self::Frozen(_)
-            | Self::Placements
-            | Self::SizeLimit { .. }
-            | Self::Rules(_)
-            | Self::State(_)
-            | Self::FindWrites(_)
-            | Self::Audit(_)
-            | Self::LogStart
-            | Self::ShortHistory
-            | Self::Logins
-            | Self::Required { .. }
-            | Self::Schema { .. }
-            | Self::Sites(_)
-            | Self::Sequence { .. }
-            | Self::Survey(_)
-            | Self::Query(_)
-            | Self::Indexes { .. }
-            | Self::AuditUndo(_)
-            | Self::ReverseScan { .. }
-            | Self::AuditedCommit(_) => None,
+            Self::Frozen(_) => None,
+            _ => {
+                debug_assert!(
+                    !self.class().reads_values || self.class().is_stale,
+                    "a new read must return its keyspace"
+                );
+                None
+            }
         }
     }
 

@@ -339,59 +339,48 @@ impl ResponseV3 {
 }
 
 pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
-    match &request.request {
-        RequestV3::Frozen(frozen) => encode_frozen_request(request, frozen),
-        RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
-        RequestV3::Rules(query) => frame(Kind::RequestV3, request, &EncodedRequest::Rules(Cow::Borrowed(query))),
+    let encoded = match &request.request {
+        RequestV3::Frozen(frozen) => return encode_frozen_request(request, frozen),
+        RequestV3::Placements => EncodedRequest::Placements,
+        RequestV3::Rules(query) => EncodedRequest::Rules(Cow::Borrowed(query)),
         RequestV3::Query(query) if let Some(report) = query.report.clone() => {
-            frame(Kind::RequestV3, request, &EncodedRequest::Report(query.clone(), query.options.clone(), report))
+            EncodedRequest::Report(query.clone(), query.options.clone(), report)
         }
         RequestV3::Query(query) if query.options != QueryOptions::default() => {
-            frame(Kind::RequestV3, request, &EncodedRequest::ExtendedQuery(query.clone(), query.options.clone()))
+            EncodedRequest::ExtendedQuery(query.clone(), query.options.clone())
         }
-        RequestV3::State(state) if state.is_in_parts || state.position.is_some() => {
-            let encoded = EncodedRequest::StateInParts {
-                state: state.clone(),
-                conditions: state.conditions.clone(),
-                options: state.options.clone(),
-                position: state.position.clone().map(Box::new),
-                is_in_parts: state.is_in_parts,
-            };
-            frame(Kind::RequestV3, request, &encoded)
-        }
+        RequestV3::State(state) if state.is_in_parts || state.position.is_some() => EncodedRequest::StateInParts {
+            state: state.clone(),
+            conditions: state.conditions.clone(),
+            options: state.options.clone(),
+            position: state.position.clone().map(Box::new),
+            is_in_parts: state.is_in_parts,
+        },
         RequestV3::State(state) if state.options != StateOptions::default() => {
-            let encoded = EncodedRequest::ExtendedState(state.clone(), state.conditions.clone(), state.options.clone());
-            frame(Kind::RequestV3, request, &encoded)
+            EncodedRequest::ExtendedState(state.clone(), state.conditions.clone(), state.options.clone())
         }
         RequestV3::State(state) if !state.conditions.is_empty() => {
-            frame(Kind::RequestV3, request, &EncodedRequest::FilteredState(state.clone(), state.conditions.clone()))
+            EncodedRequest::FilteredState(state.clone(), state.conditions.clone())
         }
-        RequestV3::Query(query) => frame(Kind::RequestV3, request, &EncodedRequest::Query(Cow::Borrowed(query))),
-        RequestV3::Indexes { keyspace } => frame(Kind::RequestV3, request, &EncodedRequest::Indexes(keyspace.clone())),
-        RequestV3::State(state) => frame(Kind::RequestV3, request, &EncodedRequest::State(state.clone())),
-        RequestV3::FindWrites(query) => frame(Kind::RequestV3, request, &EncodedRequest::FindWrites(query.clone())),
-        RequestV3::Audit(query) => frame(Kind::RequestV3, request, &EncodedRequest::Audit(query.clone())),
-        RequestV3::ReverseScan { scan, is_stale } => {
-            frame(Kind::RequestV3, request, &EncodedRequest::ReverseScan(Cow::Borrowed(scan), *is_stale))
-        }
-        RequestV3::AuditedCommit(audited) => {
-            frame(Kind::RequestV3, request, &EncodedRequest::AuditedCommit(Cow::Borrowed(audited)))
-        }
-        RequestV3::ShortHistory => frame(Kind::RequestV3, request, &EncodedRequest::ShortHistory),
-        RequestV3::Schema { keyspace } => frame(Kind::RequestV3, request, &EncodedRequest::Schema(keyspace.clone())),
-        RequestV3::Sites(sites) => frame(Kind::RequestV3, request, &EncodedRequest::Sites(sites.clone())),
-        RequestV3::Logins => frame(Kind::RequestV3, request, &EncodedRequest::Logins),
-        RequestV3::LogStart => frame(Kind::RequestV3, request, &EncodedRequest::LogStart),
-        RequestV3::AuditUndo(text) => frame(Kind::RequestV3, request, &EncodedRequest::AuditUndo(text.into())),
-        RequestV3::Sequence { keyspace } => {
-            frame(Kind::RequestV3, request, &EncodedRequest::Sequence(keyspace.clone()))
-        }
-        RequestV3::Required { keyspace } => frame(Kind::RequestV3, request, &EncodedRequest::Required(keyspace.into())),
-        RequestV3::Survey(survey) => frame(Kind::RequestV3, request, &EncodedRequest::Survey(survey.clone())),
-        RequestV3::SizeLimit { keyspace } => {
-            frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
-        }
-    }
+        RequestV3::Query(query) => EncodedRequest::Query(Cow::Borrowed(query)),
+        RequestV3::Indexes { keyspace } => EncodedRequest::Indexes(keyspace.clone()),
+        RequestV3::State(state) => EncodedRequest::State(state.clone()),
+        RequestV3::FindWrites(query) => EncodedRequest::FindWrites(query.clone()),
+        RequestV3::Audit(query) => EncodedRequest::Audit(query.clone()),
+        RequestV3::ReverseScan { scan, is_stale } => EncodedRequest::ReverseScan(Cow::Borrowed(scan), *is_stale),
+        RequestV3::AuditedCommit(audited) => EncodedRequest::AuditedCommit(Cow::Borrowed(audited)),
+        RequestV3::ShortHistory => EncodedRequest::ShortHistory,
+        RequestV3::Schema { keyspace } => EncodedRequest::Schema(keyspace.clone()),
+        RequestV3::Sites(sites) => EncodedRequest::Sites(sites.clone()),
+        RequestV3::Logins => EncodedRequest::Logins,
+        RequestV3::LogStart => EncodedRequest::LogStart,
+        RequestV3::AuditUndo(text) => EncodedRequest::AuditUndo(text.into()),
+        RequestV3::Sequence { keyspace } => EncodedRequest::Sequence(keyspace.clone()),
+        RequestV3::Required { keyspace } => EncodedRequest::Required(keyspace.into()),
+        RequestV3::Survey(survey) => EncodedRequest::Survey(survey.clone()),
+        RequestV3::SizeLimit { keyspace } => EncodedRequest::SizeLimit(keyspace.into()),
+    };
+    frame(Kind::RequestV3, request, &encoded)
 }
 
 /// Encodes `request` with the id, wait and token of `header`.

@@ -26,22 +26,8 @@ impl RequestV3 {
             Self::Frozen(request) => return Some(request),
             Self::Placements => Command::ListPlacements,
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
-            Self::Rules(_) | Self::State(_) | Self::Query(_) | Self::Indexes { .. } => return None,
-            Self::FindWrites(_)
-            | Self::Audit(_)
-            | Self::LogStart
-            | Self::ShortHistory
-            | Self::Logins
-            | Self::AuditUndo(_) => {
-                return None;
-            }
-            Self::ReverseScan { .. }
-            | Self::AuditedCommit(_)
-            | Self::Required { .. }
-            | Self::Schema { .. }
-            | Self::Sites(_)
-            | Self::Sequence { .. }
-            | Self::Survey(_) => return None,
+            // Protocol 2 is frozen, so it carries no later request.
+            _ => return None,
         };
         // Neither command waits for other members.
         Some(Request::Administer { command, timeout_ms: 0 })
@@ -60,16 +46,7 @@ impl ResponseV3 {
                 Response::KeyspaceStats { stats, next: None }
             }
             // No request of protocol 2 has this response.
-            Self::Rules(_) | Self::State(_) | Self::Required(_) | Self::Sequence(_) | Self::Survey(_) => Response::Done,
-            Self::Schema(_)
-            | Self::Sites(_)
-            | Self::FoundWrites(_)
-            | Self::Audit(_)
-            | Self::LogStart(_)
-            | Self::ShortHistory(_)
-            | Self::Logins(_)
-            | Self::Query(_)
-            | Self::Indexes(_) => Response::Done,
+            _ => Response::Done,
         }
     }
 
@@ -81,21 +58,7 @@ impl ResponseV3 {
             (RequestV3::SizeLimit { .. }, Response::KeyspaceStats { stats, .. }) => {
                 Some(Self::SizeLimit(Some(stats.bytes).filter(|bytes| *bytes > 0)))
             }
-            (RequestV3::SizeLimit { .. } | RequestV3::Rules(_) | RequestV3::State(_), _) => None,
-            (RequestV3::FindWrites(_) | RequestV3::Audit(_) | RequestV3::LogStart | RequestV3::AuditUndo(_), _) => None,
-            (RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_), _) => None,
-            (
-                RequestV3::Required { .. }
-                | RequestV3::Schema { .. }
-                | RequestV3::Sites(_)
-                | RequestV3::Sequence { .. }
-                | RequestV3::ShortHistory
-                | RequestV3::Logins
-                | RequestV3::Survey(_)
-                | RequestV3::Query(_)
-                | RequestV3::Indexes { .. },
-                _,
-            ) => None,
+            _ => None,
         }
     }
 }
