@@ -275,6 +275,7 @@ fn leaves_below<'a>(
             open.push((below, member));
         }
     }
+    debug_assert!(leaves.values().all(|leaf| leaf.as_object().is_none_or(Map::is_empty)), "an object is split");
     Ok(leaves)
 }
 
@@ -364,6 +365,7 @@ fn with_removals<V>(
     fields: impl Iterator<Item = FieldPath>,
     kept: &BTreeMap<FieldPath, V>,
 ) -> Result<Vec<FieldEdit>, DocumentError> {
+    debug_assert!(puts.iter().all(|edit| edit.put.is_some() && kept.contains_key(&edit.path)));
     check_lengths(&puts)?;
     let written: BTreeSet<FieldPath> = puts.iter().map(|edit| edit.path.clone()).collect();
     let gone = fields.filter(|path| !kept.contains_key(path) && !path.ancestors().any(|above| written.contains(above)));
@@ -478,6 +480,10 @@ pub fn field_writes(edits: Vec<FieldEdit>, seen: &BTreeMap<FieldPath, Vec<Dot>>)
         // A removal does not cancel a value that the same write puts at or below its path.
         write.put = put.or(write.put.take());
     }
+    debug_assert!(
+        writes.values().all(|write| write.supersedes == seen.get(&write.path).cloned().unwrap_or_default()),
+        "a write supersedes exactly what its writer saw"
+    );
     writes.into_values().collect()
 }
 

@@ -25,6 +25,7 @@ pub fn scanned_keys(
     limit: usize,
     is_over: &dyn Fn() -> bool,
 ) -> Result<(Vec<Bytes>, Option<Bytes>), Refusal> {
+    debug_assert!(limit > 0);
     let screen = Screen::of(filter);
     let mut keys = Vec::new();
     let mut after = after.map(Bytes::copy_from_slice);

@@ -161,6 +161,7 @@ impl Required {
         if !unused.is_empty() {
             split.kept.to_mut().retain_siblings(|path, _| !unused.contains(path));
         }
+        debug_assert!(split.remnants.is_sorted_by(|one, next| one.path < next.path), "a path has one remnant");
         split
     }
 
@@ -235,6 +236,7 @@ impl<'a> Split<'a> {
 
     /// Moves values into the remnant at a path.
     fn omit(&mut self, path: &FieldPath, missing: FieldPath, is_omitted: impl Fn(&FieldPath, &Sibling) -> bool) {
+        debug_assert!(super::is_within(missing.as_str(), path.as_str()));
         if self.remnants.iter().all(|remnant| remnant.path != *path) {
             self.remnants.push(Remnant { path: path.clone(), missing, values: Record::default() });
         }
@@ -255,6 +257,7 @@ fn omit_object(
     only_changes: &BTreeSet<FieldPath>,
     split: &mut Split<'_>,
 ) {
+    debug_assert!(object.is_of_the_application());
     let record = &*split.kept;
     let start = object.as_str().len() + 1;
     let is_member = |path: &FieldPath| path.is_below(object) && !path.as_str()[start..].starts_with("~[");

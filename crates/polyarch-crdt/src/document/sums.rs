@@ -93,7 +93,9 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 /// The stored form of a total. One that `counts_strings` also adds to an overwrite such as `"12"`.
 pub fn encode_total(start: u64, sum: Decimal, counts_strings: bool) -> Bytes {
     let total = Total { start, sum };
-    if counts_strings { encode(&(total, true)) } else { encode(&total) }
+    let bytes = if counts_strings { encode(&(total, true)) } else { encode(&total) };
+    debug_assert!(decode::<Total>(&bytes).is_some(), "reads would skip this total");
+    bytes
 }
 
 /// A stored total that began at 0, as the continuation of an earlier one.

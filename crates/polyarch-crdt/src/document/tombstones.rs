@@ -35,6 +35,7 @@ pub(super) fn is_field(path: &[u8]) -> bool {
 }
 
 pub(crate) fn encode(names: &[&str]) -> Bytes {
+    debug_assert!(names.iter().all(|name| !name.contains('/')), "a tombstone names only direct members");
     let mut size = 0;
     let fitting = names.iter().take_while(|name| {
         size += 1 + name.len();

@@ -103,6 +103,7 @@ impl<'a> TreeNode<'a> {
     /// Beyond the depth limit, the rest of the path is one name. No writer creates such a field, and a peer that sends
     /// one must not overflow the stack.
     fn insert(&mut self, path: &'a str, leaf: Leaf) {
+        debug_assert!(path.is_empty() || path.starts_with('/'), "each part follows a separator");
         let mut node = self;
         for part in path.splitn(DOCUMENT_DEPTH_MAX + 1, '/').skip(1) {
             node.last = node.last.max(Some(leaf.last));
@@ -144,6 +145,7 @@ impl Assembly<'_> {
     }
 
     fn array(&mut self, path: &str, form: ArrayForm, members: BTreeMap<&str, TreeNode<'_>>) -> Value {
+        debug_assert!(members.keys().all(|part| !form_of(part).is_empty()), "an array has no members by name");
         let mut items: Vec<(&str, Value)> = Vec::new();
         for (part, node) in members {
             if let Some((_, Some(id))) = elements::parse(part) {

@@ -33,16 +33,19 @@ impl<S: Storage> Replica<S> {
         bytes: &Bytes,
         now: Now,
     ) -> Result<ApplySummary, StorageError> {
+        debug_assert!(WriteSet::peek_dot(bytes).is_ok_and(|dot| dot == write_set.dot));
         self.storage.use_reserve(self.reserve_use(write_set));
         let end = self.storage.append(bytes, &self.frontier.heads)?;
         let announced = self.keys_to_announce(write_set, now);
         let keeps_lone_value = || self.conflicts.keeps_lone_value(now);
         let summary = self.frontier.apply_with_quota(&mut self.storage, write_set, bytes, keeps_lone_value)?;
+        debug_assert!(self.frontier.heads.applied().includes(write_set.dot));
         // The indexes have followed this node's proposals and Redis transactions already.
         let is_indexed = self.indexes.is_ahead() || self.leading_origin() == Some(write_set.dot.origin);
         if !is_indexed && !seeded_bug("index-ignores-peers") {
             self.refresh_indexes(&write_set.changes);
         }
+        debug_assert!(self.durable.staged.back().is_none_or(|(last, _)| *last < end), "`synced` relies on the order");
         self.durable.staged.push_back((end, write_set.dot));
         self.durable.digest = None;
         self.counters.conflicts += summary.conflicts as u64;
@@ -102,6 +105,7 @@ impl<S: Storage> Replica<S> {
         self.durable.position = before.max(position);
         let mut origins = BTreeSet::new();
         while let Some((_, dot)) = self.durable.staged.pop_front_if(|(end, _)| *end <= position) {
+            debug_assert!(self.frontier.heads.applied().includes(dot));
             self.peers.note_durable(dot, before);
             self.durable.applied.add(dot);
             origins.insert(dot.origin);

@@ -63,6 +63,7 @@ impl<'a> Indexer<'a> {
     /// Adds records to indexes that no query uses yet, and returns their number. It adds at least the first, and then
     /// stops when `is_over` or full.
     pub fn add(&self, records: &[(RecordKey, StoredRecord)], is_over: &dyn Fn() -> bool) -> Result<usize, Refusal> {
+        debug_assert!(records.is_sorted_by(|(one, _), (next, _)| one < next), "a build continues after the last");
         let mut all = Vec::with_capacity(records.len());
         for (key, record) in records {
             all.push(self.rows(key.key(), record)?);

@@ -36,7 +36,8 @@ impl Journals {
     pub(super) fn note_removed(&mut self, entry: &Entry) {
         self.note(|journal| {
             if !journal.added.remove::<Entry>(entry) {
-                journal.removed.insert(entry.clone());
+                let is_new = journal.removed.insert(entry.clone());
+                debug_assert!(is_new, "an entry returns only as an added one");
             }
         });
     }

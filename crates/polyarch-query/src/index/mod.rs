@@ -20,6 +20,7 @@ use inline_array::InlineArray;
 use parking_lot::RwLock;
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::query::{ABSENT, Evaluation, QueryPath, Spelling, TIME_BYTES_MAX, key_len};
+use polyarch_model::query::INDEX_PATHS_MAX;
 use serde_json::Value;
 
 use self::journal::Journals;
@@ -62,6 +63,8 @@ pub struct Index {
 impl Index {
     /// An empty index, whose order follows the declared types.
     pub fn new(paths: Vec<QueryPath>, declarations: &Declarations) -> Self {
+        debug_assert!((1..=INDEX_PATHS_MAX).contains(&paths.len()), "the flags have two bits for each path");
+        debug_assert!(paths.iter().filter(|path| path.has_wildcard()).count() <= 1);
         let paths = paths.into_iter().map(|path| path.typed(declarations)).collect();
         Self { paths, entries: RwLock::default(), has_overflowed: AtomicBool::new(false) }
     }
@@ -264,18 +267,22 @@ impl Entries {
             self.bytes -= entry.memory_bytes();
             self.irregular -= usize::from(entry.is_irregular());
             self.journals.note_removed(&entry);
-            self.by_value.remove::<Entry>(&entry);
+            let was_present = self.by_value.remove::<Entry>(&entry);
+            debug_assert!(was_present);
             self.by_key.remove(&ByKey(entry));
         }
         rows.iter().for_each(|columns| self.insert(Entry::new(columns, key, flags)));
         debug_assert_eq!(self.by_key.len(), self.by_value.len());
+        debug_assert_eq!(self.bytes == 0, self.by_value.is_empty());
+        debug_assert!(self.irregular <= self.by_value.len());
     }
 
     pub(crate) fn insert(&mut self, entry: Entry) {
         self.bytes += entry.memory_bytes();
         self.irregular += usize::from(entry.is_irregular());
         self.journals.note_added(&entry);
-        self.by_value.insert(entry.clone());
+        let is_new = self.by_value.insert(entry.clone());
+        debug_assert!(is_new, "its memory would count twice");
         self.by_key.insert(ByKey(entry));
     }
 

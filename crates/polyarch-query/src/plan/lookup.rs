@@ -54,6 +54,7 @@ impl Lookup {
         let sorted = paths[equalities..].iter().zip(sort).take_while(|(own, wanted)| own == wanted).count();
         let restricted = &paths[..equalities + usize::from(range.is_some())];
         let tests = tests.iter().filter(|(path, _)| restricted.contains(path)).cloned().collect();
+        debug_assert!(prefixes.len() <= PREFIXES_MAX);
         Self { index, paths: paths.to_vec(), tests, equalities, prefixes, range, sorted }
     }
 
@@ -115,6 +116,7 @@ impl Lookup {
         from: &[Vec<u8>],
         mut includes: bool,
     ) -> Option<Vec<u8>> {
+        debug_assert!(place < self.sorted);
         let Walk { entries, order, allowed } = walk;
         let continues = |key: &[u8]| place + 1 < self.sorted && key.len() <= STEM_BYTES_MAX;
         let below = |key: &[u8], from: &[Vec<u8>], includes| {

@@ -82,6 +82,10 @@ impl Plan {
             Some((vec![Lookup::new(0, &whole.paths, &[], &[])], None))
         })?;
         drop(planner);
+        debug_assert!(
+            narrowed.is_none() || matches!(&access[..], [only] if only.sorted > 0),
+            "only a sort is narrowed"
+        );
         let decides = is_count || !matches!(&access[..], [only] if only.serves(&implied));
         Some(Self { indexes, access, narrowed, implied, is_exact, decides })
     }
@@ -138,6 +142,11 @@ impl Plan {
             keys.dedup();
             keys.truncate(limit);
         }
+        debug_assert!(keys.iter().all(|key| allowed.contains(key)));
+        debug_assert!(
+            keys.first().zip(after).is_none_or(|(first, after)| *first != after && (*first < after) == is_reverse),
+            "a pass would not end"
+        );
         keys.into_iter().map(Bytes::copy_from_slice).collect()
     }
 
@@ -149,6 +158,7 @@ impl Plan {
         from: &[u8],
         includes: bool,
     ) -> Option<Vec<u8>> {
+        debug_assert!(self.is_sorted() && self.access.len() == 1);
         let locked = lock(&self.indexes);
         let lookup = &self.access[0];
         lookup.next_window(&Walk { entries: self.entries(&locked, lookup), order, allowed }, from, includes)

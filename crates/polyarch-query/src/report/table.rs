@@ -77,6 +77,7 @@ impl Table {
         count: u64,
         sum: Decimal,
     ) -> Result<(), Refusal> {
+        debug_assert!(self.is_of_totals);
         let mut row = ReportRow::default();
         row.group.extend(value);
         row.count = count;
@@ -93,6 +94,7 @@ impl Table {
     }
 
     pub(crate) fn into_totals(self, has_groups: bool) -> Vec<GroupTotal> {
+        debug_assert!(self.is_of_totals);
         let has_sum = !self.functions.is_empty();
         let zero = (self.rows.is_empty() && !has_groups).then(Default::default);
         let total = |(_, value, count, sum): (_, _, _, Decimal)| {
@@ -138,6 +140,7 @@ impl Table {
 
     /// The rows in the order of their groups, or the largest first.
     pub fn into_rows(mut self) -> Vec<ReportRow> {
+        debug_assert!(!self.is_of_totals);
         if self.by.is_empty() && self.rows.is_empty() {
             let mut row = ReportRow::default();
             row.values = self.functions.iter().copied().map(initial).collect();

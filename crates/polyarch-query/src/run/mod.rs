@@ -110,6 +110,7 @@ impl Run {
 
     /// Its results, and whether they are the last.
     pub fn into_positions(self) -> (Vec<Position>, bool) {
+        debug_assert!(self.positions.is_some());
         (self.positions.unwrap_or_default(), self.is_finished)
     }
 
@@ -202,6 +203,8 @@ impl Run {
 
     /// The results so far, with a cursor unless they are the last. `scans` records an index that was missing.
     pub fn into_page(self, scans: &Scans) -> QueryPage {
+        debug_assert!(self.positions.is_none(), "the results would be lost");
+        debug_assert!(self.page.documents.len() <= self.query.limit as usize);
         let Self { selection, query, plan, covered, cursor, mut page, .. } = self;
         let has_sort = !selection.order.is_by_key();
         let is_wasteful = has_sort || page.examined >= 10 * self.matches;
@@ -226,6 +229,7 @@ impl Run {
 
     fn step(&mut self, source: &dyn Source, workers: &dyn Workers) -> Result<Flow, Refusal> {
         if self.covered.is_some() {
+            debug_assert!(self.query.is_aggregate());
             return self.step_covered(source, workers);
         }
         let is_reverse = self.selection.is_reverse();
@@ -286,6 +290,7 @@ impl Run {
 
     /// Adds a document to the totals or the report, if it matches.
     fn count(&mut self, source: &dyn Source, key: &[u8], scanned: Option<StoredRecord>) -> Result<(), Refusal> {
+        debug_assert!(self.selection.range.contains(key), "the client may not read it");
         let mut record = self.read(source, key, scanned)?;
         let table = self.cursor.table.as_mut().expect("totals have a table");
         let is_counted = Documents::of(source).inspect_stored(key, &mut record, self.now_ms, |document| {
@@ -306,6 +311,7 @@ impl Run {
     }
 
     fn begin_pass(&mut self, workers: &dyn Workers) -> Result<Flow, Refusal> {
+        debug_assert!(self.pass.is_none() && self.cursor.ranking.is_none());
         let Selection { filter, order, catalog, keyspace, .. } = &self.selection;
         let is_reverse = self.selection.is_reverse();
         let after = self.cursor.after.as_ref();
@@ -482,6 +488,8 @@ impl Run {
 
     /// Renders a document for the page, if it exists and fits.
     fn push(&mut self, source: &dyn Source, key: &Bytes, stored: &StoredRecord) -> Result<Flow, Refusal> {
+        debug_assert!(self.selection.range.contains(key), "the client may not read it");
+        debug_assert!(self.cursor.skip == 0 && !self.query.is_aggregate());
         let Selection { keyspace, fields, .. } = &self.selection;
         let has_context = self.query.has_contexts && fields.is_empty();
         let mut len = 0;

@@ -173,6 +173,7 @@ impl<'a> Draft<'a> {
 
     /// Like [`Draft::new`] with [`Basis::Held`], for the operation of which `excerpt` is the [`excerpt`] of `record`.
     pub fn on_excerpt(node: WritingNode<'a>, record: &Record, excerpt: &'a Record) -> Self {
+        debug_assert!(excerpt.fields().iter().all(|field| record.siblings(field.path()) == field.siblings()));
         Self::of_part(node, record, excerpt, Basis::Held)
     }
 
@@ -260,6 +261,12 @@ impl<'a> Draft<'a> {
         if matches!(operation, Operation::Resolve(_) | Operation::ResolveByPatch(_) | Operation::ResolveByPut(_)) {
             self.keep_changes(&mut edits);
         }
+        debug_assert!(
+            edits.puts.keys().chain(&edits.cleared).all(FieldPath::is_of_the_application),
+            "no internal field is edited"
+        );
+        debug_assert!(edits.positions.keys().all(|element| elements::is_in_array(element.as_str())));
+        debug_assert!(edits.rebased.iter().all(|number| edits.puts.contains_key(number)), "a resolved sum has a base");
         edits.anchors = self.anchors(&edits);
         self.check_objects(&edits)?;
         Ok(edits)

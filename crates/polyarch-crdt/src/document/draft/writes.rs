@@ -47,6 +47,10 @@ impl Draft<'_> {
 
     /// Adds the writes that remnants, sums, positions, required objects and the conflict ledger need.
     pub fn complete(&self, edits: &Edits, writes: Vec<FieldWrite>) -> Vec<FieldWrite> {
+        debug_assert!(
+            !self.is_plain || (edits.amounts.is_empty() && edits.positions.is_empty()),
+            "a plain write would lose them"
+        );
         let given = writes.len();
         let mut writes = Writes(writes.into_iter().map(|write| (write.path.clone(), write)).collect());
         debug_assert_eq!(writes.0.len(), given, "a write set changes a field once");
@@ -62,6 +66,7 @@ impl Draft<'_> {
             self.write_tombstones(edits, &mut writes);
         }
         self.record_shapes(edits, &mut writes);
+        debug_assert!(writes.0.values().all(|write| write.supersedes.is_sorted_by(|one, next| one < next)));
         writes.0.into_values().collect()
     }
 
@@ -163,6 +168,7 @@ impl Draft<'_> {
     fn add_amounts(&self, edits: &Edits, writes: &mut Writes) {
         for (number, amount) in &edits.amounts {
             let field = sums::totals_field(number.as_str());
+            debug_assert!(sums::number_of_totals(&field).is_some(), "reads would not find this total");
             let mut total = Total { start: self.node.dot.seq, sum: amount.clone() };
             if let Some(own) = self.own_total(&field).filter(|_| !seeded_bug("total-per-change")) {
                 let is_reset = writes.at(&field).supersedes.contains(&own.dot);
@@ -195,6 +201,7 @@ impl Draft<'_> {
     }
 
     fn put_anchor(&self, path: &FieldPath, writes: &mut Writes) {
+        debug_assert!(self.node.declarations.required.is_member(path.as_str()));
         let earlier = self.record.siblings(path).iter().filter(|sibling| sibling.value == EMPTY_OBJECT);
         for sibling in earlier.filter(|sibling| self.context.dots(path).contains(&sibling.dot)) {
             writes.supersede(path, sibling.dot);

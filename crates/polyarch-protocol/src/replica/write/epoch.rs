@@ -44,6 +44,7 @@ impl Epochs {
     /// Keeps the dependencies of a local write set that could not be written, for the next one.
     pub(super) fn restore_dependencies(&mut self, dependencies: Dependencies) {
         if let (Some(epoch), Dependencies::Changed(new_dependencies)) = (&mut self.open, dependencies) {
+            debug_assert!(epoch.new_dependencies.is_empty(), "nothing was applied since they were taken");
             epoch.new_dependencies = new_dependencies;
         }
     }
@@ -98,6 +99,7 @@ impl Sequencer<'_> {
     }
 
     fn open_epoch(&mut self, now: Now) -> (Origin, Option<Event>) {
+        debug_assert!(self.state.open.is_none());
         let server_id = self.config.server_id;
         if let (true, Some(used)) = (seeded_bug("epoch-reused"), self.frontier.newest_epoch(server_id)) {
             self.state.open = Some(Epoch { origin: used, new_dependencies: AppliedSet::new() });
@@ -116,6 +118,7 @@ impl Sequencer<'_> {
 
     /// Takes the dependencies of the write set with this GTID.
     pub(super) fn dependencies(&mut self, dot: Dot) -> Dependencies {
+        debug_assert_eq!(self.state.open_origin(), Some(dot.origin));
         if dot.seq == 1 {
             let predecessor = self.predecessor();
             return Dependencies::Whole { predecessor, applied: self.frontier.heads.applied().beyond_base() };

@@ -9,6 +9,7 @@ use crate::cluster::catalog::Catalog;
 use crate::limits::{Limits, RedisLimits, wire};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
+use crate::model::write_set::WriteSet;
 
 /// The maximum encoded size of a dot: 5, 5 and 10 bytes.
 pub(super) const DOT_BYTES: usize = 20;
@@ -113,6 +114,12 @@ pub(in crate::replica) fn check_wire_count(changes: &[Change]) -> Result<(), Ref
     } else {
         Ok(())
     }
+}
+
+/// An upper bound of a write set's encoded size, as [`WriteView::length_of`] has estimated it.
+pub(super) fn bytes_max(write_set: &WriteSet) -> usize {
+    let dependencies = write_set.dependencies.applied().len() * DOT_BYTES;
+    WRITE_SET_BYTES + dependencies + write_set.changes.iter().map(change_bytes).sum::<usize>()
 }
 
 /// An upper bound of a change's encoded size.

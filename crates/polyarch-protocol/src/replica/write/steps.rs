@@ -238,6 +238,7 @@ impl<S: Storage> Replica<S> {
             return Err(Refusal::Restricted);
         }
         let dot = self.dot_of_next_write(now);
+        debug_assert_eq!(dot.origin.server_id, self.config.server_id);
         let hlc = self.writes.next_timestamp(now);
         let write_set =
             WriteSet { dot, hlc, dependencies: self.sequencer().dependencies(dot), changes: changes(dot, hlc) };
@@ -248,6 +249,7 @@ impl<S: Storage> Replica<S> {
                 return Err(refusal);
             }
         };
+        debug_assert!(bytes.len() <= super::sizes::bytes_max(&write_set), "the size limits rely on this estimate");
         let mut result = self.commit(&write_set, &bytes, now);
         // A delete can be the first write to find the disk full: after a restart, or if another placement has filled it.
         if let Err(StorageError::Full(reason)) = &result

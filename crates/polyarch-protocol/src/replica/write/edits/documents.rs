@@ -38,6 +38,7 @@ impl<S: Storage> Editor<'_, S> {
         writer: Writer,
         changes: &mut Vec<Change>,
     ) -> Result<BTreeSet<FieldPath>, Refusal> {
+        debug_assert_eq!(self.view.catalog.kind(target.keyspace), Some(KeyspaceKind::Doc));
         let stored = self.staged.shared_record(&target.record_key)?;
         let record = stored.visible(self.view.state.wall_ms());
         let context = match supersede {
@@ -79,6 +80,7 @@ impl<S: Storage> Editor<'_, S> {
         if let Some(layout) = self.view.catalog.layout(target.keyspace).filter(|_| is_creation && context.is_none())
             && let Some(writes) = parsed.as_mut().and_then(|put| put.declared_creation(layout, node.dot, node.now_ms))
         {
+            debug_assert!(writes.is_sorted_by_key(|write| !write.path.is_of_the_application()));
             self.view.check_count(writes.partition_point(|write| write.path.is_of_the_application()))?;
             changes.extend(writes.into_iter().map(|write| target.change(write.path, Vec::new(), write.put)));
             self.well_typed.insert(target.record_key.clone());
@@ -98,6 +100,7 @@ impl<S: Storage> Editor<'_, S> {
         if draft.creates() && matches!(action, Action::Put(_)) {
             parsed = parsed.map(ParsedWrite::with_leaves);
             if let Some(writes) = parsed.as_mut().and_then(|put| draft.creation(put)) {
+                debug_assert!(writes.iter().all(|write| write.put.is_some() && write.supersedes.is_empty()));
                 self.view.check_count(writes.len())?;
                 changes.extend(writes.into_iter().map(|write| target.change(write.path, Vec::new(), write.put)));
                 return Ok(BTreeSet::new());
@@ -186,7 +189,8 @@ fn operation<'a>(action: &'a Action, parsed: Option<&'a ParsedWrite>, writer: Wr
         (Action::SetFields(edits), None, Writer::Reviewer) if action.is_conversion() => Operation::Convert(edits),
         (Action::SetFields(edits), None, Writer::Reviewer) => Operation::Resolve(edits),
         (Action::SetFields(edits), None, _) => Operation::Fields(edits),
-        _ => Operation::Delete,
+        (Action::Delete, None, _) => Operation::Delete,
+        _ => unreachable!("a put and a patch are parsed, and `resolve` has rejected the other actions"),
     }
 }
 

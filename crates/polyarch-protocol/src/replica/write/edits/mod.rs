@@ -126,6 +126,7 @@ impl<S: Storage> Editor<'_, S> {
         if !self.restores && self.view.catalog.has_types() {
             self.check_types(&changes)?;
         }
+        debug_assert!(changes.len() <= crate::limits::wire::CHANGES_MAX, "peers could not read the write set");
         Ok(changes)
     }
 }

@@ -121,6 +121,7 @@ impl<S: Storage> Editor<'_, S> {
         put: Option<Bytes>,
         supersede: &Supersede,
     ) -> Result<Change, Refusal> {
+        debug_assert!(matches!(kind, KeyspaceKind::Lww | KeyspaceKind::Mv));
         // A context can name a value that has expired since its read.
         let stored = self.staged.record(&target.record_key)?;
         let record = stored.visible(self.view.state.wall_ms());
@@ -161,6 +162,7 @@ impl<S: Storage> Editor<'_, S> {
         record: &Record,
         path: &FieldPath,
     ) -> Vec<Dot> {
+        debug_assert!(dots.is_sorted_by(|one, next| one < next));
         let has_new_siblings = dots.len() > 1 && !self.conflicts.is_recently_settled(&target.record_key, path, &dots);
         if (has_new_siblings || seen.has_another_shape(path)) && !seeded_bug("conflict-named-in-part") {
             dots
@@ -187,6 +189,7 @@ impl<S: Storage> Editor<'_, S> {
 
     /// Rejects a value that would exceed a field's limit of siblings.
     pub(super) fn check_siblings(&self, held: &[Dot], supersedes: &[Dot], puts: bool) -> Result<(), Refusal> {
+        debug_assert!(supersedes.is_sorted());
         let kept = held.iter().filter(|dot| supersedes.binary_search(dot).is_err()).count();
         if puts && kept >= self.view.config.limits.siblings_max {
             Err(Refusal::TooManySiblings { siblings: kept as u64, max: self.view.config.limits.siblings_max as u64 })
@@ -253,7 +256,8 @@ impl<S: Storage> Editor<'_, S> {
         let writes = match action {
             Action::Increment(amount) => counter::add(&record, origin, *amount),
             Action::Put(text) => counter::set(&record, origin, number(text)?),
-            _ => counter::reset(&record),
+            Action::Delete => counter::reset(&record),
+            _ => unreachable!("`resolve` has rejected the other actions"),
         };
         changes.extend(writes.into_iter().map(|write| target.change(write.path, write.supersedes, write.put)));
         Ok(())
