@@ -4,8 +4,8 @@ use std::path::Path;
 
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{
-    Client, ConflictCause, ConflictOrder, ConflictQuery, ConflictRateView, ConflictState, KeyspaceKind, Owner,
-    RangesView, RoutingPolicy,
+    Client, ConflictCause, ConflictQuery, ConflictRateView, ConflictState, KeyspaceKind, Owner, RangesView,
+    RoutingPolicy,
 };
 use polyarch_crdt::document::elements;
 use polyarch_crdt::merge::PathPattern;
@@ -187,12 +187,7 @@ async fn field_without_rule(client: &Client, rate: &ConflictRateView) -> Option<
     }
     let query = ConflictQuery {
         keyspace: Some(rate.keyspace.clone()),
-        key: None,
-        states: vec![ConflictState::Open],
-        since_ms: 0,
-        limit: CONFLICTS_EXAMINED,
-        order: ConflictOrder::Ledger,
-        after: None,
+        ..ConflictQuery::in_states(&[ConflictState::Open], CONFLICTS_EXAMINED)
     };
     let conflicts = client.conflicts(query).await.map(|page| page.conflicts).unwrap_or_default();
     // A single value conflicts with another shape, which no rule merges.

@@ -174,11 +174,7 @@ impl Client {
         let mut query = ConflictQuery {
             keyspace: Some(keyspace.to_owned()),
             key: Some(Bytes::copy_from_slice(key)),
-            states: ConflictState::ALL.to_vec(),
-            since_ms: 0,
-            limit: PAGE_CONFLICTS,
-            order: ConflictOrder::Ledger,
-            after: None,
+            ..ConflictQuery::in_states(&ConflictState::ALL, PAGE_CONFLICTS)
         };
         let mut conflicts = Vec::new();
         loop {

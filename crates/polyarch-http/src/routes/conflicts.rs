@@ -349,11 +349,7 @@ fn query_of(place: &KeyspaceKey, states: &[ConflictState]) -> ConflictQuery {
     ConflictQuery {
         keyspace: Some(place.keyspace.clone()),
         key: Some(place.key.clone()),
-        states: states.to_vec(),
-        since_ms: 0,
-        limit: LIMIT_MAX,
-        order: ConflictOrder::Ledger,
-        after: None,
+        ..ConflictQuery::in_states(states, LIMIT_MAX)
     }
 }
 

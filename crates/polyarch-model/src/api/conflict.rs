@@ -39,6 +39,13 @@ pub struct ConflictQuery {
 }
 
 impl ConflictQuery {
+    /// The first page of all conflicts in some states, in ledger order.
+    #[doc(hidden)]
+    pub fn in_states(states: &[ConflictState], limit: u32) -> Self {
+        let order = ConflictOrder::Ledger;
+        Self { keyspace: None, key: None, states: states.to_vec(), since_ms: 0, limit, order, after: None }
+    }
+
     /// Whether the query matches conflicts in this state.
     pub fn is_for(&self, state: ConflictState) -> bool {
         match self.states.is_empty() {

@@ -1,7 +1,7 @@
 //! Notes on the open conflicts of documents, which their text does not show.
 
 use futures_util::future::join_all;
-use polyarch_client::{Client, ConflictOrder, ConflictQuery, ConflictState, KeyspaceKind, Record, Remnant};
+use polyarch_client::{Client, ConflictQuery, ConflictState, KeyspaceKind, Record, Remnant};
 use polyarch_crdt::document;
 
 use crate::terminal::{counted, escaped, note, shortened};
@@ -65,12 +65,7 @@ pub(super) async fn note_unresolved_among(session: &Client, keys: &[(&str, &[u8]
 pub(super) async fn first_open(client: &Client, keyspace: &str, is_relevant: impl Fn(&str) -> bool) -> Option<String> {
     let mut query = ConflictQuery {
         keyspace: Some(keyspace.to_owned()),
-        key: None,
-        states: vec![ConflictState::Open, ConflictState::Claimed],
-        since_ms: 0,
-        limit: PAGE_CONFLICTS,
-        order: ConflictOrder::Ledger,
-        after: None,
+        ..ConflictQuery::in_states(&[ConflictState::Open, ConflictState::Claimed], PAGE_CONFLICTS)
     };
     loop {
         let page = client.conflicts(query.clone()).await.ok()?;

@@ -16,8 +16,8 @@ use std::ops::ControlFlow;
 use clap::Args;
 use clap::builder::styling::Style;
 use polyarch_client::{
-    ConflictOrder, ConflictQuery, ConflictState, ConflictView, Error, FieldEdit, FieldPath, Refusal, ReviewAction,
-    Session, SiblingView,
+    ConflictQuery, ConflictState, ConflictView, Error, FieldEdit, FieldPath, Refusal, ReviewAction, Session,
+    SiblingView,
 };
 use tokio::process::Command;
 
@@ -117,13 +117,8 @@ impl Reviewer<'_> {
     async fn review_all(&mut self, keyspace: Option<&str>) -> Result<Course, Failure> {
         let mut query = ConflictQuery {
             keyspace: keyspace.map(str::to_owned),
-            key: None,
             // This includes the reviewer's own claims.
-            states: vec![ConflictState::Open, ConflictState::Claimed],
-            since_ms: 0,
-            limit: PAGE_CONFLICTS,
-            order: ConflictOrder::Ledger,
-            after: None,
+            ..ConflictQuery::in_states(&[ConflictState::Open, ConflictState::Claimed], PAGE_CONFLICTS)
         };
         loop {
             let page = self.session.conflicts(query.clone()).await?;
