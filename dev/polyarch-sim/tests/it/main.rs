@@ -8,6 +8,7 @@ mod coordination;
 mod deadlines;
 mod document_seeds;
 mod exhaustive;
+mod families;
 mod fields;
 mod ownership_seeds;
 mod redis_seeds;
