@@ -1,7 +1,7 @@
 //! The requests that a schema needs.
 
 use polyarch_model::admin::Command;
-use polyarch_model::catalog::FieldRules;
+use polyarch_model::catalog::{FieldRules, KeyspaceSchema};
 use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
 use polyarch_model::survey::{Survey, SurveyPage};
 
@@ -52,11 +52,11 @@ pub(crate) async fn survey_page<C: Cluster>(cluster: &C, survey: Survey) -> Resu
     }
 }
 
-/// A login that may read only a part of the cluster finds nothing. Such a login cannot change the schema either.
-pub(crate) fn empty_if_forbidden<C: Cluster, T: Default>(result: Result<T, C::Error>) -> Result<T, C::Error> {
-    match result {
-        Err(error) if matches!(C::refusal(&error), Some(Refusal::Forbidden { .. })) => Ok(T::default()),
-        result => result,
+/// The settings that a keyspace has, if it exists.
+pub(crate) async fn held<C: Cluster>(cluster: &C, name: &str) -> Result<Option<KeyspaceSchema>, C::Error> {
+    match cluster.read(RequestV3::Schema { keyspace: name.to_owned() }).await? {
+        ResponseV3::Schema(held) => Ok(held.map(|held| *held)),
+        _ => Err(unexpected::<C>()),
     }
 }
 

@@ -6,7 +6,7 @@ use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
 use polyarch_model::rules::{RuleQuery, RuleReport};
 use polyarch_model::survey::{SurveyPage, SurveySubject};
 
-use crate::cluster::{Cluster, unexpected};
+use crate::cluster::{Cluster, held, unexpected};
 use crate::{KeyspaceSchema, Mode, Obstacle, Schema, Target, steps};
 
 /// The result of [`Schema::ensure`].
@@ -47,10 +47,7 @@ impl Schema {
 
     async fn target<C: Cluster>(&self, cluster: &C, name: &str) -> Result<Target, C::Error> {
         let refused = |cause: &str| C::refused(KeyspaceSchema::refusal(name, cause));
-        let ResponseV3::Schema(held) = cluster.read(RequestV3::Schema { keyspace: name.to_owned() }).await? else {
-            return Err(unexpected::<C>());
-        };
-        let held = held.map(|held| *held);
+        let held = held(cluster, name).await?;
         let mut wanted = self.keyspaces[name].clone();
         match &held {
             Some(held) if self.is_of_model => {

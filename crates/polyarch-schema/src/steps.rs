@@ -8,7 +8,7 @@ use polyarch_model::client::Refusal;
 use polyarch_model::redis::DatabaseId;
 use polyarch_model::survey::{Survey, SurveySubject};
 
-use crate::cluster::{Cluster, Progress, survey};
+use crate::cluster::{Cluster, Progress, held, survey};
 use crate::{Difference, Mode, Part, Target, plan};
 
 /// One step. That of a part without differences does nothing.
@@ -39,7 +39,7 @@ impl Step<'_> {
     /// [`Refusal::DocumentsAffected`] if reads would omit parts of documents, and the errors of the requests.
     pub async fn check<C: Cluster>(self, cluster: &C, progress: Progress<'_>) -> Result<(), C::Error> {
         let Self::Part(target, Part::Required) = self else { return Ok(()) };
-        if target.held.is_none() || target.settings.required.is_empty() || target.commands(Part::Required).is_empty() {
+        if target.settings.required.is_empty() || target.commands(Part::Required).is_empty() {
             return Ok(());
         }
         let subject = SurveySubject::Incomplete(Vec::from_iter(target.settings.required.clone()));
@@ -58,6 +58,14 @@ impl Step<'_> {
             }
             Self::Part(target, Part::Fields) if target.mode != Mode::Add && target.differs_in(Part::Fields) => {
                 cluster.set_fields(&target.name, target.settings.fields.clone().into()).await
+            }
+            // They are read again, because a conversion can have taken long. A program would remove the additions of others.
+            Self::Part(target, Part::Controls) if target.mode != Mode::Add && target.differs_in(Part::Controls) => {
+                let controls = held(cluster, &target.name).await?.map(|held| held.controls).unwrap_or_default();
+                for command in controls.commands_to(&target.settings.controls, &target.name) {
+                    cluster.run(command).await?;
+                }
+                Ok(())
             }
             Self::Part(target, part) => {
                 for command in target.commands(part) {

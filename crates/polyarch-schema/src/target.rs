@@ -1,10 +1,11 @@
 //! The settings that a keyspace will have, and what can keep it from getting them.
 
 use polyarch_model::catalog::{Aspect, FieldSettings};
+use polyarch_model::client::Refusal;
 use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
 
 use crate::KeyspaceSchema;
-use crate::cluster::{Cluster, empty_if_forbidden, survey, survey_page};
+use crate::cluster::{Cluster, survey, survey_page};
 use crate::plan::applied;
 
 /// What happens to the settings that a keyspace already has.
@@ -106,7 +107,7 @@ impl Target {
         let Some(held) = &self.held else { return Ok(None) };
         if self.wanted.controls.history_of.is_some() && held.controls.history_of.is_none() {
             let first_page = survey_page(cluster, Survey::new(&self.name, SurveySubject::Remnants)).await;
-            if empty_if_forbidden::<C, _>(first_page)?.examined > 0 {
+            if self.visible::<C>(first_page)?.examined > 0 {
                 return Ok(Some(Obstacle::InUse));
             }
         }
@@ -133,7 +134,17 @@ impl Target {
     }
 
     pub(crate) async fn find<C: Cluster>(&self, cluster: &C, subject: SurveySubject) -> Result<SurveyPage, C::Error> {
-        empty_if_forbidden::<C, _>(survey(cluster, Survey::new(&self.name, subject), &mut |_| {}).await)
+        self.visible::<C>(survey(cluster, Survey::new(&self.name, subject), &mut |_| {}).await)
+    }
+
+    /// A program that may read only some keys finds nothing. Such a login cannot change the schema either.
+    fn visible<C: Cluster>(&self, found: Result<SurveyPage, C::Error>) -> Result<SurveyPage, C::Error> {
+        match found {
+            Err(error) if self.mode == Mode::Add && matches!(C::refusal(&error), Some(Refusal::Forbidden { .. })) => {
+                Ok(SurveyPage::default())
+            }
+            found => found,
+        }
     }
 }
 

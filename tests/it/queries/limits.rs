@@ -1,9 +1,8 @@
 //! Invalid queries and indexes, and the limits of valid ones.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::documents::Documents;
-use super::pages::Pages;
 use crate::http::api::{Reply, Sites, text};
 
 #[track_caller]

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::documents::Documents;
 use super::generator::Generator;
 use super::pages::Pages;
-use crate::http::api::{Sites, text};
+use crate::http::api::Sites;
 use crate::support::writers::Rng;
 
 /// The tests of `polyarch-query` run many more. These cover the API's options, the updates of indexes and the rendering.

@@ -63,7 +63,7 @@ pub struct Index {
 impl Index {
     /// An empty index, whose order follows the declared types.
     pub fn new(paths: Vec<QueryPath>, declarations: &Declarations) -> Self {
-        debug_assert!((1..=INDEX_PATHS_MAX).contains(&paths.len()), "the flags have two bits for each path");
+        debug_assert!(paths.len() <= INDEX_PATHS_MAX, "the flags have two bits for each path");
         debug_assert!(paths.iter().filter(|path| path.has_wildcard()).count() <= 1);
         let paths = paths.into_iter().map(|path| path.typed(declarations)).collect();
         Self { paths, entries: RwLock::default(), has_overflowed: AtomicBool::new(false) }

@@ -489,7 +489,7 @@ impl Run {
     /// Renders a document for the page, if it exists and fits.
     fn push(&mut self, source: &dyn Source, key: &Bytes, stored: &StoredRecord) -> Result<Flow, Refusal> {
         debug_assert!(self.selection.range.contains(key), "the client may not read it");
-        debug_assert!(self.cursor.skip == 0 && !self.query.is_aggregate());
+        debug_assert_eq!(self.cursor.skip, 0);
         let Selection { keyspace, fields, .. } = &self.selection;
         let has_context = self.query.has_contexts && fields.is_empty();
         let mut len = 0;

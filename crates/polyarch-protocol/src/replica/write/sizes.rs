@@ -8,8 +8,7 @@ use crate::api::edit::EditRequest;
 use crate::cluster::catalog::Catalog;
 use crate::limits::{Limits, RedisLimits, wire};
 use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
-use crate::model::write_set::WriteSet;
+use crate::model::write_set::{Change, WriteSet};
 
 /// The maximum encoded size of a dot: 5, 5 and 10 bytes.
 pub(super) const DOT_BYTES: usize = 20;

@@ -21,7 +21,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         members: &[String],
     ) -> Result<Decision, Refusal> {
         self.view.check_feature(Feature::RequiredMembers)?;
-        let required = SystemRecord::Required(parse(members)?.patterns().to_vec());
+        let required = SystemRecord::Required(Required::parse(members)?.patterns().to_vec());
         let kind = KeyspaceKind::Doc;
         self.admission.check_writable()?;
         self.check_name_is_free(&name)?;
@@ -47,7 +47,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             let keyspace = name.to_owned();
             return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action: FEATURE.to_owned() });
         }
-        let required = parse(members)?;
+        let required = Required::parse(members)?;
         if required.patterns() == self.view.catalog.declarations(id).required.patterns() {
             return Ok(Decision::Nothing);
         }
@@ -68,8 +68,4 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let is_own = |field: &&String| model.is_none_or(|model| !model.required.contains(*field));
         all.patterns().iter().filter(is_own).cloned().collect()
     }
-}
-
-fn parse(members: &[String]) -> Result<Required, Refusal> {
-    Ok(Required::parse(members)?)
 }
