@@ -56,13 +56,8 @@ async fn set_required(call: Call) -> Reply {
     let RequiredInput { members, force } = call.json()?;
     let keyspace = call.keyspace()?;
     if !force && !members.is_empty() {
-        let mut survey = Survey::new(&keyspace, SurveySubject::Incomplete(members.clone()));
-        let mut sum = survey_page(&call, &survey).await?;
-        while sum.next.is_some() {
-            survey.after.clone_from(&sum.next);
-            sum.add(&survey_page(&call, &survey).await?);
-        }
-        sum.check_unaffected()?;
+        let survey = Survey::new(&keyspace, SurveySubject::Incomplete(members.clone()));
+        polyarch_schema::survey(&call, survey, &mut |_| {}).await?.check_unaffected()?;
     }
     administer(&call, Command::Require { keyspace, members }).await
 }
