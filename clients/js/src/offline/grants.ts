@@ -17,6 +17,8 @@ export async function putSchema(tx: Transaction, keyspace: string, stored: Store
 /** Removes the documents of a selection for which the login has no grant. */
 export async function forbid(tx: Transaction, { id, keyspace, prefix }: Scope): Promise<void> {
     await keepOnly(tx, keyspace, (key) => !key.startsWith(prefix));
+    const stored = tx.state.schemas.get(keyspace);
+    if (stored) stored.granted = stored.granted.filter((one) => !prefix.startsWith(one) && !one.startsWith(prefix));
     const copy = tx.state.copies.get(id);
     if (copy) Object.assign(copy, { version: uuid(), synced: 0, cursor: undefined, syncedAt: undefined });
 }

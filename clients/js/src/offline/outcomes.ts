@@ -78,6 +78,10 @@ async function completeOne(tx: Transaction, upload: Upload): Promise<void> {
     const { revision, finished } = tx.state;
     finished.set(keyspace, revision);
     for (const change of draft.holds) if (change.batch === undefined) await tx.held.add({ keyspace, key, ...change });
+    if (draft.holds.length > 0 && !new Schema(tx.state.schemas.get(keyspace)).isGranted(key)) {
+        tx.touch(draft);
+        return tx.drafts.delete([keyspace, key]);
+    }
     // If the page still showed a held change, an edit that repeats it would change nothing.
     const shown = draft.holds.length > 0 ? draft.result : value;
     await tx.putDraft({ ...draft, sent: shown, value: shown, holds: [], finished: revision });

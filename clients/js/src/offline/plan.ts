@@ -126,6 +126,10 @@ class Comparison {
             if (!this.#isSame(path, local, remote)) this.#hold(path, base, local, 'contested');
             return remote;
         }
+        if (!this.localWins && !isEqual(base, local) && this.#continuesForbidden(path, local)) {
+            this.holds.push({ path, before: base, after: local, reason: 'rejected', message: DEPENDENT });
+            return remote;
+        }
         // A value whose removal is held is still at the node, so putting it back must not add its sums again.
         const isInBoth = local !== undefined && remote !== undefined;
         if (base === undefined && isInBoth) base = heldRemoval(this.draft, path);
@@ -165,6 +169,16 @@ class Comparison {
     /** Whether no other writer has changed a value. */
     isUnchanged(path: string, base: unknown, remote: unknown): boolean {
         return !this.#newConflicts.some((one) => isWithin(one, path)) && this.#isSame(path, base, remote);
+    }
+
+    /** Whether a change corrects a sum, or replaces an object, after a guard has rejected its change or its removal. */
+    #continuesForbidden(path: string, local: unknown): boolean {
+        const forbidden = this.draft.holds.filter(({ guard }) => guard !== undefined);
+        if (this.declarations.form(path) === '@sum') {
+            return forbidden.map((hold) => changeAt(hold, path)).some(([before, after]) => !isEqual(before, after));
+        }
+        const replaced = forbidden.find((hold) => hold.path === path && hold.batch === undefined)?.before;
+        return isObject(replaced) && local !== undefined && !isEqual(replaced, local);
     }
 
     /** What a retry puts in the place of a deleted value. It must not bring other held changes with it. */

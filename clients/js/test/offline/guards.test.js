@@ -14,6 +14,8 @@ history = { into = "invoice-history" }
 fields = { "/hours" = { merge = "sum" } }
 guards.paid-is-final = { when = ["/stage=paid"], protect = ["/total"], except = ["managers"] }
 guards.no-skipping = { when = ["/state=new"], becomes = ["/state=done"] }
+guards.no-debt = { becomes = ["/hours<0"] }
+guards.kept = { on = ["delete"], when = ["/stage=kept"] }
 guards.archive = { when = ["/stage=archived"] }
 `;
 const keyspace = 'invoices';
@@ -102,6 +104,32 @@ describe('a keyspace with guards and a history', { timeout: 4 * DEADLINE_MS, con
         await expectGuarded(tab, ['/total', 9]);
         const written = (await entriesOf(tab.key)).slice(1).map(({ changes }) => changes.map((one) => one.new));
         assert.deepEqual(written, [['Dented'], ['started'], ['done'], ['paid']]);
+    });
+
+    it('holds the correction of a forbidden sum together with it', async (context) => {
+        const tab = await open(context, { hours: 50 }, { keyspace });
+        tab.disconnect();
+        await tab.edit((invoice) => (invoice.hours = -400));
+        await tab.edit((invoice) => (invoice.hours = 40));
+        assert.deepEqual(await tab.flush(), [['/hours', 'rejected', 40]]);
+        assert.deepEqual((await tab.read()).value.hours, 50);
+        await (await tab.store.held())[0].retry();
+        assert.deepEqual(await tab.flush(), []);
+        assert.deepEqual((await tab.read()).value.hours, 40);
+    });
+
+    it('holds the document that replaces one whose delete is forbidden', async (context) => {
+        const stored = { stage: 'kept', total: 90 };
+        const tab = await open(context, stored, { keyspace });
+        tab.disconnect();
+        await tab.jobs.delete(tab.key);
+        await tab.jobs.update(tab.key, () => ({ stage: 'kept', hours: 1 }));
+        await tab.edit((invoice) => (invoice.hours += 1));
+        const replacement = { stage: 'kept', hours: 2 };
+        assert.deepEqual(await tab.flush(), [['', 'rejected', replacement]]);
+        assert.deepEqual((await tab.read()).value, { title: 'Pump', ...stored });
+        await (await tab.store.held())[0].retry();
+        assert.deepEqual([await tab.flush(), (await tab.read()).value], [[], replacement]);
     });
 
     it('names the guard if the other writer has also changed the field', async (context) => {

@@ -377,6 +377,18 @@ describe('in a page,', { timeout: 4 * DEADLINE_MS }, () => {
             await eventually(() => keysOf(back.jobs), ['old/1', 'old/2']);
         });
 
+        it('shows no document of a lost grant once its edit is held', async (context) => {
+            const token = jwtOf('ada', undefined, 'left');
+            const tab = await open(context, { stage: 'open' }, { keyspace: 'private', name: 'left', token });
+            tab.disconnect();
+            await tab.edit((job) => (job.stage = 'done'));
+            tab.token = jwtOf('ada', undefined, 'joined');
+            await tab.store.close();
+            const options = { keyspace: 'private', name: 'left', token: tab.token };
+            const moved = await open(context, undefined, options);
+            await eventually(async () => [(await moved.store.held()).length, keysOf(moved.jobs)], [1, []]);
+        });
+
         it('keeps few versions of a document while its download never ends', async (context) => {
             const token = admin.sessionToken;
             const part = (id) => {
