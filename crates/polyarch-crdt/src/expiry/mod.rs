@@ -174,6 +174,15 @@ pub fn deadline_of_value(record: &Record, dot: Dot) -> u64 {
     Deadlines::of(record).get(dot)
 }
 
+/// Whether the writes supersede a value that never expires.
+pub fn supersedes_permanent(record: &Record, writes: &[FieldWrite]) -> bool {
+    let deadlines = Deadlines::of(record);
+    writes.iter().filter(|write| write.path.is_of_the_application()).any(|write| {
+        let mut held = record.siblings(&write.path).iter();
+        held.any(|value| write.supersedes.contains(&value.dot) && deadlines.get(value.dot) == NEVER)
+    })
+}
+
 /// The deletes that remove the values that expired by `now_ms`, and the expiries that then cover nothing.
 pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
     garbage_with(record, now_ms, Objects::Fragments)

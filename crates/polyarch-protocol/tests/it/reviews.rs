@@ -1,6 +1,7 @@
 //! Reviews of conflicts: which client may resolve those of a key, and which review records no node may write.
 
 use bytes::Bytes;
+use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Supersede, Written};
 use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
 use polyarch_protocol::edit::Action;
@@ -8,7 +9,7 @@ use polyarch_protocol::limits::wire;
 use polyarch_protocol::{Input, KeyspaceId};
 
 use crate::ledger::settled_in_log_of;
-use crate::support::{Node, config};
+use crate::support::{Cluster, Node, commit_of, config, with_ttl};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -93,4 +94,27 @@ fn a_write_to_an_lww_key_during_a_review_is_not_replaced_by_the_resolution() {
     let entries = settled_in_log_of(&node);
     let values = entries.iter().flat_map(|entry| entry.fields()).flat_map(|(_, values)| values);
     assert_eq!(values.map(|value| Some(value.dot)).collect::<Vec<_>>(), [meanwhile, decided]);
+}
+
+#[test]
+fn the_resolution_of_a_field_expires_only_if_all_its_values_did() {
+    for (ttl_ms, remaining) in [(None, 1), (Some(MINUTE_MS), 0)] {
+        let mut cluster = Cluster::upgraded(2);
+        cluster.nodes[0].create_keyspace("d", KeyspaceKind::Doc).unwrap();
+        cluster.settle();
+        cluster.isolate(&[1]);
+        let put = |text: &'static str| commit_of("d/k", Action::Put(text.into()));
+        cluster.commit(0, with_ttl(put(r#"{"plan": "paid"}"#), "d/k", ttl_ms)).unwrap();
+        cluster.commit(1, with_ttl(put(r#"{"plan": "trial"}"#), "d/k", Some(MINUTE_MS))).unwrap();
+        cluster.heal();
+        cluster.live_ms(5_000);
+        let action = Action::Patch(r#"{"plan": "paid"}"#.into());
+        let action = ReviewAction::Resolve { action, supersede: Supersede::Held };
+        let review = ReviewRequest { keyspace: "d".to_owned(), key: "k".into(), action };
+        let request = cluster.nodes[0].ask(|tag| Input::Review(tag, "ada".to_owned(), review));
+        cluster.nodes[0].written(request).expect("nobody has claimed it");
+        let record = cluster.nodes[0].record("d/k");
+        assert_eq!(record.siblings(&"/plan".into()).len(), 1);
+        assert_eq!(record.visible(u64::MAX - 1).siblings(&"/plan".into()).len(), remaining, "{ttl_ms:?}");
+    }
 }

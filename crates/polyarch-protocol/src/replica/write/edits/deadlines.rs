@@ -164,8 +164,12 @@ impl<S: Storage> Editor<'_, S> {
         for (key, Planned { update, keeps_expired }) in updates {
             let record = self.staged.shared_stored(&key)?;
             let writes = writes.remove(&key).unwrap_or_default();
-            // An absent document has no deadline to set or to inherit. Its remnant keeps its own.
             let update = match update {
+                // The deadline of the document can be that of the value which the reviewer rejects.
+                Update::Renew if writer == Writer::Reviewer && expiry::supersedes_permanent(&record, &writes) => {
+                    Update::None
+                }
+                // An absent document has no deadline to set or to inherit. Its remnant keeps its own.
                 Update::Renew if writer != Writer::Reviewer && self.is_remnant(&key, &record) => Update::None,
                 Update::All(_) if writes.is_empty() && self.is_remnant(&key, &record) => continue,
                 update => update,
