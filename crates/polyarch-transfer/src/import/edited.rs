@@ -1,9 +1,12 @@
 //! The import of an edited export: it writes only the edited cells, and only if their fields are as they were exported.
 
+use std::collections::BTreeMap;
+
 use polyarch_client::{Action, Batch, Edit, Error, KeyspaceKind, Record, Refusal, Supersede};
-use polyarch_crdt::document::{self, member_at};
+use polyarch_crdt::document::{self, Declarations, is_within, member_at};
 use serde_json::Value;
 
+use super::damage::{damage, is_rounded};
 use super::target::{Outcome, Target};
 use crate::bulk::places;
 use crate::bulk::preview::described;
@@ -15,10 +18,6 @@ use crate::text::quoted;
 
 /// A key that changes during this many attempts is left to the operator.
 const ATTEMPTS_MAX: usize = 8;
-/// A spreadsheet can save a fraction with 9 digits, and an integer with 15.
-const FRACTION_ERROR_MAX: f64 = 1e-9;
-const INTEGER_ERROR_MAX: f64 = 1e-14;
-const SHOWN_DIGITS_MAX: usize = 10;
 
 /// An exported row as the file has it now.
 pub(super) struct EditedRow {
@@ -41,7 +40,7 @@ impl EditedRow {
     }
 
     /// Fails with the conflict.
-    fn merge(&self, before: &Value) -> Result<Merged, String> {
+    fn merge(&self, before: &Value, declarations: &Declarations) -> Result<Merged, String> {
         let present = fields(before);
         let mut merged = Merged { value: before.clone(), has_rounded: false };
         let mut edited: Vec<_> = self.edited().collect();
@@ -58,6 +57,12 @@ impl EditedRow {
             let place = if path.is_empty() { "its value".to_owned() } else { quoted(path) };
             if !self.base.had(path, old) || (old.is_none() && !is_emptied) {
                 return Err(format!("{place} was changed to {} after the export", described(held)));
+            }
+            let mut objects = path.match_indices('/').map(|(end, _)| &path[..end]);
+            if let Some(whole) = objects.find(|object| declarations.is_whole(object))
+                && let Some(other) = self.changed_within(whole, &present)
+            {
+                return Err(format!("{} was changed after the export, and is one value with {place}", quoted(other)));
             }
             if let Some(damage) = new.and_then(|new| damage(old, new)) {
                 return Err(format!("{place} would become {}, {damage}", described(new)));
@@ -79,6 +84,17 @@ impl EditedRow {
         }
         Ok(merged)
     }
+
+    /// A field of an object whose present value is neither the exported one nor that of its cell.
+    fn changed_within<'a>(&'a self, object: &str, present: &'a BTreeMap<String, &Value>) -> Option<&'a str> {
+        let columns = self.cells.iter().map(|(path, _)| &**path);
+        let mut paths = columns.chain(present.keys().map(String::as_str)).filter(|path| is_within(path, object));
+        paths.find(|path| {
+            let value = present.get(*path).copied();
+            let is_in_cell = self.cells.iter().any(|(own, cell)| **own == **path && cell.as_ref() == value);
+            !self.base.had(path, value) && !is_in_cell
+        })
+    }
 }
 
 /// Removes a field, and the objects above it that have no other.
@@ -90,39 +106,6 @@ fn remove(document: &mut Value, path: &str) -> Result<(), String> {
     places::take(document, path)?;
     let is_empty = member_at(document, outer).and_then(Value::as_object).is_some_and(serde_json::Map::is_empty);
     if is_empty { remove(document, outer) } else { Ok(()) }
-}
-
-/// Why a new value is more likely the work of the spreadsheet than of its user.
-fn damage(old: Option<&Value>, new: &Value) -> Option<&'static str> {
-    let text = new.as_str()?;
-    let is_error = text.starts_with('#') && (text.ends_with(['!', '?']) || ["#N/A", "#NV"].contains(&text));
-    let marks = |text: &str| text.matches('?').count();
-    match old {
-        _ if is_error && !text.contains(char::is_lowercase) => Some("which is the error of a formula"),
-        Some(Value::Number(_) | Value::Bool(_) | Value::Array(_)) => {
-            Some("which is text; change its type with `polyarch patch`")
-        }
-        Some(Value::String(old))
-            if marks(text) > marks(old) && old.chars().any(|c| c > '\u{ff}' && !text.contains(c)) =>
-        {
-            Some("which has lost letters; save the file as UTF-8")
-        }
-        _ => None,
-    }
-}
-
-/// Whether a value only lacks the last digits of a long number, or the seconds of a time.
-fn is_rounded(old: &Value, new: &Value) -> bool {
-    let time = |value: &Value| value.as_str()?.parse::<jiff::Timestamp>().ok().map(|time| time.as_second());
-    if let Some((exact, saved)) = time(old).zip(time(new)) {
-        return [exact, exact - exact.rem_euclid(60)].contains(&saved);
-    }
-    let digits = |value: &Value| value.to_string().replace('.', "").trim_end_matches('0').len();
-    let Some((exact, saved)) = old.as_f64().zip(new.as_f64()) else { return false };
-    let error_max = if old.is_f64() { FRACTION_ERROR_MAX } else { INTEGER_ERROR_MAX };
-    digits(old) > SHOWN_DIGITS_MAX
-        && digits(new) < digits(old)
-        && (exact - saved).abs() <= error_max * exact.abs().max(1.0)
 }
 
 impl Target {
@@ -149,7 +132,7 @@ impl Target {
             return Ok(Outcome::Conflict("it has concurrent values; resolve them first".to_owned()));
         };
         let before = self.value_of(text);
-        let Merged { value: after, has_rounded } = match row.merge(&before) {
+        let Merged { value: after, has_rounded } = match row.merge(&before, &self.declarations) {
             Ok(merged) => merged,
             Err(cause) => return Ok(Outcome::Conflict(cause)),
         };
@@ -194,7 +177,9 @@ mod tests {
         let base = Base::parse(Origin::TEST, b"k", &Base::cell(Origin::TEST, b"k", &fields(exported))).unwrap();
         let cell = |(path, value): (&String, &Value)| (path[..].into(), (!value.is_null()).then(|| value.clone()));
         let row = EditedRow { base, cells: cells.as_object().unwrap().iter().map(cell).collect() };
-        row.merge(present).map(|merged| merged.value)
+        let mut declarations = Declarations::default();
+        declarations.forms.push(("/address".parse().unwrap(), document::Form::Whole));
+        row.merge(present, &declarations).map(|merged| merged.value)
     }
 
     #[test]
@@ -235,6 +220,21 @@ mod tests {
         let edited = merged(&stored, &json!({"/n": 12_345_678.9, "/v": "1.10"}), &stored).unwrap();
         assert_eq!([&edited["n"], &edited["v"]], [&json!(12_345_678.9), &json!("1.10")]);
         assert!(merged(&json!("a"), &json!({"": null}), &json!("a")).is_err());
+    }
+
+    #[test]
+    fn an_edit_of_a_changed_whole_object_is_a_conflict() {
+        let exported = json!({"address": {"city": "Rome", "street": "Via Po"}, "n": 1});
+        let cells = json!({"/address/city": "Rome", "/address/street": "Corso"});
+        for address in [
+            json!({"city": "Paris", "street": "Via Po"}),
+            json!({"street": "Via Po"}),
+            json!({"city": "Rome", "street": "Via Po", "floor": 2}),
+        ] {
+            assert!(merged(&exported, &cells, &json!({"address": address})).unwrap_err().contains("one value"));
+        }
+        let present = json!({"address": exported["address"], "n": 2});
+        assert_eq!(merged(&exported, &cells, &present).unwrap()["address"]["street"], "Corso");
     }
 
     #[test]

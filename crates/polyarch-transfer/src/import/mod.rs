@@ -7,6 +7,7 @@
 //!
 //! `stream` imports one Redis stream without a file.
 
+mod damage;
 mod edited;
 mod merge;
 mod pipeline;

@@ -120,6 +120,9 @@ impl Column {
     }
 
     fn number(&mut self, cell: &str, typing: &Typing) -> Result<Option<Value>, String> {
+        if self.declared == Some(ValueType::Integer) {
+            check_has_all_digits(cell)?;
+        }
         let currency = cell.chars().find(|sign| CURRENCIES.contains(sign));
         if currency.is_some_and(|sign| *self.currency.get_or_insert(sign) != sign) {
             return Err(format!("{} has another currency than the earlier rows", quoted(cell)));
@@ -267,6 +270,17 @@ fn names(columns: &[Column], is_named: impl Fn(&Column) -> bool) -> Option<Strin
     (!names.is_empty()).then(|| names.join(", "))
 }
 
+/// Rejects `4.00638E+12`, which is how a spreadsheet saves an integer of 12 or more digits.
+pub(super) fn check_has_all_digits(cell: &str) -> Result<(), String> {
+    let Some((digits, exponent)) = cell.split_once("E+") else { return Ok(()) };
+    let is_long = exponent.parse::<u8>().is_ok_and(|exponent| exponent >= 11);
+    if is_long && digits.replace(',', ".").parse::<f64>().is_ok_and(|digits| (1.0..10.0).contains(&digits.abs())) {
+        let remedy = "format its column as text, and enter it again";
+        return Err(format!("{} looks like a number that a spreadsheet has rounded; {remedy}", quoted(cell)));
+    }
+    Ok(())
+}
+
 /// A JSON number, or a decimal string if that would lose digits.
 pub(crate) fn exact_number(text: &str) -> Option<Value> {
     let exact = Decimal::parse(text.as_bytes())?;
@@ -382,6 +396,13 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_rounded_number_is_no_integer() {
+        let read = |text: &str, wanted| converted("/a", text.into(), wanted, &Typing::default(), None);
+        assert!(read("4.00638E+12", ValueType::Integer).unwrap_err().contains("rounded"));
+        assert!(read("6.02E+23", ValueType::Number).is_ok());
     }
 
     #[test]

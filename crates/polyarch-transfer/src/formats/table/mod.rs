@@ -17,7 +17,7 @@ use csv::ByteRecord;
 use polyarch_model::plural;
 use serde::Serializer as _;
 
-use self::cells::{Column, Typing, check_marks, numeric_names, remedy, time_notes};
+use self::cells::{Column, Typing, check_has_all_digits, check_marks, numeric_names, remedy, time_notes};
 use self::footer::Body;
 use self::header::{Header, is_named, is_total, line_at, name_of};
 use self::rows::Rows;
@@ -292,6 +292,9 @@ impl Columns {
         }
         if let Some(at) = self.keys.iter().find(|at| self.keys.len() > 1 && cells[**at].is_empty()) {
             return Err(InputError::new(line, format_args!("column {} of the key is empty", quoted(&self.names[*at]))));
+        }
+        for at in &self.keys {
+            check_has_all_digits(name_of(&cells[*at])).map_err(|cause| InputError::new(line, cause))?;
         }
         let parts: Result<Vec<Bytes>, _> = self.keys.iter().map(|at| checked_key(cell(*at))).collect();
         self.records += 1;
