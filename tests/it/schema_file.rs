@@ -104,6 +104,7 @@ fn a_dry_run_fails_where_the_real_run_does() {
         ("fields.'/x' = 'number'", 2, "a table such as"),
         ("[keyspaces.z]\nkind = 'doc'\ncertified = true", 3, "needs voters"),
         ("[keyspaces.z]\nkind = 'doc'\nid_increment = 0", 2, "at least 1"),
+        ("[keyspaces.redis-1]\nkind = 'redis'\ncertified = true\nmax_bytes = 9", 2, "cannot have `max_bytes`"),
         ("[keyspaces.'z z']\nkind = 'doc'", 2, "z z"),
     ] {
         let text = format!("[keyspaces.orders]\nkind = 'doc'\n{settings}");

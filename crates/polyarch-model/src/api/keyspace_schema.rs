@@ -236,6 +236,8 @@ impl KeyspaceSchema {
             Some("a certified keyspace has no concurrent writes, so it cannot have `merge`, `rule` or `require`")
         } else if self.is_certified && !matches!(self.kind, Some(KeyspaceKind::Lww | KeyspaceKind::Doc) | None) {
             Some("a certified keyspace needs the kind lww, doc or redis")
+        } else if self.is_certified && is_redis && self.max_bytes.is_some() {
+            Some("a certified database cannot have `max_bytes`")
         } else if self.sequence.capacity() == 0 {
             Some("`id_increment` must be at least 1, and at most `id_span`")
         } else if is_redis && (DatabaseId::named(name).is_none() || self.sequence != Sequence::default()) {
