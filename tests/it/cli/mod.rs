@@ -99,6 +99,11 @@ fn siblings_are_resolved_with_a_context(cluster: &Cluster) {
     let settled = cluster.polyarch(["get", "notes", "cart", "--node", &at_2]).ok();
     assert_eq!(settled.text(), "plums\napples and pears\n", "what the context did not name stays");
     cluster.polyarch(["put", "notes", "other", "v", "--context", context]).exits(3).says("context");
+    cluster.at(2, "keyspace create latest --kind lww").ok();
+    let absent = cluster.at(2, "get latest k --json").json();
+    let context = absent["context"].as_str().unwrap();
+    cluster.at(2, &format!("put latest k v --context {context}")).ok().says("--if-unchanged");
+    cluster.at(2, "keyspace drop latest --yes").ok();
     cluster.polyarch(["put", "notes", "cart", "v", "--context", "???"]).exits(2).says("--context");
     for nothing in ["", "null", "None"] {
         let put = cluster.polyarch(["put", "notes", "cart", "v", "--context", nothing]).exits(2);

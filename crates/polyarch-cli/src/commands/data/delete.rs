@@ -95,6 +95,7 @@ impl Delete {
         connection.run(async |connection| {
             let batch = self.write.session(&connection.client)?.batch().delete_with(&self.keyspace, key, supersede);
             let written = self.write.commit_and_print(conditions.add_to(batch, &self.keyspace, key)).await?;
+            self.seen.note_if_ineffective(&connection.client, &self.keyspace).await;
             written.dot.map(|_| ()).ok_or_else(|| key_not_found(&self.keyspace, key))
         })
     }

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use polyarch_client::{Record, Supersede};
+use polyarch_client::{Client, KeyspaceKind, Record, Supersede};
 use polyarch_protocol::limits::wire;
 
 use super::context::parse_context;
@@ -108,7 +108,7 @@ pub(crate) struct RecordPlace {
 /// The context of an earlier read.
 #[derive(Debug, Args)]
 pub(super) struct Seen {
-    /// Affect only the values that a read returned: the "context" of `get --json`, or @FILE to read it from a file
+    /// In mv and doc, affect only the values that a read returned: the "context" of `get --json`, or @FILE to read it from a file
     #[arg(long)]
     context: Option<String>,
     /// Replace all values that the node has, also in a strict keyspace
@@ -145,6 +145,14 @@ impl Seen {
             Some(context) => parse_context("--context", context).map(Supersede::Shown),
             None if nothing_seen => Ok(Supersede::Nothing),
             None => Ok(Supersede::Held),
+        }
+    }
+
+    /// A context does not protect the later writes of an `lww` key.
+    pub(super) async fn note_if_ineffective(&self, client: &Client, keyspace: &str) {
+        let is_of_a_read = self.context.as_deref().is_some_and(|context| context != "*");
+        if is_of_a_read && matches!(super::text::kind_of(client, keyspace).await, Ok(KeyspaceKind::Lww)) {
+            note("in an lww keyspace, a write with --context also replaces later values; --if-unchanged fails instead");
         }
     }
 }
@@ -220,6 +228,7 @@ impl Put {
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
             let batch = session.batch().put_with(keyspace, key, value, supersede);
             self.store.commit(batch, conditions, keyspace, key).await?;
+            self.seen.note_if_ineffective(&session, keyspace).await;
             if self.seen.context.is_some() {
                 open_conflicts::note_unresolved_among(&session, &[(keyspace.as_str(), key)]).await;
             }
