@@ -70,3 +70,26 @@ fn a_renewal_reaches_a_member_without_its_files_and_outlasts_a_restart() {
     cluster.wait_until_equal_in("shop-b", &[1, 2]);
     assert_eq!(expiry(&cluster), renewed);
 }
+
+#[test]
+fn after_a_restore_a_replaced_machine_is_revoked_again_and_a_newer_site_keeps_its_key() {
+    let mut cluster = Cluster::start_holding(&["shop-*"], "");
+    let directory = cluster.directory().display().to_string();
+    let site = |cluster: &Cluster, line: &str| cluster.at(1, &format!("site {line} --dir {directory}"));
+    let revoked = |cluster: &Cluster| cluster.at(1, "certs revoked").ok().text();
+    site(&cluster, &format!("invite shop-a --out {directory}/first")).ok();
+    let image = cluster.node(1).stop_and_take_image();
+    cluster.node(1).serve();
+    site(&cluster, &format!("invite shop-a --replace --out {directory}/second")).ok();
+    site(&cluster, &format!("invite shop-b --out {directory}/third")).ok();
+    let stolen = revoked(&cluster);
+    assert_eq!(stolen.lines().count(), 1);
+
+    cluster.node(1).stop();
+    cluster.node(1).restore_image(&image);
+    cluster.node(1).serve();
+    site(&cluster, &format!("invite shop-b --replace --out {directory}/fourth")).exits(3).says("--also shop-b");
+    assert_eq!(revoked(&cluster), "");
+    site(&cluster, "revoke shop-a").ok().says("an earlier machine");
+    assert!(revoked(&cluster).contains(&stolen));
+}

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use polyarch_client::{Client, MemberStatus, NodeAddress, PlacementName, SiteRow, SiteState, StatusView, Topology};
+use polyarch_client::{
+    Client, Error, MemberStatus, NodeAddress, PlacementName, Refusal, SiteRow, SiteState, StatusView, Topology,
+};
 use polyarch_node::{Invitation, InvitationDraft};
-use polyarch_protocol::enrolment::{Restriction, SiteRecord};
+use polyarch_protocol::enrolment::{InvitationName, Restriction, SiteRecord};
 use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue_gateway, issue_holder, issue_restricted};
 use polyarch_transport::{ClientName, Host, PlacementPattern, describe_all};
 use serde_json::json;
@@ -175,6 +177,9 @@ impl InvitationArguments {
             ))
             .hint(format_args!("pass --also {name}")));
         }
+        if patterns.iter().any(|pattern| pattern.matches(name)) && !created.contains(&name) {
+            check_is_held(client, name, server_id).await?;
+        }
         // The placements come first, because the hubs' certificates may not permit them.
         for placement in created {
             if !client.create_placement(placement).await? {
@@ -186,7 +191,10 @@ impl InvitationArguments {
         }
         let mut hosts = self.hosts.clone();
         if self.replace {
-            client.revoke(revoke::of_file(&former, client.cluster())?).await?;
+            let revocation = revoke::of_file(&former, client.cluster())?;
+            self.site.revoke_replaced(client, &revocation.holder).await?;
+            client.revoke(revocation.clone()).await?;
+            self.site.add_replaced(&revocation)?;
             if hosts.is_empty() {
                 hosts = self.site.gateway_hosts()?;
             }
@@ -235,6 +243,18 @@ impl InvitationArguments {
         let days = counted(self.days.into(), "day");
         note(&format!("{name} is member {server_id}. Within {days}, run there: polyarch start {}", shell_word(file)));
         Ok(())
+    }
+}
+
+/// An invitation is sealed with a secret of the site's placement. This must fail before the former key is revoked.
+async fn check_is_held(client: &Client, name: &PlacementName, server_id: u32) -> Result<(), Failure> {
+    let probe = InvitationName::new(server_id, true, &[0; 32], 0).to_string();
+    match client.invitation_secret(probe, Some(name.to_string()), None).await {
+        Err(Error::Refused(Refusal::NotJoined)) => Err(Failure::refused(format_args!(
+            "the hub has no copy of `{name}`; nothing was changed"
+        ))
+        .hint(format_args!("start the site's machine, which sends its data. If that is gone, add --also {name}"))),
+        result => Ok(result.map(drop)?),
     }
 }
 

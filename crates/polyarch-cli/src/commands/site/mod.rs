@@ -7,6 +7,7 @@ mod convert;
 mod invitation;
 mod invite;
 mod list;
+mod replaced;
 mod revoke;
 mod start;
 mod tills;

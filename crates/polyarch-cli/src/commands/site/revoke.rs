@@ -24,6 +24,9 @@ The site's users are all users of its own placement, and the root's user of its 
 stays. `polyarch site invite --replace` invites a new machine. If the old machine dials again, the hubs raise the alarm \
 revoked-machine, because it may have writes that they are missing.
 
+The command also revokes the keys of the site's earlier machines, which are valid again after the restore of an older \
+backup. The CA's directory lists them in site-NAME.replaced.
+
 The command readmits the profile's hubs to the site's placements, whoever has drained or removed them. It warns of each \
 user, member and setting that the site has changed there or in the root, and names the way to revert it.
 
@@ -58,6 +61,7 @@ impl Revoke {
         let root = connection.client.session();
         let revocation = revoke::of_file(&file, root.cluster())?;
         let (_, status) = connection.member_status().await?;
+        self.site.revoke_replaced(&root, &revocation.holder).await?;
         if root.revoke(revocation.clone()).await?.dot.is_none() {
             let hint =
                 "if the site was replaced since then, use the directory in which `site invite --replace` has run";
