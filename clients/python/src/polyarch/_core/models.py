@@ -22,6 +22,8 @@ class Member(NamedTuple):
     """Whether the program assigned the field, as far as the model knows."""
     has_factory: bool = False
     is_compared: bool = True
+    aliases: tuple[str, ...] = ()
+    """The names from which the model reads the field, in the order in which it tries them."""
 
 
 def unwrapped(value: Any) -> Any:
@@ -43,7 +45,8 @@ def members(value: Any) -> list[Member] | None:
     for name, info in type(value).model_fields.items():
         is_explicit = name in value.model_fields_set
         json_name = info.serialization_alias or name
-        result.append(Member(name, json_name, vars(value).get(name), is_explicit, info.default_factory is not None))
+        has_factory = info.default_factory is not None
+        result.append(Member(name, json_name, vars(value).get(name), is_explicit, has_factory, True, aliases_of(info)))
     return result + [Member(name, name, one) for name, one in (value.model_extra or {}).items()]
 
 
@@ -53,7 +56,13 @@ def dataclass_members(value: Any) -> Iterator[Member]:
         info = infos.get(field.name, field.default)
         json_name = getattr(info, "serialization_alias", None) or field.name
         has_factory = field.default_factory is not dataclasses.MISSING or bool(getattr(info, "default_factory", None))
-        yield Member(field.name, json_name, getattr(value, field.name, None), False, has_factory, field.compare)
+        member = getattr(value, field.name, None)
+        yield Member(field.name, json_name, member, False, has_factory, field.compare, aliases_of(info))
+
+
+def aliases_of(info: Any) -> tuple[str, ...]:
+    choices = getattr(getattr(info, "validation_alias", None), "choices", ())
+    return tuple(one for one in choices if isinstance(one, str))
 
 
 def members_in_json(value: Any, plain: dict[str, Any]) -> dict[str, Member]:

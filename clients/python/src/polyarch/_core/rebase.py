@@ -90,12 +90,15 @@ class Rebase:
         result = dict(stored)
         for name in before | after:
             member = found.get(name)
-            if member and name not in stored and must_be_stored(member, after[name]):
+            # A renamed field keeps its stored name, which older programs and the declarations know.
+            aliases = (one for one in member.aliases if one not in before) if member else ()
+            held = name if name in stored else next((one for one in aliases if one in stored), name)
+            if member and held not in stored and must_be_stored(member, after[name]):
                 result[name] = self._moved_or_new(after[name], member.value)
                 continue
             child = member.value if member else None
-            source = self._elements.get(id(child)) or Element(child, stored.get(name, ABSENT), before.get(name, ABSENT))
-            result[name] = self._edit(source.stored, source.before, after.get(name, ABSENT), child)
+            source = self._elements.get(id(child)) or Element(child, stored.get(held, ABSENT), before.get(name, ABSENT))
+            result[held] = self._edit(source.stored, source.before, after.get(name, ABSENT), child)
         return {name: one for name, one in result.items() if one is not ABSENT}
 
     def _array(self, stored: list[Any], before: list[Any], after: list[Any], value: Any) -> Any:
