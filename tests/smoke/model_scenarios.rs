@@ -168,3 +168,49 @@ async fn a_restored_form_does_not_write_an_unchanged_hash_set() {
     posts.save(form).await.unwrap();
     assert_eq!(json!(posts.read("a").await.unwrap()), json!({"title": "New", "tags": [], "order": [2, 1]}));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_addition_starts_from_the_default_of_the_model() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let orders = cluster.client(1).ensure::<new::Order>(ORDERS).await.unwrap();
+    orders.keyspace().put("a", r#"{"title": "Tea"}"#).await.unwrap();
+    for expected in [9, 8] {
+        orders.add("a", "stock", -1).await.unwrap();
+        assert_eq!(json!(orders.get("a").await.unwrap())["stock"], expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn additions_inside_an_absent_object_keep_its_default() {
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    struct Wallet {
+        currency: String,
+        #[serde(default)]
+        #[schemars(extend("x-merge" = "sum"))]
+        credit: i64,
+    }
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    struct Customer {
+        name: String,
+        #[serde(default = "welcome")]
+        wallet: Wallet,
+    }
+    fn welcome() -> Wallet {
+        Wallet { currency: "EUR".to_owned(), credit: 10 }
+    }
+    let cluster = TestCluster::start(2).await.unwrap();
+    let paris = cluster.client(1).ensure::<Customer>("customers").await.unwrap();
+    paris.keyspace().put("old", r#"{"name": "A"}"#).await.unwrap();
+    paris.keyspace().put("own", r#"{"name": "A", "wallet": {"currency": "GBP"}}"#).await.unwrap();
+    cluster.cut(2).await.unwrap();
+    let rome = cluster.client(2).ensure::<Customer>("customers").await.unwrap();
+    for key in ["old", "own"] {
+        paris.add(key, "/wallet/credit", -1).await.unwrap();
+        rome.add(key, "/wallet/credit", -2).await.unwrap();
+    }
+    cluster.heal(2).await.unwrap();
+    for (key, currency, credit) in [("old", "EUR", 7), ("own", "GBP", -3)] {
+        let read = rome.read(key).await.unwrap().unwrap();
+        assert_eq!((&*read.wallet.currency, read.wallet.credit, read.conflicts().len()), (currency, credit, 0));
+    }
+}

@@ -361,9 +361,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /**
-     * Adds an amount, which can be negative, to a number that is declared as `@sum`. An absent number is 0. The amount
-     * counts once, as the exact decimal that it prints. `path` is the name of a member or a JSON Pointer, or begins
-     * with an `elementPath`.
+     * Adds an amount, which can be negative, to a number that is declared as `@sum`. An absent number is the default of
+     * the model, or 0. The amount counts once, as the exact decimal that it prints. `path` is the name of a member or a
+     * JSON Pointer, or begins with an `elementPath`.
      */
     async add(key: Data, path: string, amount: number | bigint): Promise<void> {
         checkSurplus(arguments[3]);
@@ -453,10 +453,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         }
         const field: FieldInput = { path: pointerOf(path), add: amount };
         const pattern = withWildcards(field.path);
-        for (const [outer, value] of Object.entries(this.#model?.defaultsAt([pattern]) ?? {})) {
-            const start = valueAt(value, pattern.slice(outer.length));
-            if (typeof start === 'number' || isDecimal(start)) field.default ??= stringify(start);
-        }
+        const start = this.#model?.defaultsAt([pattern])[pattern];
+        if (typeof start === 'number' || isDecimal(start)) field.default = stringify(start);
+        field.object_defaults = this.#model?.objectDefaults(field.path);
         return { ...this.place(key), fields: [field] };
     }
 
@@ -482,7 +481,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** @internal */
     setting(key: Data, path: string, value: JsonInput): EditInput {
-        return { ...this.place(key), fields: [{ path: pointerOf(path), value: stringify(value, path) }] };
+        const field: FieldInput = { path: pointerOf(path), value: stringify(value, path) };
+        field.object_defaults = this.#model?.objectDefaults(field.path);
+        return { ...this.place(key), fields: [field] };
     }
 
     /** @internal */

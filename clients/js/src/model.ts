@@ -1,6 +1,7 @@
 // The model of a handle: its defaults, its strings, and the stored members that it does not have.
 
 import { isEqual, member } from './difference.js';
+import { withWildcards } from './elements.js';
 import { InvalidValueError } from './errors.js';
 import { copyOf, isObject, type JsonObject, parse, pointer, stringify, unescaped } from './json.js';
 import type { Types } from './numbers.js';
@@ -82,6 +83,20 @@ export class DocumentModel {
                 if (isTime || !isEqual(shape.default, shapeAt(this.#laterShape(), path).default)) continue;
                 defaults[path] = shape.default as JsonObject;
             }
+        }
+        return defaults;
+    }
+
+    /** The JSON text of those defaults of the objects above a field that their own fields do not imply. */
+    objectDefaults(path: string): Record<string, string> | undefined {
+        const parts = path.split('/');
+        let defaults: Record<string, string> | undefined;
+        for (let end = 2; end < parts.length; end++) {
+            const outer = parts.slice(0, end).join('/');
+            const shape = shapeAt(this.#shape, withWildcards(outer));
+            if (!isObject(shape.default)) continue;
+            if (Object.entries(shape.default).every(([name, one]) => isEqual(one, shape.child(name).default))) continue;
+            defaults = { ...defaults, [outer]: stringify(shapeAt(this.#laterShape(), withWildcards(outer)).default) };
         }
         return defaults;
     }

@@ -100,6 +100,7 @@ export interface FieldInput {
     value?: string;
     add?: number | bigint;
     default?: string;
+    object_defaults?: { [path: string]: string };
 }
 
 export interface EditInput extends KeyText, ValueText {

@@ -77,6 +77,18 @@ it('reads, queries and additions use the defaults', async () => {
     assert.equal((await orders.get('a')).value.stock, 9);
 });
 
+it('a write inside an absent object keeps its default', async () => {
+    const credit = z.int().meta({ 'x-merge': 'sum' }).default(0);
+    const wallet = z.object({ currency: z.string(), credit }).default({ currency: 'EUR', credit: 10 });
+    const customers = await paris.ensure('customers', z.object({ name: z.string(), wallet }));
+    const stored = { add: {}, own: { wallet: { currency: 'GBP' } }, set: {} };
+    for (const key of Object.keys(stored)) await paris.documents('customers').put(key, { name: 'A', ...stored[key] });
+    for (const key of ['add', 'own']) await customers.add(key, '/wallet/credit', -1);
+    await customers.set('set', '/wallet/currency', 'GBP');
+    const wallets = (await collect(customers.scan())).map(([, { value }]) => Object.values(value.wallet).sort());
+    assert.deepEqual(wallets, [[9, 'EUR'], [-1, 'GBP'], [10, 'GBP']]);
+});
+
 it('a generated default is new for each object, and is stored by the next edit', async () => {
     const id = z.string().default(randomUUID);
     const Note = z.object({ id, title: z.string(), parts: z.array(z.object({ id })) });

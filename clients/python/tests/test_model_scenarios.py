@@ -6,7 +6,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Literal
 
-from pydantic import BaseModel, Field
+from pydantic import AliasChoices, BaseModel, Field
 
 from polyarch.testing import TestCluster
 
@@ -90,3 +90,36 @@ def test_two_versions_of_a_model_give_each_scenario_its_result():
                 read = client.documents("orders", New).get(scenario["name"])
                 outcome = (read.key, read.json, read.conflicts, [remnant.path for remnant in read.remnants])
                 assert outcome == (scenario["name"], scenario["result"], {}, scenario.get("remnants", []))
+
+
+class Wallet(BaseModel):
+    currency: str = "USD"
+    credit: int = Field(0, json_schema_extra={"x-merge": "sum"})
+
+
+class Customer(BaseModel):
+    name: str
+    wallet: Wallet = Wallet(currency="EUR", credit=10)
+    mobile: str = Field("", validation_alias=AliasChoices("mobile", "phone"))
+
+
+def test_a_write_inside_an_absent_object_keeps_its_default():
+    with TestCluster(1) as cluster, cluster.client(1) as client:
+        customers = client.ensure("customers", Customer)
+        old = {"name": "A"}
+        client.documents("customers").put_many({"add": old, "set": old, "own": old | {"wallet": {"currency": "GBP"}}})
+        customers.add("add", "/wallet/credit", -1)
+        customers.set("set", "/wallet/currency", "GBP")
+        customers.add("own", "/wallet/credit", -1)
+        wallets = [customers.get(key).value.wallet for key in ("add", "set", "own")]
+        assert [(one.currency, one.credit) for one in wallets] == [("EUR", 9), ("GBP", 10), ("GBP", -1)]
+
+
+def test_a_renamed_field_keeps_its_stored_name():
+    with TestCluster(1) as cluster, cluster.client(1) as client:
+        customers = client.ensure("customers", Customer)
+        client.documents("customers").put("a", {"name": "A", "phone": "1"})
+        customers.update("a", lambda customer: customer.model_copy(update={"name": "B"}))
+        assert customers.get("a").json == {"name": "B", "phone": "1"}
+        customers.update("a", lambda customer: customer.model_copy(update={"mobile": "2"}))
+        assert customers.get("a").json == {"name": "B", "phone": "2"}

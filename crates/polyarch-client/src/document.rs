@@ -277,8 +277,12 @@ pub(crate) fn setting(path: &str, value: Option<&Value>) -> Action {
 }
 
 pub(crate) fn adding(path: &str, amount: &Value) -> Action {
+    Action::SetFields(vec![addition(path, amount)])
+}
+
+pub(crate) fn addition(path: &str, amount: &Value) -> FieldEdit {
     let path = document::sums::totals_field(&field_pointer(path));
-    Action::SetFields(vec![FieldEdit { path, put: Some(document::text(amount)) }])
+    FieldEdit { path, put: Some(document::text(amount)) }
 }
 
 /// Rejects a change of a field with an open conflict. Its write would replace values that the caller has not seen.
@@ -305,7 +309,7 @@ fn differs_at(before: &Value, after: &Value, path: &FieldPath) -> bool {
 }
 
 /// A name with a dot stays as it is, and the node rejects it: the caller may mean a nested field.
-fn field_pointer(path: &str) -> String {
+pub(crate) fn field_pointer(path: &str) -> String {
     if path.contains('.') { path.to_owned() } else { pointer(path) }
 }
 

@@ -16,7 +16,7 @@ from ._core.amounts import Number, json_number
 from ._core.calls import Call
 from ._core.codec import T
 from ._core.concern import await_concern, with_concern
-from ._core.defaults import default_number, default_numbers, with_defaults, with_emptied
+from ._core.defaults import default_numbers, digits_of, object_defaults, own_default, with_defaults, with_emptied
 from ._core.effects import Steps
 from ._core.elements import differs_at, is_in_array, with_wildcards
 from ._core.fields import ABSENT, difference, dump, enters_array, field_edit, is_within, overlaps
@@ -514,13 +514,14 @@ class Documents(Queries[F, T, Document[T]]):
 
     def _addition(self, path: str, amount: Number) -> Json:
         addition: Json = {"path": self._pointer(path), "add": json_number(amount)}
-        if default := default_number(self._codec.model, addition["path"]):
+        if default := digits_of(own_default(self._codec.model, addition["path"])):
             addition["default"] = dump(default)
-        return {"fields": [addition]}
+        return {"fields": [addition | object_defaults(self._codec.model, addition["path"])]}
 
     def _assignment(self, path: str, value: object) -> Json:
         plain = json_number(value) if isinstance(value, Decimal) else value
-        return {"fields": [field_edit(self._pointer(path), plain)]}
+        edit = field_edit(self._pointer(path), plain)
+        return {"fields": [edit | object_defaults(self._codec.model, edit["path"])]}
 
     def _pointer(self, path: str) -> str:
         """The empty path is the whole document. The node rejects a name with a dot, which may mean a nested field."""

@@ -37,7 +37,9 @@ impl Client {
     #[cfg(feature = "schemars")]
     pub async fn ensure<T: schemars::JsonSchema>(&self, keyspace: &str) -> Result<crate::Documents<T>, Error> {
         self.ensure_schema(&schema_of::<T>(keyspace)?).await?;
-        Ok(self.documents(keyspace))
+        let mut documents = self.documents(keyspace);
+        documents.schema = Some(schemars::schema_for!(T).to_value().into());
+        Ok(documents)
     }
 
     /// Adds the keyspaces and settings that are missing, and never removes or replaces one. It also works at a node that

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod decoding;
+mod defaults;
 mod document;
 mod edit;
 mod live;
@@ -18,9 +19,11 @@ mod view;
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_model::client::{Refusal, Written};
+use polyarch_model::client::{Refusal, Supersede, Written};
+use polyarch_model::edit::Action;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::Value;
@@ -36,6 +39,7 @@ pub(crate) use self::save::Save;
 pub use self::siblings::Siblings;
 pub use self::view::View;
 use crate::client::Client;
+use crate::document::{addition, field_pointer};
 use crate::error::Error;
 use crate::filter::Filter;
 use crate::find::Find;
@@ -74,6 +78,8 @@ use crate::scan::ScanStream;
 /// ```
 pub struct Documents<T> {
     keyspace: Keyspace,
+    /// The JSON Schema of `T`, in a handle of `Client::ensure`.
+    pub(crate) schema: Option<Arc<Value>>,
     /// A function type, so that the handle is `Send` and `Sync` for any `T`.
     document: PhantomData<fn(T) -> T>,
 }
@@ -85,7 +91,7 @@ impl Client {
     /// Unlike `Client::ensure`, this declares nothing. The handle logs a warning if it writes an enum whose fields
     /// could mix with those of a concurrent variant.
     pub fn documents<T>(&self, keyspace: &str) -> Documents<T> {
-        Documents { keyspace: self.keyspace(keyspace), document: PhantomData }
+        Documents { keyspace: self.keyspace(keyspace), schema: None, document: PhantomData }
     }
 }
 
@@ -114,12 +120,17 @@ impl<T> Documents<T> {
 
     /// Adds to a field that is declared as `@sum`; see [`Client::add_to_field`].
     ///
-    /// For example, `add(key, "stock", -3)` sells three without reading the document.
+    /// For example, `add(key, "stock", -3)` sells three without reading the document. In a handle of `Client::ensure`,
+    /// an absent sum starts from the default of `T`. In any other, it starts from 0.
     ///
     /// # Errors
     /// As [`Client::add_to_field`].
     pub async fn add(&self, key: impl AsRef<[u8]>, path: &str, amount: impl Into<Value>) -> Result<Written, Error> {
-        self.client().add_to_field(self.name(), key, path, amount).await
+        let mut fields = vec![addition(path, &amount.into())];
+        if let Some(schema) = &self.schema {
+            fields.extend(defaults::along(schema, &field_pointer(path)));
+        }
+        self.client().edit(self.name(), key.as_ref(), Action::SetFields(fields), Supersede::Held).await
     }
 
     /// Deletes a document. Concurrent writes of its fields are kept.
@@ -220,7 +231,7 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
 
 impl<T> Clone for Documents<T> {
     fn clone(&self) -> Self {
-        Self { keyspace: self.keyspace.clone(), document: PhantomData }
+        Self { keyspace: self.keyspace.clone(), schema: self.schema.clone(), document: PhantomData }
     }
 }
 

@@ -1,5 +1,7 @@
 //! The JSON form of keys and changes in requests.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -62,6 +64,9 @@ pub(super) struct FieldInput {
     /// JSON text: the value that the program started from, with the defaults that the read did not have. A sum adds only
     /// the difference from its default, and an unchanged default yields to a concurrent value.
     default: Option<String>,
+    /// JSON text by JSON Pointer: the defaults of the objects that contain `path`. If the write creates such an object, it
+    /// also stores the other members of that default.
+    object_defaults: Option<BTreeMap<String, String>>,
 }
 
 pub(super) fn field_edits(fields: Vec<FieldInput>) -> Result<Vec<FieldEdit>, Problem> {
@@ -69,6 +74,9 @@ pub(super) fn field_edits(fields: Vec<FieldInput>) -> Result<Vec<FieldEdit>, Pro
     for field in fields {
         if let Some(default) = &field.default {
             edits.push(Directive::Default { path: &field.path, text: default.as_bytes() }.into());
+        }
+        for (path, default) in field.object_defaults.iter().flatten() {
+            edits.push(Directive::Default { path, text: default.as_bytes() }.into());
         }
         let edit: FieldEdit = field.try_into()?;
         if Directive::of(&edit).is_some() {

@@ -64,6 +64,26 @@ def default_of(model: Any, path: str) -> Any:
     return ABSENT
 
 
+def own_default(model: Any, path: str) -> Any:
+    """Like `default_of`, if the document has the object above the path."""
+    for schema, names in schemas_along(model, names_of(path)) if model else ():
+        if not names and schema["type"] == "default" and not schema.get("default_factory_takes_data"):
+            with contextlib.suppress(ValueError):
+                return to_plain(Any, schema["default"] if "default" in schema else schema["default_factory"]())
+    return ABSENT
+
+
+def object_defaults(model: Any, path: str) -> Json:
+    """The member of a field edit with those defaults of the objects above it that their fields do not imply."""
+    found = {}
+    for outer in itertools.accumulate(names_of(path)[:-1], pointer, initial="") if model else ():
+        default = own_default(model, outer)
+        members = default.items() if isinstance(default, dict) else ()
+        if any(not is_same(own_default(model, pointer(outer, name)), one) for name, one in members):
+            found[outer] = dump(default)
+    return {"object_defaults": found} if found else {}
+
+
 def query_defaults(model: Any, paths: Iterable[str]) -> Json:
     """The member `defaults` of a query: those of its paths, and of the members above them."""
     found = {}
@@ -98,16 +118,16 @@ def constant_default(model: Any, path: str) -> Any:
     return ABSENT
 
 
-def default_number(model: Any, path: str) -> str | None:
-    """The digits of a model's default at a JSON Pointer, if that is a number."""
-    digits = str(default_of(model, path))
+def digits_of(default: Any) -> str | None:
+    """The digits of a default that is a number."""
+    digits = str(default)
     return digits if re.fullmatch(r"-?\d+(\.\d+)?([eE][-+]?\d+)?", digits) else None
 
 
 def default_numbers(model: Any, value: Any, path: str = "") -> Any:
     """A model's numeric defaults for the members of a new document."""
     if not isinstance(value, dict):
-        return default_number(model, path)
+        return digits_of(default_of(model, path))
     members = {name: default_numbers(model, one, pointer(path, name)) for name, one in value.items()}
     return {name: one for name, one in members.items() if one}
 

@@ -13,7 +13,7 @@ use crate::document::{
     normalized, parse, read, sums, text, value_of,
 };
 use crate::totals::Amount;
-use crate::{FieldPath, seeded_bug};
+use crate::{CausalContext, FieldPath, seeded_bug};
 
 /// What the writer's program assumed where its read had nothing, by path.
 #[derive(Debug, Default)]
@@ -32,8 +32,49 @@ impl Assumed {
         Ok(Self(values))
     }
 
+    /// Adds the other members of each assumed object that the edits create by naming only a part of it. The assumption
+    /// of such an object is dropped if the read has it.
+    pub(super) fn complete_objects(&mut self, read: &CausalContext, edits: &mut Vec<FieldEdit>) {
+        if self.0.is_empty() {
+            return;
+        }
+        let target = |edit: &FieldEdit| sums::number_of_totals(&edit.path).unwrap_or(edit.path.as_str()).to_owned();
+        let mut named: BTreeSet<String> = edits.iter().map(target).collect();
+        self.0.retain(|object, default| {
+            let is_replaced = outer_paths(object).chain([object.as_str()]).any(|outer| named.contains(outer));
+            if is_replaced || object.is_empty() {
+                return true;
+            }
+            if read.shows(object) {
+                return false;
+            }
+            if has_part(&named, object) {
+                add_members(object, default, &named, edits);
+                named.insert(object.clone());
+            }
+            true
+        });
+    }
+
     fn at(&self, path: &str) -> Option<&Value> {
         outer_paths(path).chain([path]).find_map(|outer| member_at(self.0.get(outer)?, &path[outer.len()..]))
+    }
+}
+
+fn has_part(named: &BTreeSet<String>, object: &str) -> bool {
+    let start = format!("{object}/");
+    named.range(start.clone()..).next().is_some_and(|path| path.starts_with(&start))
+}
+
+/// Puts the members of an object's default that no edit has named.
+fn add_members(object: &str, default: &Value, named: &BTreeSet<String>, edits: &mut Vec<FieldEdit>) {
+    for (name, member) in default.as_object().into_iter().flatten() {
+        let path = member_path(object, name);
+        if has_part(named, &path) {
+            add_members(&path, member, named, edits);
+        } else if !named.contains(&path) {
+            edits.push(FieldEdit { path: path.as_str().into(), put: Some(text(member)) });
+        }
     }
 }
 

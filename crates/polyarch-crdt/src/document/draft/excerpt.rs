@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Operation;
 use crate::document::elements::form_of;
 use crate::document::in_place::PREFIXES;
-use crate::document::{DOCUMENT_DEPTH_MAX, Declarations, Directive, leaves, sums, tombstones};
+use crate::document::{DOCUMENT_DEPTH_MAX, Declarations, Directive, FieldEdit, leaves, sums, tombstones};
 use crate::{Field, FieldPath, Record};
 
 /// The excerpt for an operation on the node's document. `None` if the operation needs the whole record.
@@ -29,10 +29,7 @@ pub fn excerpt(declarations: &Declarations, record: &Record, operation: Operatio
             patched = leaves(patch).ok()?;
             patched.keys().map(FieldPath::as_str).collect()
         }
-        Operation::Fields(edits) => {
-            let fields = edits.iter().filter(|edit| Directive::of(edit).is_none());
-            fields.map(|edit| sums::number_of_totals(&edit.path).unwrap_or(edit.path.as_str())).collect()
-        }
+        Operation::Fields(edits) => edits.iter().filter_map(touched_by).collect(),
         _ => return None,
     };
     let is_valid = |path: &&str| path.starts_with('/') && path.matches('/').count() <= DOCUMENT_DEPTH_MAX;
@@ -45,6 +42,15 @@ pub fn excerpt(declarations: &Declarations, record: &Record, operation: Operatio
     // A write can discard a remnant, with all its fields.
     let required = &declarations.required;
     (required.is_empty() || required.split(&excerpt).remnants.is_empty()).then_some(excerpt)
+}
+
+/// A default can complete the object that it describes.
+fn touched_by(edit: &FieldEdit) -> Option<&str> {
+    match Directive::of(edit) {
+        Some(Directive::Default { path, .. }) => Some(path),
+        Some(_) => None,
+        None => Some(sums::number_of_totals(&edit.path).unwrap_or(edit.path.as_str())),
+    }
 }
 
 struct Selection<'a> {

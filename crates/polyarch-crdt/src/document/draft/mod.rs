@@ -284,8 +284,10 @@ impl<'a> Draft<'a> {
     }
 
     fn fields(&self, all: &[FieldEdit], has_rule: &dyn Fn(&FieldPath) -> bool) -> Result<Edits, DocumentError> {
-        let assumed = Assumed::of(all)?;
-        let fields = self.narrowed(without_directives(all))?;
+        let mut assumed = Assumed::of(all)?;
+        let mut fields = without_directives(all);
+        assumed.complete_objects(&self.context, &mut fields);
+        let fields = self.narrowed(fields)?;
         if fields.is_empty() {
             return Ok(Edits::default());
         }
