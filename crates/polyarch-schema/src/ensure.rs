@@ -167,12 +167,12 @@ fn explained(obstacle: Obstacle) -> String {
         Obstacle::Incomplete { fields, found } => format!(
             "the program requires {}, and stored documents are incomplete {}. Give new fields a default",
             listed(&fields),
-            examples(found)
+            examples(*found)
         ),
         Obstacle::Mistyped { types, found } => format!(
             "stored documents do not fit one of {} {}. Correct them, or give that field `x-type: any`",
             listed(&Vec::from_iter(types.all().iter().map(ToString::to_string))),
-            examples(found)
+            examples(*found)
         ),
     }
 }

@@ -40,14 +40,14 @@ pub enum Obstacle {
         /// The new required fields.
         fields: Vec<String>,
         /// The documents.
-        found: SurveyPage,
+        found: Box<SurveyPage>,
     },
     /// Stored documents do not fit new types.
     Mistyped {
         /// The new types.
         types: FieldSettings,
         /// The documents.
-        found: SurveyPage,
+        found: Box<SurveyPage>,
     },
 }
 
@@ -119,7 +119,7 @@ impl Target {
         if !fields.is_empty() {
             let found = self.find(cluster, SurveySubject::Incomplete(fields.clone())).await?;
             if found.first.is_some() {
-                return Ok(Some(Obstacle::Incomplete { fields, found }));
+                return Ok(Some(Obstacle::Incomplete { fields, found: Box::new(found) }));
             }
         }
         let added = self.settings.fields.missing_from(&held.fields);
@@ -127,7 +127,7 @@ impl Target {
         if !types.all().is_empty() {
             let found = self.find(cluster, SurveySubject::Mistyped(types.clone())).await?;
             if found.first.is_some() {
-                return Ok(Some(Obstacle::Mistyped { types, found }));
+                return Ok(Some(Obstacle::Mistyped { types, found: Box::new(found) }));
             }
         }
         Ok(None)

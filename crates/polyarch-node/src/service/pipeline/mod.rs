@@ -92,8 +92,8 @@ impl<T: Transport> Pipeline<T> {
         Self {
             audits: Audits::new(service.access.audit.clone(), &principal),
             service,
-            client: principal.client.clone(),
             permissions: principal.cached_permissions(),
+            client: principal.client,
             transport,
             number,
             answers,
