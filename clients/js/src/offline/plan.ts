@@ -126,7 +126,7 @@ class Comparison {
             if (!this.#isSame(path, local, remote)) this.#hold(path, base, local, 'contested');
             return remote;
         }
-        if (!this.localWins && !isEqual(base, local) && this.#continuesForbidden(path, local)) {
+        if (!this.localWins && !isEqual(base, local) && this.#continuesForbidden(path, base, local)) {
             this.holds.push({ path, before: base, after: local, reason: 'rejected', message: DEPENDENT });
             return remote;
         }
@@ -172,12 +172,13 @@ class Comparison {
     }
 
     /** Whether a change corrects a sum, or replaces an object, after a guard has rejected its change or its removal. */
-    #continuesForbidden(path: string, local: unknown): boolean {
+    #continuesForbidden(path: string, base: unknown, local: unknown): boolean {
         const forbidden = this.draft.holds.filter(({ guard }) => guard !== undefined);
         if (this.declarations.form(path) === '@sum') {
             return forbidden.map((hold) => changeAt(hold, path)).some(([before, after]) => !isEqual(before, after));
         }
-        const replaced = forbidden.find((hold) => hold.path === path && hold.batch === undefined)?.before;
+        const isContinued = (hold: Hold) => hold.path === path && hold.batch === undefined && isEqual(hold.after, base);
+        const replaced = forbidden.find(isContinued)?.before;
         return isObject(replaced) && local !== undefined && !isEqual(replaced, local);
     }
 

@@ -132,6 +132,16 @@ describe('a keyspace with guards and a history', { timeout: 4 * DEADLINE_MS, con
         assert.deepEqual([await tab.flush(), (await tab.read()).value], [[], replacement]);
     });
 
+    it('uploads the edit of a document that was put back after a forbidden delete', async (context) => {
+        const tab = await open(context, { stage: 'kept' }, { keyspace });
+        tab.disconnect();
+        await tab.jobs.delete(tab.key);
+        await tab.jobs.update(tab.key, () => ({ title: 'Pump', stage: 'kept' }));
+        await tab.edit((invoice) => (invoice.note = 'Dented'));
+        await tab.flush();
+        assert.equal((await tab.read()).value.note, 'Dented');
+    });
+
     it('names the guard if the other writer has also changed the field', async (context) => {
         const { tab, read } = await race(context, { total: 80 }, lower, PAID, { keyspace });
         await expectGuarded(tab, ['/total', 9]);
