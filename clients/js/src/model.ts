@@ -96,7 +96,9 @@ export class DocumentModel {
             const shape = shapeAt(this.#shape, withWildcards(outer));
             if (!isObject(shape.default)) continue;
             if (Object.entries(shape.default).every(([name, one]) => isEqual(one, shape.child(name).default))) continue;
-            defaults = { ...defaults, [outer]: stringify(shapeAt(this.#laterShape(), withWildcards(outer)).default) };
+            // A generated default must be new for each call.
+            const fresh = shapeAt(Shape.of(jsonSchemaOf(this.source)), withWildcards(outer));
+            defaults = { ...defaults, [outer]: stringify(fresh.default) };
         }
         return defaults;
     }

@@ -6,7 +6,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Literal
 
-from pydantic import AliasChoices, BaseModel, Field
+from pydantic import AliasChoices, BaseModel, Field, SecretStr
 
 from polyarch.testing import TestCluster
 
@@ -123,3 +123,45 @@ def test_a_renamed_field_keeps_its_stored_name():
         assert customers.get("a").json == {"name": "B", "phone": "1"}
         customers.update("a", lambda customer: customer.model_copy(update={"mobile": "2"}))
         assert customers.get("a").json == {"name": "B", "phone": "2"}
+
+
+class Login(BaseModel):
+    pin: SecretStr
+    tries: int = 0
+
+
+class Member(BaseModel):
+    id: int
+    wallet: Wallet = Wallet(currency="EUR", credit=10)
+
+
+class Club(BaseModel):
+    login: Login = Login(pin=SecretStr("1234"))
+    members: list[Member] = Field([], json_schema_extra=LIST)
+    rows: list[Line] = Field([], validation_alias=AliasChoices("rows", "lines"))
+    mobile: str = Field("", validation_alias=AliasChoices("mobile", "phone"))
+    fax: str = Field("", validation_alias=AliasChoices("fax", "phone"))
+
+
+def test_a_default_replaces_no_stored_member_in_a_keyspace_without_declarations():
+    with TestCluster(1) as cluster, cluster.client(1) as client:
+        client.create_keyspace("clubs", "doc")
+        client.documents("clubs").put_many({"own": {"login": {"pin": "9"}}, "old": {"fax": "1"}})
+        clubs = client.documents("clubs", Club)
+        for key, pin in (("own", "9"), ("old", "1234")):
+            clubs.set(key, "/login/tries", 1)
+            assert clubs.get(key).json["login"] == {"pin": pin, "tries": 1}
+
+
+def test_defaults_and_aliases_apply_to_elements():
+    with TestCluster(1) as cluster, cluster.client(1) as client:
+        clubs = client.ensure("clubs", Club)
+        client.documents("clubs").put("a", {"members": [{"id": 2}], "lines": [{"id": 1, "x": 9}], "phone": "1"})
+        clubs.add("a", "/members/~[id]2/wallet/credit", 1)
+        read = clubs.get("a")
+        read.value.rows[0].qty = 5
+        read.value.mobile = "2"
+        clubs.save(read)
+        read = clubs.get("a")
+        assert read.json["members"] == [{"id": 2, "wallet": {"currency": "EUR", "credit": 11}}]
+        assert (read.json["lines"], read.value.mobile, read.value.fax) == ([{"id": 1, "qty": 5, "x": 9}], "2", "1")

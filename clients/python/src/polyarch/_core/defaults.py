@@ -6,10 +6,11 @@ import functools
 import itertools
 import json
 import re
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, cast
 
-from .codec import adapter, to_plain
+from .._errors import InvalidValue
+from .codec import Codec, adapter, to_plain
 from .fields import ABSENT, dump, is_same, names_of, pointer
 from .paths import FIELD_LISTS, stored_fields
 from .wire import Json
@@ -64,23 +65,33 @@ def default_of(model: Any, path: str) -> Any:
     return ABSENT
 
 
-def own_default(model: Any, path: str) -> Any:
-    """Like `default_of`, if the document has the object above the path."""
+def declared_default(model: Any, path: str) -> Any:
+    """The value that a model reads at a path if the object above it has no such member, or `ABSENT`."""
     for schema, names in schemas_along(model, names_of(path)) if model else ():
         if not names and schema["type"] == "default" and not schema.get("default_factory_takes_data"):
-            with contextlib.suppress(ValueError):
-                return to_plain(Any, schema["default"] if "default" in schema else schema["default_factory"]())
+            return schema["default"] if "default" in schema else schema["default_factory"]()
+    return ABSENT
+
+
+def own_default(model: Any, path: str) -> Any:
+    """The JSON of the `declared_default`, or `ABSENT`."""
+    default = declared_default(model, path)
+    with contextlib.suppress(InvalidValue):
+        return default if default is ABSENT else Codec(cast(Any, Any)).to_json(default)
     return ABSENT
 
 
 def object_defaults(model: Any, path: str) -> Json:
     """The member of a field edit with those defaults of the objects above it that their fields do not imply."""
     found = {}
-    for outer in itertools.accumulate(names_of(path)[:-1], pointer, initial="") if model else ():
-        default = own_default(model, outer)
-        members = default.items() if isinstance(default, dict) else ()
-        if any(not is_same(own_default(model, pointer(outer, name)), one) for name, one in members):
-            found[outer] = dump(default)
+    parts = path.split("/")
+    for outer in ("/".join(parts[:end]) for end in range(2, len(parts))):
+        plain = own_default(model, outer)
+        members = plain.items() if isinstance(plain, dict) else ()
+        if all(is_same(own_default(model, pointer(outer, name)), one) for name, one in members):
+            continue
+        default = declared_default(model, outer)
+        found[outer] = dump(plain if isinstance(default, Mapping) else Codec(type(default)).to_valid_json(default))
     return {"object_defaults": found} if found else {}
 
 

@@ -29,13 +29,26 @@ def elements_of(stored: Any, before: Any, value: Any) -> Iterator[Element]:
     elements = []
     if isinstance(stored, dict) and isinstance(before, dict):
         found = members_in_json(value, before)
-        elements = [Element(one.value, stored[name], before[name]) for name, one in found.items() if name in stored]
+        for name, one in found.items():
+            if (held := stored_name(name, found, stored)) in stored:
+                elements.append(Element(one.value, stored[held], before[name]))
     elif is_parallel(stored, before, value):
         elements = list(map(Element, value, stored, before))
     for element in elements:
         # Scalars and the empty tuple have no identity of their own.
         if isinstance(element.stored, dict | list) and isinstance(element.before, dict | list) and element.before != []:
             yield from elements_of(element.stored, element.before, element.value)
+
+
+def stored_name(name: str, members: dict[str, Member], stored: dict[str, Any]) -> str:
+    """A renamed field keeps its stored name, which older programs and the declarations know, unless it shares that."""
+    if name in stored or name not in members:
+        return name
+    for alias in members[name].aliases:
+        if alias in stored:
+            readers = [other for other, one in members.items() if alias == other or alias in one.aliases]
+            return alias if readers == [name] else name
+    return name
 
 
 def is_parallel(stored: Any, before: Any, value: Any) -> bool:
@@ -90,9 +103,7 @@ class Rebase:
         result = dict(stored)
         for name in before | after:
             member = found.get(name)
-            # A renamed field keeps its stored name, which older programs and the declarations know.
-            aliases = (one for one in member.aliases if one not in before) if member else ()
-            held = name if name in stored else next((one for one in aliases if one in stored), name)
+            held = stored_name(name, found, stored)
             if member and held not in stored and must_be_stored(member, after[name]):
                 result[name] = self._moved_or_new(after[name], member.value)
                 continue

@@ -13,7 +13,7 @@ use crate::document::{
     normalized, parse, read, sums, text, value_of,
 };
 use crate::totals::Amount;
-use crate::{CausalContext, FieldPath, seeded_bug};
+use crate::{FieldPath, seeded_bug};
 
 /// What the writer's program assumed where its read had nothing, by path.
 #[derive(Debug, Default)]
@@ -33,8 +33,8 @@ impl Assumed {
     }
 
     /// Adds the other members of each assumed object that the edits create by naming only a part of it. The assumption
-    /// of such an object is dropped if the read has it.
-    pub(super) fn complete_objects(&mut self, read: &CausalContext, edits: &mut Vec<FieldEdit>) {
+    /// of such an object is dropped if it `is_present`.
+    pub(super) fn complete_objects(&mut self, is_present: impl Fn(&str) -> bool, edits: &mut Vec<FieldEdit>) {
         if self.0.is_empty() {
             return;
         }
@@ -45,7 +45,7 @@ impl Assumed {
             if is_replaced || object.is_empty() {
                 return true;
             }
-            if read.shows(object) {
+            if is_present(object) {
                 return false;
             }
             if has_part(&named, object) {

@@ -286,7 +286,7 @@ impl<'a> Draft<'a> {
     fn fields(&self, all: &[FieldEdit], has_rule: &dyn Fn(&FieldPath) -> bool) -> Result<Edits, DocumentError> {
         let mut assumed = Assumed::of(all)?;
         let mut fields = without_directives(all);
-        assumed.complete_objects(&self.context, &mut fields);
+        assumed.complete_objects(|object| self.may_have_object(object), &mut fields);
         let fields = self.narrowed(fields)?;
         if fields.is_empty() {
             return Ok(Edits::default());
@@ -299,6 +299,12 @@ impl<'a> Draft<'a> {
         };
         self.mark_defaults(&mut edits, &assumed);
         Ok(edits)
+    }
+
+    /// False only if the read shows that nothing is at a path. The context of a plain write can have dots alone.
+    fn may_have_object(&self, path: &str) -> bool {
+        let has_dots = self.is_plain && self.context.dots_within(path).next().is_some();
+        has_dots || self.context.shows(path) || matches!(self.basis, Basis::Nothing)
     }
 
     /// Whether the writer read another value at a path.
