@@ -1,13 +1,16 @@
 """The scenarios of clients/model-scenarios.json."""
 
 import json
-from datetime import datetime
+from datetime import UTC, datetime
 from decimal import Decimal
+from enum import StrEnum
 from pathlib import Path
 from typing import Literal
 
+import pytest
 from pydantic import AliasChoices, BaseModel, Field, SecretStr
 
+from polyarch import InvalidValue
 from polyarch.testing import TestCluster
 
 SCENARIOS = json.loads((Path(__file__).parents[2] / "model-scenarios.json").read_text())["scenarios"]
@@ -125,6 +128,35 @@ def test_a_renamed_field_keeps_its_stored_name():
         assert customers.get("a").json == {"name": "B", "phone": "2"}
 
 
+class Stock(BaseModel):
+    units: int = Field(0, validation_alias=AliasChoices("units", "qty"), json_schema_extra={"x-merge": "sum"})
+
+
+class Shelf(BaseModel):
+    stock: Stock
+    above: "Shelf | None" = None
+
+
+def test_a_renamed_field_has_no_path_while_a_document_has_the_old_name():
+    with TestCluster(1) as cluster, cluster.client(1) as client:
+        client.ensure("shelves", Shelf)
+        client.documents("shelves").put("a", {"stock": {"qty": 10}})
+        shelves = client.ensure("shelves", Shelf)
+        for call in (
+            lambda: shelves.add("a", "/stock/units", -1),
+            lambda: shelves.set("a", "/stock/units", 1),
+            lambda: shelves.count({"/stock/units": 0}),
+            lambda: shelves.report(sum="/stock/units"),
+        ):
+            with pytest.raises(InvalidValue, match="--rename /stock/qty=/stock/units"):
+                call()
+        assert shelves.get("a").value.stock.units == 10
+        client.documents("shelves").put("a", {"stock": {"units": 10}})
+        shelves = client.ensure("shelves", Shelf)
+        shelves.add("a", "/stock/units", -1)
+        assert shelves.sum(None, "/stock/units") == 9
+
+
 class Login(BaseModel):
     pin: SecretStr
     tries: int = 0
@@ -165,3 +197,70 @@ def test_defaults_and_aliases_apply_to_elements():
         read = clubs.get("a")
         assert read.json["members"] == [{"id": 2, "wallet": {"currency": "EUR", "credit": 11}}]
         assert (read.json["lines"], read.value.mobile, read.value.fax) == ([{"id": 1, "qty": 5, "x": 9}], "2", "1")
+
+
+class Right(StrEnum):
+    READ = "read"
+    WRITE = "write"
+    UNKNOWN = "unknown"
+
+    @classmethod
+    def _missing_(cls, value):
+        return cls.UNKNOWN
+
+
+class Tag(BaseModel, frozen=True):
+    name: str
+    colour: str = "grey"
+
+
+class Credit(BaseModel):
+    left: int = Field(10, json_schema_extra={"x-merge": "sum"})
+
+
+class Room(BaseModel):
+    rights: set[Right] = set()
+    tags: set[Tag] = set()
+    slots: set[datetime] = set()
+    visits: dict[datetime, int] = {}
+    credits: dict[str, Credit] = {}
+    spare: Credit | None = None
+
+
+def test_an_edit_keeps_the_stored_spelling_of_elements_and_keys():
+    nine, ten = (f"2026-01-01T{hour}:00:00.000Z" for hour in ("09", "10"))
+    stored = {
+        "rights": ["audit", "export", "read"],
+        "tags": [{"name": "a"}, {"name": "b"}],
+        "slots": [nine, ten],
+        "visits": {nine: 5, ten: 1},
+    }
+    with TestCluster(1) as cluster, cluster.client(1) as client:
+        rooms = client.ensure("rooms", Room)
+        client.documents("rooms").put("a", stored)
+        with rooms.edit("a") as room:
+            room.rights.add(Right.WRITE)
+            room.tags ^= {Tag(name="a"), Tag(name="c")}
+            room.slots.remove(datetime(2026, 1, 1, 10, tzinfo=UTC))
+            room.visits[datetime(2026, 1, 1, 9, tzinfo=UTC)] += 1
+            del room.visits[datetime(2026, 1, 1, 10, tzinfo=UTC)]
+        assert {name: rooms.get("a").json[name] for name in stored} == {
+            "rights": ["audit", "export", "read", "write"],
+            "tags": [{"colour": "grey", "name": "c"}, {"name": "b"}],
+            "slots": [nine],
+            "visits": {nine: 6},
+        }
+
+
+def test_the_default_of_a_sum_in_a_new_object_counts_once():
+    with TestCluster(1) as cluster, cluster.client(1) as client:
+        rooms = client.ensure("rooms", Room)
+        rooms.put("new", Room())
+        client.documents("rooms").put("old", {"rights": []})
+        for key in ("new", "old"):
+            with rooms.edit(key) as one, rooms.edit(key) as other:
+                for room, amount in ((one, 1), (other, 2)):
+                    room.credits["x"] = Credit(left=10 - amount)
+                    room.spare = Credit(left=10 - amount)
+            room = rooms.get(key).value
+            assert (room.credits["x"].left, room.spare.left) == (7, 7)

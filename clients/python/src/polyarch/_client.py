@@ -20,6 +20,7 @@ from ._core.effects import Invoke, R, Steps
 from ._core.fields import dump
 from ._core.nodes import Nodes
 from ._core.paths import path_of
+from ._core.renames import unfinished_renames
 from ._core.schema import Ensured, ensure, json_schema
 from ._core.search import Misfits, naming_the_release
 from ._core.session import Session
@@ -199,7 +200,9 @@ class Client(Bound[F]):
 
         def steps() -> Steps[Documents[F, Any]]:
             yield from ensure(self._scope, {"keyspace": keyspace, "model": json_schema(model)})
-            return self.documents(keyspace, model)
+            handle = self.documents(keyspace, model)
+            handle._unfinished_renames = yield from unfinished_renames(self._scope, keyspace, model)
+            return handle
 
         return self._driver.run(steps())
 

@@ -16,14 +16,13 @@ from ._core.amounts import Number, json_number
 from ._core.calls import Call
 from ._core.codec import T
 from ._core.concern import await_concern, with_concern
-from ._core.defaults import default_numbers, digits_of, object_defaults, own_default, with_defaults, with_emptied
+from ._core.defaults import digits_of, object_defaults, own_default, with_defaults, with_emptied, with_new_objects
 from ._core.effects import Steps
 from ._core.elements import differs_at, is_in_array, with_wildcards
 from ._core.fields import ABSENT, difference, dump, enters_array, field_edit, is_within, overlaps
 from ._core.missing import missing_members
 from ._core.models import first_difference
 from ._core.numbers import Types, with_numeric_strings
-from ._core.paths import path_of
 from ._core.queues import Turn
 from ._core.rebase import Element, Rebase, elements_of
 from ._core.wire import Json, Key
@@ -502,8 +501,8 @@ class Documents(Queries[F, T, Document[T]]):
 
     def _fields(self, document: Document[T], edited: Any, whole: Collection[str] = ()) -> list[Json]:
         assumed = document._before if document.exists else document._default
-        if assumed is ABSENT and not document.exists:
-            assumed = default_numbers(self._codec.model, edited) or ABSENT
+        if self._codec.model is not None:
+            assumed = with_new_objects(self._codec.model, assumed, edited)
         return with_defaults(list(difference(document._stored, edited, whole=whole)), document._stored, assumed)
 
     def _put(self, value: T) -> Json:
@@ -525,7 +524,7 @@ class Documents(Queries[F, T, Document[T]]):
 
     def _pointer(self, path: str) -> str:
         """The empty path is the whole document. The node rejects a name with a dot, which may mean a nested field."""
-        return path if path == "" or "." in path else path_of(self._codec.model, path)
+        return path if path == "" or "." in path else self._path(path)
 
     def _decode(self, item: Json) -> Document[T]:
         document = self._undecoded(item, Document)

@@ -1,9 +1,10 @@
 """The methods that select documents by their content."""
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
+from types import MappingProxyType
 from typing import Generic, TypeAlias, cast
 
 from ._core import reports, search, wire
@@ -13,6 +14,7 @@ from ._core.conditions import Where, compared_paths, conditions_of
 from ._core.defaults import query_defaults
 from ._core.effects import Emit, Steps
 from ._core.paths import path_of
+from ._core.renames import check_is_stored
 from ._core.reports import Fields, ReportRow
 from ._core.search import Search, Total
 from ._core.state import LiveEvent, LiveEvents, Selection
@@ -50,6 +52,7 @@ class Queries(Register[F, T, V]):
     """The listings and queries of a `doc` keyspace."""
 
     _form = Form.LEAN
+    _unfinished_renames: Mapping[str, str] = MappingProxyType({})
 
     @iteration
     def scan(
@@ -326,7 +329,9 @@ class Queries(Register[F, T, V]):
         return Selection(self.keyspace, prefix, form_of(context), conditions, key, order, defaults)
 
     def _path(self, field: str) -> str:
-        return path_of(self._codec.model, field)
+        path = path_of(self._codec.model, field)
+        check_is_stored(self.keyspace, self._unfinished_renames, path)
+        return path
 
 
 def form_of(context: bool) -> Form:

@@ -143,6 +143,19 @@ def default_numbers(model: Any, value: Any, path: str = "") -> Any:
     return {name: one for name, one in members.items() if one}
 
 
+def with_new_objects(model: Any, assumed: Any, edited: Any, path: str = "") -> Any:
+    """`assumed` with the numeric defaults of the objects that an edit creates."""
+    if not isinstance(edited, dict):
+        return assumed
+    if not isinstance(assumed, dict):
+        return default_numbers(model, edited, path) or assumed
+    result = dict(assumed)
+    for name, one in edited.items():
+        if isinstance(one, dict):
+            result[name] = with_new_objects(model, assumed.get(name, ABSENT), one, pointer(path, name))
+    return {name: one for name, one in result.items() if one is not ABSENT}
+
+
 def with_emptied(model: Any, stored: Any) -> Any:
     """A copy with `{}` for each missing map. An object vanishes if two writers together remove all its members."""
     from pydantic import ValidationError

@@ -3,11 +3,13 @@
 `stored` is the document, `before` the JSON of the model as it was read, and `after` that of the changed model `value`.
 """
 
+import contextlib
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from .._errors import InvalidValue
+from .codec import adapter
 from .fields import ABSENT, dump, is_same
 from .models import SEQUENCES, Member, members_in_json, unwrapped
 
@@ -20,17 +22,24 @@ class Element(NamedTuple):
     before: Any
     kind: type | None = None
     """The class as which it was read."""
+    items: tuple[Any, ...] | None = None
+    """The content of a set, as it was read."""
+    keys: Mapping[str, str] | None = None
+    """The stored spelling of the keys of a map that the model spells differently."""
 
 
 def elements_of(stored: Any, before: Any, value: Any) -> Iterator[Element]:
     """A value and all its nested objects and arrays."""
-    yield Element(value, stored, before, type(unwrapped(value)))
-    value = unwrapped(value)
+    inner = unwrapped(value)
+    items = tuple(inner) if isinstance(inner, set | frozenset) else None
+    keys = stored_keys(stored, before, inner)
+    yield Element(value, stored, before, type(inner), items, keys)
+    value = inner
     elements = []
     if isinstance(stored, dict) and isinstance(before, dict):
         found = members_in_json(value, before)
         for name, one in found.items():
-            if (held := stored_name(name, found, stored)) in stored:
+            if (held := keys.get(name) or stored_name(name, found, stored)) in stored:
                 elements.append(Element(one.value, stored[held], before[name]))
     elif is_parallel(stored, before, value):
         elements = list(map(Element, value, stored, before))
@@ -38,6 +47,16 @@ def elements_of(stored: Any, before: Any, value: Any) -> Iterator[Element]:
         # Scalars and the empty tuple have no identity of their own.
         if isinstance(element.stored, dict | list) and isinstance(element.before, dict | list) and element.before != []:
             yield from elements_of(element.stored, element.before, element.value)
+
+
+def stored_keys(stored: Any, before: Any, value: Any) -> dict[str, str]:
+    """A key such as a time or a UUID has several spellings. A map keeps the order of its entries."""
+    if not (isinstance(value, Mapping) and isinstance(stored, dict) and isinstance(before, dict)):
+        return {}
+    if not len(value) == len(stored) == len(before):
+        return {}
+    names = zip(value, before, stored, strict=True)
+    return {name: held for key, name, held in names if name not in stored and type(key) is not str}
 
 
 def stored_name(name: str, members: dict[str, Member], stored: dict[str, Any]) -> str:
@@ -60,8 +79,7 @@ def is_parallel(stored: Any, before: Any, value: Any) -> bool:
 class Rebase:
     def __init__(self, elements: tuple[Element, ...] = ()) -> None:
         self._elements = {id(element.value): element for element in elements}
-        self._tracked = {id(element.stored) for element in elements}
-        self._kinds = {id(element.stored): element.kind for element in elements}
+        self._reads = {id(element.stored): element for element in elements}
         self._placed: set[int] = set()
         # For each array, the elements that have left it, possibly for another place, and those that are new.
         self._replacements: list[tuple[list[Element], list[Any]]] = []
@@ -76,11 +94,14 @@ class Rebase:
     def _edit(self, stored: Any, before: Any, after: Any, value: Any) -> Any:
         self._placed.add(id(stored))
         value = unwrapped(value)
+        read = self._reads.get(id(stored)) or Element(value, stored, before)
         if isinstance(stored, dict) and isinstance(before, dict) and isinstance(after, dict):
-            if is_other_variant(self._kinds.get(id(stored)), value):
+            if is_other_variant(read.kind, value):
                 return self._new(after, value)
-            return self._object(stored, before, after, value)
+            return self._object(read._replace(before=before), after, value)
         if isinstance(stored, list) and isinstance(before, list) and isinstance(after, list):
+            if read.items is not None and isinstance(value, set | frozenset):
+                return self._set(stored, before, after, [one for one in read.items if one not in value])
             return self._array(stored, before, after, value)
         return stored if is_same(before, after) else self._new(after, value)
 
@@ -98,12 +119,25 @@ class Rebase:
         source = self._elements.get(id(value))
         return self._edit(source.stored, source.before, after, value) if source else self._new(after, value)
 
-    def _object(self, stored: dict[str, Any], before: dict[str, Any], after: dict[str, Any], value: Any) -> Any:
+    def _set(self, stored: list[Any], before: list[Any], after: list[Any], removed: list[Any]) -> list[Any]:
+        """An element that is stored in another spelling would be a new one, which undoes a concurrent removal."""
+        old = set(map(dump, before))
+        new = set(map(dump, after))
+        gone = [one for one in stored if dump(one) not in new and (dump(one) in old or reads_as(one, removed))]
+        added = [one for one in after if dump(one) not in old]
+        # The elements of a set cannot change in place, so a new one may be a changed copy.
+        check_nothing_is_lost(gone, [one for one in before if dump(one) not in new], added)
+        dropped = set(map(id, gone))
+        return [one for one in stored if id(one) not in dropped] + added
+
+    def _object(self, read: Element, after: dict[str, Any], value: Any) -> Any:
+        stored = read.stored
+        before = read.before
         found = members_in_json(value, after)
         result = dict(stored)
         for name in before | after:
             member = found.get(name)
-            held = stored_name(name, found, stored)
+            held = (read.keys or {}).get(name) or stored_name(name, found, stored)
             if member and held not in stored and must_be_stored(member, after[name]):
                 result[name] = self._moved_or_new(after[name], member.value)
                 continue
@@ -113,7 +147,7 @@ class Rebase:
         return {name: one for name, one in result.items() if one is not ABSENT}
 
     def _array(self, stored: list[Any], before: list[Any], after: list[Any], value: Any) -> Any:
-        if not any(id(one) in self._tracked for one in stored):
+        if not any(id(one) in self._reads for one in stored):
             # Equal sets can have different orders, as after a pickle was loaded by another process.
             is_same_set = isinstance(value, set | frozenset) and sorted(map(dump, before)) == sorted(map(dump, after))
             if is_same_set or is_same(before, after):
@@ -141,6 +175,16 @@ class Rebase:
                 new.append(plain)
         self._replacements.append(([element for equal in unclaimed.values() for element in equal], new))
         return result
+
+
+def reads_as(plain: Any, values: list[Any]) -> bool:
+    """Whether JSON is a spelling of one of the values."""
+    kinds: set[Any] = {type(one) for one in values}
+    for kind in kinds:
+        with contextlib.suppress(ValueError, TypeError):
+            if adapter(kind).validate_json(dump(plain)) in values:
+                return True
+    return False
 
 
 def is_other_variant(kind: type | None, value: Any) -> bool:
