@@ -528,7 +528,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** Each changed field has the default that it started from, so that a sum counts only the difference. */
     #fields(document: Document<T>, before: unknown, after: unknown, whole?: string[]): FieldInput[] {
-        const assumed = this.#assumed(document);
+        const read = this.#assumed(document);
+        const assumed = this.#model ? this.#model.withNewObjects(read, after) : read;
         return difference(before, after, whole).map((field) => {
             const start = field.value === undefined ? undefined : valueAt(assumed, field.path);
             const isStored = start === undefined || isEqual(start, valueAt(before, field.path));

@@ -10,7 +10,7 @@ import { Shape } from './shape.js';
 
 /** A default with one of these formats can come from a clock. */
 const TIME_FORMATS = ['date', 'date-time', 'time'];
-/** A default from a clock is at most this old. */
+/** In a read, a default from a clock is at most this old. */
 const SCHEMA_AGE_MS_MAX = 100;
 
 /** One value during a save. */
@@ -46,13 +46,21 @@ export class DocumentModel {
     /** Makes a parsed document what the model says, in place. */
     read<T>(document: T): T {
         this.#read(this.#shape, document);
-        return this.completed(document);
+        return lacksDefault(this.#shape, document) ? this.#filled(document, this.#laterShape()) : document;
     }
 
-    /** Adds the missing defaults to a parsed document, in place. */
+    /** Adds the missing defaults to a document that will be stored, in place. Their functions run again. */
     completed<T>(document: T): T {
         if (!lacksDefault(this.#shape, document)) return document;
-        const later = this.#laterShape();
+        return this.#filled(document, Shape.of(jsonSchemaOf(this.source)));
+    }
+
+    /** Adds to `assumed` the numeric defaults of the objects that an edit creates, so that a sum counts them once. */
+    withNewObjects(assumed: unknown, edited: unknown): unknown {
+        return withNumbers(this.#shape, assumed, edited);
+    }
+
+    #filled<T>(document: T, later: Shape): T {
         return fill(this.#shape, document, (locate) => {
             const recent = locate(later).default;
             const isGenerated = !isEqual(recent, locate(this.#shape).default);
@@ -204,6 +212,19 @@ function fill<T>(union: Shape, value: T, defaultOf: (locate: Locate) => unknown)
     }
     for (const [name, child] of Object.entries(value)) fill(shape.child(name), child, defaultIn(name));
     return value;
+}
+
+function withNumbers(union: Shape, assumed: unknown, edited: unknown): unknown {
+    if (!isObject(edited)) return assumed;
+    const shape = union.variant(edited);
+    const members = Object.entries(edited).map(([name, child]) => {
+        const inner = shape.child(name);
+        if (isObject(assumed) || isObject(child)) return [name, withNumbers(inner, at(assumed, name), child)];
+        return [name, inner.has('x-merge', 'sum') ? inner.default : undefined];
+    });
+    const known = members.filter(([, value]) => value !== undefined);
+    if (known.length === 0) return assumed;
+    return { ...(isObject(assumed) ? assumed : {}), ...Object.fromEntries(known) };
 }
 
 function lacksDefault(union: Shape, value: unknown): boolean {

@@ -147,3 +147,23 @@ it('an edit in place leaves each unknown member where it is', async () => {
     });
     assert.deepEqual((await tables.get('a')).value, { part: { size: 's', x: 1 }, rows: [{ n: 3, x: 1 }, { n: 1 }] });
 });
+
+it('a default function runs for each write', async () => {
+    let user = 'ada';
+    const notes = await paris.ensure('authors', z.object({ by: z.string().default(() => user) }));
+    for (user of ['ada', 'ada', 'bob', 'eve']) {
+        await notes.put('a', {});
+        assert.deepEqual((await paris.documents('authors').get('a')).value, { by: user });
+    }
+});
+
+it('the default of a sum in a new object counts once', async () => {
+    const credit = z.object({ left: z.int().default(10).meta({ 'x-merge': 'sum' }) });
+    const model = z.object({ credits: z.record(z.string(), credit).default({}), spare: credit.optional() });
+    const rooms = await paris.ensure('credits', model);
+    await rooms.put('a', {});
+    const reads = [await rooms.get('a'), await rooms.get('a')];
+    await rooms.save(reads[0], { credits: { x: { left: 9 } }, spare: { left: 9 } });
+    await rooms.save(reads[1], { credits: { x: { left: 8 } }, spare: { left: 8 } });
+    assert.deepEqual((await rooms.get('a')).value, { credits: { x: { left: 7 } }, spare: { left: 7 } });
+});
