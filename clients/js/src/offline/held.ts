@@ -57,6 +57,10 @@ async function checkTurn(tx: Transaction, draft: Draft, change: Hold, declaratio
     // Until its last upload, a draft still shows its held changes.
     if (draft.holds.length > 0) throw refusal(`later edits of ${stringify(key)} are pending`, 'wait for their upload');
     const shown = valueAt(parsed(draft.value), change.path);
+    // The conflict can have values that the page had not shown.
+    if (isEqual(change.before, change.after) && change.path in draft.conflicts) {
+        throw refusal(`the conflict of ${stringify(change.path)} is open`, 'resolve it again, and dismiss the change');
+    }
     const isUnknown = change.reason === 'unknown';
     if ((isUnknown || (overrules(change) && shown !== undefined)) && !tx.state.schemas.has(keyspace)) {
         throw refusal(`the device does not know the sums of \`${keyspace}\``, 'download a selection first');

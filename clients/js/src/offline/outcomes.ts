@@ -1,14 +1,16 @@
 // What the end of an upload changes in the database.
 
 import { v4 as uuid } from 'uuid';
-import { isEqual } from '../difference.js';
+import { isEqual, overlaps } from '../difference.js';
 import { valueAt } from '../elements.js';
 import { RejectedError } from '../errors.js';
+import { isObject, pointer, unescaped } from '../json.js';
 import type { Transaction } from './database.js';
+import type { Declarations } from './forms.js';
 import { withoutHolds } from './held.js';
 import { holdAll } from './plan.js';
 import { type Entry, pendingOf } from './queue.js';
-import { type Draft, type Hold, sessionOf, type Step, type Upload } from './records.js';
+import { type Draft, type Hold, parsed, sessionOf, type Step, type Upload } from './records.js';
 import { Schema } from './schema.js';
 
 type Cause = Pick<Hold, 'reason' | 'message' | 'guard' | 'guarded'>;
@@ -18,7 +20,9 @@ export async function complete(tx: Transaction, uploads: Upload[]): Promise<void
 }
 
 export function hold(tx: Transaction, entry: Entry, cause: Cause): Promise<void> {
-    const uploads = pendingOf([entry]).map((pending) => holdAll(pending, cause.reason, cause.message).upload);
+    const uploads = pendingOf([entry]).map((pending) => {
+        return holdAll(pending, cause.reason, cause.message, undefined, declarationsOf(tx, pending.keyspace)).upload;
+    });
     for (const change of uploads.flatMap(({ holds }) => holds)) Object.assign(change, cause);
     return complete(tx, uploads);
 }
@@ -60,6 +64,7 @@ async function completeOne(tx: Transaction, upload: Upload): Promise<void> {
     const steps = remainingSteps(stored, upload);
     const draft = { ...stored, sent: value, origin, forms, steps, queued: steps.at(0)?.position, rejections: 0 };
     draft.isBlind &&= steps.length > 0;
+    draft.holds = withoutCorrected(stored, upload, declarationsOf(tx, keyspace));
     for (const change of newHolds(tx, stored, upload)) {
         const { path, reason, before, after, batch } = change;
         const earlier = draft.holds.find((one) => {
@@ -87,11 +92,51 @@ async function completeOne(tx: Transaction, upload: Upload): Promise<void> {
     await tx.putDraft({ ...draft, sent: shown, value: shown, holds: [], finished: revision });
 }
 
+/** The holds of a draft without what an upload has changed back. A retry must not write a corrected mistake. */
+function withoutCorrected({ holds, sent }: Draft, upload: Upload, declarations: Declarations): Hold[] {
+    return holds.flatMap((hold) => {
+        const { path, before, after } = hold;
+        if (hold.guard === undefined || hold.batch !== undefined) return [hold];
+        const [former, present] = [sent, upload.value].map((text) => valueAt(parsed(text), path));
+        const isHeldToo = (inner: string) => upload.holds.some((other) => overlaps(other.path, inner));
+        const rest = uncorrected(declarations, path, { before, after, former, present }, isHeldToo);
+        if (isEqual(rest, after)) return [hold];
+        return isEqual(rest, before) ? [] : [{ ...hold, after: rest }];
+    });
+}
+
+/** A held value without the parts that a later edit, from `former` to `present`, has returned to `before`. */
+function uncorrected(
+    declarations: Declarations,
+    path: string,
+    values: Record<'before' | 'after' | 'former' | 'present', unknown>,
+    isHeldToo: (path: string) => boolean,
+): unknown {
+    const { before, after, former, present } = values;
+    if (isEqual(former, after) && isEqual(present, before) && !isHeldToo(path)) return before;
+    const partsOf = (value: unknown) => {
+        if (!isObject(value) || declarations.form(path) === '@whole') return declarations.elements(path, value);
+        return new Map(Object.entries(value).map(([name, one]) => [pointer(path, name), one]));
+    };
+    const [first, held, second, third] = [before, after, former, present].map(partsOf);
+    if (!first || !held || !second || !third) return after;
+    const parts = [...new Set([...held.keys(), ...first.keys()])].map((id) => {
+        const inner = { before: first.get(id), after: held.get(id), former: second.get(id), present: third.get(id) };
+        return [unescaped(id.slice(path.length + 1)), uncorrected(declarations, id, inner, isHeldToo)];
+    });
+    const kept = parts.filter(([, value]) => value !== undefined);
+    return Array.isArray(after) ? kept.map(([, value]) => value) : Object.fromEntries(kept);
+}
+
+function declarationsOf({ state }: Transaction, keyspace: string): Declarations {
+    return new Schema(state.schemas.get(keyspace)).declarations;
+}
+
 /** The holds of an upload, with what a retry must know of the earlier ones. */
-function newHolds({ state }: Transaction, draft: Draft, upload: Upload): Hold[] {
+function newHolds(tx: Transaction, draft: Draft, upload: Upload): Hold[] {
     if (upload.holds.length === 0) return [];
     const position = draft.steps.find((step) => step.position === upload.position)?.retried ?? upload.position;
-    const { declarations } = new Schema(state.schemas.get(draft.keyspace));
+    const declarations = declarationsOf(tx, draft.keyspace);
     const document = withoutHolds(upload.value, [...draft.holds, ...upload.holds], declarations);
     return upload.holds.map((change) => {
         const isAlone = isEqual(valueAt(document, change.path), change.before);

@@ -64,18 +64,32 @@ export function plan(draft: Pending, read: Read, declarations: Declarations): Pl
 }
 
 /** Holds all changes from `sent` to `value`: by fields, or for a batch as one change. */
-export function holdAll(draft: Pending, reason: Hold['reason'], message: string, read?: Read): Plan {
+export function holdAll(
+    draft: Pending,
+    reason: Hold['reason'],
+    message: string,
+    read?: Read,
+    declarations?: Declarations,
+): Plan {
     const before = parsed(draft.sent);
     const after = parsed(draft.value);
     const batch = draft.step.isBatch ? draft.step.position : undefined;
     const isWhole = batch !== undefined || (draft.isBlind && before === undefined);
-    const paths = new Set(isWhole ? [''] : [...difference(before, after).map(({ path }) => path), ...draft.resolved]);
+    const fields = difference(before, after).map(({ path }) => wholeAbove(path, declarations) ?? path);
+    const paths = new Set(isWhole ? [''] : [...fields, ...draft.resolved]);
     const common = { reason, message, batch, default: draft.isBlind ? undefined : draft.default };
     const holds = [...paths].map((path) => {
         return { path, before: valueAt(before, path), after: valueAt(after, path), ...common };
     });
     const upload = { ...stepsOf(draft), holds, result: read ? read.text : draft.reverted };
     return { edits: [], usesOrigin: false, upload, read };
+}
+
+/** The outermost object above a path that is stored as one value. */
+function wholeAbove(path: string, declarations?: Declarations): string | undefined {
+    const parts = path.split('/');
+    const objects = parts.slice(1).map((_, end) => parts.slice(0, end + 1).join('/'));
+    return objects.find((object) => declarations?.form(object) === '@whole');
 }
 
 /** `shown` with the change from `before` to `after`, which wins wherever the two cannot be merged. */

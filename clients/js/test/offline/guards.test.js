@@ -11,10 +11,11 @@ const SCHEMA = `
 [keyspaces.invoices]
 kind = "doc"
 history = { into = "invoice-history" }
-fields = { "/hours" = { merge = "sum" } }
+fields = { "/hours" = { merge = "sum" }, "/lines" = { merge = "list:id" }, "/address" = { merge = "whole" } }
 guards.paid-is-final = { when = ["/stage=paid"], protect = ["/total"], except = ["managers"] }
 guards.no-skipping = { when = ["/state=new"], becomes = ["/state=done"] }
 guards.no-debt = { becomes = ["/hours<0"] }
+guards.discounts = { each = "/lines/*", becomes = ["/lines/*/off>20"] }
 guards.kept = { on = ["delete"], when = ["/stage=kept"] }
 guards.archive = { when = ["/stage=archived"] }
 `;
@@ -140,6 +141,41 @@ describe('a keyspace with guards and a history', { timeout: 4 * DEADLINE_MS, con
         await tab.edit((invoice) => (invoice.note = 'Dented'));
         await tab.flush();
         assert.equal((await tab.read()).value.note, 'Dented');
+    });
+
+    it('holds no forbidden change that a later edit has corrected', async (context) => {
+        const tab = await open(context, { lines: [{ id: 1, off: 10 }, { id: 2, off: 0 }] }, { keyspace });
+        tab.disconnect();
+        await tab.edit(({ lines }) => (lines[0].off = 100));
+        await tab.edit(({ lines }) => (lines[0].off = 10));
+        assert.deepEqual(await tab.flush(), []);
+        tab.disconnect();
+        await tab.edit(({ lines }) => ([lines[0].off, lines[1].off] = [100, 30]));
+        await tab.edit(({ lines }) => (lines[0].off = 10));
+        assert.deepEqual(await tab.flush(), [['/lines', 'rejected', [{ id: 1, off: 10 }, { id: 2, off: 30 }]]]);
+    });
+
+    it('retries a whole object as one value', async (context) => {
+        const tab = await open(context, { stage: 'archived', address: { street: 'Old', city: 'Oslo' } }, { keyspace });
+        await tab.edit(({ address }) => (address.street = 'New'));
+        const own = { street: 'New', city: 'Oslo' };
+        assert.deepEqual(await tab.flush(), [['/address', 'rejected', own]]);
+        await admin.documents(keyspace).patch(tab.key, { stage: 'new', address: { city: 'Rome' } });
+        await eventually(() => tab.shown().value.address.city, 'Rome');
+        await (await tab.store.held())[0].retry();
+        assert.deepEqual(await tab.flush(), [['/address', 'contested', own]]);
+        assert.deepEqual((await tab.read()).value.address, { street: 'Old', city: 'Rome' });
+    });
+
+    it('keeps a held resolution while its conflict is open', async (context) => {
+        const { tab } = await race(context, { total: 80 }, lower, { total: 90 }, { keyspace });
+        await admin.documents(keyspace).patch(tab.key, { stage: 'paid' });
+        await eventually(() => tab.shown().value.stage, 'paid');
+        const { total } = tab.shown().value;
+        await tab.jobs.resolve(tab.key, { '/total': () => total });
+        await expectGuarded(tab, ['/total', total]);
+        await eventually(() => Object.keys(tab.shown().conflicts), ['/total']);
+        await assert.rejects((await tab.store.held())[0].retry(), /resolve it again/);
     });
 
     it('names the guard if the other writer has also changed the field', async (context) => {
