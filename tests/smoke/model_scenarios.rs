@@ -214,3 +214,53 @@ async fn additions_inside_an_absent_object_keep_its_default() {
         assert_eq!((&*read.wallet.currency, read.wallet.credit, read.conflicts().len()), (currency, credit, 0));
     }
 }
+
+#[derive(Serialize, Deserialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord)]
+struct Tag {
+    name: String,
+    #[serde(default)]
+    colour: String,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Credit {
+    #[serde(default = "ten")]
+    #[schemars(extend("x-merge" = "sum"))]
+    left: i64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Room {
+    #[serde(default = "ten")]
+    seats: i64,
+    #[serde(default)]
+    tags: std::collections::BTreeSet<Tag>,
+    #[serde(default)]
+    credits: std::collections::BTreeMap<String, Credit>,
+}
+
+fn ten() -> i64 {
+    10
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn defaults_count_once_and_rewrite_no_element() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let rooms = cluster.client(1).ensure::<Room>("rooms").await.unwrap();
+    rooms.keyspace().put("a", r#"{"tags": [{"name": "a"}, {"name": "b"}]}"#).await.unwrap();
+    let mut one = rooms.read("a").await.unwrap().unwrap();
+    let mut other = rooms.read("a").await.unwrap().unwrap();
+    one.tags.pop_first();
+    one.credits.insert("x".to_owned(), Credit { left: 9 });
+    other.tags.insert(Tag { name: "c".to_owned(), colour: String::new() });
+    other.credits.insert("x".to_owned(), Credit { left: 8 });
+    rooms.save(one).await.unwrap();
+    rooms.save(other).await.unwrap();
+    let room = rooms.get("a").await.unwrap().unwrap();
+    assert_eq!(room.tags.iter().map(|tag| &*tag.name).collect::<Vec<_>>(), ["b", "c"]);
+    assert_eq!(room.credits["x"].left, 7);
+
+    let with_ten_seats = || rooms.find(polyarch::Filter::new().equal("seats", 10));
+    assert_eq!(with_ten_seats().sum("seats").await.unwrap(), "10");
+    assert_eq!(with_ten_seats().with_default("seats", 4).count().await.unwrap(), 0);
+}

@@ -148,7 +148,10 @@ impl<T> Find<T> {
 
     /// Conditions and totals use this value if an object does not have the member, as `#[serde(default)]` does.
     pub fn with_default(mut self, path: &str, value: impl Into<Value>) -> Self {
-        self.pages.query.options.defaults.push((pointer(path), value.into().to_string().into()));
+        let path = pointer(path);
+        let defaults = &mut self.pages.query.options.defaults;
+        defaults.retain(|(other, _)| *other != path);
+        defaults.push((path, value.into().to_string().into()));
         self
     }
 

@@ -1,10 +1,52 @@
 //! The defaults in the JSON Schema of a type.
 
-use polyarch_crdt::document::{Directive, FieldEdit, text, unescaped};
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use polyarch_crdt::document::{Directive, FieldEdit, member_path, text, unescaped};
 use serde_json::Value;
 
 /// References can form a loop.
 const DEPTH_MAX: usize = 256;
+/// These leave half of a query's limits to the program's own defaults.
+const CONSTANTS_MAX: usize = 128;
+const CONSTANT_BYTES_MAX: usize = 256;
+/// The most schemas in which constants are searched.
+const STEPS_MAX: usize = 4_096;
+
+/// The defaults that a query can use, outermost first. A string with a format is usually a new time or id.
+pub(super) fn constants(root: &Value) -> Vec<(String, Bytes)> {
+    let mut found: Vec<(String, Bytes)> = Vec::new();
+    let mut open = VecDeque::from([(String::new(), root, Vec::new())]);
+    for _ in 0..STEPS_MAX {
+        let Some((path, schema, mut references)) = open.pop_front() else { break };
+        let is_constant = match &schema["default"] {
+            Value::String(_) => schema.get("format").is_none(),
+            Value::Object(_) => schema.get("additionalProperties").is_none(),
+            default => default.is_number() || default.is_boolean(),
+        };
+        let default = text(&schema["default"]);
+        if is_constant && default.len() <= CONSTANT_BYTES_MAX && found.iter().all(|(other, _)| *other != path) {
+            found.push((path.clone(), default));
+        }
+        if let Some(reference) = schema["$ref"].as_str().filter(|reference| !references.contains(reference)) {
+            references.push(reference);
+            let referenced = reference.strip_prefix('#').and_then(|pointer| root.pointer(pointer));
+            open.extend(referenced.map(|one| (path.clone(), one, references.clone())));
+        }
+        // The variants of an enum can have different defaults, but an option has only one variant with members.
+        let variants = schema["anyOf"].as_array().filter(|all| all.len() == 2 && all[1]["type"] == "null");
+        open.extend(variants.map(|all| (path.clone(), &all[0], references.clone())));
+        for (name, member) in schema["properties"].as_object().into_iter().flatten().filter(|(name, _)| *name != "*") {
+            open.push_back((member_path(&path, name), member, references.clone()));
+        }
+        let entries = schema.get("items").or_else(|| schema.get("additionalProperties"));
+        open.extend(entries.map(|one| (format!("{path}/*"), one, references)));
+    }
+    found.retain(|(path, _)| !path.is_empty());
+    found.truncate(CONSTANTS_MAX);
+    found
+}
 
 /// The directives with the defaults of a field and of the objects above it.
 pub(super) fn along(schema: &Value, path: &str) -> Vec<FieldEdit> {

@@ -177,8 +177,15 @@ impl<T: DeserializeOwned> Documents<T> {
     }
 
     /// Starts a query for the documents that match a filter; see [`Client::find`]. Paths use the stored names of fields.
+    ///
+    /// In a handle of `Client::ensure`, conditions and totals use the defaults of `T` that are numbers, booleans or plain
+    /// strings. Pass others to [`Find::with_default`].
     pub fn find(&self, filter: Filter) -> Find<T> {
-        self.keyspace.find(filter).typed()
+        let mut find = self.keyspace.find(filter).typed();
+        if let Some(schema) = &self.schema {
+            find.pages.query.options.defaults = defaults::constants(schema);
+        }
+        find
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_crdt::document::{Declarations, Form, member_path, normalized, sums};
+use polyarch_crdt::document::{Declarations, Form, member_path, normalized, sums, unescaped};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -96,6 +96,14 @@ impl Model {
         with_zeros(&places)
     }
 
+    /// What the type reads at a pointer of `document` if its object does not have that member.
+    pub(super) fn default_at(self, document: &Value, pointer: &str) -> Option<Value> {
+        let (object, name) = pointer.rsplit_once('/')?;
+        let mut probe = document.clone();
+        probe.pointer_mut(object)?.as_object_mut()?.remove(&unescaped(name));
+        (self.round_trip)(probe).ok()?.pointer(pointer).cloned()
+    }
+
     /// Whether the type has an enum at a pointer.
     pub(super) fn is_enum(self, document: &Value, pointer: &str) -> bool {
         let mut probe = document.clone();
@@ -174,6 +182,17 @@ fn find_reordered<'a>(pointer: &str, before: &'a Value, after: &Value, found: &m
             }
         }
         _ => {}
+    }
+}
+
+/// Collects the pointers of the numbers in the objects that only `after` has, outside of arrays.
+pub(super) fn find_new_numbers(pointer: &str, before: &Value, after: &Value, found: &mut Vec<String>) {
+    for (name, member) in after.as_object().into_iter().flatten() {
+        if member.is_object() && before[name] != *member {
+            find_new_numbers(&member_path(pointer, name), &before[name], member, found);
+        } else if !before.is_object() && sums::amount_of(member).is_some() {
+            found.push(member_path(pointer, name));
+        }
     }
 }
 

@@ -41,8 +41,15 @@ pub(super) fn needs_declarations(stored: &Value, before: &Value, after: &Value) 
         Value::Object(members) => {
             members.iter().any(|(name, one)| needs_declarations(one, &before[name], &after[name]))
         }
+        Value::Array(items) if has_other_elements(items, before) => true,
         _ => has_unknown_members(stored, before),
     }
+}
+
+/// Whether the type spells an element differently, or has added a default to it.
+fn has_other_elements(stored: &[Value], before: &Value) -> bool {
+    let read: BTreeSet<String> = before.as_array().into_iter().flatten().map(Value::to_string).collect();
+    stored.iter().any(|item| !read.contains(&item.to_string()))
 }
 
 struct Rebase<'a> {
@@ -89,6 +96,13 @@ impl Rebase<'_> {
             }
             (Value::Array(items), Value::Array(read), Value::Array(after)) if has_unknown_members(stored, before) => {
                 self.array(path, items, read, after)
+            }
+            (Value::Array(items), Value::Array(read), Value::Array(new))
+                if self.is_set(path) && has_other_elements(items, before) =>
+            {
+                self.remove(path, stored, before);
+                self.replace(before, after);
+                Ok(self.with_stored_elements(items, read, new))
             }
             _ => {
                 self.remove(path, stored, before);
@@ -171,6 +185,17 @@ impl Rebase<'_> {
             }
         }
         Ok(Value::Array(result))
+    }
+
+    fn is_set(&self, path: &str) -> bool {
+        self.declared.form(path) == Some(&Form::Array(ArrayForm::Set))
+    }
+
+    /// In a set, another spelling is a new element, which would undo a concurrent removal.
+    fn with_stored_elements(&self, stored: &[Value], before: &[Value], after: &[Value]) -> Value {
+        let originals = self.model.originals(self.document, stored, before).unwrap_or_default();
+        let by_read: BTreeMap<String, &Value> = before.iter().map(Value::to_string).zip(originals).collect();
+        after.iter().map(|item| by_read.get(&item.to_string()).copied().unwrap_or(item).clone()).collect()
     }
 
     fn declared_list(&self, path: &str) -> Option<ArrayForm> {

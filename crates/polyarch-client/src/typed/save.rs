@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::model::{Model, may_remove_sum};
+use super::model::{Model, find_new_numbers, may_remove_sum};
 use super::rebase::{needs_declarations, rebase};
 use super::variants::warn_of_mixing;
 use super::{Document, Documents, encode_error};
@@ -129,10 +129,12 @@ impl Batch {
             if fields.is_empty() && save.id.is_none() {
                 continue;
             }
+            let bases = save.bases_of_new_sums(&self.client).await?;
             let Save { basis, id, .. } = save;
             let supersede = if fields.is_empty() { Supersede::Held } else { basis.shown() };
             without_directives.edits.insert(position, basis.edit(fields.clone(), supersede.clone()));
             fields.extend(basis.defaults(&fields));
+            fields.extend(bases);
             fields.extend(id.map(|id| Directive::Read(id).into()));
             self.edits.insert(position, basis.edit(fields, supersede));
         }
@@ -157,6 +159,21 @@ impl Save {
         check_conflicts(keyspace, key, conflicts, stored, &updated)?;
         warn_of_mixing(client, keyspace, self.model, &self.after).await;
         document::difference(stored, &updated).map_err(|error| Error::Refused(error.into()))
+    }
+
+    /// The defaults of the sums in new objects. They count once if two writers create the same object.
+    async fn bases_of_new_sums(&self, client: &Client) -> Result<Vec<FieldEdit>, Error> {
+        let mut paths = Vec::new();
+        find_new_numbers("", &self.basis.before, &self.after, &mut paths);
+        if paths.is_empty() {
+            return Ok(Vec::new());
+        }
+        let declared = FieldSettings::from(client.field_rules(&self.basis.keyspace).await?.rules).declarations();
+        let base = |path: &String| {
+            let default = self.model.default_at(&self.after, path)?;
+            Some(Directive::Default { path, text: &document::text(&default) }.into())
+        };
+        Ok(paths.iter().filter(|path| declared.is_sum(path)).filter_map(base).collect())
     }
 
     /// The stored document with the application's changes.
