@@ -11,7 +11,7 @@ use super::difference::{Allowed, Target, changed_path, elements, overlaps};
 use super::guard::{ParsedGuard, WriteKind};
 use super::reading::{Bound, Reading, record_of};
 use super::transition::{Transition, Version};
-use crate::document::{Declarations, EMPTY_OBJECT, is_within};
+use crate::document::{Declarations, EMPTY_OBJECT, Form, is_within, member_at};
 use crate::expiry::NEVER;
 use crate::query::QueryPath;
 use crate::{Dot, FieldPath, Hlc, Origin, Sibling};
@@ -88,7 +88,18 @@ impl ParsedGuard {
                 return found;
             }
         }
-        let each = each.filter(|_| self.on != [WriteKind::Create])?;
+        let each = each?;
+        let may_hold = || {
+            let mut conditions = self.when.iter().zip(&when);
+            conditions.all(|(clause, check)| clause.is_about(each) || before.holds(check, None))
+        };
+        let container = each.as_str().strip_suffix("/*").expect("the guard was parsed");
+        if self.on.contains(&WriteKind::Create) && write.puts_other_shape(container) && may_hold() {
+            return Some(container.to_owned());
+        }
+        if self.on == [WriteKind::Create] {
+            return None;
+        }
         let rejects_removal = LazyCell::new(|| after.all_hold(&becomes, Some(Bound { path: "", value: &empty })));
         // The node cannot examine an element that it has not received, or that is in the other array of a conflict.
         let has_hidden_elements = |field: &FieldPath| {
@@ -96,9 +107,7 @@ impl ParsedGuard {
             write.is_unseen(field) || (is_array && write.before.has_conflict(field) && *rejects_removal)
         };
         let field = write.hidden_changes().iter().find(|field| has_hidden_elements(field) && self.protects(field))?;
-        let mut conditions = self.when.iter().zip(&when);
-        let may_hold = conditions.all(|(clause, check)| clause.is_about(each) || before.holds(check, None));
-        may_hold.then(|| field.as_str().to_owned())
+        may_hold().then(|| field.as_str().to_owned())
     }
 
     /// The path of the first comparison of `becomes` that holds.
@@ -176,6 +185,19 @@ impl Changes<'_> {
 }
 
 impl Transition<'_> {
+    /// Whether the write stores a value without elements where a guard expects them. A program could take `"admin"` for
+    /// `["admin"]`.
+    fn puts_other_shape(&self, container: &str) -> bool {
+        let old = self.before.shown().and_then(|document| member_at(document, container));
+        let new = self.after.shown().and_then(|document| member_at(document, container));
+        let is_other = match new {
+            None | Some(Value::Null | Value::Array(_)) => false,
+            Some(Value::Object(_)) => matches!(self.declarations.form(container), Some(Form::Array(_))),
+            Some(_) => true,
+        };
+        is_other && old != new
+    }
+
     fn reading<'a>(&'a self, version: &'a Version<'a>, subject: &'a str) -> Reading<'a> {
         Reading { version, declarations: self.declarations, subject, counts_hidden: true }
     }

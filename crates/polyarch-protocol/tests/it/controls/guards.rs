@@ -240,6 +240,23 @@ fn the_elements_of_a_list_can_change_places_but_not_prices() {
 }
 
 #[test]
+fn a_guard_of_elements_rejects_a_value_without_elements() {
+    let definition = json!({"each": "/roles/*", "becomes": ["/roles/*=admin"]});
+    for (declarations, change, expected) in [
+        ("", r#"{"roles":"admin"}"#, "/roles"),
+        ("/roles=@set", r#"{"roles":"admin"}"#, "/roles"),
+        ("/roles=@set", r#"{"roles":{"admin":true}}"#, "/roles"),
+        ("/roles=@set", r#"{"roles":["user"]}"#, "allowed"),
+        ("", r#"{"roles":{"shop":"user"}}"#, "allowed"),
+    ] {
+        let node = &mut guarded(declarations, definition.clone(), r#"{"name":"a"}"#);
+        assert_eq!(verdict(node, patch(change)), expected, "{declarations} {change}");
+    }
+    let node = &mut guarded("", definition, r#"{"name":"a","roles":"user"}"#);
+    assert_eq!(verdict(node, put(r#"{"name":"b","roles":"user"}"#)), "allowed");
+}
+
+#[test]
 fn a_guard_of_elements_protects_those_that_the_node_does_not_show() {
     let definition = json!({"each": "/notes/*", "on": ["update", "delete"]});
     let node = &mut guarded("", definition.clone(), r#"{"notes":[1,2]}"#);
