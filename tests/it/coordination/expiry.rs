@@ -79,3 +79,17 @@ async fn with_clocks_30_minutes_apart_digests_stay_equal_and_nothing_is_deleted_
     assert_eq!(stored_records(&cluster.client_of(1), &cluster.keyspace_id("k")).await, 1);
     assert_eq!(cluster.at(3, "get k a").ok().text(), "v");
 }
+
+#[test]
+fn an_lww_key_has_the_deadline_of_its_winner() {
+    let cluster = ring("");
+    cluster.at(1, "keyspace create offers --kind lww --write-concern all").ok();
+    cluster.partition();
+    cluster.at(1, "put offers tea old").ok();
+    cluster.at(3, "put offers tea brief --ttl 1h").ok();
+    cluster.end_partition();
+    cluster.converge();
+    assert_eq!(cluster.at(1, "get offers tea").ok().text(), "brief");
+    assert!(cluster.at(1, "ttl offers tea --json").ok().json()["deadline_ms"].is_u64());
+    assert!(cluster.at(1, "export offers").ok().text().contains("deadline_ms"));
+}

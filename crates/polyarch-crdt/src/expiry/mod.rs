@@ -151,6 +151,14 @@ pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
     content(record).map(|(path, sibling)| deadlines.of_value(path, sibling)).filter(|deadline| *deadline > now_ms).max()
 }
 
+/// The deadline of the value that an `lww` register returns, which may be [`NEVER`]. A concurrent value can outlive it.
+pub fn deadline_of_latest(record: &Record, now_ms: u64) -> Option<u64> {
+    let visible = record.visible(now_ms);
+    let path = FieldPath::opaque();
+    let latest = crate::lww(visible.siblings(&path))?;
+    Some(Deadlines::at(record, now_ms).of_value(&path, latest))
+}
+
 /// The deadline that a patch of a record would inherit, which may be [`NEVER`]. Returns `None` if no value is visible.
 pub fn inherited_deadline(record: &Record, now_ms: u64) -> Option<u64> {
     let last_ms = deadline(record, now_ms)?;

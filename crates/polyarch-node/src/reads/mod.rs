@@ -219,7 +219,12 @@ impl Reads {
         }
         let record = self.view.records.decode(&key, &stored)?;
         let is_remnant = !required.is_empty() && required.split(&record.visible(now_ms)).kept.is_deleted();
-        let lifetime = lifetime_at(expiry::inherited_deadline(&record, now_ms).filter(|_| !is_remnant), now_ms);
+        let deadline_ms = if kind == KeyspaceKind::Lww {
+            expiry::deadline_of_latest(&record, now_ms)
+        } else {
+            expiry::inherited_deadline(&record, now_ms)
+        };
+        let lifetime = lifetime_at(deadline_ms.filter(|_| !is_remnant), now_ms);
         Ok(Response::Lifetime { lifetime, token: self.view.published().token })
     }
 
