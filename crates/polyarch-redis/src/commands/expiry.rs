@@ -106,7 +106,8 @@ impl Time {
 
 fn deadline(db: &mut Database<'_>, args: Arguments<'_>, time: Time) -> Outcome<Value> {
     let since_ms = if time.is_absolute() { 0 } else { db.now_ms() };
-    Ok(Value::Integer(match db.deadline(args.key())? {
+    let head = db.head(args.key())?;
+    Ok(Value::Integer(match head.of.map(|_| head.pending_deadline_ms()) {
         None => -2,
         Some(NEVER) => -1,
         Some(deadline_ms) => time.round((deadline_ms - since_ms) as i64),
@@ -117,7 +118,8 @@ fn expire(db: &mut Database<'_>, args: Arguments<'_>, time: Time) -> Outcome<Val
     let condition = ExpireIf::parse(args)?;
     let new = time.parse(args, 2, i64::MIN, db.now_ms())?.deadline_ms(db.now_ms());
     let head = db.head_for(args.key(), Some(new))?;
-    let old = head.deadline_ms;
+    // `NX` must give a deadline to the part of a key that has none.
+    let old = if condition.has_deadline == Some(false) { head.deadline_ms } else { head.pending_deadline_ms() };
     let holds = condition.has_deadline.is_none_or(|has| has == (old != NEVER))
         && condition.is_later.is_none_or(|is_later| if is_later { new > old } else { new < old });
     Ok(Value::count(holds && db.change_deadline(head, new)?))

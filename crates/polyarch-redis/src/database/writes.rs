@@ -62,7 +62,7 @@ impl Database<'_> {
 
     /// Returns whether anything was written.
     pub(crate) fn change_deadline(&mut self, mut head: Head, deadline_ms: u64) -> Result<bool, Aborted> {
-        if head.of.is_none() || (head.deadline_ms, deadline_ms) == (NEVER, NEVER) {
+        if head.of.is_none() || (head.pending_deadline_ms(), deadline_ms) == (NEVER, NEVER) {
             return Ok(false);
         }
         if deadline_ms <= self.now_ms() {

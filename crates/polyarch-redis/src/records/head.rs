@@ -140,6 +140,14 @@ impl Head {
         self.timeline.deadline_ms().unwrap_or_else(|| self.unstated_deadline())
     }
 
+    /// The deadline that `TTL` reports and `PERSIST` removes. If the key has none, a part of it can still have one.
+    pub(crate) fn pending_deadline_ms(&self) -> u64 {
+        if self.of.is_none() || self.deadline_ms != NEVER {
+            return self.deadline_ms;
+        }
+        self.timeline.partial_deadline_ms().unwrap_or(NEVER)
+    }
+
     pub(crate) fn key(&self) -> Bytes {
         self.record_key.slice(1..)
     }

@@ -372,6 +372,13 @@ impl Timeline {
         next_ms.into_iter().chain(self.next_early_ms).min()
     }
 
+    /// The first deadline that hides nothing yet, and will spare only what was written with a wrong clock.
+    pub(crate) fn partial_deadline_ms(&self) -> Option<u64> {
+        let is_pending = |entry: &&Entry| entry.state == State::Ended && !entry.is_within(self.horizon());
+        let mut deadlines_ms = self.entries.iter().filter(is_pending).map(|entry| entry.lifetime.deadline_ms);
+        deadlines_ms.find(|deadline_ms| self.early_ms.is_none_or(|early_ms| *deadline_ms > early_ms))
+    }
+
     /// Whether [`Part::Passed`] has a deadline beyond the horizon, which would be removed with those within it.
     pub(crate) fn is_inseparable(&self) -> bool {
         let copies = self.entries.iter().filter(|entry| matches!(entry.source, Some((Part::Passed, _))));

@@ -134,7 +134,7 @@ fn timestamps_that_are_ahead_make_no_deadline_pass() {
 
 #[test]
 fn a_write_with_a_fast_clock_makes_no_deadline_pass_at_other_sites() {
-    check("A 0 HSET a 1 + PEXPIRE 500; B 600000 HSET b 1", "a=1 b=1");
+    check("A 0 HSET a 1 + PEXPIRE 500; B 600000 HSET b 1", "a=1 b=1 until 500");
     // Only a lifetime that the writer has seen ends.
     for fast_ms in [600_000, DAY_MS] {
         let script = format!("A 0 HSET a 1 + PEXPIRE 50; B 0 pull; B {fast_ms} HSET b 1; A 5 pull; A 6 HSET c 1");
@@ -278,4 +278,15 @@ fn an_increment_that_a_concurrent_value_hides_is_a_conflict() {
         let [site, _] = play([1, 2].map(Site::new), &format!("{script}; A 3 pull"));
         assert_eq!(site.is_in_ledger(field), expected, "{script}");
     }
+}
+
+#[test]
+fn the_deadline_of_the_contents_before_an_undated_write_is_reported_and_can_be_removed() {
+    let written = "B 0 HSET old 1; B 0 PEXPIRE 500; A 1 pull; A 1 lost; A 1 HSET new 1; B 2 pull";
+    let [_, site] = play([1, 2].map(Site::new), written);
+    assert_eq!(site.read(START_MS + 3, Operation::Deadline), Reply::Integer(START_MS as i64 + 500));
+    let [_, site] = play([1, 2].map(Site::new), &format!("{written}; B 3 PERSIST"));
+    assert_eq!(site.content(START_MS + 600).len(), 2);
+    // Here, the deadline has already removed the contents.
+    check("A 0 HSET a 1 + PEXPIRE 500; B 0 pull; B 600 HSET b 1", "b=1");
 }
