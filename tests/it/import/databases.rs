@@ -100,6 +100,15 @@ fn only_a_complete_and_confirmed_import_prunes() {
 }
 
 #[test]
+fn a_record_that_looks_like_a_total_is_not_pruned() {
+    let node = Fixture::start();
+    node.run("put doc Total 1", "").ok();
+    std::fs::write(node.cluster.directory().join("table"), "sku,n\nEsso,70\nShell,50\nTotal,120\n").unwrap();
+    node.shell("polyarch import doc table --key-field sku --prune --yes").exits(2).says("--footer-rows");
+    node.run("get doc Total", "").ok();
+}
+
+#[test]
 fn a_pipe_that_ends_early_prunes_nothing() {
     let node = Fixture::start();
     node.run("import lww -", "key,value\na,1\nb,2\n").ok();

@@ -10,6 +10,8 @@ fn a_stray_quote_does_not_swallow_rows() {
     assert_eq!(node.imported("lww", "--no-quotes", file), ["a=\"open", "b=2", "c=5\""]);
     assert_eq!(node.imported("lww", "--quotes", file), ["a=open\nb\t2\nc\t5"]);
     assert_eq!(node.imported("lww", "", "key\tvalue\na\t\"one\ntwo\"\n"), ["a=one\ntwo"]);
+    node.run("import lww -", "key,value\na,\"12 pipe\nb,x\nc,5\"\n").exits(2).says("--no-quotes");
+    assert_eq!(node.imported("lww", "", "key,value\na,\"1 Main St\nTroy, NY\"\n"), ["a=1 Main St\nTroy, NY"]);
     node.run("import lww -", "key\tvalue\na\t\"so\" it is\n").exits(2).says("--no-quotes");
 }
 

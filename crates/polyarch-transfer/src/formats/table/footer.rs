@@ -42,6 +42,7 @@ pub(super) struct Body<R> {
     released: usize,
     /// The line after the last row, once there is one.
     next_line: Option<u64>,
+    previous: ByteRecord,
     /// For each column, its sums with a decimal point and with a decimal comma.
     sums: Vec<[f64; 2]>,
     /// Those at the last total.
@@ -60,6 +61,7 @@ impl<R: BufRead> Body<R> {
             held: VecDeque::new(),
             released: 0,
             next_line: None,
+            previous: ByteRecord::new(),
             subtotals: sums.clone(),
             sums,
             records: 0,
@@ -89,7 +91,7 @@ impl<R: BufRead> Body<R> {
     }
 
     fn hold(&mut self, line: u64, row: ByteRecord) {
-        let look = if self.footer_rows.is_none() { self.look(line, &row) } else { Look::Record };
+        let look = if self.footer_rows == Some(0) { Look::Record } else { self.look(line, &row) };
         self.held.push_back((line, row, look));
         if let Some(rows) = self.footer_rows {
             self.released = self.held.len().saturating_sub(rows);
@@ -100,7 +102,10 @@ impl<R: BufRead> Body<R> {
 
     fn skip_footer(&mut self, sink: &mut impl Sink) -> Result<(), InputError> {
         let rows = self.held.len();
-        if let Some((line, ..)) = self.held.iter().find(|(.., look)| *look == Look::Doubtful) {
+        // The key of a skipped record would be deleted.
+        let is_doubtful = |look: Look| look == Look::Doubtful || (look == Look::LastTotal && sink.needs_all_keys());
+        let doubtful = self.held.iter().find(|(.., look)| self.footer_rows.is_none() && is_doubtful(*look));
+        if let Some((line, ..)) = doubtful {
             return Err(InputError::new(*line, "the file is ambiguous: this row is either a record or a footer")
                 .hint(format_args!("--footer-rows {rows} skips the last rows, and --footer-rows 0 imports them")));
         }
@@ -114,9 +119,10 @@ impl<R: BufRead> Body<R> {
         let breaks = row.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
         let is_after_gap = self.next_line.replace(line + breaks + 1).is_some_and(|expected| line > expected);
         let is_apart = is_after_gap || !self.held.is_empty();
+        let previous = std::mem::replace(&mut self.previous, row.clone());
         let filled = || row.iter().map(name_of).filter(|cell| !cell.is_empty());
         let label = filled().next().unwrap_or_default();
-        let is_labelled = is_total(label.as_bytes());
+        let is_labelled = is_total(label.as_bytes()) || is_group_total(row, &previous);
         // A spreadsheet's user often leaves a sum without a label.
         let is_bare = name_of(&row[0]).is_empty() && filled().all(|cell| amounts(cell).is_some());
         if self.proof.and_then(|at| row.get(at)).is_some_and(|cell| !cell.is_empty()) {
@@ -164,6 +170,14 @@ impl<R: BufRead> Body<R> {
     }
 }
 
+/// Whether a row has the label of a spreadsheet's subtotal, such as `North Total` below `North`.
+fn is_group_total(row: &ByteRecord, previous: &ByteRecord) -> bool {
+    let mut cells = row.iter().map(name_of).zip(previous.iter().map(name_of));
+    let Some((label, group)) = cells.find(|(cell, _)| !cell.is_empty()) else { return false };
+    let word = label.strip_prefix(group).or_else(|| label.strip_suffix(group));
+    !group.is_empty() && word.is_some_and(|word| is_total(word.as_bytes()))
+}
+
 /// An amount as it reads with a decimal point, and with a decimal comma.
 fn amounts(cell: &str) -> Option<[f64; 2]> {
     if cell.contains(char::is_alphabetic) || !cell.contains(|c: char| c.is_ascii_digit()) {
@@ -208,6 +222,8 @@ mod tests {
             ("Total;SA;7;9\nc;z;1;1", "abTotalc"),
             ("\nc d\ne;z;1;1", "abc de"),
             ("cut off", "abcut off"),
+            ("b Total;;3;\nc;z;4;1\nSumme c;;4;\nGrand Total;;7;", "abc"),
+            ("Colgate Total;;3;\nc;z;4;1", "abColgate Totalc"),
         ] {
             assert_eq!(records(text, None).unwrap(), expected, "{text}");
         }
@@ -219,6 +235,7 @@ mod tests {
             assert!(records(text, None).unwrap_err().cause.contains("a record or a footer"), "{text}");
             assert_eq!(records(text, Some(1)).unwrap(), "ab");
         }
+        assert_eq!(records("b Total;;3;\nc;z;4;1\nSigned;;;", Some(1)).unwrap(), "abc");
         assert_eq!(records("Total;;;1.200,25", Some(0)).unwrap(), "abTotal");
     }
 }

@@ -176,12 +176,21 @@ fn is_rule(cells: &ByteRecord, delimiter: u8) -> bool {
 /// at the start of a cell and another at the end of a later cell enclose the rows between them.
 fn check_quotes(cells: &ByteRecord, delimiter: u8, line: u64) -> Result<(), InputError> {
     let has_rows = |cell: &[u8]| cell.contains(&delimiter) && (cell.contains(&b'\n') || cell.contains(&b'\r'));
-    if matches!(delimiter, b',' | b';') || !cells.iter().any(has_rows) {
+    let is_punctuation = matches!(delimiter, b',' | b';');
+    if !cells.iter().any(has_rows) || (is_punctuation && !has_lines_like_rows(cells, delimiter)) {
         return Ok(());
     }
     let cause = "the file is ambiguous: a quote on this line either starts a cell that spans several lines, or is an \
                  ordinary character";
     Err(InputError::new(line, cause).hint("use --no-quotes to read each line as a row, or --quotes to read one cell"))
+}
+
+/// Whether each line of a row has as many cells as the row. In prose, a space follows a comma or a semicolon.
+fn has_lines_like_rows(cells: &ByteRecord, delimiter: u8) -> bool {
+    let text = cells.iter().collect::<Vec<_>>().join(&delimiter);
+    let mut lines = text.split(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| !line.is_empty());
+    let is_prose = cells.iter().any(|cell| cell.windows(2).any(|pair| pair == [delimiter, b' ']));
+    !is_prose && lines.all(|line| line.split(|byte| *byte == delimiter).count() == cells.len())
 }
 
 /// The meaning of each column.
