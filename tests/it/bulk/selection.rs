@@ -101,6 +101,19 @@ fn an_edited_export_keeps_later_sales_deletes_and_changes() {
 }
 
 #[test]
+fn a_repeated_import_keeps_the_sales_that_have_restored_the_exported_number() {
+    let cluster = shop(1);
+    cluster.at(1, "merge set shop /qty=@sum").ok();
+    cluster.at(1, r#"put shop tea {"qty":10}"#).ok();
+    let edited = cluster.at(1, "export shop --csv").ok().text().replace("tea,10,", "tea,15,");
+    let import = || cluster.at_with_input(1, "import shop -", edited.as_bytes());
+    import().ok();
+    cluster.at(1, "increment shop tea -5 --field /qty").ok();
+    import().exits(6).says("`/qty` was written again after the export");
+    assert_eq!(cluster.at(1, "get shop tea").ok().json(), json!({"qty": 10}));
+}
+
+#[test]
 fn a_statement_needs_no_header_and_loses_its_title_and_totals() {
     let cluster = shop(1);
     cluster.at(1, "keyspace type shop /amount=number").ok();

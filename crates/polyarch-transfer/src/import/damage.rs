@@ -7,6 +7,7 @@ use serde_json::Value;
 /// A spreadsheet can save a fraction with 9 digits, and an integer with 15.
 const FRACTION_ERROR_MAX: f64 = 1e-9;
 const INTEGER_ERROR_MAX: f64 = 1e-14;
+const PLAIN_NUMBER_MIN: f64 = 1e-5;
 const SHOWN_DIGITS_MAX: usize = 10;
 /// The years that two digits can mean.
 const SHORT_YEARS: RangeInclusive<i16> = 1969..=2068;
@@ -77,6 +78,10 @@ pub(super) fn is_rounded(old: &Value, new: &Value) -> bool {
     }
     let digits = |value: &Value| value.to_string().replace('.', "").trim_end_matches('0').len();
     let Some((exact, saved)) = old.as_f64().zip(new.as_f64()) else { return false };
+    // A small number is saved with an exponent and three digits.
+    if exact.abs() < PLAIN_NUMBER_MIN && format!("{exact:.2e}").parse() == Ok(saved) {
+        return true;
+    }
     let error_max = if old.is_f64() { FRACTION_ERROR_MAX } else { INTEGER_ERROR_MAX };
     digits(old) > SHOWN_DIGITS_MAX
         && digits(new) < digits(old)
@@ -105,5 +110,11 @@ mod tests {
             assert_eq!(damage(Some(&old), &edited), None, "{edited}");
         }
         assert_eq!(damage(Some(&json!(1.5)), &json!(15)), None);
+    }
+
+    #[test]
+    fn a_small_number_with_three_digits_is_rounded() {
+        assert!(is_rounded(&json!(1.2345e-7), &json!(1.23e-7)));
+        assert!(!is_rounded(&json!(1.2345e-7), &json!(1.24e-7)) && !is_rounded(&json!(1.2345), &json!(1.23)));
     }
 }

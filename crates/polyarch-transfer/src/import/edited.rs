@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_client::{Action, Batch, Edit, Error, KeyspaceKind, Record, Refusal, Supersede};
+use polyarch_client::{Action, Batch, Edit, Error, KeyspaceKind, Record, Refusal, SiblingView, Supersede};
+use polyarch_crdt::Hlc;
 use polyarch_crdt::document::{self, Declarations, is_within, member_at};
 use serde_json::Value;
 
@@ -31,6 +32,8 @@ struct Merged {
     value: Value,
     /// Whether a cell was ignored because a spreadsheet seems to have rounded it.
     has_rounded: bool,
+    /// The paths of the cells that have changed the value.
+    paths: Vec<String>,
 }
 
 impl EditedRow {
@@ -42,7 +45,7 @@ impl EditedRow {
     /// Fails with the conflict.
     fn merge(&self, before: &Value, declarations: &Declarations) -> Result<Merged, String> {
         let present = fields(before);
-        let mut merged = Merged { value: before.clone(), has_rounded: false };
+        let mut merged = Merged { value: before.clone(), has_rounded: false, paths: Vec::new() };
         let mut edited: Vec<_> = self.edited().collect();
         // A new value can take the place of removed ones.
         edited.sort_by_key(|(_, new)| new.is_some());
@@ -54,7 +57,7 @@ impl EditedRow {
                 continue;
             }
             let is_emptied = held.is_none_or(|value| value.as_object().is_some_and(serde_json::Map::is_empty));
-            let place = if path.is_empty() { "its value".to_owned() } else { quoted(path) };
+            let place = place_of(path);
             if !self.base.had(path, old) || (old.is_none() && !is_emptied) {
                 return Err(format!("{place} was changed to {} after the export", described(held)));
             }
@@ -67,6 +70,11 @@ impl EditedRow {
             if let Some(damage) = new.and_then(|new| damage(old, new)) {
                 return Err(format!("{place} would become {}, {damage}", described(new)));
             }
+            let is_scalar = new.is_some_and(|new| new.is_number() || new.is_boolean());
+            if is_scalar && old.is_some_and(Value::is_string) && declarations.type_of(path).is_none() {
+                let remedy = "begin the cell with an apostrophe, or change its type with `polyarch patch`";
+                return Err(format!("{place} is text, and would become {}; {remedy}", described(new)));
+            }
             let is_meant = |other: &&String| {
                 other.eq_ignore_ascii_case(path) && self.cells.iter().all(|(own, _)| **own != ***other)
             };
@@ -77,10 +85,14 @@ impl EditedRow {
                 return Err("its row is empty; `polyarch delete` removes a key".to_owned());
             }
             match new {
-                Some(new) if old.is_some_and(|old| is_rounded(old, new)) => merged.has_rounded = true,
+                Some(new) if old.is_some_and(|old| is_rounded(old, new)) => {
+                    merged.has_rounded = true;
+                    continue;
+                }
                 Some(new) => places::put(&mut merged.value, path, new.clone())?,
                 None => remove(&mut merged.value, path)?,
             }
+            merged.paths.push(path.to_owned());
         }
         Ok(merged)
     }
@@ -95,6 +107,10 @@ impl EditedRow {
             !self.base.had(path, value) && !is_in_cell
         })
     }
+}
+
+fn place_of(path: &str) -> String {
+    if path.is_empty() { "its value".to_owned() } else { quoted(path) }
 }
 
 /// Removes a field, and the objects above it that have no other.
@@ -132,7 +148,7 @@ impl Target {
             return Ok(Outcome::Conflict("it has concurrent values; resolve them first".to_owned()));
         };
         let before = self.value_of(text);
-        let Merged { value: after, has_rounded } = match row.merge(&before, &self.declarations) {
+        let Merged { value: after, has_rounded, paths } = match row.merge(&before, &self.declarations) {
             Ok(merged) => merged,
             Err(cause) => return Ok(Outcome::Conflict(cause)),
         };
@@ -143,6 +159,9 @@ impl Target {
         }
         if self.declarations.is_same("", &before, &after) {
             return Ok(Outcome::Unchanged);
+        }
+        if let Some(path) = self.rewritten(key, row.base.written, current, &paths).await? {
+            return Ok(Outcome::Conflict(format!("{} was written again after the export", place_of(path))));
         }
         let (action, supersede) = match &after {
             // With a context, a number would be added to a sum, and so count again in a repeated import.
@@ -163,6 +182,25 @@ impl Target {
         let write = |batch: Batch| batch.edit(edit.clone()).if_unchanged(&self.keyspace, key, context.clone()).local();
         self.commit_marked(&write).await.map(|()| Outcome::Put)
     }
+
+    /// The first of the paths that has a later write than the export. Sales can return a stock to its exported number.
+    async fn rewritten<'p>(
+        &self,
+        key: &[u8],
+        exported: Hlc,
+        current: &Record,
+        paths: &'p [String],
+    ) -> Result<Option<&'p str>, Error> {
+        let has_later = |siblings: &[SiblingView]| siblings.iter().any(|sibling| sibling.hlc > exported);
+        if !has_later(current.siblings()) {
+            return Ok(None);
+        }
+        let explanation = self.client.explain(&self.keyspace, key).await?;
+        let later = explanation.fields.iter().filter(|field| has_later(&field.siblings));
+        let later: Vec<&str> = later.map(|field| field.path.as_str()).collect();
+        let is_later = |path: &&str| later.iter().any(|field| is_within(field, path) || is_within(path, field));
+        Ok(paths.iter().map(String::as_str).find(is_later))
+    }
 }
 
 #[cfg(test)]
@@ -174,7 +212,8 @@ mod tests {
 
     /// The present value after the import of `cells`, in which `null` is an empty cell.
     fn merged(exported: &Value, cells: &Value, present: &Value) -> Result<Value, String> {
-        let base = Base::parse(Origin::TEST, b"k", &Base::cell(Origin::TEST, b"k", &fields(exported))).unwrap();
+        let base = Base::parse(Origin::TEST, b"k", &Base::cell(Origin::TEST, b"k", Hlc::default(), &fields(exported)))
+            .unwrap();
         let cell = |(path, value): (&String, &Value)| (path[..].into(), (!value.is_null()).then(|| value.clone()));
         let row = EditedRow { base, cells: cells.as_object().unwrap().iter().map(cell).collect() };
         let mut declarations = Declarations::default();
@@ -213,6 +252,7 @@ mod tests {
             json!({"/city": "?ód?"}),
             json!({"/x": "#REF!"}),
             json!({"/N": 1}),
+            json!({"/city": 54321}),
         ] {
             assert!(merged(&stored, &cells, &stored).is_err(), "{cells}");
         }

@@ -1,7 +1,7 @@
 //! The cell `~base` of an exported row, from which an import learns which cells were edited.
 //!
-//! It is `b`, a hash of the keyspace, hashes of the path and of the value of each field, and a checksum that includes the
-//! key. A hash does not depend on the order of the columns, or on the spelling of a number.
+//! It is `b`, a hash of the keyspace, the timestamp of the record's latest write, hashes of the path and of the value of
+//! each field, and a checksum that includes the key. A hash does not depend on the order of the columns, or on the spelling of a number.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use polyarch_client::{Client, KeyspaceKind, KeyspaceView};
 use polyarch_crdt::decimal::Decimal;
-use polyarch_crdt::document;
+use polyarch_crdt::{Hlc, document};
 use serde_json::Value;
 
 use super::cell::is_short_decimal;
@@ -52,13 +52,15 @@ impl Origin {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Base {
     key: Vec<u8>,
+    /// The timestamp of its latest write. A field with a later one has changed, even if its value is the same again.
+    pub(crate) written: Hlc,
     /// A value can have two spellings, and paths can have the same hash.
     fields: BTreeMap<[u8; PATH_BYTES], Vec<[u8; VALUE_BYTES]>>,
 }
 
 impl Base {
-    pub(crate) fn cell(origin: Origin, key: &[u8], fields: &BTreeMap<String, &Value>) -> String {
-        let mut bytes = Vec::new();
+    pub(crate) fn cell(origin: Origin, key: &[u8], written: Hlc, fields: &BTreeMap<String, &Value>) -> String {
+        let mut bytes = (written.millis() << 16 | u64::from(written.counter())).to_be_bytes().to_vec();
         for (path, value) in fields {
             for spelling in std::iter::once(*value).chain(&without_zeros(value)) {
                 bytes.extend(hash::<PATH_BYTES>(&[path.as_bytes()]));
@@ -76,11 +78,14 @@ impl Base {
         if *checksum != hash(&[&origin.0, key, body]) {
             return None;
         }
+        let (written, body) = body.split_first_chunk()?;
+        let written = u64::from_be_bytes(*written);
+        let written = Hlc::new(written >> 16, written as u16);
         let mut fields: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for field in body.chunks_exact(PATH_BYTES + VALUE_BYTES) {
             fields.entry(*field.first_chunk()?).or_default().push(*field.last_chunk()?);
         }
-        Some(Self { key: key.to_vec(), fields })
+        Some(Self { key: key.to_vec(), written, fields })
     }
 
     /// Whether a path had this value. `None` is an absent field.
@@ -120,10 +125,11 @@ mod tests {
 
     #[test]
     fn a_cell_is_valid_only_for_its_key_and_keyspace() {
-        let cell = Base::cell(Origin::TEST, b"tea", &fields(&json!({"price": "19.90", "n": 5})));
+        let cell = Base::cell(Origin::TEST, b"tea", Hlc::new(7, 1), &fields(&json!({"price": "19.90", "n": 5})));
         // Exported files outlive a release.
-        assert_eq!(cell, "bAQID765sqvinyaVyerCfOHYXxfSwerCf7xGOL3ISRxAyAHxy");
+        assert_eq!(cell, "bAQIDAAAAAAAHAAHvrmyq-KfJpXJ6sJ84dhfF9LB6sJ_vEY4vchKzRbbNHQM");
         let base = Base::parse(Origin::TEST, b"tea", &cell).unwrap();
+        assert_eq!(base.written, Hlc::new(7, 1));
         assert!(base.had("/price", Some(&json!("19.9"))) && base.had("/n", Some(&json!(5.0))) && base.had("/x", None));
         assert!(!base.had("/price", Some(&json!(19.9))) && !base.had("/n", None) && !base.had("/x", Some(&json!(5))));
         assert_eq!(Base::parse(Origin::TEST, b"mug", &cell), None);

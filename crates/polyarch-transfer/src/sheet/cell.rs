@@ -26,6 +26,8 @@ const MONTHS: [&str; 12] = [
     "november",
     "december",
 ];
+/// A spreadsheet in another language saves these words in upper case.
+const BOOLEANS: [&str; 9] = ["wahr", "falsch", "vrai", "faux", "verdadero", "falso", "vero", "waar", "onwaar"];
 /// A spreadsheet that expects another delimiter ignores the quotes, and starts a new cell after these.
 const BREAKS: [char; 4] = [',', ';', '\t', '\n'];
 
@@ -68,6 +70,7 @@ fn text_spelling(text: &str) -> String {
     let needs_guard = text.chars().next().is_none_or(is_special)
         || text.starts_with(FORMULA_SIGNS)
         || is_word(text)
+        || BOOLEANS.iter().any(|word| text.eq_ignore_ascii_case(word))
         || resembles_number(text)
         || resembles_date(text);
     format!("{}{}", if needs_guard { "'" } else { "" }, guard_pieces(text))

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
 
+use polyarch_crdt::Hlc;
 use polyarch_crdt::document::member_path;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Style;
 use super::base::{BASE_COLUMN, Base, Origin};
@@ -29,7 +30,7 @@ pub struct DocumentSheet {
     columns: BTreeMap<String, Column>,
     order: Vec<String>,
     origin: Option<Origin>,
-    /// Two lines of JSON for each document: its key and its value.
+    /// Two lines of JSON for each document: its key with its timestamp, and its value.
     spool: BufWriter<File>,
 }
 
@@ -99,6 +100,12 @@ impl DocumentSheet {
 
     /// Adds a row. Fails if the key is not UTF-8, or the table gets too many columns.
     pub fn push(&mut self, key: &[u8], document: &Value) -> Result<(), TransferError> {
+        self.push_written(key, document, Hlc::new(u64::MAX, u16::MAX))
+    }
+
+    /// Like [`DocumentSheet::push`], with the timestamp of the record's latest write. An import then also notices a
+    /// field that has returned to its exported value.
+    pub fn push_written(&mut self, key: &[u8], document: &Value, written: Hlc) -> Result<(), TransferError> {
         let refused = |cause: &str| TransferError::refused(format_args!("key {}: {cause}", quoted(key)));
         let key = str::from_utf8(key).map_err(|_| refused("CSV needs UTF-8").hint("omit --csv"))?;
         // A document without any of the selected fields has only empty cells.
@@ -110,7 +117,7 @@ impl DocumentSheet {
             let cause = format!("the documents have more than {FIELDS_MAX} different fields");
             return Err(refused(&cause).hint("select the columns with `polyarch find --fields`, or omit --csv"));
         }
-        writeln!(self.spool, "{}\n{document}", Value::from(key)).map_err(spool_error)
+        writeln!(self.spool, "{}\n{document}", json!([key, written])).map_err(spool_error)
     }
 
     /// Passes the header and each row to `write`, without their line breaks.
@@ -131,12 +138,13 @@ impl DocumentSheet {
         spool.rewind().map_err(spool_error)?;
         let mut lines = BufReader::new(spool).lines();
         while let (Some(key), Some(document)) = (lines.next(), lines.next()) {
-            let key: String = serde_json::from_str(&key.map_err(spool_error)?).map_err(spool_error)?;
+            let (key, written): (String, Hlc) =
+                serde_json::from_str(&key.map_err(spool_error)?).map_err(spool_error)?;
             let document: Value = serde_json::from_str(&document.map_err(spool_error)?).map_err(spool_error)?;
             let fields = fields(&document);
             let mut cells = vec![key_cell(&key)];
             cells.extend(columns.iter().map(|(path, column)| column.cell(fields.get(path).copied())));
-            let base = origin.map(|origin| Base::cell(origin, key.as_bytes(), &fields));
+            let base = origin.map(|origin| Base::cell(origin, key.as_bytes(), written, &fields));
             cells.extend(base.as_deref().map(Cell::Text));
             write(&style.row(cells))?;
         }

@@ -48,7 +48,7 @@ Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_bas
 returns it, without the concurrent values of its fields and without its remnants. A note counts the \
 documents with remnants. A set has one line per element. Expired values are \
 omitted, and only a value that expires has a \"deadline_ms\", in Unix milliseconds. From a node, concurrent values \
-all get the latest of their deadlines. A document gets the deadline of its last field to expire.
+of an mv key all get the latest of their deadlines. A document gets the deadline of its last field to expire.
 
 A keyspace of kind redis has these lines, where \"more\" means that the next line continues the key:
   {\"key\", \"redis_type\": \"string\", \"deadline_ms\", \"value\"}
@@ -460,9 +460,10 @@ impl Exporter {
 
     fn write_rows(&mut self, key: &[u8], record: &Record, is_document: bool) -> Result<(), Failure> {
         let sheet = self.sheet.as_mut().expect("only --csv has rows");
-        for value in record.values() {
-            let text = str::from_utf8(value).map_err(|_| not_for_csv(key, "a binary value"))?;
-            sheet.push(key, &if is_document { document::read(value) } else { text.into() })?;
+        for sibling in record.siblings() {
+            let text = str::from_utf8(&sibling.value).map_err(|_| not_for_csv(key, "a binary value"))?;
+            let value = if is_document { document::read(&sibling.value) } else { text.into() };
+            sheet.push_written(key, &value, sibling.hlc)?;
         }
         self.progress.inc(1);
         Ok(())
