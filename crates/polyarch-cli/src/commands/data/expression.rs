@@ -2,7 +2,9 @@
 
 use clap::Args;
 use polyarch_client::{Filter, Find};
+use polyarch_crdt::document;
 use polyarch_crdt::query::Operator;
+use serde_json::Value;
 
 use super::filter::{Condition, parse_path, with_condition};
 use crate::failure::Failure;
@@ -51,10 +53,32 @@ impl Term {
                 {
                     Err("pass each condition and `or` as its own argument, or the value as a JSON string".to_owned())
                 }
-                (condition, _) => condition.map(Self::Condition),
+                (condition, _) => condition.and_then(|one| check_is_meant(text, one)).map(Self::Condition),
             },
         }
     }
+}
+
+/// Rejects the punctuation of SQL. As a part of the value, it would make a `!=` or a `none-of` match every document.
+fn check_is_meant(text: &str, written: Condition) -> Result<Condition, String> {
+    let condition = written.condition();
+    let is_json = text.ends_with(['"', ']']);
+    let Some(value) = condition.value.as_deref().filter(|_| !is_json).map(document::read) else { return Ok(written) };
+    let is_list = matches!(condition.operator, Operator::OneOf | Operator::NoneOf);
+    let items = value.as_array().filter(|_| is_list).map_or(std::slice::from_ref(&value), Vec::as_slice);
+    let texts: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
+    let is_quoted = |text: &&str| text.len() > 1 && text.starts_with('\'') && text.ends_with('\'');
+    let has_items = |text: &&str| text.split(',').skip(1).any(|rest| !rest.starts_with(' '));
+    let cause = if texts.iter().any(is_quoted) {
+        "a value needs no single quotes"
+    } else if is_list && text.ends_with(')') && text.contains("-of (") {
+        "a list needs no parentheses, as in '/stage none-of new,paid'"
+    } else if condition.operator == Operator::NotEqual && texts.iter().any(has_items) {
+        "`!=` takes one value, and a list needs `none-of`, as in '/stage none-of new,paid'"
+    } else {
+        return Ok(written);
+    };
+    Err(format!("{cause}. If the value has these characters, write it as JSON, in double quotes"))
 }
 
 pub(super) fn filter_of(terms: &[Term]) -> Result<Filter, Failure> {
@@ -193,6 +217,18 @@ mod tests {
         assert_eq!(parsed("/a=1|/l has|(|/b=1|)"), Some(a().element("l", b())));
         for text in ["/a=1|or", "or|/a=1", "(|/a=1", "/a=1|)", "(|)", "/l has|/b=1", "/a=1 or /b=1"] {
             assert_eq!(parsed(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_punctuation_of_sql_is_no_part_of_a_value() {
+        for text in ["/a!='x'", "/a='x'", "/a none-of ('x','y')", "/a none-of (1,2)", "/a one-of 'x','y'", "/a!=x,y"] {
+            assert!(Term::parse(text).unwrap_err().contains("double quotes"), "{text}");
+        }
+        for text in
+            [r#"/a!="'x'""#, r#"/a none-of ["(x","y)"]"#, "/a!=Lee, Ada", "/a=x,y", "/a!=O'Hara", "/a one-of x (1)"]
+        {
+            assert!(Term::parse(text).is_ok(), "{text}");
         }
     }
 
