@@ -18,6 +18,7 @@ pub struct Archive {
     postgres: Connection,
     table: Relation,
     destination: String,
+    repeated_keys: u64,
 }
 
 /// What has happened to a matching document.
@@ -46,12 +47,17 @@ impl Archive {
         table.exists(&postgres).await?;
         let name: String = postgres.query_one("SELECT current_database()::text", &[]).await?.try_get(0)?;
         let destination = format!("{table} in the database `{name}` at {}", database.hosts);
-        Ok(Self { postgres, table, destination })
+        Ok(Self { postgres, table, destination, repeated_keys: 0 })
     }
 
     /// The table, its database and its server, for people.
     pub fn destination(&self) -> &str {
         &self.destination
+    }
+
+    /// How many of the rows that it has added are for a key that already had a row, as after an undo.
+    pub fn repeated_keys(&self) -> u64 {
+        self.repeated_keys
     }
 
     /// Checks that the keyspace can be archived in the client's placement.
@@ -212,8 +218,15 @@ impl Archive {
         if transaction.execute(&missing, &[&placement, keys, &versions]).await? > 0 {
             return Err(MirrorError::RowSkipped(self.table.to_string()));
         }
+        let added: Vec<String> = added.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
+        let repeated = format!(
+            "SELECT FROM {} WHERE placement = $1 AND key = ANY($2) GROUP BY key HAVING count(*) > 1",
+            self.table
+        );
+        let repeated_keys = transaction.execute(&repeated, &[&placement, &added]).await?;
         transaction.commit().await?;
-        added.iter().map(|row| Ok(row.try_get(0)?)).collect()
+        self.repeated_keys += repeated_keys;
+        Ok(added.into_iter().collect())
     }
 
     /// If one write fails for all, each gets its own: keys can have different owners, and one change must not keep the rest.

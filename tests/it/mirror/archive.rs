@@ -203,3 +203,15 @@ fn a_document_that_matches_after_the_count_is_archived() {
     running.exits(0);
     assert_eq!(bed.rows("orders_archive", "shop-2").len(), 1);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn a_second_row_of_a_key_is_reported() {
+    let bed = Testbed::start(&["shop-*"]);
+    bed.add_shop("shop-1", &[1]);
+    bed.cluster.at(1, "keyspace require orders /id --placement shop-1").ok();
+    bed.import("shop-1", 0..2, "");
+    bed.finish("archive orders /id=0 --yes --placement shop-1").ok();
+    bed.import("shop-1", 0..2, "");
+    bed.finish("archive orders /id<2 --yes --placement shop-1").ok().says("already had a row for 1 key");
+}

@@ -35,7 +35,8 @@ documents or placements were left out.
 If a guard rejects a delete, the command stops in that placement and names the guard. The document stays in the \
 keyspace, and gets no row. If a trigger skips a row, the command stops, and the document stays.
 
-If a document changes between the commit of its row and its delete, the archive keeps the earlier version too. Unless \
+If a document changes between the commit of its row and its delete, the archive keeps the earlier version too. So it \
+does after an undo. Unless \
 you reuse keys, report on the latest versions:
   SELECT DISTINCT ON (placement, key) * FROM orders_archive ORDER BY placement, key, archived_at DESC
 
@@ -120,6 +121,13 @@ impl ArchiveCommand {
             left.skipped += counts.skipped;
             progress.suspend(|| self.print(&counts))?;
             result.or_else(|failure| progress.suspend(|| leave_out(placement, failure)))?;
+        }
+        if archive.repeated_keys() > 0 {
+            let keys = counted(archive.repeated_keys(), "key");
+            warn(&format!(
+                "the archive already had a row for {keys}, as after an undo, and a total counts both rows; `polyarch \
+                 mirror archive --help` shows how to select the latest"
+            ));
         }
         conclude(&failed, &left)
     }
