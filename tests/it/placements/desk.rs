@@ -93,3 +93,19 @@ fn after_a_restore_a_replaced_machine_is_revoked_again_and_a_newer_site_keeps_it
     site(&cluster, "revoke shop-a").ok().says("an earlier machine");
     assert!(revoked(&cluster).contains(&stolen));
 }
+
+#[test]
+fn a_revocation_from_an_outdated_directory_fails_while_the_site_is_away() {
+    let cluster = Cluster::start_holding(&["shop-*"], "");
+    let directory = cluster.directory().display().to_string();
+    cluster.at(1, &format!("site invite shop-a --dir {directory} --out {directory}/first")).ok();
+    let outdated = tempfile::tempdir().unwrap();
+    for file in fs::read_dir(cluster.directory()).unwrap().map(Result::unwrap).filter(|one| one.path().is_file()) {
+        fs::copy(file.path(), outdated.path().join(file.file_name())).unwrap();
+    }
+    cluster.at(1, &format!("site invite shop-a --replace --dir {directory} --out {directory}/second")).ok();
+    cluster.at(1, &format!("site revoke shop-a --dir {}", outdated.path().display())).exits(3).says("a newer key");
+    for _ in 0..2 {
+        cluster.at(1, &format!("site revoke shop-a --dir {directory}")).ok();
+    }
+}

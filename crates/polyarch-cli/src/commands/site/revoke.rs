@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use polyarch_client::{
-    Error, HolderView, MemberStatus, PlacementName, Refusal, Revocation, Session, StatusView, UserChange,
+    Client, Error, HolderView, MemberStatus, PlacementName, Refusal, Revocation, Session, StatusView, UserChange,
 };
-use polyarch_protocol::enrolment::SiteRecord;
+use polyarch_protocol::enrolment::{SiteRecord, SiteState};
 use polyarch_transport::certs::CertificateFiles;
 use polyarch_transport::{PlacementPattern, describe_all};
 
@@ -68,6 +68,9 @@ impl Revoke {
             let message = format!("the key of {} was revoked earlier", file.display());
             if status.peers.iter().any(|peer| peer.server_id == server_id && peer.reachable) {
                 return Err(Failure::refused(format_args!("{message}, but `{name}` is still linked")).hint(hint));
+            }
+            if is_suspect && has_valid_key(&root, server_id).await? {
+                return Err(Failure::refused(format_args!("{message}, but `{name}` has a newer key")).hint(hint));
             }
             warn(&format!("{message}; {hint}"));
         } else {
@@ -151,6 +154,13 @@ impl Revoke {
         }
         output.flush()
     }
+}
+
+/// The root records each key of a restricted site, so this is known while the site is away.
+async fn has_valid_key(client: &Client, server_id: u32) -> Result<bool, Failure> {
+    let row = SiteArguments::row(client, server_id).await?.filter(|row| row.is_restricted);
+    let is_ended = |state| matches!(state, SiteState::Revoked | SiteState::Member(MemberStatus::Removed));
+    Ok(row.and_then(|row| row.state).is_some_and(|state| !is_ended(state)))
 }
 
 /// The site, and the absent members without an address. Nobody can dial those, so they can learn of the site later.
