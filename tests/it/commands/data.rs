@@ -37,6 +37,7 @@ fn a_scan_selects_a_range_and_counts_keys() {
     assert_eq!(scan("s --count"), "3\n");
     assert_eq!(scan("s --keys-only --before c"), "a\nb\n");
     assert_eq!(scan("s --limit 2"), "a\t1\na\t2\n", "a limit counts elements");
+    run(&cluster, "scan s --limit 2").ok().says("has cut off the set `a`");
     assert_eq!(scan("s --limit 2 --keys-only"), "a\nb\n");
     assert_eq!(scan("s --limit 2 --after a"), "b\t1\nb\t2\n", "`put` adds to a set");
 }

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 use polyarch_client::{Client, Dot, ExplainedField, FieldEdit, FieldPath, Written};
 use polyarch_crdt::document;
+use polyarch_transfer::text::quoted;
 
 use super::{ConflictRead, Which, parse_field, written_by};
 use crate::commands::data::record::value_of;
@@ -13,10 +14,14 @@ use crate::commands::print_written;
 use crate::failure::Failure;
 use crate::terminal::note;
 
+/// The most values that a note names.
+const LISTED_MAX: usize = 20;
+
 /// Resolve a conflict with one of its values, a new value, a patch or a delete
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The ledger records who resolved the conflict. The command supersedes only the values that it read. A concurrent \
+The ledger records who resolved the conflict. The command reads the key itself, and replaces the values that it \
+finds, also those that arrived after your last `get`. To keep those, use `polyarch put --context`. A concurrent \
 write is kept and reopens the conflict; in an lww keyspace, reads return the later value and the ledger has the other.
 
 For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
@@ -97,8 +102,16 @@ impl Resolve {
                      superseded value",
                 ));
         }
+        let is_new_value = decision.sibling.is_none() && !decision.discard && decision.patch.is_none();
+        let replaced = contested.iter().flat_map(|field| &field.siblings).filter(|_| is_new_value);
+        let replaced: Vec<String> = replaced.map(|sibling| quoted(&sibling.value)).collect();
         let written = decision.write(&read, &contested, field).await?;
         print_written(&written, json)?;
+        // A value can have arrived since the user's last read.
+        if !replaced.is_empty() {
+            let omitted = if replaced.len() > LISTED_MAX { " and more" } else { "" };
+            note(&format!("replaced {}{omitted}", replaced[..replaced.len().min(LISTED_MAX)].join(", ")));
+        }
         // The write has succeeded, even if this read fails.
         if ConflictRead::of(&session, &id).await.is_ok_and(|after| after.is_open()) {
             note(&format!("`{id}` is still in conflict; `polyarch conflicts show` lists the values"));

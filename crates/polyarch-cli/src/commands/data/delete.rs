@@ -10,7 +10,7 @@ use polyarch_transfer::bulk::Task;
 use super::bulk::{BulkOptions, new_run, select};
 use super::conditions::ConditionArguments;
 use super::expression::{Term, filter_of};
-use super::record::{Seen, key_not_found, not_empty};
+use super::record::{Seen, not_empty};
 use super::text::kind_of;
 use super::write_flags::WriteArguments;
 use crate::commands::{confirm_deletion, spinner};
@@ -96,7 +96,7 @@ impl Delete {
             let batch = self.write.session(&connection.client)?.batch().delete_with(&self.keyspace, key, supersede);
             let written = self.write.commit_and_print(conditions.add_to(batch, &self.keyspace, key)).await?;
             self.seen.note_if_ineffective(&connection.client, &self.keyspace).await;
-            written.dot.map(|_| ()).ok_or_else(|| key_not_found(&self.keyspace, key))
+            written.dot.map(|_| ()).ok_or_else(|| self.seen.nothing_to_delete(&self.keyspace, key))
         })
     }
 

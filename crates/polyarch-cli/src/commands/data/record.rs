@@ -148,10 +148,21 @@ impl Seen {
         }
     }
 
+    fn is_of_a_read(&self) -> bool {
+        self.context.as_deref().is_some_and(|context| context != "*")
+    }
+
+    pub(super) fn nothing_to_delete(&self, keyspace: &str, key: &[u8]) -> Failure {
+        if !self.is_of_a_read() {
+            return key_not_found(keyspace, key);
+        }
+        Failure::not_found(format_args!("key `{}` has no value that the context names", escaped(key)))
+            .hint("nothing was deleted; read the key again")
+    }
+
     /// A context does not protect the later writes of an `lww` key.
     pub(super) async fn note_if_ineffective(&self, client: &Client, keyspace: &str) {
-        let is_of_a_read = self.context.as_deref().is_some_and(|context| context != "*");
-        if is_of_a_read && matches!(super::text::kind_of(client, keyspace).await, Ok(KeyspaceKind::Lww)) {
+        if self.is_of_a_read() && matches!(super::text::kind_of(client, keyspace).await, Ok(KeyspaceKind::Lww)) {
             note("in an lww keyspace, a write with --context also replaces later values; --if-unchanged fails instead");
         }
     }

@@ -12,7 +12,7 @@ use super::record::different_values;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::failure::Failure;
 use crate::json::{CountObject, KeyObject, RecordObject};
-use crate::terminal::{Output, escaped, note};
+use crate::terminal::{Output, escaped, note, warn};
 
 /// The most records in one request.
 const PAGE_RECORDS: u32 = 1_000;
@@ -90,6 +90,7 @@ impl ScanCommand {
         // unless only keys are printed or counted.
         let (mut keys, mut current_set) = (0, None::<Bytes>);
         let mut conflicting = 0;
+        let mut last_set = None;
         while keys < limit || current_set.is_some() {
             let Some((key, record)) = scan.next().await? else { break };
             let is_new_key = current_set.as_ref() != Some(&key);
@@ -105,10 +106,21 @@ impl ScanCommand {
                 (false, true) if is_new_key => print_key(&key, self.json, output)?,
                 _ => {}
             }
+            last_set = record.context().is_none().then(|| key.clone());
             current_set = ((self.count || self.keys_only) && record.context().is_none()).then_some(key);
             if current_set.is_some() {
                 scan = scan.page_records(PAGE_RECORDS);
             }
+        }
+        if let Some(set) = last_set.filter(|_| keys == limit && !self.count && !self.keys_only)
+            && scan.next().await?.is_some_and(|(key, _)| key == set)
+        {
+            output.flush()?;
+            warn(&format!(
+                "the limit has cut off the set `{}`, and a scan that continues after it omits the rest; `polyarch get` \
+                 prints all its elements",
+                escaped(&set)
+            ));
         }
         if !self.json {
             note_conflicts(conflicting, output)?;
