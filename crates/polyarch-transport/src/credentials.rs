@@ -305,7 +305,7 @@ pub enum CredentialsError {
         cause: CertificateError,
     },
     /// A certificate has expired. Issue a new one.
-    #[error("{} expired {} ago; issue a new one", path.display(), days_and_hours(*.ago))]
+    #[error("{} expired {} ago; issue a new one, or copy the renewed file from the CA's directory", path.display(), days_and_hours(*.ago))]
     Expired {
         /// The file.
         path: PathBuf,
