@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from enum import StrEnum
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Literal
 
 import pytest
-from pydantic import AliasChoices, BaseModel, Field, SecretStr
+from pydantic import AfterValidator, AliasChoices, BaseModel, Field, SecretStr
 
 from polyarch import InvalidValue
 from polyarch.testing import TestCluster
@@ -135,6 +135,8 @@ class Stock(BaseModel):
 class Shelf(BaseModel):
     stock: Stock
     above: "Shelf | None" = None
+    name: str = ""
+    label: str = Field("", validation_alias=AliasChoices("label", "name"))
 
 
 def test_a_renamed_field_has_no_path_while_a_document_has_the_old_name():
@@ -151,8 +153,9 @@ def test_a_renamed_field_has_no_path_while_a_document_has_the_old_name():
             with pytest.raises(InvalidValue, match="--rename /stock/qty=/stock/units"):
                 call()
         assert shelves.get("a").value.stock.units == 10
-        client.documents("shelves").put("a", {"stock": {"units": 10}})
+        client.documents("shelves").put("a", {"stock": {"units": 10}, "name": "top"})
         shelves = client.ensure("shelves", Shelf)
+        shelves.set("a", "label", "Top")
         shelves.add("a", "/stock/units", -1)
         assert shelves.sum(None, "/stock/units") == 9
 
@@ -222,7 +225,7 @@ class Room(BaseModel):
     rights: set[Right] = set()
     tags: set[Tag] = set()
     slots: set[datetime] = set()
-    visits: dict[datetime, int] = {}
+    visits: Annotated[dict[datetime, int], AfterValidator(lambda all: dict(reversed(all.items())))] = {}
     credits: dict[str, Credit] = {}
     spare: Credit | None = None
 

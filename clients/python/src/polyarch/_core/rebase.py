@@ -5,7 +5,7 @@
 
 import contextlib
 from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from .._errors import InvalidValue
@@ -50,13 +50,13 @@ def elements_of(stored: Any, before: Any, value: Any) -> Iterator[Element]:
 
 
 def stored_keys(stored: Any, before: Any, value: Any) -> dict[str, str]:
-    """A key such as a time or a UUID has several spellings. A map keeps the order of its entries."""
+    """A key such as a time or a UUID has several spellings."""
     if not (isinstance(value, Mapping) and isinstance(stored, dict) and isinstance(before, dict)):
         return {}
-    if not len(value) == len(stored) == len(before):
-        return {}
-    names = zip(value, before, stored, strict=True)
-    return {name: held for key, name, held in names if name not in stored and type(key) is not str}
+    names = {one.name: name for name, one in members_in_json(value, before).items() if name not in stored}
+    kinds = {type(key) for key in names} - {str}
+    others = (held for held in stored if held not in before)
+    return {names[key]: held for held in others for key in readings(held, kinds) if key in names}
 
 
 def stored_name(name: str, members: dict[str, Member], stored: dict[str, Any]) -> str:
@@ -101,7 +101,7 @@ class Rebase:
             return self._object(read._replace(before=before), after, value)
         if isinstance(stored, list) and isinstance(before, list) and isinstance(after, list):
             if read.items is not None and isinstance(value, set | frozenset):
-                return self._set(stored, before, after, [one for one in read.items if one not in value])
+                return self._set(stored, before, after, set(read.items) - value)
             return self._array(stored, before, after, value)
         return stored if is_same(before, after) else self._new(after, value)
 
@@ -119,11 +119,13 @@ class Rebase:
         source = self._elements.get(id(value))
         return self._edit(source.stored, source.before, after, value) if source else self._new(after, value)
 
-    def _set(self, stored: list[Any], before: list[Any], after: list[Any], removed: list[Any]) -> list[Any]:
+    def _set(self, stored: list[Any], before: list[Any], after: list[Any], removed: set[Any]) -> list[Any]:
         """An element that is stored in another spelling would be a new one, which undoes a concurrent removal."""
         old = set(map(dump, before))
         new = set(map(dump, after))
-        gone = [one for one in stored if dump(one) not in new and (dump(one) in old or reads_as(one, removed))]
+        kinds = {type(one) for one in removed}
+        others = (one for one in stored if dump(one) not in new)
+        gone = [one for one in others if dump(one) in old or not removed.isdisjoint(readings(one, kinds))]
         added = [one for one in after if dump(one) not in old]
         # The elements of a set cannot change in place, so a new one may be a changed copy.
         check_nothing_is_lost(gone, [one for one in before if dump(one) not in new], added)
@@ -177,14 +179,13 @@ class Rebase:
         return result
 
 
-def reads_as(plain: Any, values: list[Any]) -> bool:
-    """Whether JSON is a spelling of one of the values."""
-    kinds: set[Any] = {type(one) for one in values}
+def readings(plain: Any, kinds: Iterable[Any]) -> list[Any]:
+    """The values of these types that JSON spells."""
+    values = []
     for kind in kinds:
         with contextlib.suppress(ValueError, TypeError):
-            if adapter(kind).validate_json(dump(plain)) in values:
-                return True
-    return False
+            values.append(adapter(kind).validate_json(dump(plain)))
+    return values
 
 
 def is_other_variant(kind: type | None, value: Any) -> bool:

@@ -22,16 +22,18 @@ def renames(schema: Any, path: str, definitions: dict[str, Any]) -> Iterator[tup
     elif "schema" in schema:
         yield from renames(schema["schema"], path, definitions)
     elif schema["type"] in FIELD_LISTS:
-        for _, name, field in stored_fields(schema):
-            for alias in earlier_names(field, name):
+        fields = {name: field for _, name, field in stored_fields(schema)}
+        for name, field in fields.items():
+            # An alias that is another field only supplies a default.
+            for alias in (one for one in earlier_names(field) if one not in fields):
                 yield pointer(path, name), pointer(path, alias)
             yield from renames(field["schema"], pointer(path, name), definitions)
 
 
-def earlier_names(field: Any, name: str) -> list[str]:
+def earlier_names(field: Any) -> list[str]:
     choices = field.get("validation_alias")
     paths = [one for one in choices if isinstance(one, list)] if isinstance(choices, list) else []
-    return [one[0] for one in paths if len(one) == 1 and one[0] != name]
+    return [one[0] for one in paths if len(one) == 1]
 
 
 def unfinished_renames(scope: Scope, keyspace: str, model: Any) -> Steps[dict[str, str]]:
