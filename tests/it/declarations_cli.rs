@@ -184,10 +184,10 @@ fn conflicts_of_whole_objects_and_in_elements_are_resolved() {
     concurrently(&cluster, &first, &second);
 
     run(r#"conflicts resolve shop/a --field /items/~[id]"x"/note --value mine"#).ok().says("still in conflict");
-    run(r#"conflicts resolve shop/a --field /address --value {"street":"t","city":"d"}"#).ok().keeps_silent();
+    run(r#"conflicts resolve shop/a --field /address --value {"street":"t","city":"d"}"#).ok().says("replaced");
     assert_eq!(get(&cluster, "a"), document("t", "d", "mine"));
     let returned = get(&cluster, "b");
-    run(&format!("conflicts resolve shop/b --value {returned}")).ok().keeps_silent();
+    run(&format!("conflicts resolve shop/b --value {returned}")).ok().says("replaced");
     assert_eq!(get(&cluster, "b"), returned);
     let reviewed = cluster.at_with_input(1, "review", b"1\n1\n").ok().text();
     assert!(reviewed.contains("/street") && reviewed.contains("2 resolved"), "{reviewed}");

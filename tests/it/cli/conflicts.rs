@@ -143,7 +143,7 @@ fn a_conflict_is_resolved_and_a_new_write_opens_it_again(cluster: &Cluster) {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     let resolve = |how: &[&str]| conflicts(cluster, 2, &[&["resolve", "carts/ada"], how].concat());
     resolve(&["--sibling", "9-00000009:9"]).exits(1).says("none of the conflicting values was written by 9-00000009:9");
-    resolve(&["--value", "apples, pears"]).ok().keeps_silent();
+    resolve(&["--value", "apples, pears"]).ok().says("replaced `apples`, `pears`");
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert_eq!(shown_by_both(cluster, "carts", "ada"), "apples, pears");
     resolve(&["--delete"]).exits(1).says("`carts/ada` has no unresolved conflict");
