@@ -267,3 +267,21 @@ def test_the_default_of_a_sum_in_a_new_object_counts_once():
                     room.spare = Credit(left=10 - amount)
             room = rooms.get(key).value
             assert (room.credits["x"].left, room.spare.left) == (7, 7)
+
+
+class Ticket(BaseModel):
+    quota: int = 50
+    stage: str = Field(default_factory=lambda: "open")
+    left: int = Field(default_factory=lambda data: data["quota"], json_schema_extra={"x-merge": "sum"})
+    tags: list[Tag] = []
+
+
+def test_a_factory_gives_a_query_its_default_and_a_guess_is_rejected():
+    with TestCluster(1) as cluster, cluster.client(1) as client:
+        tickets = client.ensure("tickets", Ticket)
+        client.documents("tickets").put("a", {"tags": [{"name": "x", "note": note} for note in "AB"]})
+        assert tickets.count({"stage": "open"}) == 1
+        with pytest.raises(InvalidValue, match="depends on other fields"):
+            tickets.add("a", "left", -1)
+        with pytest.raises(InvalidValue, match="remove the element in place"):
+            tickets.update("a", lambda ticket: ticket.model_copy(update={"tags": [Tag(name="x")]}))

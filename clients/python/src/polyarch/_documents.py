@@ -16,7 +16,15 @@ from ._core.amounts import Number, json_number
 from ._core.calls import Call
 from ._core.codec import T
 from ._core.concern import await_concern, with_concern
-from ._core.defaults import digits_of, object_defaults, own_default, with_defaults, with_emptied, with_new_objects
+from ._core.defaults import (
+    check_has_own_default,
+    digits_of,
+    object_defaults,
+    own_default,
+    with_defaults,
+    with_emptied,
+    with_new_objects,
+)
 from ._core.effects import Steps
 from ._core.elements import differs_at, is_in_array, with_wildcards
 from ._core.fields import ABSENT, difference, dump, enters_array, field_edit, is_within, overlaps
@@ -513,6 +521,7 @@ class Documents(Queries[F, T, Document[T]]):
 
     def _addition(self, path: str, amount: Number) -> Json:
         addition: Json = {"path": self._pointer(path), "add": json_number(amount)}
+        check_has_own_default(self._codec.model, addition["path"])
         if default := digits_of(own_default(self._codec.model, addition["path"])):
             addition["default"] = dump(default)
         return {"fields": [addition | object_defaults(self._codec.model, addition["path"])]}

@@ -7,6 +7,7 @@ import itertools
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from decimal import Decimal
 from typing import Any, cast
 
 from .._errors import InvalidValue
@@ -115,9 +116,9 @@ def constant_default(model: Any, path: str) -> Any:
     if schema is None or schema.get("default_factory_takes_data"):
         return ABSENT
     # The factory of a single value is usually a clock or a counter.
-    if "default" not in schema and schema["schema"]["type"] not in CONTAINERS:
-        return ABSENT
     create = schema.get("default_factory") or (lambda: schema["default"])
+    if "default" not in schema and schema["schema"]["type"] not in CONTAINERS and not is_literal(create):
+        return ABSENT
     default = create()
     definitions = adapter(model).core_schema.get("definitions", [])
     serializer = SchemaSerializer(core_schema.definitions_schema(schema, definitions))
@@ -127,6 +128,22 @@ def constant_default(model: Any, path: str) -> Any:
         if create() == default:
             return json.loads(text)
     return ABSENT
+
+
+def is_literal(factory: Any) -> bool:
+    """Whether a factory such as `int` or `lambda: 10` uses nothing that can change."""
+    code = getattr(factory, "__code__", None)
+    if code is None:
+        return factory in (bool, int, float, str, Decimal)
+    return not code.co_freevars and not code.co_argcount and set(code.co_names) <= {"Decimal"}
+
+
+def check_has_own_default(model: Any, path: str) -> None:
+    """An addition does not read the document, so it cannot start from a default that depends on other fields."""
+    for schema, _ in schemas_along(model, names_of(path)) if model else ():
+        if schema.get("default_factory_takes_data"):
+            message = f"nothing was added, because the default of {path!r} depends on other fields; use `edit`"
+            raise InvalidValue(message, "invalid-value")
 
 
 def digits_of(default: Any) -> str | None:

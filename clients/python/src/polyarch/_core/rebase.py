@@ -167,14 +167,18 @@ class Rebase:
                 unclaimed[dump(element.before)].append(element)
         result = []
         new = []
+        guessed = []
         for one, plain, source in zip(values, after, sources, strict=True):
             if not source and (equal := unclaimed.get(dump(plain))):
                 source = equal.popleft()
+                guessed.append(source)
             if source:
                 result.append(self._edit(source.stored, source.before, plain, one))
             else:
                 result.append(self._new(plain, one))
                 new.append(plain)
+        for source in guessed:
+            check_is_unambiguous(source, unclaimed[dump(source.before)])
         self._replacements.append(([element for equal in unclaimed.values() for element in equal], new))
         return result
 
@@ -217,6 +221,16 @@ def check_nothing_is_lost(stored: list[Any], before: list[Any], new: list[Any]) 
         message = (
             f"nothing was written, because the edit replaces array elements whose members {sorted(unknown)} the model"
             " does not have; change the elements in place, or remove and add them in separate edits"
+        )
+        raise InvalidValue(message, "invalid-value")
+
+
+def check_is_unambiguous(kept: Element, removed: Iterable[Element]) -> None:
+    """Copies of elements that look equal do not show which of them the program has removed."""
+    if isinstance(kept.stored, dict) and any(not is_same(kept.stored, one.stored) for one in removed):
+        message = (
+            "nothing was written, because the edit removes one of several array elements that differ only in members"
+            " that the model does not have; remove the element in place"
         )
         raise InvalidValue(message, "invalid-value")
 
