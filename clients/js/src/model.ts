@@ -175,9 +175,11 @@ export class DocumentModel {
             unpaired.get(id)!.push(index);
         }
         const added = { withUnknown: 0, others: 0 };
+        const paired = new Map<string, number>();
         const result = after.map((element, index) => {
             const former = unpaired.get(idOf(element, index))?.shift();
             if (former !== undefined) {
+                paired.set(idOf(element, index), former);
                 const inner = versionsAt(versions, String(former), String(index));
                 return this.#edited(shape.child(String(index)), `${path}/${index}`, inner);
             }
@@ -187,7 +189,11 @@ export class DocumentModel {
         });
         // A new element may be a changed copy of one that is gone, or may be unrelated. A guess could corrupt it.
         const lost = [...unpaired.values()].flat().filter((index) => hasUnknown(before[index], index));
-        if (lost.length > added.withUnknown && added.others > 0) {
+        // Of several elements that look equal, it is not known which one remains.
+        const isGuess = [...paired].some(([id, kept]) => {
+            return isStripped && unpaired.get(id)!.some((gone) => !isEqual(before[gone], before[kept]));
+        });
+        if (isGuess || (lost.length > added.withUnknown && added.others > 0)) {
             const cause = `the edit replaces elements of ${stringify(path)} with members that the model does not have`;
             const remedy = 'change the elements in place, or remove and add them in separate edits';
             throw new InvalidValueError(`nothing was written, because ${cause}; ${remedy}`);

@@ -167,3 +167,11 @@ it('the default of a sum in a new object counts once', async () => {
     await rooms.save(reads[1], { credits: { x: { left: 8 } }, spare: { left: 8 } });
     assert.deepEqual((await rooms.get('a')).value, { credits: { x: { left: 7 } }, spare: { left: 7 } });
 });
+
+it('the removal of one of two elements that look equal is rejected', async () => {
+    const model = z.object({ rows: z.array(z.object({ n: z.int() })) });
+    const tables = await paris.ensure('twins', model);
+    await paris.documents('twins').put('a', { rows: [{ n: 1, x: 'A' }, { n: 1, x: 'B' }] });
+    const withoutFirst = ({ rows }) => model.parse({ rows: rows.slice(1) });
+    await assert.rejects(tables.update('a', withoutFirst), { name: 'InvalidValueError' });
+});
