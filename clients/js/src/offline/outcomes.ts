@@ -96,9 +96,16 @@ async function completeOne(tx: Transaction, upload: Upload): Promise<void> {
 function withoutCorrected({ holds, sent }: Draft, upload: Upload, declarations: Declarations): Hold[] {
     return holds.flatMap((hold) => {
         const { path, before, after } = hold;
-        if (hold.guard === undefined || hold.batch !== undefined) return [hold];
-        const [former, present] = [sent, upload.value].map((text) => valueAt(parsed(text), path));
+        if (hold.batch !== undefined) return [hold];
+        const versionsAt = (place: string) => [sent, upload.value].map((text) => valueAt(parsed(text), place));
         const isHeldToo = (inner: string) => upload.holds.some((other) => overlaps(other.path, inner));
+        const element = /^.*?\/~\[[^/]*/.exec(path)?.[0];
+        if (element !== undefined && !isHeldToo(element)) {
+            const [edited, remaining] = versionsAt(element);
+            if (edited !== undefined && remaining === undefined) return [];
+        }
+        if (hold.guard === undefined) return [hold];
+        const [former, present] = versionsAt(path);
         const rest = uncorrected(declarations, path, { before, after, former, present }, isHeldToo);
         if (isEqual(rest, after)) return [hold];
         return isEqual(rest, before) ? [] : [{ ...hold, after: rest }];
@@ -113,7 +120,8 @@ function uncorrected(
     isHeldToo: (path: string) => boolean,
 ): unknown {
     const { before, after, former, present } = values;
-    if (isEqual(former, after) && isEqual(present, before) && !isHeldToo(path)) return before;
+    const isChanged = isEqual(former, after) || (former !== undefined && present === undefined);
+    if (isChanged && isEqual(present, before) && !isHeldToo(path)) return before;
     const partsOf = (value: unknown) => {
         if (!isObject(value) || declarations.form(path) === '@whole') return declarations.elements(path, value);
         return new Map(Object.entries(value).map(([name, one]) => [pointer(path, name), one]));

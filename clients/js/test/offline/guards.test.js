@@ -155,6 +155,15 @@ describe('a keyspace with guards and a history', { timeout: 4 * DEADLINE_MS, con
         assert.deepEqual(await tab.flush(), [['/lines', 'rejected', [{ id: 1, off: 10 }, { id: 2, off: 30 }]]]);
     });
 
+    it('holds nothing of a forbidden element that the page has removed again', async (context) => {
+        const tab = await open(context, { lines: [{ id: 1, off: 0 }] }, { keyspace });
+        tab.disconnect();
+        await tab.edit(({ lines }) => lines.push({ id: 2, off: 50 }));
+        await tab.edit(({ lines }) => (lines[1].qty = 2));
+        await tab.edit(({ lines }) => lines.pop());
+        assert.deepEqual(await tab.flush(), []);
+    });
+
     it('retries a whole object as one value', async (context) => {
         const tab = await open(context, { stage: 'archived', address: { street: 'Old', city: 'Oslo' } }, { keyspace });
         await tab.edit(({ address }) => (address.street = 'New'));
