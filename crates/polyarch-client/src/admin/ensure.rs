@@ -38,7 +38,7 @@ impl Client {
     pub async fn ensure<T: schemars::JsonSchema>(&self, keyspace: &str) -> Result<crate::Documents<T>, Error> {
         self.ensure_schema(&schema_of::<T>(keyspace)?).await?;
         let mut documents = self.documents(keyspace);
-        documents.schema = Some(schemars::schema_for!(T).to_value().into());
+        documents.schema = Some(crate::typed::Defaults::new(|| schemars::schema_for!(T).to_value()).into());
         Ok(documents)
     }
 

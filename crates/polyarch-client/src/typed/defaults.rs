@@ -14,19 +14,49 @@ const CONSTANT_BYTES_MAX: usize = 256;
 /// The most schemas in which constants are searched.
 const STEPS_MAX: usize = 4_096;
 
-/// The defaults that a query can use, outermost first. A string with a format is usually a new time or id.
-pub(super) fn constants(root: &Value) -> Vec<(String, Bytes)> {
+/// The JSON Schema of a type, which has one result of each function that generates a default.
+#[derive(Debug)]
+pub(crate) struct Defaults {
+    schema: Value,
+    generate: fn() -> Value,
+}
+
+impl Defaults {
+    #[cfg_attr(not(feature = "schemars"), allow(dead_code))]
+    pub(crate) fn new(generate: fn() -> Value) -> Self {
+        Self { schema: generate(), generate }
+    }
+
+    /// The defaults that a query can use. A time or an id differs in a later schema.
+    pub(super) fn constants(&self) -> Vec<(String, Bytes)> {
+        let mut constants = short_defaults(&self.schema);
+        if !constants.is_empty() {
+            let later = short_defaults(&(self.generate)());
+            constants.retain(|one| later.contains(one));
+        }
+        constants
+    }
+
+    /// The directives with the defaults of a field and of the objects above it.
+    pub(super) fn along(&self, path: &str) -> Vec<FieldEdit> {
+        let directives = along(&self.schema, path);
+        // The default of an object is stored, so an id in it must be new for each call.
+        if directives.is_empty() || path.rfind('/') == Some(0) { directives } else { along(&(self.generate)(), path) }
+    }
+}
+
+/// Outermost first.
+fn short_defaults(root: &Value) -> Vec<(String, Bytes)> {
     let mut found: Vec<(String, Bytes)> = Vec::new();
     let mut open = VecDeque::from([(String::new(), root, Vec::new())]);
     for _ in 0..STEPS_MAX {
         let Some((path, schema, mut references)) = open.pop_front() else { break };
-        let is_constant = match &schema["default"] {
-            Value::String(_) => schema.get("format").is_none(),
+        let is_usable = match &schema["default"] {
             Value::Object(_) => schema.get("additionalProperties").is_none(),
-            default => default.is_number() || default.is_boolean(),
+            default => !default.is_null() && !default.is_array(),
         };
         let default = text(&schema["default"]);
-        if is_constant && default.len() <= CONSTANT_BYTES_MAX && found.iter().all(|(other, _)| *other != path) {
+        if is_usable && default.len() <= CONSTANT_BYTES_MAX && found.iter().all(|(other, _)| *other != path) {
             found.push((path.clone(), default));
         }
         if let Some(reference) = schema["$ref"].as_str().filter(|reference| !references.contains(reference)) {
@@ -48,8 +78,7 @@ pub(super) fn constants(root: &Value) -> Vec<(String, Bytes)> {
     found
 }
 
-/// The directives with the defaults of a field and of the objects above it.
-pub(super) fn along(schema: &Value, path: &str) -> Vec<FieldEdit> {
+fn along(schema: &Value, path: &str) -> Vec<FieldEdit> {
     let paths = path.match_indices('/').skip(1).map(|(end, _)| &path[..end]).chain([path]);
     let directive = |path| {
         let default = default_at(schema, path).filter(|default| !default.is_null() && !default.is_array())?;

@@ -29,6 +29,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde_json::Value;
 
 use self::decoding::from_json;
+pub(crate) use self::defaults::Defaults;
 pub use self::document::Document;
 pub use self::edit::{DocumentEdit, EditOutcome};
 pub use self::live::LiveView;
@@ -79,7 +80,7 @@ use crate::scan::ScanStream;
 pub struct Documents<T> {
     keyspace: Keyspace,
     /// The JSON Schema of `T`, in a handle of `Client::ensure`.
-    pub(crate) schema: Option<Arc<Value>>,
+    pub(crate) schema: Option<Arc<Defaults>>,
     /// A function type, so that the handle is `Send` and `Sync` for any `T`.
     document: PhantomData<fn(T) -> T>,
 }
@@ -128,7 +129,7 @@ impl<T> Documents<T> {
     pub async fn add(&self, key: impl AsRef<[u8]>, path: &str, amount: impl Into<Value>) -> Result<Written, Error> {
         let mut fields = vec![addition(path, &amount.into())];
         if let Some(schema) = &self.schema {
-            fields.extend(defaults::along(schema, &field_pointer(path)));
+            fields.extend(schema.along(&field_pointer(path)));
         }
         self.client().edit(self.name(), key.as_ref(), Action::SetFields(fields), Supersede::Held).await
     }
@@ -178,12 +179,12 @@ impl<T: DeserializeOwned> Documents<T> {
 
     /// Starts a query for the documents that match a filter; see [`Client::find`]. Paths use the stored names of fields.
     ///
-    /// In a handle of `Client::ensure`, conditions and totals use the defaults of `T` that are numbers, booleans or plain
-    /// strings. Pass others to [`Find::with_default`].
+    /// In a handle of `Client::ensure`, conditions and totals use the constant defaults of `T`, except for arrays, maps and
+    /// `None`. Pass those to [`Find::with_default`].
     pub fn find(&self, filter: Filter) -> Find<T> {
         let mut find = self.keyspace.find(filter).typed();
         if let Some(schema) = &self.schema {
-            find.pages.query.options.defaults = defaults::constants(schema);
+            find.pages.query.options.defaults = schema.constants();
         }
         find
     }
