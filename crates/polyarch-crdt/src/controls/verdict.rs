@@ -94,7 +94,7 @@ impl ParsedGuard {
             conditions.all(|(clause, check)| clause.is_about(each) || before.holds(check, None))
         };
         let container = each.as_str().strip_suffix("/*").expect("the guard was parsed");
-        if self.on.contains(&WriteKind::Create) && write.puts_other_shape(container) && may_hold() {
+        if self.on != [WriteKind::Delete] && write.puts_other_shape(container) && may_hold() {
             return Some(container.to_owned());
         }
         if self.on == [WriteKind::Create] {

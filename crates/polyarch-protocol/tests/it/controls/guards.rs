@@ -252,6 +252,8 @@ fn a_guard_of_elements_rejects_a_value_without_elements() {
         let node = &mut guarded(declarations, definition.clone(), r#"{"name":"a"}"#);
         assert_eq!(verdict(node, patch(change)), expected, "{declarations} {change}");
     }
+    let of_updates = json!({"each": "/roles/*", "on": ["update"], "becomes": ["/roles/*=admin"]});
+    assert_eq!(verdict(&mut guarded("", of_updates, r#"{"roles":["user"]}"#), put(r#"{"roles":"admin"}"#)), "/roles");
     let node = &mut guarded("", definition, r#"{"name":"a","roles":"user"}"#);
     assert_eq!(verdict(node, put(r#"{"name":"b","roles":"user"}"#)), "allowed");
 }
