@@ -33,9 +33,8 @@ fn an_array_counts_as_one_value_in_any_form() {
 #[test]
 fn another_edit_of_a_new_document_is_checked_against_the_types() {
     let mut edits = vec![edit("k", Action::Put(r#"{"a":1}"#.into())), edit("k", Action::Patch(r#"{"n":"x"}"#.into()))];
-    for _ in 0..2 {
-        let error = node().commit(edits.clone().into()).unwrap_err().to_string();
-        assert!(error.contains("/n"), "{error}");
-        edits.reverse();
-    }
+    let error = node().commit(edits.clone().into()).unwrap_err().to_string();
+    assert!(error.contains("/n"), "{error}");
+    edits.reverse();
+    assert_eq!(node().commit(edits.into()).unwrap_err(), Refusal::DuplicateKey);
 }

@@ -11,6 +11,7 @@ mod parsed;
 mod repetitions;
 mod resolve;
 mod review;
+mod sequence;
 pub(super) mod strict;
 #[cfg(test)]
 mod tests;
@@ -70,6 +71,7 @@ impl<S: Storage> Editor<'_, S> {
         writer: Writer,
         mut changes: Vec<Change>,
     ) -> Result<Vec<Change>, Refusal> {
+        sequence::check(&edits, self.view.catalog)?;
         let mut updates = self.deadline_updates(&edits, expiries, writer)?;
         let has_controls = !self.view.catalog.controls().is_empty();
         let repetitions = if has_controls { Repetitions::of(&edits, self.restores) } else { None };

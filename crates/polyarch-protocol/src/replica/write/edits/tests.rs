@@ -61,6 +61,25 @@ fn a_delete_of_an_absent_key_changes_nothing() {
 }
 
 #[test]
+fn an_edit_cannot_undo_an_earlier_one_of_its_batch() {
+    let elements = |text: &'static str| vec![text.into()];
+    for (kind, first, second, is_rejected) in [
+        (KeyspaceKind::Set, Action::Add(elements("x")), Action::Remove(elements("x")), true),
+        (KeyspaceKind::Set, Action::Put("x".into()), Action::Delete, true),
+        (KeyspaceKind::Counter, Action::Increment(3), Action::Delete, true),
+        (KeyspaceKind::Doc, Action::Put(r#"{"a":1}"#.into()), Action::Delete, true),
+        (KeyspaceKind::Doc, Action::Patch(r#"{"a":1}"#.into()), Action::Put(r#"{"b":1}"#.into()), true),
+        (KeyspaceKind::Set, Action::Add(elements("x")), Action::Remove(elements("y")), false),
+        (KeyspaceKind::Set, Action::Put("x".into()), Action::Put("y".into()), false),
+        (KeyspaceKind::Set, Action::Delete, Action::Add(elements("x")), false),
+    ] {
+        let edits = vec![edit(first, Supersede::Held), edit(second, Supersede::Held)];
+        let error = changes(&mut node(kind), edits.clone()).err();
+        assert_eq!(error, is_rejected.then_some(Refusal::DuplicateKey), "{edits:?}");
+    }
+}
+
+#[test]
 fn invalid_edits_are_rejected() {
     let mut node = node(KeyspaceKind::Mv);
     assert_eq!(changes(&mut node, vec![put("1"), put("2")]), Err(Refusal::DuplicateKey));
