@@ -62,8 +62,10 @@ impl Term {
 /// Rejects the punctuation of SQL. As a part of the value, it would make a `!=` or a `none-of` match every document.
 fn check_is_meant(text: &str, written: Condition) -> Result<Condition, String> {
     let condition = written.condition();
-    let is_json = text.ends_with(['"', ']']);
-    let Some(value) = condition.value.as_deref().filter(|_| !is_json).map(document::read) else { return Ok(written) };
+    let Some(json) = condition.value.as_deref().filter(|json| !text.as_bytes().ends_with(json)) else {
+        return Ok(written);
+    };
+    let value = document::read(json);
     let is_list = matches!(condition.operator, Operator::OneOf | Operator::NoneOf);
     let items = value.as_array().filter(|_| is_list).map_or(std::slice::from_ref(&value), Vec::as_slice);
     let texts: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
@@ -71,7 +73,8 @@ fn check_is_meant(text: &str, written: Condition) -> Result<Condition, String> {
     let has_items = |text: &&str| text.split(',').skip(1).any(|rest| !rest.starts_with(' '));
     let cause = if texts.iter().any(is_quoted) {
         "a value needs no single quotes"
-    } else if is_list && text.ends_with(')') && text.contains("-of (") {
+    } else if is_list && text.ends_with([')', '}']) && texts.first().is_some_and(|first| first.starts_with(['(', '{']))
+    {
         "a list needs no parentheses, as in '/stage none-of new,paid'"
     } else if condition.operator == Operator::NotEqual && texts.iter().any(has_items) {
         "`!=` takes one value, and a list needs `none-of`, as in '/stage none-of new,paid'"
@@ -222,7 +225,15 @@ mod tests {
 
     #[test]
     fn the_punctuation_of_sql_is_no_part_of_a_value() {
-        for text in ["/a!='x'", "/a='x'", "/a none-of ('x','y')", "/a none-of (1,2)", "/a one-of 'x','y'", "/a!=x,y"] {
+        for text in [
+            "/a!='x'",
+            "/a='x'",
+            "/a none-of ('x','y')",
+            "/a none-of (1,2)",
+            "/a one-of 'x','y'",
+            "/a!=x,y",
+            r#"/a!="x","y""#,
+        ] {
             assert!(Term::parse(text).unwrap_err().contains("double quotes"), "{text}");
         }
         for text in
