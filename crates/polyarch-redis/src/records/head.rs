@@ -403,7 +403,9 @@ impl Head {
                 *last = one.hlc.max(*last);
             }
         }
-        writers.retain(|server_id, last| *server_id != own.origin.server_id || *last > timestamp);
+        let is_own = |one: &&Sibling| one.dot.origin.server_id == own.origin.server_id;
+        let has_reset = self.draft.get(Part::Kept).iter().filter(is_own).any(marks_reset);
+        writers.retain(|server_id, last| *server_id != own.origin.server_id || *last > timestamp || has_reset);
         (writers.into_iter().collect(), undated.into_iter().collect())
     }
 

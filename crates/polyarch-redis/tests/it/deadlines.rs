@@ -290,3 +290,11 @@ fn the_deadline_of_the_contents_before_an_undated_write_is_reported_and_can_be_r
     // Here, the deadline has already removed the contents.
     check("A 0 HSET a 1 + PEXPIRE 500; B 0 pull; B 600 HSET b 1", "b=1");
 }
+
+#[test]
+fn a_deadline_removes_the_writes_of_a_clock_that_was_ahead_again_after_a_reset() {
+    for write in ["SET v", "HSET f 1", "INCRBY 1"] {
+        let script = format!("A 0 ahead; A 0 reset; A 30000 {write}; A 1 PEXPIRE 50");
+        check(&script, "");
+    }
+}
