@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use base64::{Engine as _, alphabet};
 use polyarch_client::{Client, KeyspaceKind, KeyspaceView};
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::{Hlc, document};
@@ -18,6 +18,8 @@ use super::cell::is_short_decimal;
 pub(crate) const BASE_COLUMN: &str = "~base";
 /// A spreadsheet keeps a cell that begins with a letter as text.
 const LETTER: char = 'b';
+/// It has no `_`, because `_x2_` is an escape in the files of Excel.
+const ENCODING: GeneralPurpose = GeneralPurpose::new(&alphabet::BCRYPT, NO_PAD);
 const PATH_BYTES: usize = 3;
 const VALUE_BYTES: usize = 6;
 const CHECKSUM_BYTES: usize = 6;
@@ -39,7 +41,7 @@ impl Origin {
     pub(crate) const TEST: Self = Self([1, 2, 3]);
 
     fn prefix(self) -> String {
-        format!("{LETTER}{}", URL_SAFE_NO_PAD.encode(self.0))
+        format!("{LETTER}{}", ENCODING.encode(self.0))
     }
 
     /// Whether a cell, which may be damaged, is from an export of this keyspace.
@@ -68,12 +70,12 @@ impl Base {
             }
         }
         bytes.extend(hash::<CHECKSUM_BYTES>(&[&origin.0, key, &bytes]));
-        origin.prefix() + &URL_SAFE_NO_PAD.encode(bytes)
+        origin.prefix() + &ENCODING.encode(bytes)
     }
 
     /// `None` if the cell is damaged, or belongs to another key or keyspace.
     pub(crate) fn parse(origin: Origin, key: &[u8], cell: &str) -> Option<Self> {
-        let bytes = URL_SAFE_NO_PAD.decode(cell.strip_prefix(&origin.prefix())?).ok()?;
+        let bytes = ENCODING.decode(cell.strip_prefix(&origin.prefix())?).ok()?;
         let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
         if *checksum != hash(&[&origin.0, key, body]) {
             return None;
@@ -127,7 +129,7 @@ mod tests {
     fn a_cell_is_valid_only_for_its_key_and_keyspace() {
         let cell = Base::cell(Origin::TEST, b"tea", Hlc::new(7, 1), &fields(&json!({"price": "19.90", "n": 5})));
         // Exported files outlive a release.
-        assert_eq!(cell, "bAQIDAAAAAAAHAAHvrmyq-KfJpXJ6sJ84dhfF9LB6sJ_vEY4vchKzRbbNHQM");
+        assert_eq!(cell, "b.OGB.......F..Ftpkwo8IdHnVH4qH62bfdD7J/4qH9tCW2tafIxPZZLFOK");
         let base = Base::parse(Origin::TEST, b"tea", &cell).unwrap();
         assert_eq!(base.written, Hlc::new(7, 1));
         assert!(base.had("/price", Some(&json!("19.9"))) && base.had("/n", Some(&json!(5.0))) && base.had("/x", None));
