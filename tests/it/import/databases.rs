@@ -103,8 +103,10 @@ fn only_a_complete_and_confirmed_import_prunes() {
 fn a_record_that_looks_like_a_total_is_not_pruned() {
     let node = Fixture::start();
     node.run("put doc Total 1", "").ok();
-    std::fs::write(node.cluster.directory().join("table"), "sku,n\nEsso,70\nShell,50\nTotal,120\n").unwrap();
-    node.shell("polyarch import doc table --key-field sku --prune --yes").exits(2).says("--footer-rows");
+    for table in ["sku,n\nEsso,70\nShell,50\nTotal,120\n", "sku,n,note\nEsso,5,x\nTotal,5,\nShell,2,y\n"] {
+        std::fs::write(node.cluster.directory().join("table"), table).unwrap();
+        node.shell("polyarch import doc table --key-field sku --prune --yes").exits(2).says("--footer-rows");
+    }
     node.run("get doc Total", "").ok();
 }
 

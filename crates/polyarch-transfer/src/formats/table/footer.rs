@@ -37,6 +37,8 @@ pub(super) struct Body<R> {
     footer_rows: Option<usize>,
     /// A row with a value in this column is a record.
     pub(super) proof: Option<usize>,
+    /// The column of the key, if the import deletes the keys that it skips.
+    pub(super) pruned: Option<usize>,
     held: VecDeque<(u64, ByteRecord, Look)>,
     /// How many of the first held rows are followed by a record, or by enough rows for the footer.
     released: usize,
@@ -58,6 +60,7 @@ impl<R: BufRead> Body<R> {
             width,
             footer_rows,
             proof: None,
+            pruned: None,
             held: VecDeque::new(),
             released: 0,
             next_line: None,
@@ -86,8 +89,16 @@ impl<R: BufRead> Body<R> {
                 *cells = row;
                 return Ok(Some(line));
             }
+            if self.has_pruned_key(&row) {
+                return Err(InputError::new(line, "the file is ambiguous: this row is either a record or a total")
+                    .hint("remove the row, or pass --footer-rows 0 to import it"));
+            }
             sink.note(format!("line {line} has the totals of the rows above it, and is not imported"));
         }
+    }
+
+    fn has_pruned_key(&self, row: &ByteRecord) -> bool {
+        self.pruned.and_then(|at| row.get(at)).is_some_and(|cell| !cell.is_empty())
     }
 
     fn hold(&mut self, line: u64, row: ByteRecord) {
@@ -102,9 +113,11 @@ impl<R: BufRead> Body<R> {
 
     fn skip_footer(&mut self, sink: &mut impl Sink) -> Result<(), InputError> {
         let rows = self.held.len();
-        // The key of a skipped record would be deleted.
-        let is_doubtful = |look: Look| look == Look::Doubtful || (look == Look::LastTotal && sink.needs_all_keys());
-        let doubtful = self.held.iter().find(|(.., look)| self.footer_rows.is_none() && is_doubtful(*look));
+        let is_doubtful = |(_, row, look): &&(u64, ByteRecord, Look)| match look {
+            Look::Total | Look::LastTotal => self.has_pruned_key(row),
+            _ => *look == Look::Doubtful,
+        };
+        let doubtful = self.held.iter().find(is_doubtful).filter(|_| self.footer_rows.is_none());
         if let Some((line, ..)) = doubtful {
             return Err(InputError::new(*line, "the file is ambiguous: this row is either a record or a footer")
                 .hint(format_args!("--footer-rows {rows} skips the last rows, and --footer-rows 0 imports them")));

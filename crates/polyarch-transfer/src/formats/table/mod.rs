@@ -142,6 +142,7 @@ fn read_rows(
     // Any text can be the key of a value.
     let footer_rows = dialect.footer_rows.or(selection.is_default().then_some(0));
     let mut rows = Body::new(rows, columns.names.len(), footer_rows);
+    rows.pruned = sink.needs_all_keys().then(|| columns.first_key());
     let mut is_first = true;
     while let Some(line) = rows.next(&mut cells, sink)? {
         if std::mem::take(&mut is_first) && is_rule(&cells, header.delimiter) {
