@@ -22,6 +22,7 @@ mod cell;
 mod conversions;
 mod deadlines;
 mod declared;
+mod devices;
 mod documents;
 mod doubts;
 mod entries;

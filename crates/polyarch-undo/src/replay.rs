@@ -220,7 +220,8 @@ impl Replay {
 
     fn selected_key(&self, change: &Change) -> Option<KeyName> {
         let (name, _) = self.locate(change.keyspace, &change.key)?;
-        self.selection.has_field(self.keyspaces[name.0].form, change).then_some(name)
+        let is_selected = self.selection.has_field(self.keyspaces[name.0].form, change);
+        (is_selected && !crate::devices::is_mark(change)).then_some(name)
     }
 
     /// The key and the generation of a record, if its keyspace and prefix are selected.

@@ -128,6 +128,18 @@ fn a_statement_needs_no_header_and_loses_its_title_and_totals() {
 }
 
 #[test]
+fn an_undo_keeps_the_marks_of_offline_stores() {
+    let cluster = shop(1);
+    let id = "0b48d4a3-21ff-4265-8c20-79eb9f2c01ab";
+    cluster.at(1, "keyspace create marks --kind lww").ok();
+    for (user, value) in [("ada", format!("1 {id}").as_str()), ("bob", "12 void"), ("order", "1 pear")] {
+        cluster.at_with_input(1, &format!("put marks {user}/{id} -"), value.as_bytes()).ok();
+    }
+    cluster.at(1, "undo --from-node 1 --keyspace marks --since 1h --yes").ok();
+    assert_eq!(cluster.at(1, "scan marks --keys-only").ok().text(), format!("ada/{id}\nbob/{id}\n"));
+}
+
+#[test]
 fn an_undo_names_a_counter_whose_later_increment_it_has_judged() {
     let cluster = shop(1);
     cluster.at(1, "keyspace create visits --kind counter").ok();
