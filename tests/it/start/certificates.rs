@@ -26,6 +26,30 @@ fn a_repeat_of_certs_cluster_adds_only_what_is_missing() {
 }
 
 #[test]
+fn a_renewal_from_an_outdated_directory_does_not_undo_a_site_update() {
+    let mut replicas = Replicas::new(2);
+    replicas.run("certs gateway --name shop-a --host old.test").ok();
+    fs::write(replicas.path("certs/site-shop-a.id"), "2").unwrap();
+    let file = replicas.path("certs/gateway-shop-a.pem");
+    let outdated = fs::read(&file).unwrap();
+    fs::copy(&file, replicas.path("certs/gateway.pem")).unwrap();
+    fs::copy(file.with_extension("key"), replicas.path("certs/gateway.key")).unwrap();
+    replicas.start(1);
+    replicas.set("POLYARCH_NAME", "shop-a");
+    replicas.start_all(&[2]);
+    let hub = replicas.ports.address(1);
+    eventually("the link", EQUAL_MAX, || {
+        let sites = replicas.run(&format!("site list --json --node {hub}")).json_lines();
+        sites.iter().any(|site| site["name"] == "shop-a" && site["reachable"] == true).then_some(())
+    });
+
+    replicas.run(&format!("site update shop-a --host new.test --timeout 60s --node {hub}")).ok();
+    fs::write(&file, &outdated).unwrap();
+    replicas.run(&format!("certs renew --node {hub}")).exits(3).says("`shop-a` uses the hosts new.test");
+    assert_eq!(fs::read(&file).unwrap(), outdated);
+}
+
+#[test]
 fn a_list_of_hosts_can_end_with_a_comma_but_cannot_be_empty() {
     let replicas = Replicas::new(1);
     replicas.run("certs gateway --host a.test,10.0.0.1, --host b.test, --overwrite").ok();

@@ -13,7 +13,7 @@ use polyarch_transport::{CertificateName, Identity, describe_all};
 use serde_json::json;
 
 use super::{check_authority, date_time, note_early_end};
-use crate::commands::site::{absence, absent_sites};
+use crate::commands::site::{absence, absent_sites, check_hosts};
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::terminal::{Output, counted, note, printable_line, warn};
@@ -54,6 +54,7 @@ impl Renew {
             check_authority(&self.dir, &client).await?;
             // This shows that the login may deliver certificates, before any file changes.
             client.renew_certificates(Vec::new()).await?;
+            check_hosts(&self.dir, &client).await?;
             note_early_end(&self.dir, self.days);
             let mut renewals = Vec::new();
             let mut expiries = BTreeMap::new();

@@ -24,6 +24,7 @@ use polyarch_transport::{Host, describe_all};
 
 pub(crate) use self::list::{absence, absent_sites};
 pub(super) use self::start::{invitations_in, prepare};
+pub(crate) use self::update::check_hosts;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 

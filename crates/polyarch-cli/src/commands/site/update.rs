@@ -1,9 +1,10 @@
 //! `polyarch site update`: deliver a certificate for a site's new address.
 
 use std::fs;
+use std::path::Path;
 
 use clap::Args;
-use polyarch_client::Refusal;
+use polyarch_client::{Client, Refusal};
 use polyarch_protocol::enrolment::Renewal;
 use polyarch_transport::certs::{CertificateOptions, change_hosts};
 use polyarch_transport::{Host, describe_all};
@@ -13,7 +14,7 @@ use crate::commands::certs::check_authority;
 use crate::commands::print_written;
 use crate::connection::Connection;
 use crate::failure::{Failure, Status};
-use crate::terminal::note;
+use crate::terminal::{note, printable_line};
 use crate::waiting::wait_until;
 
 /// Change the names and addresses by which tills reach a site
@@ -73,4 +74,25 @@ impl Update {
     fn has_hosts(&self, used: &[String]) -> bool {
         self.hosts.iter().all(|host| used.contains(&host.to_string()))
     }
+}
+
+/// Rejects a directory that is older than a `site update`, because its certificate would undo that update.
+pub(crate) async fn check_hosts(dir: &Path, client: &Client) -> Result<(), Failure> {
+    for view in client.sites().await?.iter().filter(|view| view.is_reachable) {
+        let Ok(name) = view.name.parse() else { continue };
+        let site = SiteArguments { name, dir: dir.to_owned() };
+        if site.server_id()? != Some(view.server_id) {
+            continue;
+        }
+        let known: Vec<String> = site.gateway_hosts()?.iter().map(Host::to_string).collect();
+        // A site of release 0.8 does not answer.
+        let used = client.reporting_on(view.server_id).gateway_hosts().await.unwrap_or_default();
+        if !known.is_empty() && used.iter().any(|host| !known.contains(host)) {
+            let name = &site.name;
+            let used = printable_line(&used.join(","));
+            let message = format!("`{name}` uses the hosts {used}, but the directory has others; nothing was changed");
+            return Err(Failure::refused(message).hint(format_args!("run `polyarch site update {name} --host HOSTS`")));
+        }
+    }
+    Ok(())
 }
