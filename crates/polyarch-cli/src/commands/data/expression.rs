@@ -11,6 +11,8 @@ use crate::failure::Failure;
 
 /// More than a node accepts. It bounds the recursion.
 const DEPTH_MAX: usize = 16;
+/// What people write between the values of a list, instead of commas.
+pub(super) const WRONG_SEPARATORS: [char; 3] = [' ', ';', '|'];
 pub(super) const ZONE_HINT: &str = "a condition names its own zone, as in '/paid=2026-03[Europe/Paris]'";
 
 /// One argument of an expression.
@@ -36,6 +38,15 @@ impl Term {
         let Self::Condition(written) = self else { return false };
         let condition = written.condition();
         matches!(condition.operator, Operator::NotEqual | Operator::NoneOf) && path.ends_with(&condition.path)
+    }
+
+    /// The path and the value of a `none-of` whose only value could be a list without commas.
+    pub(super) fn possible_list(&self) -> Option<(String, String)> {
+        let Self::Condition(written) = self else { return None };
+        let condition = written.condition();
+        let json = condition.value.filter(|_| condition.operator == Operator::NoneOf)?;
+        let [value]: [String; 1] = serde_json::from_slice(&json).ok()?;
+        value.contains(WRONG_SEPARATORS).then_some((condition.path, value))
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
