@@ -88,7 +88,9 @@ impl Writes {
         let shared: BTreeSet<Dot> = applying.map(|one| one.dot).collect();
         let mut kept = BTreeSet::new();
         let mut keep = |deadline_ms: u64, mut hiding: Vec<&Stored>| {
-            hiding.retain(|one| one.passes_ms <= now_ms);
+            let passed: Vec<&Stored> = hiding.iter().copied().filter(|one| one.passes_ms <= now_ms).collect();
+            // An extension that a faster clock has ended takes the shorter expiry with it, and only that may name the value.
+            hiding.retain(|one| one.passes_ms <= now_ms || passed.iter().any(|longer| longer.extends(one, false)));
             let can_stay = !dropped.contains(&deadline_ms) && !hiding.iter().any(|one| shared.contains(&one.dot));
             kept.extend(hiding.iter().filter(|_| can_stay).map(|one| one.dot));
             can_stay

@@ -194,6 +194,25 @@ fn a_patch_with_a_slow_clock_keeps_an_extension() {
 }
 
 #[test]
+fn a_write_with_a_slow_clock_revives_no_value_whose_extension_has_ended() {
+    let mut short = Site::default();
+    short.run(2, 0, Op::Add("short", 90));
+    let mut ended = Site::default();
+    ended.run(1, 0, Op::Put("long", 10));
+    ended.run(1, 1, Op::Expire(100));
+    ended.run(1, 105, Op::Add("new", 1_000));
+    ended.pull(&short);
+    assert_eq!(ended.shown(50), ["new"]);
+    for op in [Op::Expire(2_000), Op::Expire(NEVER), Op::Add("next", 1_000), Op::Put("next", NEVER), Op::Patch("")] {
+        let mut slow = ended.clone();
+        slow.run(3, 50, op);
+        for now_ms in [50, 95, 5_000] {
+            assert!(!slow.shown(now_ms).contains(&"short".to_owned()), "{op:?} at {now_ms}");
+        }
+    }
+}
+
+#[test]
 fn a_value_that_the_expiring_one_did_not_see_is_uncovered() {
     let site = merged(&[], (0, Op::Put("older", NEVER)), (0, Op::Put("newer", 10)));
     assert_eq!(site.shown(10), ["older"]);
