@@ -16,13 +16,19 @@ pub(super) fn new_document(write_set: &WriteSet, first: usize) -> Option<Record>
     }
     let len = changes.iter().take_while(|change| change.field.as_str().starts_with('/')).count();
     let (members, positions) = changes.split_at(len);
-    let has_one_shape = members.iter().all(is_usual) && members.is_sorted_by(precedes_in_one_shape);
     let are_positions = positions.iter().all(|change| elements::element_of_position(&change.field).is_some());
-    if !has_one_shape || !are_positions || !positions.is_sorted_by(|one, next| one.field < next.field) {
+    if !has_one_shape(members) || !are_positions || !positions.is_sorted_by(|one, next| one.field < next.field) {
         return None;
     }
     let values = changes.iter().map(|change| (&change.field, change.effect.value().expect("each adds a value")));
     Some(Record::of_values(write_set.dot, write_set.hlc, values))
+}
+
+fn has_one_shape(members: &[Change]) -> bool {
+    if !members.iter().any(|change| has_tilde(change.field.as_str())) {
+        return members.is_sorted_by(precedes_with_all_below);
+    }
+    members.iter().all(is_usual) && members.is_sorted_by(precedes_in_one_shape)
 }
 
 /// Whether a path has no name below an anchor or an element of a set.
@@ -54,7 +60,7 @@ fn precedes_in_one_shape(one: &Change, next: &Change) -> bool {
 
 /// Whether a field, and every path below it, sorts before another field.
 fn precedes_with_all_below(one: &Change, next: &Change) -> bool {
-    let children = one.field.as_str().bytes().chain([b'/']);
+    let children = one.field.as_str().bytes().chain(*b"/");
     let difference = children.zip(next.field.as_str().bytes()).find(|(own, other)| own != other);
     difference.is_some_and(|(own, other)| own < other)
 }

@@ -10,7 +10,7 @@ use crate::cluster::catalog::{Catalog, KeyspaceKind};
 
 /// Rejects an edit that would have to replace or remove what an earlier edit of the batch writes.
 pub(super) fn check(edits: &[Edit], catalog: &Catalog) -> Result<(), Refusal> {
-    if edits.len() < 2 {
+    if !repeats_a_key(edits) {
         return Ok(());
     }
     // The keys that earlier edits write, with the elements that they add to a set.
@@ -35,4 +35,14 @@ pub(super) fn check(edits: &[Edit], catalog: &Catalog) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+/// Whether two edits have the same key, in any keyspaces. That is rare, and cheaper to test.
+fn repeats_a_key(edits: &[Edit]) -> bool {
+    if edits.len() < 2 {
+        return false;
+    }
+    let mut keys: Vec<&[u8]> = edits.iter().map(|edit| &edit.key[..]).collect();
+    keys.sort_unstable();
+    keys.windows(2).any(|pair| pair[0] == pair[1])
 }
