@@ -110,9 +110,20 @@ need_python_tools() {
     need_venv python-client "$(< clients/python/tests/requirements.txt)"
 }
 
-# need_modules DIRECTORY: those of its lock file. The locked versions support Node.js 18, which Debian 12 has.
+# Debian's Node.js is too old, so a missing one comes from conda-forge.
+need_node() {
+    local major=26
+    local prefix=$target/tools/nodejs-$major
+    local found
+    found=$(node --print 'parseInt(process.versions.node)' 2> /dev/null) || found=0
+    [ "$found" -lt "$major" ] || return 0
+    [ -x "$prefix/bin/node" ] || install_conda "$prefix" "nodejs=$major"
+    export PATH=$prefix/bin:$PATH
+}
+
+# need_modules DIRECTORY: those of its lock file.
 need_modules() {
-    need node:nodejs npm:npm
+    need_node
     [ "$1/node_modules/.package-lock.json" -nt "$1/package-lock.json" ] ||
         env --chdir "$1" npm ci --include=dev --ignore-scripts
 }

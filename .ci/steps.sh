@@ -93,7 +93,8 @@ finish_background() {
 prepare_tests() {
     command -v cargo > /dev/null || fail 'cargo is missing: install the Rust version that Cargo.toml names'
     need cc:gcc c++:g++ git:git openssl:openssl redis-server:redis-server redis-cli:redis-tools curl:curl jq:jq \
-        python3:python3 node:nodejs kill:procps
+        python3:python3 kill:procps
+    need_node
     need_nginx
     need_postgresql
     [ -x /usr/sbin/pgbouncer ] || need pgbouncer:pgbouncer

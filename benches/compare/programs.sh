@@ -3,7 +3,7 @@
 
 # Programs that Debian does not have.
 tools=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$here/../target}/tools/compare")
-export PATH="$PATH:$tools/valkey/bin:$tools/kvrocks/bin" NODE_PATH=$tools/node_modules
+export PATH="$tools/../nodejs-26/bin:$PATH:$tools/valkey/bin:$tools/kvrocks/bin" NODE_PATH=$tools/node_modules
 couchdb_home=$tools/couchdb/lib/couchdb
 mongodb_home=$tools/mongodb
 postgresql_home=$tools/postgresql
@@ -18,8 +18,6 @@ declare -A packages=(
     [couchdb]='couchdb'
     [mongodb]='mongodb'
     [postgresql]='postgresql'
-    [orders]='nodejs npm'
-    [jobs]='nodejs npm'
     [documents]='curl'
 )
 
@@ -67,7 +65,7 @@ install_missing() (
     need python3:python3
     for name in "$@"; do
         ! is_installed "$name" || continue
-        read -ra names <<< "${packages[$name]}"
+        read -ra names <<< "${packages[$name]-}"
         case $name in
             valkey | kvrocks | couchdb | mongodb | postgresql) install_conda "$tools/$name" "${names[@]}" ;;
             jobs) need_modules_in "$tools" tests/redis-apps ;;

@@ -49,11 +49,10 @@ function readers(url) {
     const withDispatch = (resolve, reject) => {
         const chunks = [];
         pool.dispatch(options, {
-            onConnect() {},
-            onHeaders: () => true,
-            onData: (chunk) => chunks.push(chunk) > 0,
-            onComplete: () => resolve(parse(chunks)),
-            onError: reject,
+            onRequestStart() {},
+            onResponseData: (_, chunk) => chunks.push(chunk),
+            onResponseEnd: () => resolve(parse(chunks)),
+            onResponseError: (_, error) => reject(error),
         });
     };
     return {

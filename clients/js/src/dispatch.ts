@@ -5,6 +5,9 @@ import type { Dispatcher } from 'undici';
 import { networkError, type Outgoing, type Reply, Watchdog } from './http.js';
 import type { Upload } from './uploads.js';
 
+/** The names are in lower case. */
+type ResponseHeaders = Record<string, string | string[] | undefined>;
+
 export function dispatch(
     dispatcher: Dispatcher,
     url: string,
@@ -26,13 +29,13 @@ export function dispatch(
 }
 
 /** Collects one response. */
-class Receiver implements Dispatcher.DispatchHandlers {
+class Receiver implements Dispatcher.DispatchHandler {
     readonly #watchdog: Watchdog;
     readonly #chunks: Buffer[] = [];
     #status = 0;
-    #headers: Buffer[] = [];
+    #headers: ResponseHeaders = {};
     /** Set when the request is about to be written. */
-    #abort?: (error: Error) => void;
+    #controller?: Dispatcher.DispatchController;
     #expiry?: Error;
 
     constructor(
@@ -44,54 +47,52 @@ class Receiver implements Dispatcher.DispatchHandlers {
     ) {
         const expire = (error: Error) => {
             this.#expiry = error;
-            this.onError(error);
-            this.#abort?.(error);
+            this.#fail(error);
+            this.#controller?.abort(error);
         };
         this.#watchdog = new Watchdog(silenceMs, expire, upload);
     }
 
-    onConnect(abort: (error: Error) => void): void {
-        if (this.#expiry) abort(this.#expiry);
-        else this.#abort = abort;
+    onRequestStart(controller: Dispatcher.DispatchController): void {
+        if (this.#expiry) controller.abort(this.#expiry);
+        else this.#controller = controller;
     }
 
-    onHeaders(status: number, headers: Buffer[]): boolean {
+    onResponseStart(_: Dispatcher.DispatchController, status: number, headers: ResponseHeaders): void {
         this.#watchdog.progress();
         this.#status = status;
         this.#headers = headers;
-        return true;
     }
 
-    onData(chunk: Buffer): boolean {
+    onResponseData(_: Dispatcher.DispatchController, chunk: Buffer): void {
         this.#watchdog.progress();
         this.#chunks.push(chunk);
-        return true;
     }
 
-    onComplete(): void {
+    onResponseEnd(): void {
         this.#watchdog.stop();
         let body = this.#chunks.length === 1 ? this.#chunks[0] : Buffer.concat(this.#chunks);
         try {
             if (body.length > 0 && this.#header('content-encoding')?.toLowerCase() === 'gzip') body = gunzipSync(body);
         } catch (error) {
-            return this.onError(error as Error);
+            return this.#fail(error as Error);
         }
         const reply = { status: this.#status, header: (name: string) => this.#header(name), text: body.toString() };
         // undici frees the connection in an immediate of its own. An earlier request would open another connection.
         queueMicrotask(() => setImmediate(this.resolve, reply));
     }
 
-    onError(error: Error): void {
+    onResponseError(_: Dispatcher.DispatchController, error: Error): void {
+        this.#fail(error);
+    }
+
+    #fail(error: Error): void {
         this.#watchdog.stop();
-        this.reject(networkError(this.url, error, this.#abort === undefined));
+        this.reject(networkError(this.url, error, this.#controller === undefined));
     }
 
     #header(name: string): string | undefined {
-        const headers = this.#headers;
-        for (let at = 0; at < headers.length; at += 2) {
-            const isMatch = headers[at].length === name.length && headers[at].toString().toLowerCase() === name;
-            if (isMatch) return headers[at + 1].toString();
-        }
-        return undefined;
+        const value = this.#headers[name];
+        return Array.isArray(value) ? value[0] : value;
     }
 }
