@@ -2,7 +2,7 @@
 #
 #   docker build -f deploy/Dockerfile -t polyarch .
 
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 # For the training of the profile-guided build.
 RUN rustup component add llvm-tools && apt-get update && apt-get install -y --no-install-recommends curl redis-tools
 WORKDIR /source

@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests mount file systems in namespaces, and wait until killed processes are reaped.
       options: --privileged --init
     steps:
@@ -28,7 +28,7 @@ jobs:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 180
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5
@@ -46,7 +46,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       # The default limit of open files is 256.
       - run: ulimit -n 10240 && cargo test --locked --no-fail-fast
       - run: ulimit -n 10240 && cargo test-optimized --locked --no-fail-fast --workspace --exclude polyarch --exclude polyarch-cli --exclude polyarch-sim --exclude polyarch-fuzz

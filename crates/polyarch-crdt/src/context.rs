@@ -174,14 +174,14 @@ impl CausalContext {
         } else {
             DOTS
         };
-        let bytes = key.header(version);
-        let bytes = match version {
-            DOTS => postcard::to_extend(&self.fields, bytes),
-            DOCUMENT => postcard::to_extend(self, bytes),
-            RENEWED => postcard::to_extend(&(self, &self.renewals), bytes),
-            _ => postcard::to_extend(&compact::Compact::of(self), bytes),
-        };
-        key.signed(scope, bytes.expect("a Vec takes all that is written"))
+        let mut bytes = key.header(version);
+        match version {
+            DOTS => crate::append_encoded(&self.fields, &mut bytes),
+            DOCUMENT => crate::append_encoded(self, &mut bytes),
+            RENEWED => crate::append_encoded(&(self, &self.renewals), &mut bytes),
+            _ => crate::append_encoded(&compact::Compact::of(self), &mut bytes),
+        }
+        key.signed(scope, bytes)
     }
 }
 
@@ -265,16 +265,18 @@ impl SealedContext {
         let body = &signed[HEADER_BYTES..];
         let opened = match version {
             DOTS => postcard::take_from_bytes(body)
+                .ok()
                 .map(|(fields, rest)| (CausalContext { fields, ..CausalContext::default() }, rest)),
-            DOCUMENT => postcard::take_from_bytes(body),
+            DOCUMENT => postcard::take_from_bytes(body).ok(),
             RENEWED => postcard::take_from_bytes(body)
+                .ok()
                 .map(|((context, renewals), rest)| (CausalContext { renewals, ..context }, rest)),
-            _ => postcard::take_from_bytes::<compact::Compact<'_>>(body).and_then(|(compact, rest)| {
-                Ok((compact.expand().ok_or(postcard::Error::DeserializeBadEncoding)?, rest))
-            }),
+            _ => postcard::take_from_bytes::<compact::Compact<'_>>(body)
+                .ok()
+                .and_then(|(compact, rest)| Some((compact.expand()?, rest))),
         };
         let context = match opened {
-            Ok((context, [])) => context,
+            Some((context, [])) => context,
             _ => return Err(ContextError::NotIssued),
         };
         match context.len() {

@@ -109,7 +109,7 @@ fn mark(record: &Record) -> FieldWrite {
     let mut marks = marks(record);
     marks.extend(totals.iter().map(|s| (s.dot.origin, Mark { dot: s.dot, total: total(s) })));
     let marks: Vec<Mark> = marks.into_values().collect();
-    let bytes = postcard::to_allocvec(&marks).expect("a Vec takes all that is written");
+    let bytes = postcard::to_vec(&marks).expect("a Vec takes all that is written");
     FieldWrite { path: MARKS.into(), supersedes: dots(record, MARKS), put: Some(bytes.into()) }
 }
 

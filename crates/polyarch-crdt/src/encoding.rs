@@ -1,3 +1,5 @@
+use std::convert::Infallible;
+
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
@@ -50,9 +52,11 @@ struct Appended<'a>(&'a mut Vec<u8>);
 
 impl Flavor for Appended<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, data: &[u8]) -> Result<(), Infallible> {
         match data {
             // Most numbers are one byte, for which a call to copy a slice is expensive.
             [byte] => self.0.push(*byte),
@@ -62,12 +66,12 @@ impl Flavor for Appended<'_> {
     }
 
     #[inline]
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, data: u8) -> Result<(), Infallible> {
         self.0.push(data);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

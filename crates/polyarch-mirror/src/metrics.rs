@@ -28,7 +28,7 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 type Labelled<M> = Family<Vec<(&'static str, String)>, M>;
 
 pub(crate) async fn serve(listener: Option<TcpListener>, render: impl Fn() -> String) -> Infallible {
-    let Some(listener) = listener else { return std::future::pending().await };
+    let Some(listener) = listener else { std::future::pending().await };
     let service = service_fn(|request| {
         std::future::ready(match request.uri().path() {
             "/metrics" => Response::builder().header(CONTENT_TYPE, OPEN_METRICS).body(render()),

@@ -177,6 +177,7 @@ pub enum PeerRefusal {
 }
 
 /// *ring*, named explicitly: a library must not depend on what a process installed as its default, nor install one.
+#[expect(deprecated, reason = "the post-quantum provider needs aws-lc, a second library of cryptography")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     Arc::clone(PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())))

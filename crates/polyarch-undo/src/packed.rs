@@ -63,7 +63,7 @@ fn encode(record: &Record) -> Option<Box<[u8]>> {
         return None;
     }
     // A copy has the exact size, whereas an allocator can shrink a buffer without freeing anything.
-    let bytes = postcard::to_allocvec(record).ok()?;
+    let bytes = postcard::to_vec(record).ok()?;
     Some(Box::from(bytes.as_slice()))
 }
 

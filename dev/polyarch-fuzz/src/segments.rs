@@ -60,7 +60,7 @@ impl SegmentWriter {
         bytes.extend_from_slice(&previous.map_or(0, |previous| previous.link).to_le_bytes());
         bytes.extend_from_slice(&salt.to_le_bytes());
         bytes.extend_from_slice(&[0; 4]);
-        let mut bytes = postcard::to_extend(heads, bytes).expect("a Vec takes all that is written");
+        postcard::to_extend(heads, &mut bytes).expect("a Vec takes all that is written");
         let heads_bytes = (bytes.len() - HEADER_BYTES) as u32;
         bytes[12..16].copy_from_slice(&heads_bytes.to_le_bytes());
         if !forged.keeps_checksums {

@@ -73,6 +73,7 @@ pub fn dns(text: &str) -> SanType {
     SanType::DnsName(text.try_into().expect("it is ASCII"))
 }
 
+#[expect(deprecated, reason = "the nodes use this provider")]
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -306,7 +306,7 @@ impl<H: Host> Voter<H> {
         let vote = self.journal.as_ref().and_then(|journal| journal.contents().header.vote);
         let term = floor.leader_id.term;
         let vote = vote.filter(|vote| vote.leader_id.term >= term).or(Some(Vote::new(term, leader.into())));
-        let floor = Some(floor).filter(|_| !seeded_bug("invited-voter-votes-for-anyone"));
+        let floor = (!seeded_bug("invited-voter-votes-for-anyone")).then_some(floor);
         let journal = self.reset(Header { vote, floor, is_verified: true, ..Header::default() }).await?;
         self.start(journal, None, version, None).await
     }

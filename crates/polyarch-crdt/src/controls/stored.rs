@@ -97,14 +97,14 @@ mod tests {
         });
         let guard: Guard = serde_json::from_value(definition.clone()).unwrap();
         assert_eq!(serde_json::to_value(&guard).unwrap(), definition);
-        assert_eq!(postcard::from_bytes::<Guard>(&postcard::to_allocvec(&guard).unwrap()).unwrap(), guard);
+        assert_eq!(postcard::from_bytes::<Guard>(&postcard::to_vec(&guard).unwrap()).unwrap(), guard);
     }
 
     #[test]
     fn an_expression_that_0_8_has_stored_stays_one_condition() {
         let when = vec!["/items has (/sku=a)".to_owned(), r#"/a=x or /b="y""#.to_owned()];
         let old = Stored { when: when.clone(), protect: Vec::new(), becomes: Vec::new(), except: Vec::new() };
-        let guard: Guard = postcard::from_bytes(&postcard::to_allocvec(&old).unwrap()).unwrap();
+        let guard: Guard = postcard::from_bytes(&postcard::to_vec(&old).unwrap()).unwrap();
         assert!(!guard.is_extended());
         assert_eq!(guard.parse().unwrap().read_paths(), ["/a", "/items has (/sku"]);
         assert_eq!(Guard { when, ..Guard::default() }.as_stored_by_0_8(), guard);

@@ -75,8 +75,7 @@ fn check(bytes: &[u8]) -> Result<(), TestCaseError> {
 fn numbers() -> impl Strategy<Value = Vec<u8>> {
     let number = prop_oneof![6 => 0..4_u64, 1 => Just(1_u64 << 60), 1 => Just(u64::MAX), 1 => any::<u64>()];
     prop::collection::vec(number, 0..40).prop_map(|numbers| {
-        let written =
-            numbers.iter().map(|n| postcard::to_extend(n, Vec::new()).expect("a Vec takes all that is written"));
+        let written = numbers.iter().map(|n| postcard::to_vec(n).expect("a Vec takes all that is written"));
         written.collect::<Vec<_>>().concat()
     })
 }
@@ -92,7 +91,7 @@ proptest! {
 
 #[test]
 fn a_claim_of_2_to_the_60_dots_costs_nothing() {
-    let claim = postcard::to_extend(&(1_u64 << 60), Vec::new()).expect("a Vec takes all that is written");
+    let claim = postcard::to_vec(&(1_u64 << 60)).expect("a Vec takes all that is written");
     assert!(reading::<AppliedSet>(&claim) <= BYTES_AHEAD_MAX);
     assert!(reading::<Record>(&claim) <= BYTES_AHEAD_MAX);
     assert!(reading::<CausalContext>(&claim) <= BYTES_AHEAD_MAX);
@@ -101,6 +100,6 @@ fn a_claim_of_2_to_the_60_dots_costs_nothing() {
 #[test]
 fn the_allocator_records_the_allocations_of_a_valid_input() {
     let honest: AppliedSet = (1..=10_000).map(|server_id| dot(server_id, 1)).collect();
-    let bytes = postcard::to_extend(&honest, Vec::new()).expect("a Vec takes all that is written");
+    let bytes = postcard::to_vec(&honest).expect("a Vec takes all that is written");
     assert!(reading::<AppliedSet>(&bytes) >= 10_000 * size_of::<polyarch_crdt::Dot>());
 }

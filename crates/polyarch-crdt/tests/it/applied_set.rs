@@ -25,7 +25,7 @@ fn join(one: &AppliedSet, two: &AppliedSet) -> AppliedSet {
 }
 
 fn written(dots: &[Dot]) -> Vec<u8> {
-    postcard::to_extend(dots, Vec::new()).expect("a Vec takes all that is written")
+    postcard::to_vec(dots).expect("a Vec takes all that is written")
 }
 
 proptest! {
@@ -108,8 +108,8 @@ proptest! {
         let two: AppliedSet = dots.iter().rev().copied().collect();
         prop_assert_eq!(&one, &two);
         prop_assert_eq!(one.to_string(), two.to_string());
-        let bytes = postcard::to_extend(&one, Vec::new()).expect("a Vec takes all that is written");
-        prop_assert_eq!(&bytes, &postcard::to_extend(&two, Vec::new()).expect("a Vec takes all that is written"));
+        let bytes = postcard::to_vec(&one).expect("a Vec takes all that is written");
+        prop_assert_eq!(&bytes, &postcard::to_vec(&two).expect("a Vec takes all that is written"));
         prop_assert_eq!(postcard::from_bytes::<AppliedSet>(&bytes), Ok(one));
     }
 

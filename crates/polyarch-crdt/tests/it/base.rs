@@ -69,7 +69,7 @@ fn forms(rest: &[Dot], chains: &[Vec<Arc<Base>>]) -> Vec<(AppliedSet, AppliedSet
 }
 
 fn bytes(set: &AppliedSet) -> Vec<u8> {
-    postcard::to_extend(set, Vec::new()).expect("a Vec takes all that is written")
+    postcard::to_vec(set).expect("a Vec takes all that is written")
 }
 
 proptest! {

@@ -24,7 +24,7 @@ fn keys(of: &[ClusterKey]) -> ClusterKeys {
 }
 
 fn written<T: Serialize + ?Sized>(whole: &T) -> Vec<u8> {
-    postcard::to_extend(whole, Vec::new()).expect("a Vec takes all that is written")
+    postcard::to_vec(whole).expect("a Vec takes all that is written")
 }
 
 /// The postcard form of a number, as a length that claims that many items follow.

@@ -563,6 +563,6 @@ fn everything() -> AppliedSet {
 }
 
 fn written_and_read<T: serde::Serialize + serde::de::DeserializeOwned>(whole: &T) -> T {
-    let bytes = postcard::to_extend(whole, Vec::new()).expect("a Vec takes all that is written");
+    let bytes = postcard::to_vec(whole).expect("a Vec takes all that is written");
     postcard::from_bytes(&bytes).expect("what was written can be read")
 }

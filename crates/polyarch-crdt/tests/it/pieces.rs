@@ -37,7 +37,7 @@ fn united<'a>(pieces: impl IntoIterator<Item = &'a Record>) -> Record {
 }
 
 fn postcard_bytes(record: &Record) -> usize {
-    postcard::to_extend(record, Vec::new()).expect("a Vec takes all that is written").len()
+    postcard::to_vec(record).expect("a Vec takes all that is written").len()
 }
 
 /// The size of the largest single item, which a piece may have even if it exceeds the limit.

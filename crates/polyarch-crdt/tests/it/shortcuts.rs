@@ -322,7 +322,7 @@ proptest! {
         is_normalized in any::<bool>(),
     ) {
         let History { declarations, record, .. } = &history;
-        let bytes = postcard::to_allocvec(record).unwrap();
+        let bytes = postcard::to_vec(record).unwrap();
         prop_assert!(InPlace::new(&bytes[..bytes.len() - 1], &declarations.required).is_none());
         let Some(stored) = InPlace::new(&bytes, &declarations.required) else { return Ok(()) };
         let split = declarations.required.split(record);
@@ -352,7 +352,7 @@ proptest! {
         conditions in vec(condition(), 24),
     ) {
         let History { declarations, record, .. } = &history;
-        let bytes = postcard::to_allocvec(record).unwrap();
+        let bytes = postcard::to_vec(record).unwrap();
         let decoded = Document { kept: &declarations.required.split(record).kept, merge: &merge };
         for pair in conditions.windows(2) {
             let filter = Parser::new(declarations, &[]).unwrap().filter(pair).unwrap();
@@ -372,7 +372,7 @@ proptest! {
         history.apply(history.node(3).dot, &[write]);
         let mut bytes = vec![7];
         history.record.append_encoded(&mut bytes);
-        prop_assert_eq!(bytes, postcard::to_extend(&history.record, vec![7]).unwrap());
+        prop_assert_eq!(bytes, postcard::to_vec(&(7_u8, &history.record)).unwrap());
     }
 
     #[test]
@@ -477,7 +477,7 @@ fn a_complete_document_is_read_in_place_unless_it_has_a_deadline() {
     for forms in [&[][..], &FORMS] {
         let mut history = stored_cart(forms);
         let is_printed = |history: &History| {
-            let bytes = postcard::to_allocvec(&history.record).unwrap();
+            let bytes = postcard::to_vec(&history.record).unwrap();
             InPlace::new(&bytes, &history.declarations.required).map(|stored| stored.print().is_some())
         };
         assert_eq!(is_printed(&history), Some(true));
@@ -489,7 +489,7 @@ fn a_complete_document_is_read_in_place_unless_it_has_a_deadline() {
 
 #[test]
 fn a_screen_excludes_a_document_with_another_value_or_none() {
-    let bytes = postcard::to_allocvec(&stored_cart(&FORMS).record).unwrap();
+    let bytes = postcard::to_vec(&stored_cart(&FORMS).record).unwrap();
     for (path, value, is_excluded) in
         [("/name", "x", false), ("/name", "y", true), ("/nam", "x", true), ("/b", "x", false)]
     {

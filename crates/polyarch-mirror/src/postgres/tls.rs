@@ -41,6 +41,7 @@ pub(super) fn configure(settings: &Settings) -> Result<(&'static [SslMode], Make
     if let Some(path) = settings.file("sslcrl", ".postgresql/root.crl").filter(|_| roots.is_some()) {
         return Err(unusable(&path, "revocation lists are not supported; move it to connect without it"));
     }
+    #[expect(deprecated, reason = "the post-quantum provider needs aws-lc, a second library of cryptography")]
     let provider = Arc::new(crypto::ring::default_provider());
     let verifier = Verifier::new(roots, name == "verify-full", provider.signature_verification_algorithms);
     let builder = ClientConfig::builder_with_provider(provider)

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::Record;
 use polyarch_redis::{Command, ErrorReply, Flag, Invocation, KeySpec, Reply, ReplyShape, SourcePage, Value, to_typed};
-use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 use crate::api::adapter::{EncodedCommands, NotFromClients};
@@ -374,7 +373,7 @@ impl Commands {
 
     /// The size on the wire.
     pub fn encoded_bytes(&self) -> usize {
-        postcard::serialize_with_flavor(self, Size::default()).unwrap_or(usize::MAX)
+        postcard::serialized_size(self).unwrap_or(usize::MAX)
     }
 
     /// Limits the listings to the key prefixes that the client may read in their databases.

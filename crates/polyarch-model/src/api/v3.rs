@@ -267,7 +267,7 @@ impl ResponseV3 {
     #[doc(hidden)]
     pub fn data_bytes(&self) -> usize {
         fn size_of(value: &impl Serialize) -> usize {
-            postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0)
+            postcard::serialized_size(value).unwrap_or(0)
         }
         match self {
             Self::Frozen(response) => size_of(response),

@@ -57,7 +57,7 @@ impl Review {
 
     /// The bytes that are replicated.
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![VERSION]).expect("a Vec takes all that is written").into()
+        postcard::to_vec(&(VERSION, self)).expect("a Vec takes all that is written").into()
     }
 
     /// Decodes a review; `None` if another version wrote it.

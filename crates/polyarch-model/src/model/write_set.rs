@@ -184,7 +184,7 @@ impl WriteSet {
     pub fn decode(bytes: &[u8]) -> Result<Self, WriteSetError> {
         let decoded = match versioned(bytes)? {
             (VERSION_BY_RECORD, body) => by_record::decode(body),
-            _ => postcard::take_from_bytes::<Self>(body(bytes)?),
+            _ => postcard::take_from_bytes::<Self>(body(bytes)?).map_err(|_| by_record::InvalidEncoding),
         };
         let write_set = match decoded {
             Ok((write_set, [])) => write_set,
@@ -233,7 +233,7 @@ impl WriteSet {
             }
             Ok((dot, hlc, dependencies, false))
         };
-        read().map_err(|_: postcard::Error| WriteSetError::Malformed("invalid postcard encoding"))
+        read().map_err(|by_record::InvalidEncoding| WriteSetError::Malformed("invalid postcard encoding"))
     }
 
     /// Reads only the dot and the timestamp, without checking the rest.

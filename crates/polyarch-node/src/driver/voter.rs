@@ -100,7 +100,7 @@ impl Voter {
     /// Begins a handover. `ended` is dropped if there is nothing to hand over.
     pub(super) fn begin_handover(&mut self, committer: &mut Committer, ended: oneshot::Sender<()>) {
         committer.handle(Input::HandOver);
-        self.handover = Some(ended).filter(|_| committer.replica.is_handing_over());
+        self.handover = committer.replica.is_handing_over().then_some(ended);
     }
 
     /// Publishes the voter's readiness, the quorum, and the end of a handover.

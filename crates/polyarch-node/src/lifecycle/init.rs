@@ -305,6 +305,6 @@ pub(super) fn unusable(directory: &Path, error: impl std::fmt::Display) -> Start
 
 fn random_secret() -> [u8; 32] {
     let mut secret = [0; 32];
-    secret.chunks_exact_mut(8).for_each(|chunk| chunk.copy_from_slice(&random_u64().to_le_bytes()));
+    secret.as_chunks_mut().0.fill_with(|| random_u64().to_le_bytes());
     secret
 }

@@ -153,7 +153,7 @@ fn an_error_is_replaced_only_if_a_client_of_the_connection_may_not_know_it() {
         for (node, decoder) in [(&node(1), OF_0_2), (&node(2), OF_0_3), (&placed, OF_0_4), (&node(3), OF_0_4)] {
             assert_eq!(received(node, &refusal) == refusal, decoder.accepts(&frame), "{refusal:?}");
         }
-        let variant = postcard::to_allocvec(&refusal).unwrap()[0];
+        let variant = postcard::to_vec(&refusal).unwrap()[0];
         for (version, known) in [(4, 93), (5, 94), (6, 98), (7, u8::MAX)] {
             assert_eq!(received(&node(version), &refusal) == refusal, variant < known, "{refusal:?}");
         }
@@ -372,8 +372,8 @@ fn required_members_since_client_protocol_4() {
         assert_eq!(ClientCodec::new(4).decode(&frame), Ok(sample));
     }
     let command = Command::Require { keyspace: "k".into(), members: members() };
-    assert_eq!(postcard::to_allocvec(&command).unwrap(), b"\x20\x01k\x01\x02/a");
-    assert_eq!(postcard::to_allocvec(&SystemRecord::Required(members())).unwrap(), b"\x1b\x01\x02/a");
+    assert_eq!(postcard::to_vec(&command).unwrap(), b"\x20\x01k\x01\x02/a");
+    assert_eq!(postcard::to_vec(&SystemRecord::Required(members())).unwrap(), b"\x1b\x01\x02/a");
 }
 
 #[test]
@@ -458,10 +458,10 @@ fn totals_and_indexes_since_client_protocol_4() {
     check(fixture, &samples, |sample| node(4).encode(sample.clone()), |frame| ClientCodec::new(4).decode(frame));
 
     let add = Command::AddIndex { keyspace: "k".into(), paths: paths() };
-    assert_eq!(postcard::to_allocvec(&add).unwrap(), b"\x22\x01k\x01\x02/a");
+    assert_eq!(postcard::to_vec(&add).unwrap(), b"\x22\x01k\x01\x02/a");
     let remove = Command::RemoveIndex { keyspace: "k".into(), paths: paths() };
-    assert_eq!(postcard::to_allocvec(&remove).unwrap(), b"\x23\x01k\x01\x02/a");
-    assert_eq!(postcard::to_allocvec(&SystemRecord::Index(paths())).unwrap(), b"\x1c\x01\x02/a");
+    assert_eq!(postcard::to_vec(&remove).unwrap(), b"\x23\x01k\x01\x02/a");
+    assert_eq!(postcard::to_vec(&SystemRecord::Index(paths())).unwrap(), b"\x1c\x01\x02/a");
 }
 
 #[test]

@@ -86,10 +86,10 @@ fn ten_thousand_conflicts_are_merged_alike_on_five_nodes_and_no_node_writes_them
     let mut cluster = cluster(5);
     cluster.unlink_all();
     for number in 0..2_500 {
-        for at in 0..5 {
+        for (at, node) in cluster.nodes.iter_mut().enumerate() {
             let patch = json!({ "best": (number * 31 + at * 17) % 101, "tags": [at, number % 3] }).to_string();
             let key = format!("d/{number}");
-            edit(&mut cluster.nodes[at], &key, Action::Patch(patch.into()), Supersede::Held).expect("it is writable");
+            edit(node, &key, Action::Patch(patch.into()), Supersede::Held).expect("it is writable");
         }
     }
     for one in 0..5 {

@@ -33,16 +33,16 @@ fn each_write_set_crosses_to_each_node_once_in_every_topology() {
         let mut cluster = settled(5, topology);
         assert_eq!(cluster.links_up(), links, "{topology}");
         for round in 0..3 {
-            for at in 0..5 {
-                cluster.nodes[at].put(&format!("k{at}"), &format!("v{round}")).expect("it is active");
+            for (at, node) in cluster.nodes.iter_mut().enumerate() {
+                node.put(&format!("k{at}"), &format!("v{round}")).expect("it is active");
             }
             cluster.live_ms(300);
         }
         cluster.live_ms(4_000);
         let before: Vec<_> = cluster.nodes.iter_mut().map(|node| node.status().counters).collect();
         for round in 0..20 {
-            for at in 0..5 {
-                cluster.nodes[at].put(&format!("k{at}"), &format!("w{round}")).expect("it is active");
+            for (at, node) in cluster.nodes.iter_mut().enumerate() {
+                node.put(&format!("k{at}"), &format!("w{round}")).expect("it is active");
             }
             cluster.live_ms(100);
         }

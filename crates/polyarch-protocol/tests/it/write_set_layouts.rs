@@ -55,7 +55,7 @@ fn a_few_bytes_cannot_stand_for_many_long_keys() {
     assert_eq!(with_key(vec![0; wire::KEY_BYTES_MAX])[1], 1);
     let short = with_key(b"KEY".to_vec());
     let at = short.windows(4).position(|bytes| bytes == b"\x03KEY").unwrap();
-    let forged = |len| [&short[..at], &postcard::to_allocvec(&vec![0_u8; len]).unwrap(), &short[at + 4..]].concat();
+    let forged = |len| [&short[..at], &postcard::to_vec(&vec![0_u8; len]).unwrap(), &short[at + 4..]].concat();
     assert!(WriteSet::decode(&forged(wire::KEY_BYTES_MAX / 2)).is_ok());
     assert!(matches!(WriteSet::decode(&forged(wire::KEY_BYTES_MAX)), Err(WriteSetError::Malformed(_))));
 }

@@ -116,7 +116,7 @@ mod tests {
             let mut entries = Entries::default();
             documents.into_iter().for_each(|(key, rows)| entries.set(&key, rows, Default::default()));
             let bounds: Vec<u8> = bounds.into_iter().collect();
-            let spans = bounds.chunks_exact(2).map(|pair| vec![pair[0]]..vec![pair[1]]).collect();
+            let spans = bounds.as_chunks().0.iter().map(|[start, end]| vec![*start]..vec![*end]).collect();
             let allowed = KeyRange { prefixes: vec![prefix.into()], start: start.into(), end: end.map(Bytes::from) };
             let search = Search { spans, allowed: &allowed, after: after.as_deref(), is_reverse, limit };
             prop_assert_eq!(search.by_value(&entries, false), Some(search.by_key(&entries)));

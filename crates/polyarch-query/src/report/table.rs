@@ -210,8 +210,11 @@ impl Table {
     }
 
     /// Appends its rows to a cursor.
-    pub(crate) fn save(&self, cursor: Vec<u8>) -> Vec<u8> {
-        self.rows.values().fold(cursor, |cursor, row| postcard::to_extend(row, cursor).expect("a row is serializable"))
+    pub(crate) fn save(&self, mut cursor: Vec<u8>) -> Vec<u8> {
+        for row in self.rows.values() {
+            polyarch_crdt::append_encoded(row, &mut cursor);
+        }
+        cursor
     }
 
     /// Reads saved rows one by one, so that the limits also bound a forged cursor.

@@ -47,7 +47,7 @@ impl Source for Memory<'_> {
         if record.is_empty() || key.last().is_some_and(|last| last % 2 == 0) {
             return Ok(StoredRecord::Decoded(record.into()));
         }
-        Ok(StoredRecord::Shared(postcard::to_extend(&record, vec![StoredRecord::VERSION]).unwrap().into()))
+        Ok(StoredRecord::Shared(postcard::to_vec(&(StoredRecord::VERSION, &record)).unwrap().into()))
     }
 
     fn scan(&self, prefix: &[u8], start: Bound<&[u8]>, budget: ScanBudget) -> Result<StoredPage, Refusal> {

@@ -199,5 +199,5 @@ fn reserve_reply(database: &mut Database<'_>, value: &Value) -> Result<(), Abort
         database.reserve(0)?;
         return items.iter().try_for_each(|item| reserve_reply(database, item));
     }
-    database.reserve(postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0))
+    database.reserve(postcard::serialized_size(value).unwrap_or(0))
 }

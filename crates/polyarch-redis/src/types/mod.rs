@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn each_collection_has_its_own_records_and_extends_the_previous_marker() {
-        let tags: BTreeSet<u8> = COLLECTIONS.iter().map(|of| of.key_tag()).chain([b'k']).collect();
+        let tags: BTreeSet<u8> = COLLECTIONS.iter().map(|of| of.key_tag()).chain(*b"k").collect();
         assert_eq!(tags.len(), COLLECTIONS.len() + 1);
         assert!(COLLECTIONS.iter().all(|of| of.key_terminator() != 0xff));
         for pair in COLLECTIONS.windows(2) {

@@ -124,7 +124,7 @@ impl SegmentHeader {
         heads: &ChainHeads,
     ) -> Option<(Self, Vec<u8>)> {
         let mut bytes = vec![0; SEGMENT_HEADER_BYTES];
-        bytes = postcard::to_extend(heads, bytes).expect("a Vec takes all that is written");
+        polyarch_crdt::append_encoded(heads, &mut bytes);
         let heads_bytes = bytes.len() - SEGMENT_HEADER_BYTES;
         if heads_bytes > HEADS_BYTES_MAX {
             return None;

@@ -108,7 +108,7 @@ mod tests {
         ) {
             let entries: Vec<BundleEntry<'_>> = map.iter().map(|(rest, record)| (&rest[..], &record[..])).collect();
             let packed = Packer::default().pack(&entries).to_vec();
-            let plain = postcard::to_extend(&map, vec![VERSION]).unwrap();
+            let plain = postcard::to_vec(&(VERSION, &map)).unwrap();
             prop_assert_eq!(packed[0] == COMPRESSED_VERSION, plain.len() >= COMPRESSED_BYTES_MIN);
             prop_assert_eq!(&*Unpacked::of(&packed).unwrap().0, &plain[..]);
             prop_assert!(Unpacked::of(&packed).unwrap().entries().unwrap() == entries);

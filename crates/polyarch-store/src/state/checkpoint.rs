@@ -148,7 +148,7 @@ mod tests {
             frontier: FrontierV1::default(),
             absorbing: vec![Bytes::copy_from_slice(RecordKey::new(KeyspaceId::SYSTEM, b"k").as_bytes())],
         };
-        let old = postcard::to_extend(&body, vec![VERSION_1]).unwrap();
+        let old = postcard::to_vec(&(VERSION_1, &body)).unwrap();
         let read = Checkpoint::decode(&old).unwrap();
         assert_eq!((read.position, read.frontier, read.absorbing.len()), (body.position, Frontier::default(), 1));
         assert!(Checkpoint::decode(&old[..old.len() - 1]).is_err());

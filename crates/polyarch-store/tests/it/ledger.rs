@@ -359,7 +359,7 @@ fn a_merge_keeps_a_value_that_it_separates_from_its_sibling() {
 /// Converts a state store to version 1, which has no ledger and no timestamps in its frontier.
 fn take_back_to_version_1(state: &MemoryState) {
     let mut held = state.checkpoint().unwrap().expect("there was a checkpoint");
-    let frontier = postcard::to_allocvec(&held.frontier).unwrap();
+    let frontier = postcard::to_vec(&held.frontier).unwrap();
     let (frontier, _stamps) = postcard::take_from_bytes::<FrontierV1>(&frontier).unwrap();
     held.frontier = frontier.into();
     let ledger = ScanRange::with_ledger().from(RecordKey::new(KeyspaceId::OPEN, b""));

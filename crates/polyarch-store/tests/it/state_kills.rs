@@ -81,7 +81,7 @@ fn writes_until_it_is_killed() {
     let state = open(dir.as_ref(), backend);
     let held = state.checkpoint().unwrap().map_or(0, |held| held.position.offset);
     // If the parent stops reading, the failed print ends the process.
-    for batch in held + 1.. {
+    for batch in held + 1..u64::MAX {
         let written = Some(BatchRecord::from(Arc::new(record(batch))));
         let position = LogPosition { segment: 1, offset: batch };
         let entries = (0..RECORDS).map(|number| (key(number), written.clone())).collect();

@@ -108,7 +108,7 @@ fn record(value: impl Into<Bytes>) -> Record {
 fn put(key: RecordKey, value: &str) -> BatchEntry<'static> {
     let record = record(value.to_owned());
     let put = match value.len().is_multiple_of(2) {
-        true => BatchRecord::Encoded(postcard::to_extend(&record, vec![1]).unwrap().into()),
+        true => BatchRecord::Encoded(postcard::to_vec(&(1_u8, &record)).unwrap().into()),
         false => BatchRecord::Decoded(Arc::new(record)),
     };
     (key, Some(put))

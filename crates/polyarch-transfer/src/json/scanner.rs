@@ -146,7 +146,7 @@ impl<R: BufRead> Scanner<R> {
         &mut self,
         element: impl FnMut(&mut Self) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.list([b'[', b']'], element)
+        self.list(*b"[]", element)
     }
 
     /// Calls `member` with the name of each member of an object, and the scanner at its value. `member` must consume the
@@ -155,7 +155,7 @@ impl<R: BufRead> Scanner<R> {
         &mut self,
         mut member: impl FnMut(&mut Self, String) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.list([b'{', b'}'], |scanner| {
+        self.list(*b"{}", |scanner| {
             if scanner.peek()? != Some(b'"') {
                 return Err(scanner.expected("a name in double quotes").into());
             }

@@ -84,7 +84,7 @@ impl Base {
         let written = u64::from_be_bytes(*written);
         let written = Hlc::new(written >> 16, written as u16);
         let mut fields: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for field in body.chunks_exact(PATH_BYTES + VALUE_BYTES) {
+        for field in body.as_chunks::<{ PATH_BYTES + VALUE_BYTES }>().0 {
             fields.entry(*field.first_chunk()?).or_default().push(*field.last_chunk()?);
         }
         Some(Self { key: key.to_vec(), written, fields })

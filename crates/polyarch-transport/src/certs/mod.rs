@@ -221,7 +221,7 @@ pub fn issue_gateway(
 /// [`IssueError::Exists`] if the file exists; all other errors are from the system.
 pub fn create_password(file: &Path) -> Result<(), IssueError> {
     let mut bytes = [0; 16];
-    let filled = rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes);
+    let filled = crate::tls::provider().secure_random.fill(&mut bytes);
     let no_randomness = |_| io::Error::other("the system provides no random numbers");
     filled.map_err(no_randomness).map_err(|cause| IssueError::Write { path: file.to_owned(), cause })?;
     write_file(file, &format!("{:032x}", u128::from_le_bytes(bytes)), 0o600, false)

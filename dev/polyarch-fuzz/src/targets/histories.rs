@@ -197,7 +197,7 @@ fn through_bytes(key: &RecordKey, record: &Record, piece_bytes: usize) {
     let mut whole = Record::default();
     for piece in record.pieces(piece_bytes) {
         let sent = SnapshotRecord { key: key.clone(), record: piece };
-        let bytes = postcard::to_extend(&sent, Vec::new()).expect("a Vec takes all that is written");
+        let bytes = postcard::to_vec(&sent).expect("a Vec takes all that is written");
         match postcard::take_from_bytes::<SnapshotRecord>(&bytes) {
             Ok((came, [])) => whole.unite(came.record),
             other => assert!(sent.record.is_empty(), "{other:?} of {sent:?}"),

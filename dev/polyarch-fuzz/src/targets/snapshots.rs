@@ -201,7 +201,7 @@ fn records(script: &mut Script<'_>, last_key: &mut u8, applied: &AppliedSet) -> 
                 Err(_) => Bytes::copy_from_slice(script.chunk(30)),
             };
             let change =
-                FieldChange { path: &path, supersedes: &supersedes, put: Some(&value).filter(|_| !script.one_in(4)) };
+                FieldChange { path: &path, supersedes: &supersedes, put: (!script.one_in(4)).then_some(&value) };
             let _outcome = record.apply(script.dot(), script.hlc(), &change, applied);
         }
         records.push(SnapshotRecord { key, record });

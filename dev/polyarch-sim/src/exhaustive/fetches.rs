@@ -171,9 +171,9 @@ impl Machine<'_> {
     }
 
     fn end_walks_of(&mut self, donor: usize) {
-        for to in 0..NODES {
-            if self.fetches[to].needs_donor() && self.fetches[to].donor() == Some(donor) {
-                self.fetches[to] = Fetch::No;
+        for fetch in &mut self.fetches {
+            if fetch.needs_donor() && fetch.donor() == Some(donor) {
+                *fetch = Fetch::No;
             }
         }
     }

@@ -160,7 +160,7 @@ impl Write<'_> {
             Action::Edit(name, edit) => {
                 let value = edit.perform(after.remove(*name).as_ref());
                 after.extend(value.map(|value| ((*name).to_owned(), value)));
-                Some(name).filter(|_| self.before().and_then(Value::as_object) != Some(&after))
+                (self.before().and_then(Value::as_object) != Some(&after)).then_some(name)
             }
             Action::Rewrite(name) => old(name).and(Some(name)),
             Action::Patch(name, None) => old(name).filter(|value| !value.is_object()).and(Some(name)),

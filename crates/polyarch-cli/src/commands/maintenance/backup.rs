@@ -265,7 +265,8 @@ impl Run<'_> {
                 match self.back_up_placement(&name).await {
                     Ok(cluster_id) => covered.push(cluster_id),
                     Err(failure) => {
-                        self.progress.suspend(|| failure.after(format_args!("placement `{name}`")).report());
+                        let _status =
+                            self.progress.suspend(|| failure.after(format_args!("placement `{name}`")).report());
                         self.discard_incomplete(&name);
                         failed.push(name);
                     }

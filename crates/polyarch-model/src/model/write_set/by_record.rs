@@ -9,7 +9,6 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, append_encoded};
-use postcard::Error;
 use serde::Deserialize;
 
 use super::{Change, HEAD_BYTES, KIND, VERSION_BY_RECORD, WriteSet};
@@ -20,6 +19,9 @@ use crate::limits::wire;
 const CHANGE_BYTES_MIN: usize = 4;
 /// The usual size of a GTID with its timestamp.
 const STAMP_BYTES: usize = 18;
+
+/// The bytes are not valid postcard, or exceed the limits of this layout.
+pub(super) struct InvalidEncoding;
 
 /// `None` if no two changes share their record, or beyond the limits of this layout.
 pub(crate) fn encode(WriteSet { dot, hlc, dependencies, changes }: &WriteSet) -> Option<Bytes> {
@@ -42,16 +44,16 @@ pub(crate) fn encode(WriteSet { dot, hlc, dependencies, changes }: &WriteSet) ->
 }
 
 /// Reads what follows the version. It also returns any trailing bytes.
-pub(super) fn decode(mut rest: &[u8]) -> Result<(WriteSet, &[u8]), Error> {
+pub(super) fn decode(mut rest: &[u8]) -> Result<(WriteSet, &[u8]), InvalidEncoding> {
     let (dot, hlc, count, dependencies): (_, _, usize, _) = take(&mut rest)?;
     if count > wire::CHANGES_MAX.min(rest.len() / CHANGE_BYTES_MIN) {
-        return Err(Error::DeserializeBadEncoding);
+        return Err(InvalidEncoding);
     }
     let mut changes = Vec::with_capacity(count);
     while changes.len() < count {
         let (keyspace, key, len): (_, Bytes, usize) = take(&mut rest)?;
         if !(1..=count - changes.len()).contains(&len) {
-            return Err(Error::DeserializeBadEncoding);
+            return Err(InvalidEncoding);
         }
         for _ in 0..len {
             let (field, supersedes, effect) = take(&mut rest)?;
@@ -59,7 +61,7 @@ pub(super) fn decode(mut rest: &[u8]) -> Result<(WriteSet, &[u8]), Error> {
         }
     }
     if !is_within_limits(&changes) {
-        return Err(Error::DeserializeBadEncoding);
+        return Err(InvalidEncoding);
     }
     Ok((WriteSet { dot, hlc, dependencies, changes }, rest))
 }
@@ -75,8 +77,8 @@ fn is_within_limits(changes: &[Change]) -> bool {
         && changes.iter().map(|change| change.key.len()).sum::<usize>() <= wire::WRITE_SET_BYTES_MAX
 }
 
-pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Error> {
-    let (value, rest) = postcard::take_from_bytes(bytes)?;
+pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, InvalidEncoding> {
+    let (value, rest) = postcard::take_from_bytes(bytes).map_err(|_| InvalidEncoding)?;
     *bytes = rest;
     Ok(value)
 }

@@ -57,7 +57,7 @@ impl<F: LogFile> CacheFile<F> {
     pub(super) fn create(file: F, header: &Header) -> io::Result<Self> {
         let mut file = Self { file, offset: 0, synced: 0, hash: [0; 32] };
         file.append(PREFIX)?;
-        file.write_block(&postcard::to_extend(header, Vec::new()).map_err(io::Error::other)?)?;
+        file.write_block(&postcard::to_vec(header).map_err(io::Error::other)?)?;
         Ok(file)
     }
 

@@ -119,7 +119,7 @@ impl Service {
         let path = self.host.data_dir.join(FILE);
         let stored = fs::read(&path).ok().and_then(|text| serde_json::from_slice::<Vec<SiteView>>(&text).ok());
         self.sites.known.lock().extend(stored.into_iter().flatten().map(|view| (view.server_id, view)));
-        for round in 0.. {
+        for round in 0..u64::MAX {
             sleep(CONTACT_INTERVAL).await;
             self.ask_other_hubs().await;
             self.note_contacts();

@@ -240,8 +240,9 @@ impl Checker<'_> {
         let Operation { request, sent_ms, .. } = &self.history.operations[id];
         let times = self.history.clocks.times(request, *sent_ms, response.at_ms);
         let mut invariant = LINEARIZABLE;
-        for place in floor..self.steps_until(response.at_ms).max(floor + 1) {
-            let state = &self.steps[place].state;
+        let end = self.steps_until(response.at_ms).max(floor + 1);
+        for (place, step) in self.steps[..end].iter().enumerate().skip(floor) {
+            let state = &step.state;
             let expected = (state.clone(), response.replies.clone());
             if results(state, request, state, &times).any(|result| result == expected) {
                 return Ok(place);

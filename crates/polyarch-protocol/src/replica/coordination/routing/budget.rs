@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use polyarch_crdt::document::FieldEdit;
-use postcard::ser_flavors::Size;
 
 use crate::api::conflict::{ReviewAction, ReviewRequest};
 use crate::api::edit::Edit;
@@ -63,7 +62,7 @@ fn bytes_of(Submission { work, seen, .. }: &Submission) -> Option<usize> {
         Work::Batch(batch) => (batch.requests.iter().map(|(request, _)| request.invocations().len()).sum(), 0),
         _ => (0, 0),
     };
-    let encoded: usize = postcard::serialize_with_flavor(work, Size::default()).ok()?;
+    let encoded: usize = postcard::serialized_size(work).ok()?;
     let token = seen.as_ref().map_or(0, |seen| seen.len_beyond_base() * ORIGIN_BYTES);
     Some(REQUEST_BYTES + encoded + token + keys * size_of::<Edit>() + changes * size_of::<FieldEdit>())
 }

@@ -86,7 +86,7 @@ impl Router<'_> {
         served.bytes += bytes;
         served.groups.insert(group, ServedGroup { caller, bytes, len: requests.len(), results: BTreeMap::new() });
 
-        let awaited = Some(after).filter(|_| !seeded_bug("owner-ignores-session"));
+        let awaited = (!seeded_bug("owner-ignores-session")).then_some(after);
         let mut stream = Stream { awaited, ..Stream::default() };
         let mut rejections = Vec::new();
         for (index, decoded) in requests.into_iter().enumerate() {

@@ -95,9 +95,7 @@ impl<S: Storage> Replica<S> {
         counters.certified_aborts += u64::from(matches!(result, Err(Refusal::Changed { .. })));
         let Ok(mut written) = result else { return self.answer_when_durable(tag, result.map(Response::Written)) };
         let basis = match wait {
-            Wait::Commit { dot, .. } | Wait::Arrival(dot) => {
-                Some(dot).filter(|_| !seeded_bug("acknowledged-before-commit"))
-            }
+            Wait::Commit { dot, .. } | Wait::Arrival(dot) => (!seeded_bug("acknowledged-before-commit")).then_some(dot),
             Wait::Confirmation { head, .. } | Wait::Basis { head, .. } => head,
             Wait::Voters(_) => self.catalog.certification().leader_dot(),
         };
