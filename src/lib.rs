@@ -45,6 +45,10 @@
 //! | `fjall` | on | Adds the fjall state store backend. The sled backend is always included. |
 //! | `schemars` | on | Adds `Client::ensure`, which derives declarations from a type. |
 
+// `cargo dev` needs only the features of this library, so Cargo would report it as unused.
+#[cfg(feature = "shared-build")]
+use regex as _;
+
 pub use polyarch_client as client;
 pub use polyarch_node as node;
 
