@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, it } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { connect } from 'polyarch';
 import { Cluster, DEADLINE_MS } from './cluster.js';
 
@@ -123,7 +123,7 @@ describe('documents at three sites', () => {
 
     it('gives each balance the value that its programs meant', async () => {
         const seed = Number(process.env.POLYARCH_SEED ?? 1);
-        const accounts = fc.sample(fc.array(payment, { minLength: 12, maxLength: 12 }), { seed, numRuns: 24 });
+        const accounts = await fc.sample(fc.array(payment, { minLength: 12, maxLength: 12 }), { seed, numRuns: 24 });
         for await (const [one, read] of run(accounts.map(account))) {
             assert.ok(Math.abs(100 * read.value.stock - one.cents) < 1e-6, JSON.stringify([read.value, one]));
             assert.deepEqual(read.conflicts, {});

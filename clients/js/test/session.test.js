@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
 import { setImmediate as nextIteration } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { importInternal } from './internal.js';
 
 const { Order } = await importInternal('order.js');
@@ -20,8 +20,8 @@ function tokenOf(sequences) {
     return Buffer.from([1n, BigInt(entries.length), ...entries.flat()].flatMap(leb128)).toString('base64');
 }
 
-it('a token has the greatest sequence of each origin in concurrent responses', () => {
-    const sequence = fc.oneof(fc.bigUintN(1), fc.bigUintN(29), fc.bigUintN(33), fc.bigUintN(64));
+it('a token has the greatest sequence of each origin in concurrent responses', async () => {
+    const sequence = fc.oneof(...[1n, 29n, 33n, 64n].map((bits) => fc.bigInt({ min: 0n, max: 2n ** bits - 1n })));
     const property = fc.property(fc.array(fc.tuple(sequence, sequence, sequence)), (responses) => {
         const session = new Session();
         const { carried } = session;
@@ -32,13 +32,13 @@ it('a token has the greatest sequence of each origin in concurrent responses', (
             assert.equal(session.token, tokenOf(greatest));
         }
     });
-    fc.assert(property, { numRuns: 500, seed: 1 });
+    await fc.assert(property, { numRuns: 500, seed: 1 });
 });
 
 it('a write starts exactly when no earlier write of its keys is unfinished', async () => {
     const keys = fc.array(fc.constantFrom('a', 'b', 'c'), { minLength: 1, maxLength: 3 });
     // A step has the keys of a new write, or selects a running write to finish.
-    const property = fc.asyncProperty(fc.array(fc.oneof(keys, fc.nat()), { minLength: 10 }), async (steps) => {
+    const property = fc.property(fc.array(fc.oneof(keys, fc.nat()), { minLength: 10 }), async (steps) => {
         const order = new Order();
         let writes = [];
         for (const step of steps) {

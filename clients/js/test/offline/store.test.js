@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { build } from 'esbuild';
 import { IDBDatabase, IDBObjectStore, indexedDB } from 'fake-indexeddb';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { connect, OpenConflictError } from 'polyarch';
 import { openStore } from 'polyarch/offline';
 import { collect, DEADLINE_MS, eventually } from '../cluster.js';
@@ -138,15 +138,15 @@ describe('the offline store', { timeout: 4 * DEADLINE_MS }, () => {
         });
 
         it('any succession of shapes without a conflict or a held change', async (context) => {
-            const some = (members) => fc.record(members, { requiredKeys: [] });
+            const some = (members, requiredKeys = []) => fc.record(members, { requiredKeys, noNullPrototype: true });
             const leaf = fc.constantFrom(null, 1, 'a', [], [1], {});
             const shape = fc.oneof(leaf, some({ a: fc.oneof(leaf, some({ b: leaf })), 0: leaf }));
             const sum = fc.constantFrom(null, 0, 0.1, -7, 'many');
-            const part = fc.record({ id: fc.constantFrom(1, '1', 'a/~'), qty: sum, shape }, { requiredKeys: ['id'] });
+            const part = some({ id: fc.constantFrom(1, '1', 'a/~'), qty: sum, shape }, ['id']);
             const parts = fc.option(fc.uniqueArray(part, { selector: ({ id }) => id }));
             const jobs = some({ shape, address: shape, hours: sum, parts, tags: fc.option(fc.subarray(['a', 'b'])) });
             const tab = await open(context, {});
-            for (const members of fc.sample(jobs, { seed: 1, numRuns: 25 })) {
+            for (const members of await fc.sample(jobs, { seed: 1, numRuns: 25 })) {
                 const job = { title: 'Pump', ...members };
                 await tab.jobs.update(tab.key, () => job);
                 const held = await tab.store.flushed();
