@@ -4,7 +4,6 @@ use bytes::Bytes;
 use polyarch_protocol::{Input, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep};
 use polyarch_store::{DonorRecords, Pin};
 
-use super::NODES;
 use super::machine::Machine;
 use super::model::{Writes, names, violation};
 use crate::disk::{SimIncoming, SimJoined};
