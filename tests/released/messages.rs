@@ -7,6 +7,7 @@ use std::fmt::Debug;
 
 use polyarch_protocol::catalog::SystemRecord;
 use polyarch_protocol::client::{ClientCodec, ClientRequest, ClientResponse, NodeCodec, Response};
+use polyarch_protocol::compression::decompress;
 use polyarch_protocol::peer::{PeerMessage, PeerVersion};
 use polyarch_protocol::placements::PlacementView;
 use polyarch_protocol::pubsub::Packet;
@@ -16,11 +17,22 @@ use crate::fixture_text;
 use crate::upgrade::unhex;
 
 /// The names and bytes of a fixture.
-fn samples(version: &str, kind: &str) -> Vec<(String, Vec<u8>)> {
+pub(crate) fn samples(version: &str, kind: &str) -> Vec<(String, Vec<u8>)> {
     let text = fixture_text(&format!("{version}/messages/{kind}.hex"));
     assert!(!text.is_empty());
     let lines = text.lines().map(|line| line.split_once(' ').expect("a line has a name"));
     lines.map(|(name, hex)| (name.to_owned(), unhex(hex))).collect()
+}
+
+/// The bytes that the protocol specifies. A text has many valid LZ4 blocks, so a compressed response is expanded.
+pub(crate) fn specified(name: &str, frame: &[u8]) -> Vec<u8> {
+    if !name.starts_with("compressed/") {
+        return frame.to_vec();
+    }
+    let [kind, version, id, variant, len, compressed @ ..] = frame else { panic!("{name} is too short") };
+    assert_eq!(usize::from(*len), compressed.len(), "{name}");
+    let plain = decompress(compressed, usize::MAX).expect(name);
+    [vec![*kind, *version, *id, *variant], plain].concat()
 }
 
 /// Asserts that decoding and encoding again gives the released bytes.
@@ -154,7 +166,7 @@ fn check_client_messages(version: &str, protocol: u8) {
     for (name, bytes) in samples(version, "client_response") {
         let response = client.decode(&bytes).expect(&name);
         assert!(has_variant(&name, &response), "{name}: {response:?}");
-        assert_eq!(node.encode(response), bytes, "{name}");
+        assert_eq!(specified(&name, &node.encode(response)), specified(&name, &bytes), "{name}");
     }
 }
 

@@ -20,7 +20,8 @@ use polyarch_protocol::{BasedSet, KeyspaceId};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{fixture_text, new_fixtures};
+use crate::messages::{self, specified};
+use crate::new_fixtures;
 
 #[test]
 fn peer_messages_have_the_released_bytes() {
@@ -170,11 +171,16 @@ fn parse<T: DeserializeOwned>(value: Value) -> T {
 }
 
 fn check<T>(kind: &str, samples: Vec<(&str, T)>, encode: impl Fn(T) -> Vec<u8>) {
-    let hex = |sample| encode(sample).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let text: String = samples.into_iter().map(|(name, sample)| format!("{name} {}\n", hex(sample))).collect();
+    let encoded: Vec<_> = samples.into_iter().map(|(name, sample)| (name.to_owned(), encode(sample))).collect();
     if let Some(folder) = new_fixtures() {
         fs::create_dir_all(folder.join("messages")).unwrap();
-        fs::write(folder.join(format!("messages/{kind}.hex")), &text).unwrap();
+        fs::write(folder.join(format!("messages/{kind}.hex")), lines(&encoded, |_, bytes| bytes.to_vec())).unwrap();
     }
-    assert_eq!(text, fixture_text(&format!("0.8.0/messages/{kind}.hex")));
+    assert_eq!(lines(&encoded, specified), lines(&messages::samples("0.8.0", kind), specified));
+}
+
+/// The text of a fixture.
+fn lines(samples: &[(String, Vec<u8>)], convert: fn(&str, &[u8]) -> Vec<u8>) -> String {
+    let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    samples.iter().map(|(name, bytes)| format!("{name} {}\n", hex(convert(name, bytes)))).collect()
 }
