@@ -94,12 +94,15 @@ fn the_certificates_of_the_manual_and_a_new_password_work() {
     bed.import("", 0..1, "");
     let first = bed.run("orders");
     bed.wait_until_mirrored("");
-    for script in [self_signed, without_extensions] {
+    for (id, script) in [(1, self_signed), (2, without_extensions)] {
         let mut shell = bed.postgres.as_owner("sh");
         shell.args(["-ec", &format!("rm data/server.*; {script}")]);
         finish(shell, b"").ok();
         bed.postgres.crash();
         bed.postgres.serve();
+        // Until the mirror has reconnected, the database has the state from before the crash.
+        bed.import("", id..id + 1, "");
+        bed.wait_until_mirrored("");
         bed.wait_for_states(&["current"]);
         let status = |host: &str, root: &std::path::Path, version: &str| {
             let mut command = bed.command("status --database");
@@ -126,6 +129,6 @@ fn the_certificates_of_the_manual_and_a_new_password_work() {
     fs::write(&file, "*:*:*:*:next").unwrap();
     bed.postgres.crash();
     bed.postgres.serve();
-    bed.import("", 1..2, "");
-    eventually("the second row", WITHIN, || (bed.rows("orders", "").len() == 2).then_some(()));
+    bed.import("", 3..4, "");
+    eventually("the fourth row", WITHIN, || (bed.rows("orders", "").len() == 4).then_some(()));
 }
