@@ -134,6 +134,11 @@ pub struct CertificateDetails {
 }
 
 impl CertificateDetails {
+    /// The first certificate of a PEM text, if it has a valid one. Nothing is verified.
+    pub fn from_pem(text: &str) -> Option<Self> {
+        Self::from_der(crate::pem::certificates(text.as_bytes()).ok()?.first()?).ok()
+    }
+
     pub(crate) fn from_der(der: &[u8]) -> Result<Self, CertificateNameError> {
         let certificate = parse(der)?;
         let usage = certificate.extended_key_usage().map_err(|_| CertificateNameError::Malformed)?;

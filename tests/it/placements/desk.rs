@@ -1,10 +1,11 @@
 //! The commands for many sites. `.ci/chain` runs them behind NAT.
 
 use std::fs;
+use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::support::{Cluster, EQUAL_MAX, eventually};
+use crate::support::{Cluster, EQUAL_MAX, command, eventually, programs};
 
 fn sites(cluster: &Cluster) -> Vec<Value> {
     cluster.at(1, "site list --json").ok().json_lines()
@@ -108,4 +109,31 @@ fn a_revocation_from_an_outdated_directory_fails_while_the_site_is_away() {
     for _ in 0..2 {
         cluster.at(1, &format!("site revoke shop-a --dir {directory}")).ok();
     }
+}
+
+#[test]
+fn a_hub_fetches_a_lost_placement_from_a_site_that_its_root_does_not_list_as_a_holder() {
+    let mut cluster = Cluster::start_holding(&["shop-*"], "");
+    let directory = cluster.directory().display().to_string();
+    cluster.at(1, &format!("site invite shop-a --dir {directory} --out {directory}/a.invitation")).ok();
+    let image = cluster.node(1).stop_and_take_image();
+    cluster.node(1).serve();
+
+    // The site stops when its standard input is closed, so a failing test leaves no process.
+    let mut start = command();
+    start.current_dir(&directory).args(["start", "a.invitation", "--supervised"]);
+    start.env("POLYARCH_LISTEN", cluster.unused_address()).env("POLYARCH_HTTP_LISTEN", "127.0.0.1:0");
+    let mut site = start.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let has_succeeded = |cluster: &Cluster, line: &str| (cluster.at(1, line).code == Some(0)).then_some(());
+    cluster.at(1, "keyspace create orders --kind lww --placement shop-a").ok();
+    eventually("the site's copy", EQUAL_MAX, || {
+        has_succeeded(&cluster, "put orders 1 tea --write-concern 2 --placement shop-a")
+    });
+
+    cluster.node(1).stop();
+    cluster.node(1).restore_image(&image);
+    fs::remove_dir_all(cluster.node(1).data_dir().join("placements/shop-a")).unwrap();
+    cluster.node(1).serve();
+    eventually("the hub's copy", EQUAL_MAX, || has_succeeded(&cluster, "get orders 1 --placement shop-a"));
+    programs::kill(&mut site);
 }

@@ -46,6 +46,8 @@ fn a_renewal_from_an_outdated_directory_does_not_undo_a_site_update() {
     replicas.run(&format!("site update shop-a --host new.test --timeout 60s --node {hub}")).ok();
     fs::write(&file, &outdated).unwrap();
     replicas.run(&format!("certs renew --node {hub}")).exits(3).says("`shop-a` uses the hosts new.test");
+    replicas.kill(2);
+    replicas.run(&format!("certs renew --node {hub}")).exits(3).says("`shop-a` uses the hosts new.test");
     assert_eq!(fs::read(&file).unwrap(), outdated);
 }
 

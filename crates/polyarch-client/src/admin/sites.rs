@@ -79,6 +79,16 @@ impl Client {
         self.read(RequestV3::Sites(SiteRequest::Hosts), hosts).await
     }
 
+    /// The certificate that the cluster delivers for a key, as PEM. A node of release 0.8 returns none.
+    #[doc(hidden)]
+    pub async fn renewal(&self, key_sha256: [u8; 32]) -> Result<Option<String>, Error> {
+        let pem = |response| if let SiteResponse::Renewal(pem) = of_sites(response)? { Some(pem) } else { None };
+        match self.read(RequestV3::Sites(SiteRequest::Renewal(key_sha256)), pem).await {
+            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => Ok(None),
+            result => result,
+        }
+    }
+
     /// A node of release 0.8 records nothing.
     #[doc(hidden)]
     pub async fn record_site(&self, site: SiteRecord) -> Result<(), Error> {

@@ -309,7 +309,7 @@ impl RequestV3 {
             Self::Sites(super::sites::SiteRequest::Secret { .. }) => {
                 RequestClass::new(6, Verb::Administer, Execution::Deferred)
             }
-            Self::Sites(super::sites::SiteRequest::Changes(_)) => {
+            Self::Sites(super::sites::SiteRequest::Changes(_) | super::sites::SiteRequest::Renewal(_)) => {
                 RequestClass::new(7, Verb::Administer, Execution::Deferred)
             }
             Self::Sites(super::sites::SiteRequest::Gaps) => RequestClass::new(7, Verb::Read, Execution::Deferred),
@@ -317,7 +317,8 @@ impl RequestV3 {
                 super::sites::SiteRequest::Table
                 | super::sites::SiteRequest::Hosts
                 | super::sites::SiteRequest::KnownTable
-                | super::sites::SiteRequest::Linked,
+                | super::sites::SiteRequest::Linked
+                | super::sites::SiteRequest::Copies,
             ) => RequestClass::new(7, Verb::Read, Execution::Deferred).operation(),
             Self::Sites(_) => RequestClass::new(6, Verb::Read, Execution::Deferred).operation(),
             Self::Schema { .. } => RequestClass::new(6, Verb::Read, Execution::Deferred),

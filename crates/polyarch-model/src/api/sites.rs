@@ -49,6 +49,10 @@ pub enum SiteRequest {
     Linked,
     /// The settings of the root or of a placement whose present value this server has written.
     Changes(u32),
+    /// The placements whose data the node has.
+    Copies,
+    /// The certificate that the cluster delivers for the key with this SHA-256.
+    Renewal([u8; 32]),
 }
 
 /// The response to a [`SiteRequest`].
@@ -71,6 +75,10 @@ pub enum SiteResponse {
     Changes(#[serde(deserialize_with = "codec::changes")] Vec<String>),
     /// Their server ids.
     Linked(#[serde(deserialize_with = "codec::changes")] Vec<u32>),
+    /// The names of the placements.
+    Copies(#[serde(deserialize_with = "codec::changes")] Vec<String>),
+    /// The certificate as PEM, if there is one.
+    Renewal(Option<String>),
 }
 
 /// A line of the table of sites.
@@ -172,7 +180,7 @@ impl RequestV3 {
                 | Self::ShortHistory
                 | Self::Indexes { keyspace: None }
                 | Self::Audit(_)
-                | Self::Sites(SiteRequest::Own | SiteRequest::Hosts | SiteRequest::Linked)
+                | Self::Sites(SiteRequest::Own | SiteRequest::Hosts | SiteRequest::Linked | SiteRequest::Copies)
                 | Self::Frozen(
                     Request::Status
                         | Request::Condition

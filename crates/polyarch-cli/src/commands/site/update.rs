@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use clap::Args;
-use polyarch_client::{Client, Refusal};
+use polyarch_client::{Client, Refusal, SiteView};
 use polyarch_protocol::enrolment::Renewal;
 use polyarch_transport::certs::{CertificateOptions, change_hosts};
-use polyarch_transport::{Host, describe_all};
+use polyarch_transport::{CertificateDetails, Host, describe_all};
 
 use super::SiteArguments;
 use crate::commands::certs::check_authority;
@@ -78,16 +78,17 @@ impl Update {
 
 /// Rejects a directory that is older than a `site update`, because its certificate would undo that update.
 pub(crate) async fn check_hosts(dir: &Path, client: &Client) -> Result<(), Failure> {
-    for view in client.sites().await?.iter().filter(|view| view.is_reachable) {
+    for view in client.sites().await? {
         let Ok(name) = view.name.parse() else { continue };
         let site = SiteArguments { name, dir: dir.to_owned() };
-        if site.server_id()? != Some(view.server_id) {
+        let file = site.gateway_certificate()?;
+        if site.server_id()? != Some(view.server_id) || !file.exists() {
             continue;
         }
-        let known: Vec<String> = site.gateway_hosts()?.iter().map(Host::to_string).collect();
-        // A site of release 0.8 does not answer.
-        let used = client.reporting_on(view.server_id).gateway_hosts().await.unwrap_or_default();
-        if !known.is_empty() && used.iter().any(|host| !known.contains(host)) {
+        let own = describe_all(&file)?.swap_remove(0);
+        let known: Vec<String> = own.hosts.iter().map(Host::to_string).collect();
+        let used = latest_hosts(client, &view, &own).await?;
+        if used.iter().any(|host| !known.contains(host)) {
             let name = &site.name;
             let used = printable_line(&used.join(","));
             let message = format!("`{name}` uses the hosts {used}, but the directory has others; nothing was changed");
@@ -95,4 +96,17 @@ pub(crate) async fn check_hosts(dir: &Path, client: &Client) -> Result<(), Failu
         }
     }
     Ok(())
+}
+
+/// The hosts of a later certificate than `own` that the cluster delivers, or else those that a linked site uses.
+async fn latest_hosts(client: &Client, site: &SiteView, own: &CertificateDetails) -> Result<Vec<String>, Failure> {
+    let delivered = client.renewal(own.key.0).await?.and_then(|pem| CertificateDetails::from_pem(&pem));
+    if let Some(later) = delivered.filter(|delivered| delivered.not_before > own.not_before) {
+        return Ok(later.hosts.iter().map(Host::to_string).collect());
+    }
+    if !site.is_reachable {
+        return Ok(Vec::new());
+    }
+    // Restored hubs can have lost a delivery. A site of release 0.8 does not respond.
+    Ok(client.reporting_on(site.server_id).gateway_hosts().await.unwrap_or_default())
 }

@@ -58,6 +58,13 @@ impl Service {
         if let SiteResponse::Linked(sites) = *response { sites } else { Vec::new() }
     }
 
+    /// The placements whose data a member has. None, if it does not respond.
+    pub(in crate::service) async fn copies_of(&self, member: u32, timeout: Duration) -> Vec<String> {
+        let frame = self.inquire(member, RequestV3::Sites(SiteRequest::Copies), timeout).await;
+        let Some(Ok(ResponseV3::Sites(response))) = frame.map(|frame| decode(&frame)) else { return Vec::new() };
+        if let SiteResponse::Copies(names) = *response { names } else { Vec::new() }
+    }
+
     /// None, if the member does not respond.
     pub(in crate::service) async fn alarms_of(&self, member: u32, timeout: Duration) -> Vec<AlarmView> {
         match self.inquire(member, Request::Alarms.into(), timeout).await.map(|frame| decode(&frame)) {

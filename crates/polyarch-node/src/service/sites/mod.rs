@@ -3,6 +3,7 @@
 //! `service/edge/relay.rs` fetches the reports over the links.
 
 mod changes;
+mod copies;
 mod gaps;
 mod report;
 mod revoked;
@@ -94,6 +95,10 @@ impl Service {
             }
             SiteRequest::Linked => SiteResponse::Linked(self.sites.router.linked_sites()),
             SiteRequest::Hosts => SiteResponse::Hosts(self.access.certificates.gateway_hosts()),
+            SiteRequest::Copies => SiteResponse::Copies(copies::of_node(self)),
+            SiteRequest::Renewal(key) => {
+                SiteResponse::Renewal(self.view.published().catalog.enrolment().renewals.get(&key).cloned())
+            }
             SiteRequest::Own => SiteResponse::Own(self.own_report().await),
             SiteRequest::Secret { invitation, claim, placement } => {
                 let catalog = self.view.published().catalog;
@@ -123,6 +128,7 @@ impl Service {
             sleep(CONTACT_INTERVAL).await;
             self.ask_other_hubs().await;
             self.note_contacts();
+            copies::record_those_of_sites(&self).await;
             if round % REPORT_INTERVALS == 0 && self.is_hub() {
                 self.collect_reports().await;
                 let text = serde_json::to_vec(&self.site_views()).expect("it has no maps");
