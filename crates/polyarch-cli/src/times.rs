@@ -124,6 +124,11 @@ fn point_at(text: &str, now: Timestamp, local: &TimeZone) -> Option<Point> {
     Some(Point { time, assumes_utc: parts.zone.is_none() })
 }
 
+/// This machine's time, in Unix milliseconds.
+pub(crate) fn now_ms() -> u64 {
+    u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0)
+}
+
 /// Parses `now`, an age, or `@` and Unix seconds. A number alone is rejected, because it could be any of these.
 fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
     if text == "now" {

@@ -37,6 +37,8 @@ pub struct BackupChain {
     /// The write sets before the stop point.
     kept: AppliedSet,
     stop_ms: Option<u64>,
+    /// The omitted write sets that depend on no other omitted one. An origin has at most one.
+    first_omitted: Vec<(Dot, Hlc)>,
 }
 
 /// Where a recovery stops. It also omits every write set that depends on an omitted one.
@@ -160,6 +162,11 @@ impl BackupLink {
         &self.manifest
     }
 
+    /// Whether a write set is in this backup, or in those that it continues.
+    pub fn includes(&self, dot: Dot) -> bool {
+        self.survey.end.applied().includes(dot)
+    }
+
     /// Fails if this backup follows a restore that has discarded a part of `other`.
     fn check_keeps(&self, other: &Self) -> Result<(), ChainError> {
         match self.survey.restores.discarded(other.survey.end.applied(), self.survey.end.applied()) {
@@ -204,7 +211,14 @@ impl BackupChain {
             return Err(ChainError::NoFull(full.name));
         }
         let heads = full.survey.end.clone();
-        Ok(Self { full, increments: Vec::new(), kept: heads.applied().clone(), heads, stop_ms: None })
+        Ok(Self {
+            full,
+            increments: Vec::new(),
+            kept: heads.applied().clone(),
+            heads,
+            stop_ms: None,
+            first_omitted: Vec::new(),
+        })
     }
 
     /// Appends an increment, and removes any stop point. The increment may overlap the chain.
@@ -242,6 +256,7 @@ impl BackupChain {
         }
         self.kept = heads.applied().clone();
         self.stop_ms = None;
+        self.first_omitted.clear();
         self.heads = heads;
         self.increments.push(link);
         Ok(())
@@ -282,6 +297,11 @@ impl BackupChain {
         self.heads.applied().write_sets() - self.kept.write_sets()
     }
 
+    /// The omitted write sets that depend on no other omitted one, with their timestamps.
+    pub fn first_omitted(&self) -> &[(Dot, Hlc)] {
+        &self.first_omitted
+    }
+
     /// Sets the stop point, and returns the timestamp of the first omitted write set, if there is one.
     ///
     /// Timestamps only select write sets. The dependencies decide what else is omitted, so the result is causally
@@ -299,7 +319,7 @@ impl BackupChain {
             let backup = self.full.name.clone();
             return Err(ChainError::StopInFull { backup, time: self.full.manifest.time.clone() });
         }
-        let mut first_omitted = None;
+        let mut first_omitted = Vec::new();
         let mut keeps_concurrent = false;
         self.read_after(kept.clone(), &mut |WriteSet { dot, hlc, dependencies, changes }| {
             let is_named = named.contains(&dot);
@@ -312,13 +332,14 @@ impl BackupChain {
             let is_ready = dot.seq == kept.seq(dot.origin) + 1 && kept.includes_all(dependencies.applied());
             if is_ready && !is_named && is_selected {
                 kept.add(dot);
-            } else {
-                first_omitted.get_or_insert(hlc);
+            } else if is_ready {
+                first_omitted.push((dot, hlc));
             }
         })?;
         self.kept = kept;
         self.stop_ms = until.map(Hlc::millis);
-        Ok(first_omitted)
+        self.first_omitted = first_omitted;
+        Ok(self.first_omitted.first().map(|(_, hlc)| *hlc))
     }
 
     /// Declares that the full backup was complete at this time, in Unix milliseconds. A clock that was once far ahead

@@ -83,7 +83,7 @@ pub(crate) struct Restore {
     /// Leave out this placement, or all that match a pattern such as 'shop-*'; can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     except_placement: Vec<PlacementPattern>,
-    /// Exit with status 0 even if a placement is left out, and accept an --until after the end of the backups
+    /// Exit with status 0 even if a placement is left out, and accept an --until after the end of the backups or after a fast clock
     #[arg(long)]
     allow_partial: bool,
     /// Accept a backup that was taken under a different CA from the configured `ca`

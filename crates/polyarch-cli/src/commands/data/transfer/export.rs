@@ -111,7 +111,7 @@ pub(crate) struct Export {
     /// Name the keys with a value that was written and deleted after --before, and export them to this file instead
     #[arg(long, value_name = "FILE", requires = "before")]
     set_aside: Option<PathBuf>,
-    /// Accept a placement whose holder is away, one that the last backup omits, and an --until after the end of the backups
+    /// Accept a placement whose holder is away, one that the last backup omits, and an --until after the end of the backups or after a fast clock
     #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]

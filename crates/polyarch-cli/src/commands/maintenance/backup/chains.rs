@@ -10,10 +10,12 @@ use polyarch_store::{BackupChain, BackupLink, BackupManifest, ChainError, StopPo
 use super::set::{BackupSet, Part};
 use crate::failure::Failure;
 use crate::terminal::{counted, moment, note};
-use crate::times::parse_stop_time;
+use crate::times::{now_ms, parse_stop_time};
 
 /// The words after the name of a placement that [`is_outdated`].
 pub(crate) const OUTDATED: &str = "is outdated, because the last backup omits it";
+/// A timestamp that is further after the end of its backup shows that a clock was wrong.
+const AHEAD_MS_MAX: u64 = 10_000;
 
 /// The point at which a recovery stops.
 #[derive(Debug, Clone, Args)]
@@ -28,7 +30,7 @@ pub(crate) struct StopArguments {
     /// Whether `--before` names a mistake that is to be undone in a running cluster.
     #[arg(skip)]
     pub(crate) undoes: bool,
-    /// Whether `--until` may be after the end of the backups.
+    /// Whether `--until` may be after the end of the backups, or omit writes by a wrong timestamp.
     #[arg(skip)]
     pub(crate) allows_partial: bool,
 }
@@ -100,6 +102,9 @@ impl StopArguments {
         let mut omits = false;
         for chain in others {
             omits |= stop(chain, &StopPoint::Until(until))?.is_some();
+            if self.until.is_some() && !self.allows_partial {
+                check_timestamps(&chain.chosen)?;
+            }
         }
         if ends.is_some_and(|end_ms| end_ms < until) && !omits && !self.allows_partial {
             return Err(Failure::refused("the backups end before the stop point; nothing was changed").hint(
@@ -169,6 +174,24 @@ fn stop_chain(chain: &mut BackupChain, point: &StopPoint) -> Result<Option<u64>,
 fn reaches_stop(chain: &BackupChain) -> bool {
     let end_ms = chain.links().last().and_then(completed_ms);
     chain.omitted() > 0 || chain.stop_ms().zip(end_ms).is_some_and(|(stop_ms, end_ms)| stop_ms <= end_ms)
+}
+
+/// Rejects a stop time that omits a write only because a fast clock has dated it after its own backup.
+fn check_timestamps(chain: &BackupChain) -> Result<(), Failure> {
+    for (dot, hlc) in chain.first_omitted() {
+        // The backup's own time can be from the same clock.
+        let ends = chain.links().filter(|link| link.includes(*dot)).filter_map(completed_ms);
+        let end_ms = ends.fold(now_ms(), u64::min);
+        if hlc.millis() > end_ms + AHEAD_MS_MAX {
+            let [written, ended] = [hlc.millis(), end_ms].map(moment);
+            return Err(Failure::refused(format_args!(
+                "a clock was wrong: {dot} has the time {written}, but was in a backup by {ended}. The stop point \
+                 could therefore omit earlier writes; nothing was changed"
+            ))
+            .hint("stop at a GTID with --before. --allow-partial omits that write, and all that depend on it"));
+        }
+    }
+    Ok(())
 }
 
 /// The latest time at which a backup can have been completed, in Unix milliseconds.

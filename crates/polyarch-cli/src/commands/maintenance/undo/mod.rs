@@ -23,7 +23,7 @@ use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::pin::pin;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
@@ -41,6 +41,7 @@ use crate::coverage::note_if_root_only;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{answer, counted, note, quoted};
+use crate::times::now_ms;
 use arguments::{SelectionArguments, description};
 use history::History;
 use rounds::Rounds;
@@ -368,9 +369,4 @@ impl Planned {
         .run()
         .await
     }
-}
-
-/// This machine's time, in Unix milliseconds.
-fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
