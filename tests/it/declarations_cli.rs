@@ -43,6 +43,9 @@ fn required_members_are_added_listed_and_removed() {
     run("keyspace create shop --kind doc --require /name --if-not-exists").ok();
     run("keyspace create shop --kind doc --require /sku --if-not-exists").exits(3).says("does not require /sku");
     run(r#"put shop a {"price":1}"#).exits(3).says("`/name` is missing");
+    for line in ["put shop a 5", "put shop a null", r#"put shop a [{"name":"a"}]"#, r#"patch shop a "text""#] {
+        run(line).exits(3).says("`/name` is missing");
+    }
     all(&cluster, 1, &[r#"put shop a {"name":"a"}"#, r#"put shop b {"name":"b","sku":1}"#]);
 
     run("keyspace require shop /sku").exits(3).says("1 document is missing").says("--force");
@@ -274,4 +277,18 @@ fn the_listed_remnants_are_the_documents_that_an_export_omits() {
         assert!(listed.len() > 500, "{step}");
         assert_eq!(listed, &stored - &keys("export shop"), "{step}");
     }
+}
+
+#[test]
+fn a_value_that_is_no_object_is_imported_only_from_an_export() {
+    let cluster = Cluster::start(1);
+    all(
+        &cluster,
+        1,
+        &["keyspace create old --kind doc", "put old a 5", "keyspace create shop --kind doc --require /name"],
+    );
+    let import = |input: &[u8]| cluster.polyarch_with_input(["import", "shop", "-"], input);
+    import(br#"{"key": "a", "value": 5}"#).exits(6).says("a required field is missing");
+    import(cluster.at(1, "export old").ok().text().as_bytes()).ok();
+    assert_eq!(get(&cluster, "a"), json!(5));
 }

@@ -41,6 +41,9 @@ pub(super) fn flatten(text: &[u8], root: &Place) -> Option<Flattened> {
         leaves: Vec::with_capacity(32),
         positions: Vec::new(),
     };
+    if root.required > 0 && reader.peek() != Some(b'{') {
+        return None;
+    }
     reader.split(root, 0)?;
     if reader.peek().is_some() {
         return None;

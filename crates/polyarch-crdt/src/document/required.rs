@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::elements::{self, ArrayForm, unused_positions};
 use super::pointer::{member_at, member_path, parts, unescaped};
@@ -135,6 +135,15 @@ impl Required {
     pub fn missing(&self, path: &str, value: &Value) -> Option<FieldPath> {
         let missing = self.patterns.iter().find_map(|pattern| missing_below(rest_of(pattern, path)?, value))?;
         Some(FieldPath::from(&*format!("{path}{missing}")))
+    }
+
+    /// The path of a required field that a new document is missing. Inside a document, a value such as `null` can take the
+    /// place of an object. The document itself cannot, because each program reads it as an object.
+    pub fn missing_in_document(&self, document: &Value) -> Option<FieldPath> {
+        if document.is_object() {
+            return self.missing("", document);
+        }
+        self.missing("", &Value::Object(Map::new())).or_else(|| self.missing("", document))
     }
 
     /// The members of the object at a path that patterns lead through, each with whether the pattern ends there. A name is

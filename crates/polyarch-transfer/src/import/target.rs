@@ -213,7 +213,11 @@ impl Target {
         if required.is_empty() {
             return None;
         }
-        record.values.iter().find_map(|value| required.missing("", &document::read(&value.value)))
+        record.values.iter().find_map(|value| {
+            let document = document::read(&value.value);
+            // An export can have a value that is no object, from before the declaration.
+            if value.gtid.is_some() { required.missing("", &document) } else { required.missing_in_document(&document) }
+        })
     }
 
     /// A read returns a declared set in its own order.
@@ -319,7 +323,7 @@ impl Target {
     /// Writes a value. An exported document can be older than a declaration, and is then restored as it was.
     pub(super) async fn commit(&self, value: &InputValue, fill: impl Fn(Batch) -> Batch) -> Result<Outcome, Error> {
         let is_added = self.has_exported_rows.load(Ordering::Relaxed);
-        let has_declarations = !self.declarations.types.is_empty() || !self.declarations.forms.is_empty();
+        let has_declarations = !self.declarations.types.is_empty() || !self.declarations.is_empty();
         let written = if self.replaces || is_added {
             self.commit_marked(&fill).await
         } else {

@@ -239,7 +239,7 @@ impl Draft<'_> {
         leaves.cleared = leaves.cleared.iter().filter(|path| is_resolution || !is_filled(path)).cloned().collect();
 
         let result = self.result(&leaves, has_rule)?;
-        self.check_members(&result)?;
+        self.check_members(&result, leaves.puts.contains_key(&FieldPath::opaque()))?;
         let mut values: BTreeMap<FieldPath, Value> = BTreeMap::new();
         let mut edits = Edits { amounts: leaves.amounts.clone(), ..Edits::default() };
         for (path, put) in leaves.all() {

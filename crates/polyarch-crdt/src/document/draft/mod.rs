@@ -273,7 +273,7 @@ impl<'a> Draft<'a> {
     }
 
     fn put(&self, document: &Value, is_resolution: bool) -> Result<Edits, DocumentError> {
-        self.check_members(document)?;
+        self.check_members(document, true)?;
         let mut edits = Edits::default();
         // Without a context, a put replaces all values, so it resolves all conflicts.
         let is_held = matches!(self.basis, Basis::Held);
@@ -332,8 +332,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn check_members(&self, result: &Value) -> Result<(), DocumentError> {
-        match self.node.declarations.required.missing("", result).filter(|_| !seeded_bug("accepts-remnant")) {
+    /// The result `null` stands for an absent document, unless the whole document `is_replaced`.
+    fn check_members(&self, result: &Value, is_replaced: bool) -> Result<(), DocumentError> {
+        let required = &self.node.declarations.required;
+        let is_new = is_replaced && !self.restores;
+        let missing = if is_new { required.missing_in_document(result) } else { required.missing("", result) };
+        match missing.filter(|_| !seeded_bug("accepts-remnant")) {
             Some(path) => Err(DocumentError::MissingMember { path: path.as_str().to_owned() }),
             None => Ok(()),
         }
