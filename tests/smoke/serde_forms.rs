@@ -100,3 +100,38 @@ async fn an_edit_changes_exactly_what_the_program_has_changed() {
     }
     assert_eq!(plain.get("last").await.unwrap(), Some(json!({"count": -1})));
 }
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct Route {
+    grades: Vec<f32>,
+    start: [f32; 2],
+    #[schemars(extend("x-merge" = "list:id"))]
+    legs: Vec<Leg>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct Leg {
+    id: u8,
+    km: f32,
+    is_done: bool,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_does_not_round_the_untouched_numbers_of_an_array() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let routes = cluster.client(1).ensure::<Route>("routes").await.unwrap();
+    let plain = cluster.client(1).documents::<Value>("routes");
+    let legs = |first| json!([{"id": 1, "km": 0.1, "is_done": first}, {"id": 2, "km": 2.123456789, "is_done": false}]);
+    plain
+        .put("a", &json!({"grades": [0.1, 16_777_216, 16_777_217], "start": [48.85, 2.35], "legs": legs(false)}))
+        .await
+        .unwrap();
+    let change = |route: &mut Route| {
+        route.grades.push(0.5);
+        route.start[0] = 48.5;
+        route.legs[0].is_done = true;
+    };
+    routes.edit("a", change).await.unwrap();
+    let expected = json!({"grades": [0.1, 16_777_216, 16_777_217, 0.5], "start": [48.5, 2.35], "legs": legs(true)});
+    assert_eq!(plain.get("a").await.unwrap(), Some(expected));
+}

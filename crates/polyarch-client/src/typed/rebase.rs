@@ -97,12 +97,23 @@ impl Rebase<'_> {
             (Value::Array(items), Value::Array(read), Value::Array(after)) if has_unknown_members(stored, before) => {
                 self.array(path, items, read, after)
             }
-            (Value::Array(items), Value::Array(read), Value::Array(new))
-                if self.is_set(path) && has_other_elements(items, before) =>
-            {
+            (Value::Array(items), Value::Array(read), Value::Array(new)) if has_other_elements(items, before) => {
+                let form = self.form_of(path, [items, read, new]);
+                if self.declared_list(path).as_ref() == Some(&form) && originals(&form, items, read).is_some() {
+                    return self.array(path, items, read, new);
+                }
                 self.remove(path, stored, before);
                 self.replace(before, after);
-                Ok(self.with_stored_elements(items, read, new))
+                let originals: Vec<&Value> = if self.is_set(path) {
+                    self.model.originals(self.document, items, read).unwrap_or_default()
+                } else {
+                    items
+                        .iter()
+                        .zip(read)
+                        .map(|(item, read)| if is_rounded(item, read) { item } else { read })
+                        .collect()
+                };
+                Ok(with_originals(originals, read, new))
             }
             _ => {
                 self.remove(path, stored, before);
@@ -191,13 +202,6 @@ impl Rebase<'_> {
         self.declared.form(path) == Some(&Form::Array(ArrayForm::Set))
     }
 
-    /// In a set, another spelling is a new element, which would undo a concurrent removal.
-    fn with_stored_elements(&self, stored: &[Value], before: &[Value], after: &[Value]) -> Value {
-        let originals = self.model.originals(self.document, stored, before).unwrap_or_default();
-        let by_read: BTreeMap<String, &Value> = before.iter().map(Value::to_string).zip(originals).collect();
-        after.iter().map(|item| by_read.get(&item.to_string()).copied().unwrap_or(item).clone()).collect()
-    }
-
     fn declared_list(&self, path: &str) -> Option<ArrayForm> {
         match self.declared.form(path) {
             Some(Form::Array(form @ ArrayForm::List(_))) => Some(form.clone()),
@@ -259,6 +263,35 @@ impl Rebase<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// `after` with the stored form of its untouched elements. The type may round them, and in a set another spelling is a new
+/// element, which would undo a concurrent removal.
+fn with_originals(originals: Vec<&Value>, before: &[Value], after: &[Value]) -> Value {
+    let mut by_read: BTreeMap<String, VecDeque<&Value>> = BTreeMap::new();
+    for (read, original) in before.iter().zip(originals) {
+        by_read.entry(read.to_string()).or_default().push_back(original);
+    }
+    let stored =
+        |item: &Value| by_read.get_mut(&item.to_string()).and_then(VecDeque::pop_front).unwrap_or(item).clone();
+    after.iter().map(stored).collect()
+}
+
+/// Whether a read differs from the stored value only by the precision of `f32`, or by the spelling of numbers.
+fn is_rounded(stored: &Value, read: &Value) -> bool {
+    match (stored, read) {
+        (Value::Object(stored), Value::Object(read)) => {
+            let has_member = |(name, one)| read.get::<String>(name).is_some_and(|other| is_rounded(one, other));
+            stored.len() == read.len() && stored.iter().all(has_member)
+        }
+        (Value::Array(stored), Value::Array(read)) => {
+            stored.len() == read.len() && stored.iter().zip(read).all(|(one, other)| is_rounded(one, other))
+        }
+        (Value::Number(number), _) if read.is_f64() && !is_same_value(stored, read) => {
+            number.as_f64().map(|exact| f64::from(exact as f32)) == read.as_f64()
+        }
+        _ => is_same_value(stored, read),
     }
 }
 
