@@ -135,3 +135,42 @@ async fn an_edit_does_not_round_the_untouched_numbers_of_an_array() {
     let expected = json!({"grades": [0.1, 16_777_216, 16_777_217, 0.5], "start": [48.5, 2.35], "legs": legs(true)});
     assert_eq!(plain.get("a").await.unwrap(), Some(expected));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_default_with_elements_names_the_command_that_stores_it() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let client = cluster.client(1);
+    let warnings = async |properties: Value| {
+        let schema = polyarch::client::Schema::from_json_schema("users", &json!({"properties": properties})).unwrap();
+        client.ensure_schema(&schema).await.unwrap().warnings
+    };
+    warnings(json!({"name": {}})).await;
+    client.put("users", "ada", r#"{"name": "Ada"}"#).await.unwrap();
+    let model = json!({
+        "name": {},
+        "roles": {"type": "array", "uniqueItems": true, "default": ["read", "write"]},
+        "a=b's": {"type": "object", "additionalProperties": {"type": "integer"}, "default": {"day": 5}},
+        "tags": {"type": "array", "uniqueItems": true, "default": []},
+        "steps": {"type": "array", "default": [1]},
+        "home": {"properties": {"city": {}}, "default": {"city": "Rome"}},
+    });
+    let first = warnings(model.clone()).await;
+    let commands: Vec<&str> = first.iter().filter_map(|warning| Some(warning.split_once("--fill ")?.1)).collect();
+    assert_eq!(commands, [r#"'"/a=b'\''s"={"day":5}'`"#, r#"'/roles=["read","write"]'`"#], "{first:?}");
+    assert_eq!(warnings(model).await, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sum_that_takes_the_place_of_another_is_reported_as_a_possible_rename() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let warnings = async |names: &[&str]| {
+        let sums: Value = names.iter().map(|name| (*name, json!({"type": "integer", "x-merge": "sum"}))).collect();
+        let schema = polyarch::client::Schema::from_json_schema("shop", &json!({"properties": sums})).unwrap();
+        cluster.client(1).ensure_schema(&schema).await.unwrap().warnings
+    };
+    for names in [&["qty"][..], &["qty", "sold"], &["qty"]] {
+        assert_eq!(warnings(names).await, Vec::<String>::new());
+    }
+    let renamed = warnings(&["stock", "sold"]).await;
+    assert!(renamed.len() == 1 && renamed[0].contains("update shop --rename '/qty=/stock'"), "{renamed:?}");
+}

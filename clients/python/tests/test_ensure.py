@@ -6,7 +6,7 @@ from enum import Enum
 from typing import Annotated, Literal
 
 import pytest
-from pydantic import AliasChoices, BaseModel, Field, NaiveDatetime, PlainSerializer, create_model
+from pydantic import AliasChoices, BaseModel, Field, NaiveDatetime, PlainSerializer, SecretStr, create_model
 
 import polyarch
 
@@ -116,6 +116,18 @@ def test_a_version_learns_where_the_keyspace_or_its_documents_contradict_it(admi
         ensure(a=int | str, b=str)
     with pytest.raises(polyarch.Rejected, match="do not fit one of `/b=@integer`"):
         ensure(a=int, b=int)
+
+
+def test_a_new_default_with_elements_names_the_command_that_stores_it(admin):
+    old = create_model("Old", name=str)
+    roles = (set[str], Field(default_factory=lambda: {"read"}))
+    new = create_model("New", __base__=old, roles=roles, keys=(dict[str, SecretStr], {"a": SecretStr("b")}))
+    admin.ensure("filled", old).put("ada", old(name="Ada"))
+    with pytest.warns(polyarch.SchemaWarning) as warned:
+        admin.ensure("filled", new)
+    assert [str(one.message).split("run ")[1] for one in warned] == [
+        """`polyarch update filled --fill '/roles=["read"]'`"""
+    ]
 
 
 def test_a_time_whose_default_has_no_offset_is_stored_as_it_is(admin):

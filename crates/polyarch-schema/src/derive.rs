@@ -148,6 +148,9 @@ impl<'a> Deriving<'a> {
             _ => Container::Merged,
         };
         self.declare_rule(path, shape, declared, inside == Container::Merged && shape.is_object())?;
+        if matches!(form, Some(Form::Array(_))) || (inside == Container::Merged && shape.is_object()) {
+            self.findings.note_default(path, shape);
+        }
         self.findings.formless.extend(form.is_none().then(|| path.to_owned()));
         form.map_or(Ok(()), |form| self.assign(path, Setting::Form(form)))?;
         self.declare_object(path, shape, inside == Container::Merged && !is_opaque);

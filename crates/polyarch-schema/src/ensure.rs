@@ -1,10 +1,13 @@
 //! A program's way to add its schema to a cluster, and the warnings for that program.
 
-use polyarch_crdt::document::Form;
+use std::collections::BTreeSet;
+
+use polyarch_crdt::document::{Form, printable};
 use polyarch_model::catalog::{Aspect, ModelFields, RuleDefinition, Setting};
 use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
 use polyarch_model::rules::{RuleQuery, RuleReport};
 use polyarch_model::survey::{SurveyPage, SurveySubject};
+use serde_json::Value;
 
 use crate::cluster::{Cluster, held, unexpected};
 use crate::{KeyspaceSchema, Mode, Obstacle, Schema, Target, steps};
@@ -41,6 +44,10 @@ impl Schema {
             target.report(cluster, &mut ensured).await?;
             ensured.warnings.extend(self.findings.warnings(&target.name, &target.settings));
             ensured.warnings.extend(target.guard_warnings());
+            if self.is_of_model {
+                ensured.warnings.extend(target.rename_warning(&self.findings.formless));
+            }
+            ensured.warnings.extend(target.default_warnings(cluster, &self.findings.filled).await?);
         }
         Ok(ensured)
     }
@@ -104,6 +111,48 @@ impl Target {
         all
     }
 
+    /// A JSON Schema has no aliases, so the only trace of a renamed sum is that one sum takes the place of another.
+    fn rename_warning(&self, formless: &[String]) -> Option<String> {
+        let name = &self.name;
+        let held = sums_of(self.held.as_ref()?);
+        let wanted = sums_of(&self.wanted);
+        let new = wanted.difference(&held).next()?;
+        let old = held.difference(&wanted).find(|path| !formless.iter().any(|own| own == **path))?;
+        Some(format!(
+            "the model of `{name}` has the new sum `{new}`, and lacks the sum `{old}`. If that is a rename, `add`, \
+             conditions and totals miss the stored values until you run `polyarch update {name} --rename {}`",
+            assignment(old, new),
+            new = printable(new),
+            old = printable(old)
+        ))
+    }
+
+    /// The first edit of an absent set or map adds the other elements of its default, which undoes their concurrent
+    /// removal. Only a new version of a model pays for this survey.
+    async fn default_warnings<C: Cluster>(
+        &self,
+        cluster: &C,
+        defaults: &[(String, Value)],
+    ) -> Result<Vec<String>, C::Error> {
+        let name = &self.name;
+        let mut warnings = Vec::new();
+        if self.held.as_ref().is_none_or(|held| held.is_certified || *held == self.settings) {
+            return Ok(warnings);
+        }
+        for (path, default) in defaults {
+            let found = self.find(cluster, SurveySubject::Incomplete(vec![path.clone()])).await?.found;
+            if found > 0 {
+                warnings.push(format!(
+                    "`{name}` has documents without `{}` ({found}). Their first edits store its default, which can undo \
+                     a concurrent removal; run `polyarch update {name} --fill {}`",
+                    printable(path),
+                    assignment(path, &default.to_string())
+                ));
+            }
+        }
+        Ok(warnings)
+    }
+
     async fn report<C: Cluster>(&self, cluster: &C, ensured: &mut Ensured) -> Result<(), C::Error> {
         let Self { name, held, wanted, settings: target, .. } = self;
         ensured.added.extend(self.plan().iter().map(|one| format!("{name}: {}", one.setting)));
@@ -142,6 +191,18 @@ impl Target {
         }
         Ok(())
     }
+}
+
+/// The argument `PATH=VALUE` of `polyarch update`, quoted for a shell.
+fn assignment(path: &str, value: &str) -> String {
+    let is_plain = path.chars().all(|c| c.is_alphanumeric() || "/_*".contains(c));
+    let path = if is_plain { path.to_owned() } else { Value::from(path).to_string() };
+    format!("'{}'", format!("{path}={value}").replace('\'', r"'\''"))
+}
+
+fn sums_of(keyspace: &KeyspaceSchema) -> BTreeSet<&str> {
+    let sums = keyspace.fields.all().iter().filter(|one| one.setting == Setting::Form(Form::Sum));
+    sums.map(|one| one.pattern.as_str()).collect()
 }
 
 /// A certified keyspace has no concurrent writes, so it gets only the types and indexes of a model.

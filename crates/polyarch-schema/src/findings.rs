@@ -20,6 +20,8 @@ pub(crate) struct Findings {
     pub(crate) formless: Vec<String>,
     /// The fields that have [`STAMP_RULE`] only because of their names.
     pub(crate) stamps: Vec<String>,
+    /// The sets, lists and maps whose default has elements, each with that default.
+    pub(crate) filled: Vec<(String, Value)>,
     /// A warning for each annotation that has no effect.
     pub(crate) ignored: Vec<String>,
 }
@@ -40,6 +42,21 @@ impl Findings {
             }
         }
         Ok(())
+    }
+
+    /// Notes the default of a value whose elements merge separately.
+    pub(crate) fn note_default(&mut self, path: &str, shape: &Shape<'_>) {
+        let has_elements = |default: &&Value| match default {
+            Value::Array(elements) => !elements.is_empty(),
+            Value::Object(entries) => !entries.is_empty() && shape.properties().next().is_none(),
+            _ => false,
+        };
+        if let Some(default) = shape.get("default").filter(has_elements)
+            && !path.is_empty()
+            && !path.ends_with("/*")
+        {
+            self.filled.push((path.to_owned(), default.clone()));
+        }
     }
 
     pub(crate) fn ignore(&mut self, path: &str, keyword: &str, cause: &str) {

@@ -1,5 +1,7 @@
 """The declarations that a program adds at its start. The node derives them from the JSON Schema of a model."""
 
+import contextlib
+import json
 import warnings
 from dataclasses import dataclass
 from datetime import datetime
@@ -8,9 +10,10 @@ from typing import Any
 from .._errors import Rejected, SchemaWarning
 from . import wire
 from .calls import Call, Scope
-from .codec import adapter
+from .codec import adapter, to_plain
 from .concern import with_concern
 from .effects import Steps
+from .models import MASK
 
 LOCAL_TIME = {"type": "string", "format": "local-date-time"}
 
@@ -55,10 +58,10 @@ def json_schema(model: Any) -> dict[str, Any]:
             return {"x-merge": "whole"}
 
         def default_schema(self, schema: Any) -> dict[str, Any]:
-            # A default can be infinite or secret, so it is left out.
+            # A default can be infinite or secret, so a node receives only those that it warns of.
             inner = self.generate_inner(schema["schema"])
             if not has_naive_default(schema):
-                return inner
+                return inner | default_elements(schema)
             return {name: one for name, one in inner.items() if name != "anyOf"} | LOCAL_TIME
 
     return dict(adapter(model).json_schema(schema_generator=Generator))
@@ -75,6 +78,21 @@ def written_name(field: Any, name: str, is_read_by_name: bool) -> str:
         f"the model writes the field {name!r} as {written!r}, and does not read it under that name; give the field one"
         " `alias`, or a `validation_alias` with `AliasChoices` that has both names"
     )
+
+
+def default_elements(schema: Any) -> dict[str, Any]:
+    """The keyword `default`, if a core schema is that of a collection whose default has plain elements."""
+    inner = schema["schema"]
+    while inner["type"] == "nullable":
+        inner = inner["schema"]
+    if inner["type"] not in ("set", "frozenset", "list", "dict") or schema.get("default_factory_takes_data"):
+        return {}
+    default = schema["default_factory"]() if "default_factory" in schema else schema.get("default")
+    with contextlib.suppress(ValueError):
+        plain = to_plain(Any, default)
+        if plain and MASK not in json.dumps(plain, allow_nan=False):
+            return {"default": plain}
+    return {}
 
 
 def has_naive_default(schema: Any) -> bool:
