@@ -21,6 +21,9 @@ fn documents_sets_and_counters_are_changed_explained_and_merged() {
 
 fn elements_and_amounts_are_added_and_removed(cluster: &Cluster) {
     cluster.polyarch(["add", "set", "post", "rust", "-1", "databases"]).ok().keeps_silent();
+    for command in ["add", "remove"] {
+        cluster.polyarch([command, "set", "post", "-"]).ok().says("`-` is the element");
+    }
     cluster.polyarch(["remove", "set", "post", "rust"]).ok().keeps_silent();
     let gone = cluster.polyarch(["remove", "set", "post", "rust", "--json"]).ok().json();
     assert_eq!(gone["gtid"], json!(null), "there was nothing to do");

@@ -24,7 +24,9 @@ fn ranges_decide_who_writes_and_conditions_need_no_local() {
     run("ranges set k 1-100=1 101-200=2").exits(2).says("--integer");
     run("ranges set k --integer 1-100=1 100-200=2").exits(3).says("1-100=1 and 100-200=2 overlap");
     run("ranges set k --integer 1-100=7").exits(3).says("server 7 is not a member");
-    run("ranges set k --integer 1-100=1 101-200=2").ok();
+    run("ranges set k --integer 1-100=1").ok().keeps_silent();
+    run("ranges set k --integer 101-200=2").ok().says("omit keys of 1-100=1,");
+    run("ranges set k --integer 1-100=1 101-200=2").ok().keeps_silent();
     let listed = at(&cluster, 2, "ranges list k").ok().text();
     assert_eq!(listed, "policy route, order integer\n..0\tnobody\n1-100\t1\n101-200\t2\n201-\tnobody\n");
     assert_eq!(run("node list --json").ok().json_lines()[1]["ranges"], json!([{"keyspace": "k", "range": "101-200"}]));

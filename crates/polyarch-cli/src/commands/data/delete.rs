@@ -28,7 +28,7 @@ const KEY_ARGUMENTS: [&str; 8] =
 Deletes all values of the key on the node. With --context, deletes only the values that an earlier read returned; \
 concurrent writes remain. A strict mv keyspace needs --context, --replace or a condition. If there is nothing to delete, the exit status is 1.
 
---prefix deletes page by page. It is not atomic, is safe to repeat, and succeeds also if no key matches.
+--prefix deletes all values of its keys, page by page, also in a strict keyspace. It is not atomic, is safe to repeat, and succeeds also if no key matches.
 
 --where takes the conditions of `polyarch find`. It prints a count and asks, and deletes a document only if it still \
 matches and has no open conflict. It prints the `polyarch undo --run` that reverts it, \

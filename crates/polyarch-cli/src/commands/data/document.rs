@@ -23,7 +23,7 @@ use super::write_flags::{StoreArguments, WriteArguments};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::ExplanationObject;
-use crate::terminal::{Output, escaped, moment};
+use crate::terminal::{Output, escaped, moment, note};
 
 /// Change selected fields of a document
 #[derive(Debug, Args)]
@@ -170,6 +170,9 @@ impl Elements {
     }
 
     fn elements(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
+        if self.elements == ["-"] {
+            note("`-` is the element here; for the lines of standard input, use `xargs -d '\\n'`");
+        }
         self.elements.iter().map(|element| element.as_bytes().to_vec())
     }
 }

@@ -7,7 +7,7 @@ use crate::commands::{announce, print_written};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::ranges::{RangesObject, range_text};
-use crate::terminal::{Output, escaped};
+use crate::terminal::{Output, escaped, warn};
 
 /// Assign key ranges to members, so that their writes do not conflict.
 #[derive(Debug, Subcommand)]
@@ -197,7 +197,12 @@ impl Ranges {
                     let order = order.resolve(&session, &keyspace, &texts).await?;
                     let ranges = ranges.iter().map(|(range, owner)| Ok((parse_range(range, order)?, *owner)));
                     let ranges = ranges.collect::<Result<Vec<_>, Failure>>()?;
-                    announce(&session, &session.set_ranges(&keyspace, ranges).await?, json).await
+                    let before = session.ranges(&keyspace).await;
+                    let written = session.set_ranges(&keyspace, ranges).await?;
+                    if let (Ok(before), Ok(after)) = (before, session.ranges(&keyspace).await) {
+                        warn_of_omitted(&before, &after);
+                    }
+                    announce(&session, &written, json).await
                 }
                 Self::List { keyspace, json } => print_ranges(&keyspace, &session.ranges(&keyspace).await?, json),
                 Self::Move { keyspace, range, to, force, order, json } => {
@@ -215,6 +220,24 @@ impl Ranges {
                 }
             }
         })
+    }
+}
+
+/// It is easy to take `ranges set` for a command that adds a range.
+fn warn_of_omitted(before: &RangesView, after: &RangesView) {
+    let begins_in = |one: &KeyRange, other: &KeyRange| other.end().is_none_or(|end| one.start() < end);
+    let mut omitted = Vec::new();
+    for (old, owner) in before.ranges.iter().filter(|(_, owner)| matches!(owner, Owner::Server(_))) {
+        let mut ownerless = after.ranges.iter().filter(|(_, owner)| *owner == Owner::Nobody);
+        if ownerless.any(|(new, _)| new.order() == old.order() && begins_in(new, old) && begins_in(old, new)) {
+            omitted.push(format!("{}={owner}", range_text(old)));
+        }
+    }
+    if !omitted.is_empty() {
+        warn(&format!(
+            "the new ranges omit keys of {}, so writes of those keys are now rejected; `ranges set` replaces all ranges",
+            omitted.join(" ")
+        ));
     }
 }
 
