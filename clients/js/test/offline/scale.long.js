@@ -40,20 +40,10 @@ it('a page with 20,000 documents opens offline, and shows an edit before the nex
     await example.stop();
 
     await page.addInitScript(recordFirstJob);
-    const session = await page.context().newCDPSession(page);
-    await session.send('Performance.enable');
-    // Unlike the elapsed time, this hardly depends on other programs.
-    const threadMs = async () => {
-        const { metrics } = await session.send('Performance.getMetrics');
-        return 1_000 * metrics.find(({ name }) => name === 'ThreadTime').value;
-    };
     const opening = [];
-    const computing = [];
     for (let round = 0; round < 5; round++) {
-        const startMs = await threadMs();
         await page.reload();
         opening.push(await page.evaluate('openedMs'));
-        computing.push((await threadMs()) - startMs);
         await page.getByText(`More of ${DOCUMENTS}`).waitFor();
     }
     const editing = [];
@@ -63,6 +53,5 @@ it('a page with 20,000 documents opens offline, and shows an edit before the nex
         editing.push(timeMs);
     }
     context.diagnostic(`from the navigation to the first job: ${summary(opening)}`);
-    context.diagnostic(`CPU time of the page's thread until then: ${summary(computing)}`);
     context.diagnostic(`from a click to the new layout: ${summary(editing)}`);
 });
