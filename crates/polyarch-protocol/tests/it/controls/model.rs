@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use polyarch_crdt::Record;
 use polyarch_crdt::expiry::{self, NEVER};
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -91,6 +92,24 @@ fn adds_discount(before: &Site, after: &Site) -> bool {
     }
     new.retain(|line| old.iter().position(|one| one == line).map(|at| old.remove(at)).is_none());
     new.iter().enumerate().any(|(at, line)| line["off"] == 50 && old.get(at).is_none_or(|one| one["off"] != 50))
+}
+
+/// After concurrent writes, a document's values can have several deadlines, and an edit can change the first or the last.
+/// Returns whether a value then expires.
+fn deadline_of_edit(record: &Record, after: &Site, changed: &BTreeSet<&str>) -> Option<bool> {
+    let deadlines_of = |field: &str| {
+        let values = record.siblings(&format!("/{field}").as_str().into());
+        Vec::from_iter(values.iter().map(|value| expiry::deadline_of_value(record, value.dot)))
+    };
+    let old = BTreeSet::from_iter(FIELDS.into_iter().flat_map(deadlines_of));
+    let mut new = BTreeSet::from_iter(FIELDS.into_iter().filter(|one| !changed.contains(one)).flat_map(deadlines_of));
+    if changed.iter().any(|field| !after.live(field).is_empty()) {
+        new.retain(|deadline_ms| *deadline_ms == NEVER);
+        new.insert(old.range(..NEVER).next_back().copied().unwrap_or(NEVER));
+    }
+    let old_span = (old.first()?, old.last()?);
+    let new_span = (new.first()?, new.last()?);
+    (old_span != new_span).then_some(*new_span.0 != NEVER)
 }
 
 /// `deadline` is whether the write gives the document a deadline, if it changes that.
@@ -205,7 +224,8 @@ fn run(steps: Vec<(Step, usize, &'static str)>) -> [usize; 2] {
                     Step::Deadline(ttl_ms) if !before.document().is_null() => {
                         (ttl_ms.is_some() || expires(node)).then_some(ttl_ms.is_some())
                     }
-                    _ => None,
+                    _ if after.is_paid() && !before.is_paid() => None,
+                    _ => deadline_of_edit(&node.record(KEY), &after, &changed),
                 };
                 let known = entries(node);
                 let result = write(node, name, commit);
@@ -238,6 +258,21 @@ fn run(steps: Vec<(Step, usize, &'static str)>) -> [usize; 2] {
         cluster.nodes.iter_mut().zip(&sites).for_each(|(node, site)| assert_stores(node, site));
     }
     counts
+}
+
+#[test]
+fn an_edit_of_the_last_permanent_value_counts_as_a_new_deadline() {
+    let edit = |field, value| Step::Edit(field, Some(value));
+    let steps = vec![
+        (Step::Cut, 0, "admin"),
+        (edit("total", json!(90)), 1, "admin"),
+        (edit("stage", json!("new")), 0, "admin"),
+        (Step::Deadline(Some(86_400_000)), 0, "admin"),
+        (Step::Heal, 0, "admin"),
+        (edit("items", json!([])), 0, "ada"),
+        (edit("total", json!(9)), 0, "ada"),
+    ];
+    assert_eq!(run(steps), [1, 1]);
 }
 
 #[test]
