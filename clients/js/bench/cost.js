@@ -50,6 +50,7 @@ function readers(url) {
         const chunks = [];
         pool.dispatch(options, {
             onRequestStart() {},
+            onResponseStart() {},
             onResponseData: (_, chunk) => chunks.push(chunk),
             onResponseEnd: () => resolve(parse(chunks)),
             onResponseError: (_, error) => reject(error),
@@ -93,11 +94,11 @@ async function measureViews(url) {
         return median(costs);
     };
     await change(() => {});
-    const putCost = await change(() => {});
+    console.log(`put without a view: ${await change(() => {})} µs`);
     for (const inPlace of [false, true]) {
         const views = values.live({ prefix: 'bench/', inPlace });
         await views.next();
-        console.log(`change of a view, inPlace ${inPlace}: ${(await change(() => views.next())) - putCost} µs`);
+        console.log(`put and change of a view, inPlace ${inPlace}: ${await change(() => views.next())} µs`);
         await views.return(undefined);
     }
 }
