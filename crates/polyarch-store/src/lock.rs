@@ -12,6 +12,8 @@ const LOCK: &str = "LOCK";
 /// How long to wait for the lock. A child process of the holder, such as the `sync` that sled starts, shares the lock
 /// until it calls `exec`, even if the holder has released it.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
+/// The pause between two attempts to take a lock.
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Restricts a data directory to one process, by an advisory lock on its `LOCK` file. The system releases the lock when
 /// the process ends for any reason. The file itself stays and has no meaning.
@@ -72,14 +74,24 @@ impl DirectoryLock {
     ) -> Result<Self, LockError> {
         let io = |source| LockError::Io { directory: directory.to_path_buf(), source };
         let file = file.map_err(io)?;
-        let started = Instant::now();
-        loop {
-            match try_lock(&file) {
-                Ok(()) => return Ok(Self { _file: file }),
-                Err(TryLockError::WouldBlock) if started.elapsed() < LOCK_TIMEOUT => thread::sleep(LOCK_TIMEOUT / 10),
-                Err(TryLockError::WouldBlock) => return Err(LockError::InUse(directory.to_path_buf())),
-                Err(TryLockError::Error(source)) => return Err(io(source)),
-            }
+        match wait_for_lock(LOCK_TIMEOUT, || try_lock(&file)) {
+            Ok(()) => Ok(Self { _file: file }),
+            Err(TryLockError::WouldBlock) => Err(LockError::InUse(directory.to_path_buf())),
+            Err(TryLockError::Error(source)) => Err(io(source)),
+        }
+    }
+}
+
+/// Repeats `try_lock` while the lock has another holder, for at most `timeout`.
+pub(crate) fn wait_for_lock(
+    timeout: Duration,
+    try_lock: impl Fn() -> Result<(), TryLockError>,
+) -> Result<(), TryLockError> {
+    let started = Instant::now();
+    loop {
+        match try_lock() {
+            Err(TryLockError::WouldBlock) if started.elapsed() < timeout => thread::sleep(LOCK_PAUSE),
+            outcome => return outcome,
         }
     }
 }

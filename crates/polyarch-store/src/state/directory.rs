@@ -180,6 +180,7 @@ impl<S: StateStore> StateLocation<S> {
         let dir = self.directory(number);
         self.create(&dir).map_err(StateError::io("created"))?;
         // It can remove the marker of damage. It can also scan all records, which the watchdog would take for a loop.
+        // A sled that has failed in this process keeps its lock, and its marker is then reported.
         super::sled::repair(&dir)?;
         if let Some(why) = suspicion(&dir) {
             return Err(StateError::Damaged(why));

@@ -11,31 +11,52 @@
 //! reaches. The checkpoint marker and the background check detect other damage.
 
 use std::fs::{File, TryLockError};
+use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use super::files::{Entry, Index};
 use super::leaf::{CLIPPED_BYTES, CLIPPED_SLOT_BYTES, Leaf};
+use crate::lock::wait_for_lock;
 use crate::state::StateError;
 use crate::state::directory::{clear_suspicion, suspicion};
 
 /// The most combinations of candidates that are compared with the digest.
 const COMBINATIONS_MAX: usize = 1 << 16;
+/// How long to wait for the lock of a closed sled, which a child process shares until it calls `exec`.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether sled may open a directory.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::state) enum Repair {
+    Done,
+    /// Another sled has the directory open, so nothing was read. An open would succeed once that one is closed, and
+    /// would meet the faults.
+    Locked,
+}
 
 /// Repairs the state store in `dir`, if it is one of sled. A marker of damage is removed if the repair explains it: there
 /// are clipped leaves, and all records match the checkpoint with them. Other damage is left for sled to report.
 ///
 /// # Errors
 /// If the host fails. The repair can then be repeated.
-pub(in crate::state) fn repair(dir: &Path) -> Result<(), StateError> {
-    let Ok(lock) = File::open(dir) else { return Ok(()) };
-    if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
-        // The directory is open, which sled reports.
-        return Ok(());
+pub(in crate::state) fn repair(dir: &Path) -> Result<Repair, StateError> {
+    let lock = match File::open(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Repair::Done),
+        opened => opened.map_err(StateError::io("opened"))?,
+    };
+    match wait_for_lock(LOCK_TIMEOUT, || lock.try_lock()) {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Ok(Repair::Locked),
+        Err(TryLockError::Error(error)) => return Err(StateError::io("locked")(error)),
     }
     let repaired = repair_locked(dir);
     // A child process may share the descriptor for a moment, so closing it would not be enough.
     let _ = lock.unlock();
-    repaired.or_else(|error| if error.is_damage() { Ok(()) } else { Err(error) })
+    match repaired {
+        Err(error) if !error.is_damage() => Err(error),
+        _ => Ok(Repair::Done),
+    }
 }
 
 fn repair_locked(dir: &Path) -> Result<(), StateError> {

@@ -1,6 +1,7 @@
 //! Leaves of exact sizes, written by sled itself and read after a reopen.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
 
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin};
 use tempfile::TempDir;
@@ -283,6 +284,35 @@ fn a_crash_before_an_open_has_created_its_log_loses_nothing() {
     fs::remove_file(fixture.dir().join(log)).unwrap();
     fixture.reopen().unwrap();
     fixture.assert_survives_a_reopen();
+}
+
+/// A child process shares the locks of its parent until it calls `exec`, also those of a sled that has been closed.
+#[test]
+fn a_directory_that_is_locked_for_a_moment_is_repaired() {
+    let mut fixture = Fixture::with_clipped_leaves(2);
+    fixture.close();
+    let dir = fixture.dir();
+    let before = Index::read(&dir).unwrap().entries;
+    let shared = File::open(&dir).unwrap();
+    shared.lock().unwrap();
+    let child = thread::spawn(move || {
+        thread::sleep(Duration::from_millis(100));
+        shared.unlock().unwrap();
+    });
+    repair(&dir).unwrap();
+    assert_eq!(Index::read(&dir).unwrap().entries.difference(&before).count(), 2);
+    child.join().unwrap();
+    fixture.assert_survives_a_reopen();
+}
+
+#[test]
+fn a_directory_that_stays_locked_is_rejected_and_its_marker_of_damage_comes_first() {
+    let fixture = Fixture::new(StateBackend::Sled);
+    let open = || StateDirectory::on_disk(fixture.data.path(), StateConfig::default()).open().err().unwrap();
+    let refused = open();
+    assert!(refused.host_fault().is_some() && refused.to_string().contains("still open"), "{refused}");
+    suspect(&fixture.dir(), "a wrong checksum");
+    assert!(matches!(open(), StateError::Damaged(why) if why == "a wrong checksum"));
 }
 
 /// sled's last flush moves leaves into the free slots before them, and aborts the process if it fails.
