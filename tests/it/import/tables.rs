@@ -42,3 +42,16 @@ fn repeated_headers_and_rules_are_not_records() {
     }
     node.run("import lww - --header-line 1", "key,value\na,1\nvalue,key\n2,b\n").exits(2).says("another order");
 }
+
+#[test]
+fn a_cell_of_a_set_is_an_array_and_text_in_a_sum_or_a_set_is_reported() {
+    let node = Fixture::start();
+    node.run("merge set doc /qty=@sum /tags=@set", "").ok();
+    let file = "id;qty;tags\na;10;[1,2]\nb;many;x,y\n";
+    for options in ["", " --infer-types"] {
+        let import = node.run(&format!("import doc - --key-field id --replace{options}"), file).ok();
+        import.says("`qty` are stored as text").says("`tags` are stored as text");
+        let stored = [r#"a={"id":"a","qty":10,"tags":[1,2]}"#, r#"b={"id":"b","qty":"many","tags":"x,y"}"#];
+        assert_eq!(node.contents("doc"), stored);
+    }
+}

@@ -17,7 +17,7 @@ use csv::ByteRecord;
 use polyarch_model::plural;
 use serde::Serializer as _;
 
-use self::cells::{Column, Typing, check_has_all_digits, check_marks, numeric_names, remedy, time_notes};
+use self::cells::{Column, Typing, check_has_all_digits, check_marks, misfit_notes, numeric_names, remedy, time_notes};
 use self::footer::Body;
 use self::header::{Header, is_named, is_total, line_at, name_of};
 use self::rows::Rows;
@@ -162,6 +162,7 @@ fn read_rows(
     if rows.has_converted_breaks() {
         sink.note("CRLF line breaks inside cells are read as LF".to_owned());
     }
+    misfit_notes(&columns.types).for_each(|note| sink.note(note));
     Ok(columns.types)
 }
 
