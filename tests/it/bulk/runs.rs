@@ -124,6 +124,8 @@ fn a_list_without_commas_does_not_select_what_it_should_spare() {
     for condition in ["/stage none-of open hold", "/stage none-of open;hold", "/n none-of 0 1"] {
         cluster.polyarch(["delete", "shop", "--where", condition, "--yes"]).exits(2).says("commas separate");
         cluster.polyarch(["update", "shop", condition, "--set=/a=1", "--yes"]).exits(2).says("commas separate");
+        cluster.polyarch(["find", "shop", condition]).ok().says("commas separate");
+        cluster.polyarch(["report", "shop", condition]).ok().says("commas separate");
     }
     assert_contents(&cluster, "shop", &documents);
     cluster.polyarch(["delete", "shop", "--where", "/stage none-of on hold", "--yes"]).ok();

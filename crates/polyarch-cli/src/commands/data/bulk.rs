@@ -7,13 +7,13 @@ use std::io::{self, IsTerminal};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::{Controls, Error, Filter, QueryWarning, Session, WarningCause, WriteConcern};
-use polyarch_crdt::document;
-use polyarch_crdt::query::{Parser, json_or_string};
+use polyarch_crdt::query::Parser;
 use polyarch_transfer::bulk::{Outcome, Run, RunId, Task};
 use serde::Serialize;
 
 use super::declarations::{declarations_of, if_available};
-use super::expression::{Term, WRONG_SEPARATORS, absent_paths, filter_of, paths_of};
+use super::expression::{Term, absent_paths, filter_of, paths_of};
+use super::probable_lists::{has_match, list_warnings};
 use super::text::view_of;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
@@ -23,8 +23,6 @@ use crate::times;
 /// The most skipped keys that notes name, and that JSON has.
 const NOTED_MAX: usize = 10;
 const LISTED_MAX: usize = 1_000;
-/// The most words of a value that are tried as the values of a list.
-const WORDS_MAX: usize = 100;
 /// What an undo does.
 pub(super) const RUN_UNDO: &str = "reverts this run";
 pub(super) const PRUNE_UNDO: &str = "restores the deleted keys and the replaced values";
@@ -173,14 +171,14 @@ impl BulkOptions {
         let deletes = !matches!(run.task, Task::Update(_)) && count > 0;
         let mut is_suspect = deletes && warnings.iter().any(selects_all);
         for path in absent_paths(conditions).iter().filter(|_| deletes) {
-            if !has_match(run, Filter::new().exists(path)).await? {
+            if !has_match(&run.session, &run.keyspace, Filter::new().exists(path)).await? {
                 warn(&QueryWarning::new(path, WarningCause::MissingPath, count).message(&run.keyspace));
                 is_suspect = true;
             }
         }
-        for (path, value) in conditions.iter().filter_map(Term::possible_list) {
-            if count > 0 && is_meant_as_list(run, &path, &value).await? {
-                warn(&format!("`none-of` has the one value {}; commas separate several", quoted(value.as_bytes())));
+        if count > 0 {
+            for warning in list_warnings(&run.session, &run.keyspace, conditions).await? {
+                warn(&warning);
                 is_suspect = true;
             }
         }
@@ -318,20 +316,6 @@ impl Report {
         Err(Failure::incomplete(format_args!("skipped {}", counted(self.skipped, "key")))
             .hint("fix the causes above, and repeat the command"))
     }
-}
-
-async fn has_match(run: &Run, filter: Filter) -> Result<bool, Error> {
-    Ok(run.session.find(&run.keyspace, filter).limit(1).next().await?.is_some())
-}
-
-/// Whether no document has a value, but some have one of its words.
-async fn is_meant_as_list(run: &Run, path: &str, value: &str) -> Result<bool, Error> {
-    if has_match(run, Filter::new().equal(path, value)).await? {
-        return Ok(false);
-    }
-    let words = value.split(WRONG_SEPARATORS).filter(|word| !word.is_empty()).take(WORDS_MAX);
-    let values = words.map(|word| document::read(json_or_string(word).as_bytes()));
-    has_match(run, Filter::new().one_of(path, values)).await
 }
 
 fn words(task: &Task) -> (&'static str, &'static str) {

@@ -26,6 +26,7 @@ pub(crate) mod merge;
 #[cfg(feature = "mirror")]
 pub(crate) mod mirror;
 mod open_conflicts;
+mod probable_lists;
 pub(crate) mod ranges;
 mod read_flags;
 pub(crate) mod record;

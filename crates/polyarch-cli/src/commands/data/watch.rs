@@ -10,10 +10,11 @@ use polyarch_client::{Cursor, Error, Session, StateCursor, Watch, WatchEvent, Wr
 use polyarch_http::json::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor};
 
 use super::expression::{OrderArguments, Term, filter_of};
+use super::probable_lists::list_warnings;
 use super::state;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
-use crate::terminal::{Output, escaped, note};
+use crate::terminal::{Output, escaped, note, warn};
 
 /// The pause after a transient error, which a short `--timeout` would otherwise repeat in a tight loop.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -125,6 +126,10 @@ impl WatchCommand {
         } else {
             session.watch_matching(&self.keyspace, self.prefix(), filter, cursor).await?
         };
+        // The watch has started, so an error here must not end it.
+        for warning in list_warnings(session, &self.keyspace, &self.conditions).await.unwrap_or_default() {
+            warn(&warning);
+        }
         note(&format!("watching the state of `{}`", self.keyspace));
         follow(watch, if self.json { state::print_json } else { state::print_text }).await
     }

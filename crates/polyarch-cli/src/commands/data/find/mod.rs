@@ -16,6 +16,7 @@ use serde::Serialize;
 use self::several::Summed as _;
 use super::expression::{OrderArguments, Paths, Term, ZONE_HINT, filter_of};
 use super::filter::{Condition, parse_path};
+use super::probable_lists::list_warnings;
 use super::read_flags::KeyRangeArguments;
 use super::scan::{note_conflicts, print_key, print_record};
 use crate::commands::spinner;
@@ -133,8 +134,11 @@ impl SelectionArguments {
         Ok(find)
     }
 
-    fn warnings(&self, find: &Find) -> Vec<String> {
-        find.plan().warnings.iter().map(|warning| warning.message(&self.keyspace)).collect()
+    async fn warnings(&self, session: &Session, plan: &QueryPlan) -> Vec<String> {
+        let mut warnings: Vec<String> = plan.warnings.iter().map(|warning| warning.message(&self.keyspace)).collect();
+        // The result is complete, so an error here must not fail the command.
+        warnings.extend(list_warnings(session, &self.keyspace, &self.conditions).await.unwrap_or_default());
+        warnings
     }
 }
 
@@ -196,7 +200,7 @@ impl FindCommand {
                 self.print_plan(find.plan(), results, &mut output)?;
             }
             output.flush()?;
-            self.selection.warnings(&find).iter().for_each(|warning| warn(warning));
+            self.selection.warnings(&session, find.plan()).await.iter().for_each(|warning| warn(warning));
             absences.warn(&connection.client).await;
             if !has_matches && self.order.limit != Some(0) && self.skip.is_none() {
                 // The result is complete, so an error here must not fail the command.

@@ -147,7 +147,7 @@ impl ReportCommand {
         let members: Vec<_> = paths.map(|path| member(path)).collect();
         let disputed = first_open(&session, &self.selection.keyspace, |field| members.contains(&member(field))).await;
         let rows = find.report_with_progress(&request.into(), progress).await?;
-        let mut warnings = self.selection.warnings(&find);
+        let mut warnings = self.selection.warnings(&session, find.plan()).await;
         if let Some(place) = disputed {
             warnings.push(format!("a report counts the latest value of an open conflict, as in {place}"));
         }

@@ -98,7 +98,7 @@ impl Summed for FindCommand {
         if let Some(by) = &self.by {
             group_type = declarations_of(client, &self.selection.keyspace).await?.type_of(by);
         }
-        Ok(((group_type, totals), self.selection.warnings(&find)))
+        Ok(((group_type, totals), self.selection.warnings(&session, find.plan()).await))
     }
 
     fn add(sum: &mut Sum, name: &PlacementName, (group_type, totals): Self::Part) -> Result<(), Failure> {
