@@ -180,11 +180,12 @@ impl<S: StateStore> StateLocation<S> {
         let dir = self.directory(number);
         self.create(&dir).map_err(StateError::io("created"))?;
         // It can remove the marker of damage. It can also scan all records, which the watchdog would take for a loop.
-        // A sled that has failed in this process keeps its lock, and its marker is then reported.
-        super::sled::repair(&dir)?;
+        let repair = super::sled::repair(&dir)?;
+        // The marker comes first, because a sled that has failed in this process keeps its lock.
         if let Some(why) = suspicion(&dir) {
             return Err(StateError::Damaged(why));
         }
+        repair.check()?;
         let open = Arc::clone(&self.open);
         let opened_in = dir.clone();
         let state = watched_open(self.timeout, move || open(&opened_in))?;

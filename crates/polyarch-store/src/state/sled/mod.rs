@@ -67,7 +67,6 @@ use crate::state::{
     StoredRecord, WeightVisitor,
 };
 use memory::MemoryEstimate;
-use repair::Repair;
 pub(super) use repair::repair;
 
 /// Entries in a leaf: small enough that a changed record does not rewrite much.
@@ -211,10 +210,7 @@ impl BorrowedHandle<'_> {
 impl SledState {
     /// Opens or creates the state store in `dir`. May hang or panic on a damaged directory.
     pub(super) fn open(dir: &Path, config: &StateConfig) -> Result<Self, StateError> {
-        if repair(dir)? == Repair::Locked {
-            let cause = io::Error::new(io::ErrorKind::WouldBlock, "it is still open, in this process or another");
-            return Err(StateError::io("opened")(cause));
-        }
+        repair(dir)?.check()?;
         let sled = sled::Config::new()
             .path(dir)
             .cache_capacity_bytes(config.cache_bytes)

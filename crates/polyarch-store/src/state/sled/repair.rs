@@ -27,12 +27,26 @@ const COMBINATIONS_MAX: usize = 1 << 16;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether sled may open a directory.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
+#[must_use]
 pub(in crate::state) enum Repair {
     Done,
     /// Another sled has the directory open, so nothing was read. An open would succeed once that one is closed, and
     /// would meet the faults.
     Locked,
+}
+
+impl Repair {
+    /// Fails with a fault of the host, so that a locked state store is not replaced.
+    pub(in crate::state) fn check(self) -> Result<(), StateError> {
+        match self {
+            Self::Done => Ok(()),
+            Self::Locked => {
+                let cause = io::Error::new(io::ErrorKind::WouldBlock, "it is still open, in this process or another");
+                Err(StateError::io("opened")(cause))
+            }
+        }
+    }
 }
 
 /// Repairs the state store in `dir`, if it is one of sled. A marker of damage is removed if the repair explains it: there

@@ -265,7 +265,7 @@ fn a_repair_that_a_crash_has_interrupted_is_repeated() {
     // A torn log, an empty log, and an empty log after a torn slot.
     for (log_by, slab_by) in [(1, 0), (u64::MAX, 0), (u64::MAX, 4_096)] {
         let before = Index::read(&dir).unwrap().entries;
-        repair(&dir).unwrap();
+        repair(&dir).unwrap().check().unwrap();
         let after = Index::read(&dir).unwrap();
         assert_eq!(after.entries.difference(&before).count(), 3);
         truncate(&dir.join(after.logs.last().unwrap()), log_by);
@@ -299,7 +299,7 @@ fn a_directory_that_is_locked_for_a_moment_is_repaired() {
         thread::sleep(Duration::from_millis(100));
         shared.unlock().unwrap();
     });
-    repair(&dir).unwrap();
+    repair(&dir).unwrap().check().unwrap();
     assert_eq!(Index::read(&dir).unwrap().entries.difference(&before).count(), 2);
     child.join().unwrap();
     fixture.assert_survives_a_reopen();
@@ -308,7 +308,9 @@ fn a_directory_that_is_locked_for_a_moment_is_repaired() {
 #[test]
 fn a_directory_that_stays_locked_is_rejected_and_its_marker_of_damage_comes_first() {
     let fixture = Fixture::new(StateBackend::Sled);
-    let open = || StateDirectory::on_disk(fixture.data.path(), StateConfig::default()).open().err().unwrap();
+    // The wait for the lock does not count as a hung open.
+    let config = StateConfig { open_timeout: Duration::from_millis(100), ..StateConfig::default() };
+    let open = || StateDirectory::on_disk(fixture.data.path(), config.clone()).open().err().unwrap();
     let refused = open();
     assert!(refused.host_fault().is_some() && refused.to_string().contains("still open"), "{refused}");
     suspect(&fixture.dir(), "a wrong checksum");
