@@ -50,8 +50,10 @@ fn a_cell_of_a_set_is_an_array_and_text_in_a_sum_or_a_set_is_reported() {
     let file = "id;qty;tags\na;10;[1,2]\nb;many;x,y\n";
     for options in ["", " --infer-types"] {
         let import = node.run(&format!("import doc - --key-field id --replace{options}"), file).ok();
-        import.says("`qty` are stored as text").says("`tags` are stored as text");
+        import.says("`qty` is a sum, and needs a number; line 3").says("`tags` is a set or a list");
         let stored = [r#"a={"id":"a","qty":10,"tags":[1,2]}"#, r#"b={"id":"b","qty":"many","tags":"x,y"}"#];
         assert_eq!(node.contents("doc"), stored);
     }
+    let edited = node.run("import doc -", "key,/qty,/tags\nc,1,[3]\nd,n/a,\"x,y\"\n").ok();
+    edited.says("`/qty` is a sum, and needs a number; line 3").says("`/tags` is a set or a list");
 }

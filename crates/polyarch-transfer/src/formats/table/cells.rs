@@ -1,9 +1,10 @@
 //! The types of a table's columns, and the JSON values of their cells.
 
 use polyarch_crdt::decimal::Decimal;
-use polyarch_crdt::document::{self, Declarations, DocumentError, Form, ValueType, member_path};
+use polyarch_crdt::document::{self, Declarations, DocumentError, ValueType, member_path};
 use serde_json::Value;
 
+use super::forms::ColumnForm;
 use super::times::{TimeError, TimeOptions};
 use crate::text::quoted;
 
@@ -11,7 +12,7 @@ use crate::text::quoted;
 const INFERRED_DIGITS_MAX: usize = 15;
 /// The most columns that a note names.
 const NAMED_MAX: usize = 10;
-/// What databases print for a missing number, time or boolean.
+/// What databases print for a missing value that is not text.
 const NULL_MARKERS: [&str; 3] = ["\\N", "NULL", "null"];
 const CURRENCIES: [char; 5] = ['$', '€', '£', '¥', '₹'];
 
@@ -50,10 +51,7 @@ pub(super) struct Column {
     declared: Option<ValueType>,
     /// Whether only `@sum` declares it, which allows other values.
     is_lenient: bool,
-    /// Whether it is declared as a set or a list.
-    is_array: bool,
-    /// Whether a cell of a sum, a set or a list has stayed text.
-    has_misfits: bool,
+    pub(super) form: ColumnForm,
     /// The type that all cells so far suggest.
     suggested: Option<ValueType>,
     /// Countries with a decimal comma have other delimiters.
@@ -78,8 +76,7 @@ impl Column {
             name: name.to_owned(),
             declared: declarations.and_then(|all| all.type_of(&path)),
             is_lenient: declarations.is_some_and(|all| all.types.at(&path).is_none()),
-            is_array: declarations.is_some_and(|all| matches!(all.form(&path), Some(Form::Array(_)))),
-            has_misfits: false,
+            form: ColumnForm::of(&path, typing),
             suggested: (is_key && !typing.infers).then_some(ValueType::String),
             is_comma_separated: delimiter == b',',
             marks: [false; 2],
@@ -92,6 +89,7 @@ impl Column {
 
     /// Gives a column without a declaration the type that all its cells have suggested.
     pub(super) fn infer(&mut self) {
+        self.form.rewind();
         self.is_lenient &= self.declared.is_some();
         // Times that need no conversion stay as they are.
         self.declared =
@@ -105,14 +103,13 @@ impl Column {
             return Ok(Value::Null);
         }
         let value = match self.declared {
-            None if self.is_array => return self.array(cell),
+            None if self.form.is_array() => return self.array(cell),
             None => {
                 self.observe(text, typing);
                 return Ok(cell.into());
             }
             Some(ValueType::Text | ValueType::String) => return Ok(cell.into()),
-            Some(_) if text.is_empty() && !self.is_lenient => return Ok(Value::Null),
-            Some(_) if NULL_MARKERS.contains(&text) => return Ok(Value::Null),
+            Some(_) if text.is_empty() || NULL_MARKERS.contains(&text) => return Ok(Value::Null),
             Some(ValueType::Boolean) => declared_boolean(text).map(Value::from),
             Some(ValueType::Time) => typing.times.read(text).ok().map(Value::from),
             Some(_) => {
@@ -122,25 +119,22 @@ impl Column {
         match (value, self.declared) {
             (Some(value), Some(declared)) if declared.fits(&value) => Ok(value),
             (_, Some(declared)) if !self.is_lenient => Err(self.misfit(declared, text, typing)),
-            _ => {
-                self.has_misfits = true;
-                Ok(cell.into())
-            }
+            _ => Ok(cell.into()),
         }
     }
 
     /// The elements of a set or a list are a JSON array. No delimiter is guessed, because an element can contain any.
-    fn array(&mut self, cell: &str) -> Result<Value, String> {
+    fn array(&self, cell: &str) -> Result<Value, String> {
         let text = cell.trim();
         if text.is_empty() {
             return Ok(Value::Array(Vec::new()));
         }
+        if NULL_MARKERS.contains(&text) {
+            return Ok(Value::Null);
+        }
         match text.starts_with('[').then(|| document::parse(text.as_bytes())) {
             Some(Ok(array)) => Ok(array),
-            None | Some(Err(DocumentError::NotJson(_))) => {
-                self.has_misfits = true;
-                Ok(cell.into())
-            }
+            None | Some(Err(DocumentError::NotJson(_))) => Ok(cell.into()),
             Some(Err(error)) => Err(format!("{} {}: {error}", self.noun, quoted(&self.name))),
         }
     }
@@ -267,14 +261,13 @@ pub(super) fn remedy(columns: &[Column]) -> &'static str {
 
 /// The names of the columns without a type whose cells are all numbers.
 pub(super) fn numeric_names(columns: &[Column]) -> Option<String> {
-    names(columns, |one| one.declared.is_none() && one.suggested == Some(ValueType::Number))
+    names(columns, |one| one.suggested == Some(ValueType::Number))
 }
 
 /// Notes about the columns without a type that have times as databases and spreadsheets print them.
 pub(super) fn time_notes(columns: &[Column], typing: &Typing) -> impl Iterator<Item = String> {
     let [readable, others] = [true, false].map(|is_readable| {
-        let is_printed = |one: &Column| one.declared.is_none() && one.has_printed_times;
-        names(columns, |one| is_printed(one) && (one.suggested == Some(ValueType::Time)) == is_readable)
+        names(columns, |one| one.has_printed_times && (one.suggested == Some(ValueType::Time)) == is_readable)
     });
     let stay = |names| format!("the times in {names} are stored as text, which queries do not compare as times");
     let readable = readable.map(|names| {
@@ -288,25 +281,8 @@ pub(super) fn time_notes(columns: &[Column], typing: &Typing) -> impl Iterator<I
     readable.into_iter().chain(others.map(|names| stay(names) + remedy))
 }
 
-/// Notes about the sums, sets and lists with cells that have stayed text.
-pub(super) fn misfit_notes(columns: &[Column]) -> impl Iterator<Item = String> {
-    let sums = names(columns, |one| one.has_misfits && !one.is_array).map(|names| {
-        format!(
-            "some cells in {names} are stored as text, but a sum needs a number; correct them or name them with \
-             --null, and import the file again with --replace"
-        )
-    });
-    let arrays = names(columns, |one| one.has_misfits && one.is_array).map(|names| {
-        format!(
-            "some cells in {names} are stored as text, but a set or a list needs a JSON array such as [\"a\",\"b\"]; \
-             correct them, and import the file again with --replace"
-        )
-    });
-    sums.into_iter().chain(arrays)
-}
-
 fn names(columns: &[Column], is_named: impl Fn(&Column) -> bool) -> Option<String> {
-    let named = columns.iter().filter(|one| is_named(one));
+    let named = columns.iter().filter(|one| one.declared.is_none() && is_named(one));
     let mut names: Vec<String> = named.map(|one| quoted(&one.name)).take(NAMED_MAX + 1).collect();
     if let Some(last) = names.get_mut(NAMED_MAX) {
         *last = "and more".to_owned();
@@ -443,27 +419,23 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_of_a_sum_or_a_set_has_its_shape_or_is_reported() {
+    fn a_cell_of_a_sum_or_a_set_is_converted_if_it_fits() {
         let mut declarations = Declarations::NONE;
         let forms = [("/qty", "@sum"), ("/tags", "@set")];
         declarations.forms.extend(forms.map(|(pattern, form)| (pattern.parse().unwrap(), form.parse().unwrap())));
         let typing = Typing { declarations: Some(declarations), ..Typing::default() };
-        for (name, cell, expected, note) in [
-            ("qty", "10", "10", None),
-            ("qty", "many", r#""many""#, Some("needs a number")),
-            ("qty", "", r#""""#, Some("needs a number")),
-            ("tags", r#" ["x", 2]"#, r#"["x",2]"#, None),
-            ("tags", "", "[]", None),
-            ("tags", "x,y", r#""x,y""#, Some("needs a JSON array")),
-            ("tags", "7", r#""7""#, Some("needs a JSON array")),
-            ("tags", "12345678901234567890123", r#""12345678901234567890123""#, Some("needs a JSON array")),
-            ("other", "[1]", r#""[1]""#, None),
+        for (name, cell, expected) in [
+            ("qty", "10", "10"),
+            ("qty", "many", r#""many""#),
+            ("qty", "", "null"),
+            ("tags", r#" ["x", 2]"#, r#"["x",2]"#),
+            ("tags", "", "[]"),
+            ("tags", "\\N", "null"),
+            ("tags", "[x,y]", r#""[x,y]""#),
+            ("tags", "12345678901234567890123", r#""12345678901234567890123""#),
+            ("other", "[1]", r#""[1]""#),
         ] {
-            let mut column = Column::new(name, false, b',', &typing);
-            assert_eq!(column.value(cell, &typing).unwrap().to_string(), expected);
-            let notes: Vec<String> = misfit_notes(&[column]).collect();
-            assert_eq!(notes.len(), usize::from(note.is_some()), "{cell}");
-            assert!(note.is_none_or(|note| notes[0].contains(note)), "{notes:?}");
+            assert_eq!(Column::new(name, false, b',', &typing).value(cell, &typing).unwrap().to_string(), expected);
         }
         let mut column = Column::new("tags", false, b',', &typing);
         assert!(column.value("[12345678901234567890123]", &typing).unwrap_err().contains("column `tags`"));

@@ -2,6 +2,7 @@
 
 pub(crate) mod cells;
 mod footer;
+mod forms;
 mod header;
 mod rows;
 mod sheet;
@@ -17,7 +18,7 @@ use csv::ByteRecord;
 use polyarch_model::plural;
 use serde::Serializer as _;
 
-use self::cells::{Column, Typing, check_has_all_digits, check_marks, misfit_notes, numeric_names, remedy, time_notes};
+use self::cells::{Column, Typing, check_has_all_digits, check_marks, numeric_names, remedy, time_notes};
 use self::footer::Body;
 use self::header::{Header, is_named, is_total, line_at, name_of};
 use self::rows::Rows;
@@ -162,7 +163,6 @@ fn read_rows(
     if rows.has_converted_breaks() {
         sink.note("CRLF line breaks inside cells are read as LF".to_owned());
     }
-    misfit_notes(&columns.types).for_each(|note| sink.note(note));
     Ok(columns.types)
 }
 
@@ -312,17 +312,27 @@ impl Columns {
         let key = self.selection.key(&parts.map_err(|cause| InputError::new(line, cause))?, self.records);
         let content = match self.value {
             Some(column) => cell(column),
-            None => self.document(cells, typing).map_err(|cause| InputError::new(line, cause))?,
+            None => self.document(cells, line, typing, sink).map_err(|cause| InputError::new(line, cause))?,
         };
         Ok(Entry::new(key, content))
     }
 
     /// A cell without a type becomes a string: guessing would change values such as `007` and `1.10`.
-    fn document(&mut self, cells: &ByteRecord, typing: &Typing) -> Result<Content, String> {
+    fn document(
+        &mut self,
+        cells: &ByteRecord,
+        line: u64,
+        typing: &Typing,
+        sink: &mut impl Sink,
+    ) -> Result<Content, String> {
         let mut members = Vec::with_capacity(cells.len());
         for ((name, column), cell) in self.names.iter().zip(&mut self.types).zip(cells) {
             if !name.is_empty() {
-                members.push((name, column.value(&String::from_utf8_lossy(cell), typing)?));
+                let value = column.value(&String::from_utf8_lossy(cell), typing)?;
+                if let Some(note) = column.form.note(name, line, &value) {
+                    sink.note(note);
+                }
+                members.push((name, value));
             }
         }
         let mut json = Vec::new();

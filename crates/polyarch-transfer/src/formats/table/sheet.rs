@@ -40,7 +40,7 @@ pub(super) fn read(
     let mut rows = Rows::new(rest.chain(input), title, header.delimiter, header.is_padded, true);
     let mut names = ByteRecord::new();
     let Some(line) = rows.next(&mut names)? else { return Ok(()) };
-    let columns = SheetColumns::new(&names, typing).map_err(|cause| InputError::new(line, cause))?;
+    let mut columns = SheetColumns::new(&names, typing).map_err(|cause| InputError::new(line, cause))?;
     header.note_omissions(sample, sink);
     if !columns.ignored.is_empty() {
         let ignored = columns.ignored.join(", ");
@@ -60,7 +60,8 @@ pub(super) fn read(
         if cells.get(columns.key).is_some_and(is_total) && base.is_none_or(str::is_empty) {
             sink.note(format!("line {line} looks like a row of totals and is imported as a record"));
         }
-        let (entry, values) = entry(&columns, &cells, style, typing).map_err(|cause| InputError::new(line, cause))?;
+        let row = entry(&mut columns, &cells, line, style, typing, sink);
+        let (entry, values) = row.map_err(|cause| InputError::new(line, cause))?;
         match base {
             Some(base) => sink.exported_row(line, entry, base, values)?,
             None => sink.record(line, entry)?,
@@ -97,7 +98,14 @@ fn is_header(cells: &ByteRecord, key: usize) -> bool {
     (is_key(&cells[key]) || is_path(&cells[key])) && cells.iter().any(is_key) && cells.iter().any(is_path)
 }
 
-fn entry(columns: &SheetColumns, cells: &ByteRecord, style: Style, typing: &Typing) -> Result<(Entry, Cells), String> {
+fn entry(
+    columns: &mut SheetColumns,
+    cells: &ByteRecord,
+    line: u64,
+    style: Style,
+    typing: &Typing,
+    sink: &mut impl Sink,
+) -> Result<(Entry, Cells), String> {
     let width = columns.width;
     // A row that was added in an editor need not have the last cell.
     let width_min = width - usize::from(columns.base == Some(width - 1));
@@ -113,7 +121,7 @@ fn entry(columns: &SheetColumns, cells: &ByteRecord, style: Style, typing: &Typi
     let empty = Value::Object(Map::new());
     let mut document = empty.clone();
     let mut values = Cells::new();
-    for column in &columns.fields {
+    for column in &mut columns.fields {
         if cells[column.at].is_empty() {
             values.push((column.path.clone(), None));
             continue;
@@ -121,6 +129,9 @@ fn entry(columns: &SheetColumns, cells: &ByteRecord, style: Style, typing: &Typi
         let text = String::from_utf8_lossy(&cells[column.at]);
         let in_column = |cause: &str| format!("column {}: {cause}", quoted(&*column.path));
         let value = column.value(&text, style, typing).map_err(|cause| in_column(&cause))?;
+        if let Some(note) = column.form.note(&column.path, line, &value) {
+            sink.note(note);
+        }
         values.push((column.path.clone(), columns.base.map(|_| value.clone())));
         let place = column.path.split('/').skip(1).try_fold(&mut document, |outer, name| {
             Some(outer.as_object_mut()?.entry(unescaped(name)).or_insert_with(|| empty.clone()))

@@ -9,6 +9,7 @@ use polyarch_crdt::document::{DOCUMENT_DEPTH_MAX, ValueType, member_path};
 use serde_json::Value;
 
 use super::cells::Typing;
+use super::forms::ColumnForm;
 use super::header::{is_named, name_of};
 use crate::sheet::base::BASE_COLUMN;
 use crate::sheet::documents::{ROOT_COLUMN, STRINGS_SUFFIX, TIMES_SUFFIX};
@@ -39,10 +40,11 @@ impl SheetColumns {
                 continue;
             }
             let name = cell::text(&String::from_utf8_lossy(&header[at]));
-            let mut field = Field::new(at, &name)?;
+            let mut field = Field::new(at, &name, typing)?;
             let has_other_case = names[key] != "key" || !name.ends_with(field.suffix);
             if has_other_case && field.path.contains(char::is_uppercase) {
                 field.path = declared_path(&field.path, typing)?.into();
+                field.form = ColumnForm::of(&field.path, typing);
             }
             if !paths.insert(field.path.clone()) {
                 return Err(super::duplicate(&field.path));
@@ -76,11 +78,12 @@ fn declared_path(path: &str, typing: &Typing) -> Result<String, String> {
 pub(super) struct Field {
     pub(super) at: usize,
     pub(super) path: Arc<str>,
+    pub(super) form: ColumnForm,
     suffix: &'static str,
 }
 
 impl Field {
-    fn new(at: usize, name: &str) -> Result<Self, String> {
+    fn new(at: usize, name: &str, typing: &Typing) -> Result<Self, String> {
         let lower = name.to_ascii_lowercase();
         let suffix = [STRINGS_SUFFIX, TIMES_SUFFIX].into_iter().find(|end| lower.ends_with(end)).unwrap_or_default();
         let bare = &name[..name.len() - suffix.len()];
@@ -88,7 +91,7 @@ impl Field {
         if FieldPath::from(path).check_pointer().is_err() || path.matches('/').count() > DOCUMENT_DEPTH_MAX {
             return Err(format!("column {} is not the path of a field, such as /address/city", quoted(name)));
         }
-        Ok(Self { at, path: path.into(), suffix })
+        Ok(Self { at, path: path.into(), form: ColumnForm::of(path, typing), suffix })
     }
 
     /// The value of a cell that is not empty.
