@@ -11,8 +11,6 @@ use crate::failure::Failure;
 
 /// More than a node accepts. It bounds the recursion.
 const DEPTH_MAX: usize = 16;
-/// What people write between the values of a list, instead of commas.
-pub(super) const WRONG_SEPARATORS: [char; 3] = [' ', ';', '|'];
 pub(super) const ZONE_HINT: &str = "a condition names its own zone, as in '/paid=2026-03[Europe/Paris]'";
 
 /// One argument of an expression.
@@ -40,13 +38,12 @@ impl Term {
         matches!(condition.operator, Operator::NotEqual | Operator::NoneOf) && path.ends_with(&condition.path)
     }
 
-    /// The path and the value of a `none-of` whose only value could be a list without commas.
-    pub(super) fn possible_list(&self) -> Option<(String, String)> {
+    /// The path and the values of a `none-of`.
+    fn exclusion(&self) -> Option<(String, Vec<Value>)> {
         let Self::Condition(written) = self else { return None };
         let condition = written.condition();
         let json = condition.value.filter(|_| condition.operator == Operator::NoneOf)?;
-        let [value]: [String; 1] = serde_json::from_slice(&json).ok()?;
-        value.contains(WRONG_SEPARATORS).then_some((condition.path, value))
+        Some((condition.path, serde_json::from_slice(&json).ok()?))
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
@@ -132,6 +129,23 @@ pub(super) fn absent_paths(terms: &[Term]) -> Vec<String> {
         })
     };
     paths_of(terms).into_iter().filter(wants_absence).collect()
+}
+
+/// The complete path and the values of each `none-of`.
+pub(super) fn exclusions(terms: &[Term]) -> Vec<(String, Vec<Value>)> {
+    let mut lists = Vec::new();
+    // What each open parenthesis adds to the paths inside it.
+    let mut prefixes: Vec<String> = Vec::new();
+    let mut next_prefix = String::new();
+    for term in terms {
+        match term {
+            Term::Has(path) => next_prefix = format!("{path}/*"),
+            Term::Open => prefixes.push(std::mem::take(&mut next_prefix)),
+            Term::Close => _ = prefixes.pop(),
+            _ => lists.extend(term.exclusion().map(|(path, values)| (prefixes.concat() + &path, values))),
+        }
+    }
+    lists
 }
 
 /// Reads up to the closing parenthesis, or at depth 0 to the end.

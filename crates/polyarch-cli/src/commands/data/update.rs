@@ -36,7 +36,7 @@ guards, write permission, or whether an owner or the deciding member responds.
 
 --yes needs --allow-unlike if a condition selects a document by comparing unlike values: /id!=1 matches \"1\", and \
 '/paid<2026-01-01' matches \"01/03/2027\" unless the path has a type. A delete also needs it for `absent` or `none-of` on a path that \
-no document has. Both commands need it if the only value of a `none-of` looks like a list without commas.
+no document has. Both commands need it if a `none-of` is empty, or a value looks like a list without commas.
 
 A run is not atomic. You can repeat it, and a finished document is not written again. If a document changes on the \
 node between the read and the write, the command reads it and checks the conditions again.

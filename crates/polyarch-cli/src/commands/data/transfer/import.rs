@@ -215,7 +215,8 @@ pub(crate) struct Import {
     /// Overwrite keys that have another value
     #[arg(long)]
     replace: bool,
-    /// Add the missing fields and elements to existing keys, and name every key that keeps another value
+    /// Add the missing fields and elements to existing keys, and name every key that keeps another value. An array
+    /// in a document counts as one field
     #[arg(long, conflicts_with = "replace")]
     merge: bool,
     /// Afterwards, delete the keys that the file omits
