@@ -1,17 +1,15 @@
 // The client in Chromium, with its back/forward cache, on a page of another origin than the node.
 
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
-import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { build } from 'esbuild';
 import { connect } from 'polyarch';
 import { launchChromium } from './chromium.js';
-import { Cluster, DEADLINE_MS, eventually, run, stop } from './cluster.js';
+import { Cluster, DEADLINE_MS, eventually } from './cluster.js';
+import { startNginx } from './nginx.js';
 import { sendProblem, startProxy, startRelay } from './proxy.js';
 
 describe('a page', () => {
@@ -199,30 +197,12 @@ describe('a page', () => {
     });
 
     it('has more than six views behind the nginx of the manual', async (context) => {
-        await visit(context, await startNginx(context), `
+        const nginx = await startNginx(cluster);
+        context.after(nginx.stop);
+        await visit(context, nginx.url, `
             await Promise.all(Array.from({ length: 8 }, () => docs.live({ prefix: 'proxied' }).next()));
             await docs.put('proxied', {});
             report('written');`);
         await eventually(() => reports, ['written']);
     });
-
-    async function startNginx(context) {
-        const { directory, basePort } = cluster;
-        const address = `127.0.0.1:${basePort + 6}`;
-        const certificate = 'req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout db.key -out db.pem';
-        await run('openssl', certificate.split(' '), { cwd: directory });
-        const printBlock = ['tests/manual/page.py', 'docs/clients/http.md', 'nginx', '--number=1'];
-        const { stdout } = await run('python3', printBlock, { cwd: process.env.POLYARCH_REPOSITORY });
-        const block = stdout
-            .replace('listen 443', `listen ${address}`)
-            .replace('http://127.0.0.1:7405', cluster.urls[0])
-            .replaceAll('/etc/nginx/', '');
-        const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path temp;`);
-        const main = 'daemon off; master_process off; pid nginx.pid; error_log stderr; events {}';
-        await writeFile(join(directory, 'nginx.conf'), `${main} http { access_log off; ${paths.join(' ')} ${block} }`);
-        const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin` };
-        const nginx = spawn('nginx', ['-p', directory, '-c', 'nginx.conf'], { env, stdio: ['ignore', 'ignore', 2] });
-        context.after(() => stop(nginx, 'SIGKILL'));
-        return `https://${address}`;
-    }
 });
