@@ -1,4 +1,4 @@
-import { defaultHttp, FETCH_CACHE } from '#runtime';
+import { createHttp } from '#runtime';
 import { Batch, type BatchOptions } from './batch.js';
 import { type Bytes, query, segment } from './bytes.js';
 import { bytes, type Codec, text } from './codecs.js';
@@ -7,7 +7,6 @@ import { pathOf } from './conditions.js';
 import { Credentials, headerValue, type Token } from './credentials.js';
 import { Documents } from './documents.js';
 import { RejectedError } from './errors.js';
-import { fetching } from './http.js';
 import { type Json, type JsonObject, stringify } from './json.js';
 import { Counters, Sets, Siblings, Values } from './kinds.js';
 import { DocumentModel } from './model.js';
@@ -28,7 +27,8 @@ export interface ConnectOptions extends CallOptions {
     /**
      * The certificates of a private CA as PEM text, which replace the default ones. Only in Node.js.
      *
-     * For example, pass `readFileSync('ca.pem', 'utf8')`.
+     * For example, pass `readFileSync('ca.pem', 'utf8')`. The client then connects directly, so its calls throw a
+     * `TypeError` if the program's global dispatcher is not a plain `Agent`.
      */
     ca?: string;
     /** Default: the placement of the token. */
@@ -86,7 +86,7 @@ export function connect(urls: string | readonly string[], options: ConnectOption
     const nodes = new Nodes(typeof urls === 'string' ? [urls] : urls);
     const session = new Session();
     if (sessionToken !== undefined && sessionToken !== null) session.join(sessionToken);
-    const http = ownFetch ? fetching(ownFetch, FETCH_CACHE) : defaultHttp(ca);
+    const http = createHttp(ca, ownFetch);
     const credentials = new Credentials(token);
     const connection = { nodes, http, credentials, headers, queue: new Queue(), stalled: new Set<string>() };
     return new Client(new Transport(connection, session, callOptions));

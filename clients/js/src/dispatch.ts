@@ -2,6 +2,7 @@
 
 import { gunzipSync } from 'node:zlib';
 import type { Dispatcher } from 'undici';
+import { dispatchHttp1 } from './dispatchers.js';
 import { networkError, type Outgoing, type Reply, Watchdog } from './http.js';
 import type { Upload } from './uploads.js';
 
@@ -24,7 +25,7 @@ export function dispatch(
     headers['Accept-Encoding'] = 'gzip';
     return new Promise((resolve, reject) => {
         const options = { origin, path: target, method, headers, body, headersTimeout: 0, bodyTimeout: 0 };
-        dispatcher.dispatch(options, new Receiver(url, silenceMs, upload, resolve, reject));
+        dispatchHttp1(dispatcher, options, new Receiver(url, silenceMs, upload, resolve, reject));
     });
 }
 

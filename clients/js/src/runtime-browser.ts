@@ -10,15 +10,16 @@ export const UPLOADS_MAX = 2;
 
 export const VIEW_HEADERS: Record<string, string> = {};
 
-/** With `no-store`, a browser sends a CORS preflight for every request. A node's responses forbid caching anyway. */
-export const FETCH_CACHE = undefined;
-
-export function defaultHttp(ca?: string): Http {
+export function createHttp(ca: string | undefined, ownFetch: typeof fetch | undefined): Http {
     if (ca !== undefined) {
         throw new TypeError('`ca` needs Node.js; add the CA to the certificates that the browser trusts');
     }
-    return fetching(fetch);
+    // With `no-store`, a browser sends a CORS preflight for every request. A node's responses forbid caching anyway.
+    return fetching(ownFetch ?? fetch);
 }
+
+/** A page has no access to the browser's connections. */
+export const closeReusableConnections: (url: string) => void = () => {};
 
 /** A value that the code which a function calls can read. A browser cannot carry it across an `await`. */
 export class Scope<T> {

@@ -1,14 +1,15 @@
 // What differs between Node.js and browsers.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
-import type { Dispatcher } from 'undici';
 import { dispatch } from './dispatch.js';
+import { globalDispatcher, initGlobalDispatcher, overHttp1 } from './dispatchers.js';
 import { fetching, type Http } from './http.js';
+import { trackConnections } from './sockets.js';
 
-type Undici = Pick<typeof import('undici'), 'Agent' | 'fetch' | 'getGlobalDispatcher'>;
+export { closeReusableConnections } from './sockets.js';
 
 /** `undefined` if `fetch` was replaced before this import. The function of Node.js only loads undici and calls it. */
-const BUILT_IN_FETCH = /undici/i.test(String(globalThis.fetch)) ? globalThis.fetch : undefined;
+const BUILT_IN_FETCH = String(globalThis.fetch).includes('internal/deps/undici') ? globalThis.fetch : undefined;
 
 /** Whether `fetch` can send a POST twice. */
 export const REPEATS_REQUESTS: boolean = false;
@@ -19,39 +20,51 @@ export const UPLOADS_MAX: number = Infinity;
 /** `fetch` decompresses in other threads, so a view could not tell whether it has all events that have arrived. */
 export const VIEW_HEADERS: Record<string, string> = { 'Accept-Encoding': 'identity' };
 
-/** Some frameworks cache what `fetch` returns, unless it has this option. */
-export const FETCH_CACHE: 'no-store' | undefined = 'no-store';
-
-/** The transport of a client without the option `fetch`. It trusts only the certificates `ca`, if they are given. */
-export function defaultHttp(ca?: string): Http {
-    const fallback = fetching(fetch, FETCH_CACHE);
+/** The transport of a client with these options. */
+export function createHttp(ca: string | undefined, ownFetch: typeof fetch | undefined): Http {
+    initGlobalDispatcher();
+    trackConnections();
+    if (ca !== undefined) return trustingHttp(ca);
+    // Some frameworks cache what `fetch` returns, unless it has this option.
+    const fallback = fetching(overHttp1(ownFetch ?? fetch), 'no-store');
     // A program that has replaced `fetch` expects to see the requests. Bun and Deno have no complete undici.
-    if (ca === undefined && (fetch !== BUILT_IN_FETCH || 'Bun' in globalThis || 'Deno' in globalThis)) return fallback;
-    let http: Http | undefined;
-    const load = async () => {
-        try {
-            return (http ??= undiciHttp(await import('undici'), ca, fallback));
-        } catch (error) {
-            // undici does not load in some bundles.
-            if (ca !== undefined) throw error;
-            return (http = fallback);
-        }
+    if (ownFetch || fetch !== BUILT_IN_FETCH || 'Bun' in globalThis || 'Deno' in globalThis) return fallback;
+    const exchange: Http['exchange'] = (...words) => {
+        const dispatcher = globalDispatcher();
+        return dispatcher ? dispatch(dispatcher, ...words) : fallback.exchange(...words);
+    };
+    return { exchange, fetch: fallback.fetch };
+}
+
+/** Trusts only the certificates `ca`. They are a setting of a dispatcher, so this transport has its own. */
+function trustingHttp(ca: string): Http {
+    let loading: Promise<Http> | undefined;
+    const load = async (): Promise<Http> => {
+        const undici = await import('undici');
+        const dispatcher = new undici.Agent({ allowH2: false, connect: { ca } });
+        const trusting = (url: string, init: object) => undici.fetch(url, { ...init, dispatcher });
+        const { fetch } = fetching(trusting as unknown as typeof globalThis.fetch);
+        return { exchange: (...words) => dispatch(dispatcher, ...words), fetch };
+    };
+    // It throws synchronously, because a stream would retry after a rejection.
+    const ready = () => {
+        checkNoProxy();
+        return (loading ??= load());
     };
     return {
-        exchange: (...words) => http?.exchange(...words) ?? load().then(() => http!.exchange(...words)),
-        fetch: async (url, init) => (http ?? (await load())).fetch(url, init),
+        exchange: (...words) => ready().then((http) => http.exchange(...words)),
+        fetch: (url, init) => ready().then((http) => http.fetch(url, init)),
     };
 }
 
-/** The global dispatcher is that of `fetch`, so it has the program's proxy, and all clients share its connections. */
-function undiciHttp(undici: Undici, ca: string | undefined, fallback: Http): Http {
-    if (ca === undefined) {
-        return { exchange: (...words) => dispatch(undici.getGlobalDispatcher(), ...words), fetch: fallback.fetch };
-    }
-    const dispatcher: Dispatcher = new undici.Agent({ connect: { ca } });
-    const trusting = (url: string, init: object) => undici.fetch(url, { ...init, dispatcher });
-    const { fetch } = fetching(trusting as unknown as typeof globalThis.fetch);
-    return { exchange: (...words) => dispatch(dispatcher, ...words), fetch };
+function checkNoProxy(): void {
+    const name = globalDispatcher()?.constructor.name ?? 'Agent';
+    // A bundler can decorate the name of a class.
+    if (/^_?Agent\d*$/.test(name)) return;
+    throw new TypeError(
+        `\`ca\` would bypass the program's global dispatcher (${name}), so the request was not sent; ` +
+            'omit `ca`, and trust the CA in that dispatcher or with NODE_EXTRA_CA_CERTS',
+    );
 }
 
 /** A value that the code which a function calls can read, also after an `await`. */

@@ -1,7 +1,7 @@
 // The connections of a watch or a live view, which resume on the next node.
 
 import { createParser, type EventSourceMessage } from 'eventsource-parser';
-import { observePage } from '#runtime';
+import { closeReusableConnections, observePage } from '#runtime';
 import { type Data, query } from './bytes.js';
 import { hasExpired } from './credentials.js';
 import {
@@ -255,7 +255,9 @@ export class Stream {
         try {
             return await step;
         } catch (error) {
-            throw controller.signal.aborted && !isSilent ? error : down(node, networkError(node.url, error));
+            if (controller.signal.aborted && !isSilent) throw error;
+            closeReusableConnections(node.url);
+            throw down(node, networkError(node.url, error));
         } finally {
             controller.signal.removeEventListener('abort', stop);
             stop();

@@ -1,5 +1,6 @@
 // Single requests, and calls that move to the next node.
 
+import { closeReusableConnections } from '#runtime';
 import { byteLength } from './bytes.js';
 import { type Bearer, type Credentials, hasExpired, TOKEN_FUNCTION } from './credentials.js';
 import {
@@ -282,7 +283,10 @@ export class Transport {
         try {
             reply = await sender({ method, headers, body, upload }, silenceMs);
         } catch (error) {
-            if (error instanceof UnavailableError) markDown(node);
+            if (error instanceof UnavailableError) {
+                markDown(node);
+                closeReusableConnections(node.url);
+            }
             throw error;
         } finally {
             upload?.end();

@@ -3,6 +3,7 @@
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import { connect, createServer as createTcpServer } from 'node:net';
+import { pipeline } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 /**
@@ -36,9 +37,13 @@ export function sendProblem(response, status, code) {
 }
 
 /**
- * Starts a TCP relay for the duration of a test. It counts `line.connections`, limits uploads to `line.bytesPerSecond`,
- * and closes the connection instead of passing on the response to the next write if `line.losesResponse`. It counts
- * `line.responseBytes`, and ends each connection after `line.dropAfterBytes` of them.
+ * Starts a TCP relay for the duration of a test. It counts `line.connections`, `line.requestBytes` and
+ * `line.responseBytes`. Other fields of `line` cause faults:
+ *
+ * - `bytesPerSecond` limits the upload of each connection.
+ * - `losesResponse` closes the connection instead of passing on the response to the next write.
+ * - `dropAfterBytes` ends each connection after that many bytes of responses.
+ * - `forgotten` silences that many of the first connections, as a NAT does. The set `tried` receives those in use.
  */
 export async function startRelay(context, target, line) {
     const sockets = new Set();
@@ -46,13 +51,15 @@ export async function startRelay(context, target, line) {
         const node = connect({ host: '127.0.0.1', port: new URL(target).port, noDelay: true });
         const close = () => [client, node].forEach((socket) => socket.destroy());
         let isDoomed = false;
-        line.connections++;
+        const number = ++line.connections;
+        const isForgotten = () => number <= line.forgotten;
         sockets.add(client);
         client.on('error', close).on('close', close);
         node.on('error', close).on('end', () => client.end());
         let leftBytes = line.dropAfterBytes ?? Infinity;
         node.on('data', (chunk) => {
             if (isDoomed) return close();
+            if (isForgotten()) return;
             const passed = chunk.subarray(0, leftBytes);
             leftBytes -= passed.length;
             line.responseBytes += passed.length;
@@ -63,6 +70,11 @@ export async function startRelay(context, target, line) {
         });
         try {
             for await (const chunk of client) {
+                if (isForgotten()) {
+                    line.tried.add(number);
+                    continue;
+                }
+                line.requestBytes += chunk.length;
                 if (line.losesResponse && chunk.includes('POST /v1/batch')) {
                     line.losesResponse = false;
                     isDoomed = true;
@@ -79,5 +91,18 @@ export async function startRelay(context, target, line) {
         server.close();
         for (const socket of sockets) socket.destroy();
     });
+    return `http://127.0.0.1:${server.address().port}`;
+}
+
+/** Starts a forward proxy to one target for the duration of a test. It counts `line.tunnels`. */
+export async function startTunnels(context, target, line) {
+    const server = createServer().on('connect', (request, client) => {
+        const upstream = connect({ host: '127.0.0.1', port: new URL(target).port, noDelay: true });
+        line.tunnels++;
+        client.write('HTTP/1.1 200 OK\r\n\r\n');
+        pipeline(client, upstream, client, () => {});
+    });
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    context.after(() => server.close());
     return `http://127.0.0.1:${server.address().port}`;
 }
