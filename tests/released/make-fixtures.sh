@@ -1,18 +1,31 @@
 #!/usr/bin/env bash
-# Writes the archives, openapi.json, schema.toml and the clients' fixtures with release 0.8.0 or later. Run it in a
+# Writes the archives, openapi.json, schema.toml and the clients' fixtures with release 0.9.0 or later. Run it in a
 # checkout of the release, with clients/js built and clients/python installed. Needs curl, faketime, jq, redis-cli,
 # GNU tar and Debian's PostgreSQL.
 #
 # Usage: make-fixtures.sh BINARY OUTPUT_DIRECTORY [BASE_PORT]
 #
 # Each archive holds a data directory or a backup as `data/`, and `expected.jsonl`: one line for each read command, with
-# its arguments and the output of the released binary. The nodes use two UDP and three TCP ports on loopback, from BASE_PORT (7401).
+# its arguments and the output of the released binary. The nodes use four UDP and three TCP ports on loopback, from
+# BASE_PORT (7401).
+#
 # The backup of the placement `eu` is `placements/eu/`. In chain.tar.gz, `increment-1/` and `increment-2.tar` continue
 # `data/`, and all three cover the placement. A data directory comes with `held.json`: the contexts, cursors and the
-# session token that a client holds. It also comes with `device.v8`, the database of an offline store.
+# session token that a client holds. It also comes with `device.v8`, the database of an offline store, and with
+# `exported.toml`, its complete schema. schema.toml omits the keyspace `unusual`, whose guards a new cluster may reject.
 #
-# sites.tar.gz has no `expected.jsonl`. It has a hub's `data/`, the CA's directory `certs/`, the directory of the site
-# `shop-07`, its invitation, the unused invitation of `shop-08`, and `mirror.sql`, a dump of the mirror's database.
+# partition.tar.gz has no `expected.jsonl`. It has the data directories `node-1/` and `node-2/` of two members that have
+# not yet exchanged their last writes, and `backup/`, a backup of the first.
+#
+# sites.tar.gz has none either. It has a hub's `data/`, the CA's directory `certs/`, `mirror.sql`, which is a dump of
+# the mirror's database, and the invitation of each site:
+#
+#   shop-07  full trust, with its directory
+#   shop-08  full trust, unused
+#   shop-09  restricted, with its directory and the file of its tills
+#   shop-10  restricted and revoked, with its directory and the file of its tills
+#   shop-11  restricted, unused
+#   shop-12  restricted, unused and closed
 set -euo pipefail
 # The mirror gets a temporary PostgreSQL server.
 [ -n "${PG_CLUSTER_CONF_ROOT:-}" ] || exec pg_virtualenv -t -i '--encoding=UTF8 --no-locale' "$0" "$@"
@@ -39,8 +52,8 @@ product='{"name": "Tea", "stock": 10, "tags": ["green", "old"], "address": {"str
 # on NODE ARGUMENT...: runs a client command on one node.
 on() { "$binary" "${@:2}" --node "127.0.0.1:$((port + $1 - 1))"; }
 
-# redis NODE ARGUMENT...: runs a Redis command on one node.
-redis() { redis-cli -e -2 --json --no-auth-warning -p "$((port + $1 - 1))" "${@:2}"; }
+# redis NODE ARGUMENT...: runs a Redis command on one node. redis-cli hangs under libfaketime.
+redis() { LD_PRELOAD='' redis-cli -e -2 --json --no-auth-warning -p "$((port + $1 - 1))" "${@:2}"; }
 
 # eventually COMMAND...: repeats a command until it succeeds, for at most 30 seconds.
 eventually() {
@@ -184,6 +197,8 @@ write_databases() {
     eventually redis 1 -n 1 DBSIZE
     create_stream 1 "$1"
     for node in 1 2; do add_to_each_type "$node" 1 "$1"; done
+    # The receipt of the last batch has this reply.
+    redis 1 -n 1 INCRBY "$1:receipt" 4242
 }
 
 is_holder() { on "$1" status --json --placement eu | jq -e '.status == "active"'; }
@@ -295,6 +310,170 @@ write_invoices() {
     on 2 conflicts resolve "invoices/$1/open" --field /total --value 3
     on 2 increment invoices "$1/paid" 1 --field /reminders
     eventually converged
+}
+
+# The guards of `tickets` have `allow`, `on`, `each` and expressions.
+create_tickets() {
+    on 1 schema apply - << 'END'
+[keyspaces.tickets]
+kind = "doc"
+fields."/items" = { merge = "list:id" }
+fields."/notes" = { merge = "list:id" }
+
+[keyspaces.tickets.guards]
+start-as-new = { on = ["create"], becomes = ["/stage none-of new"] }
+closed-keeps-all = { on = ["update"], when = ["/stage=closed"], allow = ["/rating"], except = ["managers"] }
+notes-stay = { each = "/notes/*", on = ["update", "delete"] }
+true-author = { each = "/notes/*", on = ["create"], becomes = ["/notes/*/author none-of {sub}"] }
+large-orders = { on = ["update"], becomes = ["/items has (/sku=tea and /qty>9) or /total>500"], except = ["managers"] }
+END
+    on 1 put tickets closed '{"stage": "closed"}'
+    on 1 put tickets open '{"stage": "new", "notes": [{"id": "a", "author": "max"}]}'
+}
+
+# Each condition has a bare value that looks like a mistake, and is compared as text. Its first guard rejects the
+# creation of a matching document with `"new": NAME`, and its second the delete of one with `"old": NAME`.
+create_unusual_guards() {
+    jq -nr '"[keyspaces.unusual]", "kind = \"doc\"", (inputs | capture("(?<name>[^ ]+) (?<text>.*)") |
+        "guards.new-\(.name) = { on = [\"create\"], becomes = \(["/new=\(.name)", .text]) }",
+        "guards.old-\(.name) = { on = [\"delete\"], when = \(["/old=\(.name)", .text]) }")' -R << 'END' |
+empty /note!=
+or /stage!=new or paid
+space /city!=North York
+space-in-list /city none-of North York
+quotes /a='x'
+parentheses /tag none-of (a,b)
+two-paths /a=b /c=d
+comma /stage!=new,paid
+capital /open=True
+wildcard /sku=tea*
+in-expression /a='x' or /city=North York
+in-element /items has (/sku='x' and /city=North York)
+END
+        on 1 schema apply -
+}
+
+# No write without a context replaces a sibling of `carts`.
+create_strict() {
+    on 1 keyspace create carts --kind mv --strict
+    on 1 put carts ada tea
+    on 1 put carts ada milk
+    on 1 keyspace create profiles --kind doc
+    on 1 keyspace strict profiles
+}
+
+# `parcels` is the keyspace of a model, so its removals leave tombstones.
+create_removable() {
+    on 1 keyspace create sessions --kind lww
+    on 1 keyspace create offers --kind mv
+    on 1 keyspace create visits --kind counter
+    on 1 user add installer --role admin
+    python3 - "http://127.0.0.1:$((port + 2))" "$(on 1 user token installer)" << 'END'
+import sys, polyarch
+from pydantic import BaseModel, Field
+
+class Payment(BaseModel):
+    ref: str = ""
+    paid: bool = False
+
+class Item(BaseModel):
+    id: str
+    qty: int = 1
+    note: str = ""
+
+class Parcel(BaseModel):
+    title: str
+    city: str = ""
+    scans: int = Field(0, json_schema_extra={"x-merge": "sum"})
+    pay: Payment | None = None
+    items: list[Item] = Field([], json_schema_extra={"x-merge": "list:id"})
+
+polyarch.connect(sys.argv[1], token=sys.argv[2]).ensure("parcels", Parcel)
+END
+}
+
+# write_before_cut PREFIX: writes the documents that node 1 will remove, and the values that expire after 25 seconds.
+write_before_cut() {
+    local key parcel='{"title": "Tea", "city": "Paris", "scans": 1, "pay": {"ref": "a", "paid": true},
+        "items": [{"id": "a", "qty": 1, "note": ""}, {"id": "b", "qty": 2, "note": ""}]}'
+    for key in deleted object element recreated unedited; do on 1 put parcels "$1/$key" "$parcel"; done
+    for key in expired renewed rewritten; do on 1 put parcels "$1/$key" "$parcel" --ttl 25s; done
+    for key in expired renewed persisted twice rewritten; do on 1 put sessions "$1/$key" old --ttl 25s; done
+    for key in replaced rewritten; do on 1 put offers "$1/$key" old --ttl 25s; done
+    redis 1 SET "$1:expired" old EX 25
+    redis 1 SET "$1:twice" old EX 25
+    redis 1 HSET "$1:rewritten" old 1 sum 0
+    redis 1 HINCRBY "$1:rewritten" sum 5
+    redis 1 EXPIRE "$1:rewritten" 25
+}
+
+# renew_in_time PREFIX: node 2 renews values before their deadline. Both nodes renew `twice`, to different deadlines.
+renew_in_time() {
+    local key
+    for key in renewed rewritten; do
+        on 2 expire parcels "$1/$key" 36500d
+        on 2 expire sessions "$1/$key" 36500d
+    done
+    on 2 persist sessions "$1/persisted"
+    on 2 expire offers "$1/rewritten" 36500d
+    on 2 expire sessions "$1/twice" 36500d
+    on 1 expire sessions "$1/twice" 30000d
+    redis 2 PEXPIREAT "$1:twice" 4102444800002
+    redis 1 PEXPIREAT "$1:twice" 4102444800001
+    [ "$(redis 2 PEXPIREAT "$1:rewritten" 4102444800000)" = 1 ]
+    on 2 patch parcels "$1/expired" '{"title": "Mate"}'
+}
+
+has_expired() { [ "$(redis 1 EXISTS "$1:rewritten")" = 0 ]; }
+
+# write_after_expiry PREFIX: node 1 writes keys that it finds expired, and removes what node 2 edits.
+write_after_expiry() {
+    local key
+    eventually has_expired "$1"
+    on 1 put sessions "$1/rewritten" new
+    for key in replaced rewritten; do on 1 put offers "$1/$key" new; done
+    on 1 put parcels "$1/rewritten" '{"title": "Tea", "scans": 2}'
+    redis 1 HSET "$1:rewritten" new 2
+    redis 1 HINCRBY "$1:rewritten" sum 2
+    for key in deleted recreated unedited; do on 1 delete parcels "$1/$key"; done
+    on 1 put parcels "$1/recreated" '{"title": "Jam"}'
+    on 1 patch parcels "$1/object" '{"pay": null}'
+    on 1 patch parcels "$1/element" '{"items": [{"id": "b", "qty": 2, "note": ""}]}'
+    on 2 patch parcels "$1/deleted" '{"title": "Mate"}'
+    for key in object recreated; do on 2 patch parcels "$1/$key" '{"pay": {"ref": "b"}}'; done
+    on 2 patch parcels "$1/element" '{"items": [{"id": "a", "qty": 5, "note": ""}, {"id": "b", "qty": 2, "note": ""}]}'
+}
+
+# write_removals PREFIX: makes those writes during a partition.
+write_removals() {
+    eventually converged
+    write_before_cut "$1"
+    eventually converged
+    on 1 link cut 2
+    renew_in_time "$1"
+    write_after_expiry "$1"
+    on 1 link heal 2
+    eventually converged
+}
+
+# once PREFIX NAME ARGUMENT...: makes a write with an idempotency key, and stores that key and the GTID in `sessions`.
+once() {
+    local key
+    key=$("$binary" id next --scheme uuid7)
+    on 1 "${@:3}" --idempotency-key "$key" --json --timeout 30s |
+        jq -c --arg key "$key" '{$key, gtid}' | on 1 put sessions "receipts/$1/$2" -
+}
+
+# write_receipts PREFIX: later writes have changed each key, so a write that is applied again would show.
+write_receipts() {
+    once "$1" increment increment visits "$1" 5
+    once "$1" put put offers "$1/once" first --ttl 36500d --if-absent --local
+    once "$1" delete delete offers "$1/once"
+    on 1 put offers "$1/once" last
+    on 1 put parcels "$1/once" '{"title": "Tea"}'
+    once "$1" patch patch parcels "$1/once" '{"city": "Oslo"}'
+    once "$1" sum increment parcels "$1/once" 3 --field /scans
+    on 1 patch parcels "$1/once" '{"city": "Rome"}'
 }
 
 # Only a keyspace with 1,000 index entries gets a file in index-cache/.
@@ -424,7 +603,7 @@ record_shop() {
 }
 
 record_all() {
-    local key kind prefix
+    local key keyspace kind prefix
     eventually redis 1 -n 1 DBSIZE >&2
     eventually is_holder 1 >&2
     record keyspace list --json
@@ -452,8 +631,11 @@ record_all() {
     record find payments '/amount>0' --sum /amount --by /payer --json
     record find payments '/amount mistyped' --json
     record guard list invoices --json
+    record guard list tickets --json
     record keyspace history invoices --json
     record find invoice-history /by=ada --json
+    for keyspace in carts sessions offers parcels visits; do record scan "$keyspace" --json; done
+    for keyspace in sessions offers parcels; do record export "$keyspace"; done
     record scan orders --json
     record scan accounts --stale --json
     record ranges list orders --json
@@ -473,17 +655,28 @@ pack() {
 
 archive() { tar -C "$1" --sort=name --owner=0 --group=0 --numeric-owner -c . | gzip -9n > "$output/$1.tar.gz"; }
 
-make_data_directory() {
+# configure_storage NODE BACKEND CHECKPOINT_LOG_MIB
+configure_storage() {
+    printf '%s\n' '[storage]' "state_backend = '$2'" 'segment_mib = 1' "checkpoint_log_mib = $3" \
+        'log_retention = "all"' >> "node-$1.toml"
+}
+
+# prepare_pair DIRECTORY: writes the files of two nodes, and changes to that directory.
+prepare_pair() {
+    local node
     "$binary" certs dev --nodes 2 --base-port "$port" --dir "$scratch/$1" --quiet
     cd "$scratch/$1"
-    printf '%s\n' '[storage]' "state_backend = '$1'" 'segment_mib = 1' 'checkpoint_log_mib = 3' \
-        'log_retention = "all"' >> node-1.toml
     for node in 1 2; do
         "$binary" certs node --server-id "$node" --placement eu --overwrite --dir .
         printf '%s\n' '[redis]' "listen = '127.0.0.1:$((port + node - 1))'" 'anonymous_role = "write"' \
             >> "node-$node.toml"
     done
     printf '%s\n' '[http]' "listen = '127.0.0.1:$((port + 2))'" 'anonymous_role = "read"' >> node-1.toml
+}
+
+make_data_directory() {
+    prepare_pair "$1"
+    configure_storage 1 "$1" 3
     "$binary" init --config node-1.toml
     serve 1
     curl -sSf --noproxy '*' "http://127.0.0.1:$((port + 2))/v1/openapi.json" | jq -c . > "$output/openapi.json"
@@ -505,8 +698,14 @@ make_data_directory() {
     create_shop --placement eu
     create_payments
     create_invoices
+    create_tickets
+    create_unusual_guards
+    create_strict
+    create_removable
     create_readings
     on 1 user block jwt:mallory
+    write_removals checkpointed
+    write_receipts checkpointed
     write_invoices checkpointed
     write_payments checkpointed
     write_shop checkpointed
@@ -521,6 +720,8 @@ make_data_directory() {
     eventually test -e data/node-1/checkpoint.toml
     stop 1 TERM
     serve 1
+    write_removals tail
+    write_receipts tail
     write_all_kinds tail
     write_redis tail
     write_databases tail
@@ -541,8 +742,10 @@ make_data_directory() {
     run_clients
     write_readings
     hold_client_state
-    on 1 schema export > "$output/schema.toml"
+    on 1 keyspace list --json | jq -r '.name | select(. != "unusual")' |
+        xargs "$binary" schema export > "$output/schema.toml"
     mkdir "$1"
+    on 1 schema export > "$1/exported.toml"
     mv held.json device.v8 "$1"
     record_all > expected.jsonl
     # A backup has no audit trail.
@@ -604,6 +807,47 @@ make_chain() {
     pack chain full
 }
 
+# Sets the clock of this shell's commands to 2020. What they give a short lifetime has therefore expired from the start,
+# and a test that passes cannot begin to fail later.
+go_to_2020() {
+    LD_PRELOAD=$(faketime -m now printenv LD_PRELOAD)
+    export LD_PRELOAD FAKETIME=$((1577836800 - EPOCHSECONDS)) FAKETIME_DONT_FAKE_MONOTONIC=1
+}
+
+# The sweeper waits for the absent member, so the directories keep their tombstones and their expired values.
+make_partition() (
+    trap 'jobs -p | xargs -r kill -KILL' EXIT
+    go_to_2020
+    prepare_pair pair
+    configure_storage 1 sled 1
+    configure_storage 2 fjall 1
+    # A node that opens the fixture then dials only the peers that it is given.
+    export POLYARCH_ADVERTISE=none
+    "$binary" init --config node-1.toml
+    serve 1
+    "$binary" join --config node-2.toml
+    serve 2
+    create_removable
+    write_receipts checkpointed
+    for prefix in checkpointed tail; do write_before_cut "$prefix"; done
+    eventually converged
+    on 1 link cut 2
+    for prefix in checkpointed tail; do renew_in_time "$prefix"; done
+    write_after_expiry checkpointed
+    for node in 1 2; do
+        jq -nj '"x" * 1048576' | on "$node" put sessions "filler-$node" -
+        eventually test -e "data/node-$node/checkpoint.toml"
+    done
+    write_after_expiry tail
+    write_receipts tail
+    mkdir partition
+    on 1 backup partition/backup --allow-partial
+    for node in 1 2; do stop "$node" KILL; done
+    find data -name peer-addresses -delete
+    mv data/node-1 data/node-2 partition
+    archive partition
+)
+
 # order NODE KEY YEAR [OPTION...]: writes an order of `shop-07`.
 order() { on "$1" put orders "$2" "{\"total\": \"4.50\", \"closed\": \"$3-01-01\"}" --placement shop-07 "${@:4}"; }
 
@@ -621,6 +865,42 @@ start_site() {
     launch 2 env "POLYARCH_LISTEN=127.0.0.1:$((port + 1))" "POLYARCH_HTTP_LISTEN=127.0.0.1:$((port + 2))" \
         "$binary" start shop-07.invitation --dir shop-07
     eventually converged --placement shop-07
+}
+
+# start_restricted NODE NAME: the site's tills write `sales`, and read `catalogue`.
+start_restricted() {
+    on 1 site invite "$2" --peer "127.0.0.1:$port" --schema shop.toml --till sales --read catalogue
+    launch "$1" env "POLYARCH_LISTEN=127.0.0.1:$((port + $1 - 1))" POLYARCH_HTTP_LISTEN=127.0.0.1:0 \
+        "$binary" start "$2.invitation" --dir "$2"
+    eventually on "$1" put sales sent '{"total": 1}' --placement "$2" --write-concern all
+}
+
+invite_restricted_sites() {
+    printf '%s\n' '[keyspaces.sales]' 'kind = "doc"' > shop.toml
+    on 1 keyspace create catalogue --kind lww
+    on 1 put catalogue tea 4.50
+    start_restricted 3 shop-09
+    start_restricted 4 shop-10
+    on 1 site invite shop-11 --peer "127.0.0.1:$port" --schema shop.toml
+    on 1 put sales welcome '{"total": 0}' --placement shop-11
+    on 1 site invite shop-12 --peer "127.0.0.1:$port"
+    on 1 site close shop-12 --yes
+}
+
+has_revoked_machine() { [[ $(on 1 alarms) == *revoked-machine* ]]; }
+
+# has_writes_of_hub NODE [OPTION...]
+has_writes_of_hub() { [ "$(applied 1 "${@:2}")" = "$(applied "$1" "${@:2}")" ]; }
+
+# Without the hub's address, a site that opens the fixture dials only the peers that it is given.
+withdraw_address() {
+    local site
+    stop 1 TERM
+    POLYARCH_ADVERTISE=none serve 1
+    for site in 2=shop-07 3=shop-09 4=shop-10; do
+        eventually has_writes_of_hub "${site%=*}"
+        eventually has_writes_of_hub "${site%=*}" --placement "${site#*=}"
+    done
 }
 
 has_rows() { [ "$(psql -XAtc 'SELECT count(*) FROM orders')" = "$1" ]; }
@@ -647,12 +927,10 @@ make_mirror() {
     order 1 added 2019
 }
 
-# The clock is set to 2020. The invitations and their certificates have therefore expired from the start, and a test
-# that passes cannot begin to fail when they do. The site can link only with the renewal in its data directory.
+# The invitations and their certificates have expired, so a site can link only with the renewal in its data directory.
 make_sites() (
     trap 'jobs -p | xargs -r kill -KILL' EXIT
-    LD_PRELOAD=$(faketime -m now printenv LD_PRELOAD)
-    export LD_PRELOAD FAKETIME=$((1577836800 - EPOCHSECONDS)) FAKETIME_DONT_FAKE_MONOTONIC=1
+    go_to_2020
     export POLYARCH_PROFILE=certs/client.toml
     mkdir -p "$scratch/desk/sites"
     cd "$scratch/desk"
@@ -664,23 +942,25 @@ make_sites() (
     on 1 keyspace create notes --kind lww --placement shop-08
     on 1 put notes welcome hello --placement shop-08
     start_site
+    invite_restricted_sites
     on 1 certs renew --days 36000
     make_mirror
-    # Without the hub's address, a site that opens the fixture dials only the peers that it is given.
-    stop 1 TERM
-    POLYARCH_ADVERTISE=none serve 1
-    eventually converged
-    eventually converged --placement shop-07
+    withdraw_address
+    on 1 site revoke shop-10
+    eventually has_revoked_machine
     stop 1 TERM
     order 2 unsent 2019
-    stop 2 TERM
-    find data shop-07 -name peer-addresses -delete
-    mv certs data shop-07 ./*.invitation sites
+    on 3 put sales unsent '{"total": 2}' --placement shop-09
+    on 4 put sales unsent '{"total": 3}' --placement shop-10
+    for node in 2 3 4; do stop "$node" TERM; done
+    find data shop-?? -name peer-addresses -delete
+    mv certs data shop-* sites
     archive sites
 )
 
 {
     make_sites
+    make_partition
     make_data_directory fjall
     make_data_directory sled
     make_backup

@@ -16,7 +16,7 @@ for (const [stock, key] of ['deleted', 'held', 'pending', 'unanswered'].entries(
     await shop.put(`device/${key}`, { name: 'Pump', stock, tags: ['old'] });
 }
 const invoices = connect(url, { token }).documents('invoices');
-for (const stage of ['open', 'paid', 'sent']) await invoices.put(`device/${stage}`, { stage, total: '90.00' });
+for (const stage of ['open', 'paid', 'sent', 'steps']) await invoices.put(`device/${stage}`, { stage, total: '90.00' });
 
 let network = fetch;
 const store = await openStore(connect(url, { token, fetch: (...request) => network(...request) }), { user: 'ada' });
@@ -50,6 +50,8 @@ await store
     .save(bills, opened, { ...opened.value, reminders: 1 })
     .update(bills, 'device/fee', () => ({ total: 5 }))
     .commit();
+// A guard reads the stage, so each of these edits needs an upload of its own.
+for (const stage of ['checked', 'sent']) await bills.edit('device/steps', (invoice) => (invoice.stage = stage));
 await store.close();
 
 const [{ name, version }] = await globalThis.indexedDB.databases();
