@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::clause::{ANY, Clause, Leaf, leaves, parse_path};
 use super::difference::overlaps;
 use crate::FieldPath;
 use crate::query::QueryPath;
+use crate::query::text::clause::{ANY, Clause, Leaf, leaves, parse_path};
 
 /// The most items in each list of a guard, and the most bytes of all.
 const ITEMS_MAX: usize = 64;

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::clause::{ANY, Clause, Leaf, filter, leaves};
 use super::guard::{ParsedGuard, WriteKind};
 use crate::document::{self, Declarations, Form, member_path, printable};
+use crate::query::text::clause::{ANY, Clause, Leaf, filter, leaves};
 use crate::query::{Condition, Operator, QueryPath, Test, successor};
 
 /// Each value without a document costs a scan.

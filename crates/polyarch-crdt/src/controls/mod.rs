@@ -6,7 +6,6 @@
 //! - `changes` lists a write for a history.
 
 mod changes;
-mod clause;
 mod difference;
 mod guard;
 mod mistakes;

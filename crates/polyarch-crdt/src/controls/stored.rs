@@ -6,8 +6,8 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Guard;
-use super::clause::is_expression;
 use crate::query::WrittenCondition;
+use crate::query::text::clause::is_expression;
 
 const EXPRESSION: &str = "?";
 

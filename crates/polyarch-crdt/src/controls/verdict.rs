@@ -6,7 +6,6 @@ use std::cell::{LazyCell, OnceCell};
 
 use serde_json::Value;
 
-use super::clause::{Clause, Leaf, leaves};
 use super::difference::{Allowed, Target, changed_path, elements, overlaps};
 use super::guard::{ParsedGuard, WriteKind};
 use super::reading::{Bound, Reading, record_of};
@@ -14,6 +13,7 @@ use super::transition::{Transition, Version};
 use crate::document::{Declarations, EMPTY_OBJECT, Form, is_within, member_at};
 use crate::expiry::NEVER;
 use crate::query::QueryPath;
+use crate::query::text::clause::{Clause, Leaf, leaves};
 use crate::{Dot, FieldPath, Hlc, Origin, Sibling};
 
 impl ParsedGuard {

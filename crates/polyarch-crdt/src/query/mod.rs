@@ -14,8 +14,8 @@ mod screen;
 mod source;
 mod spelling;
 mod steps;
+pub(crate) mod text;
 mod unlike;
-mod written;
 
 pub use calendar::{Period, TIME_BYTES_MAX, Zone, unix_nanos};
 pub use comparison::Test;
@@ -31,4 +31,4 @@ pub use screen::Screen;
 pub use source::DocumentSource;
 pub use spelling::{Spelling, amount_of_key, millionths_of_key};
 pub use steps::{STEPS_MAX, Steps};
-pub use written::{WrittenCondition, json_or_string, split_quoted_path};
+pub use text::{WrittenCondition, json_or_string, split_quoted_path};

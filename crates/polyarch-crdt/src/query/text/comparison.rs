@@ -3,8 +3,8 @@
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::{Condition, Filter, Operator, QueryError};
 use crate::document;
+use crate::query::{Condition, Filter, Operator, QueryError};
 
 /// Of two spellings that start at the same place, the first applies.
 const OPERATORS: [(&str, Operator); 12] = [

@@ -5,13 +5,13 @@ use serde_json::Value;
 use crate::document::Declarations;
 use crate::query::{Condition, Filter, Parser, QueryPath, WrittenCondition, split_quoted_path};
 
-pub(super) const ANY: &str = "*";
+pub(crate) const ANY: &str = "*";
 /// In the value of a condition, the subject of the login.
 const SUBJECT: &str = "{sub}";
 const DEPTH_MAX: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Clause {
+pub(crate) enum Clause {
     Leaf(Leaf),
     /// All clauses of one group hold.
     Any(Vec<Vec<Clause>>),
@@ -21,16 +21,16 @@ pub(super) enum Clause {
 
 /// A comparison of one path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Leaf {
-    pub(super) path: QueryPath,
-    pub(super) condition: Condition,
+pub(crate) struct Leaf {
+    pub(crate) path: QueryPath,
+    pub(crate) condition: Condition,
     /// As it was written.
-    pub(super) text: String,
+    pub(crate) text: String,
 }
 
 impl Clause {
     /// The clauses of a text, all of which must hold.
-    pub(super) fn parse(text: &str) -> Result<Vec<Self>, String> {
+    pub(crate) fn parse(text: &str) -> Result<Vec<Self>, String> {
         let mut rest = text.trim();
         if !is_expression(rest) {
             return Ok(vec![Self::Leaf(Leaf::parse(rest, "")?)]);
@@ -40,13 +40,13 @@ impl Clause {
     }
 
     /// Whether it reads a path in these elements.
-    pub(super) fn is_about(&self, elements: &QueryPath) -> bool {
+    pub(crate) fn is_about(&self, elements: &QueryPath) -> bool {
         leaves(std::slice::from_ref(self)).iter().any(|leaf| leaf.path.names().starts_with(elements.names()))
     }
 }
 
 /// All comparisons in some clauses.
-pub(super) fn leaves(clauses: &[Clause]) -> Vec<&Leaf> {
+pub(crate) fn leaves(clauses: &[Clause]) -> Vec<&Leaf> {
     let mut all = Vec::new();
     for clause in clauses {
         match clause {
@@ -76,12 +76,12 @@ impl Leaf {
     }
 
     /// Whether the condition names the subject.
-    pub(super) fn is_personal(&self) -> bool {
+    pub(crate) fn is_personal(&self) -> bool {
         self.with_subject("").is_some()
     }
 
     /// `None` if the condition does not name the subject. The placeholder is always inside a JSON string.
-    pub(super) fn with_subject(&self, subject: &str) -> Option<Condition> {
+    pub(crate) fn with_subject(&self, subject: &str) -> Option<Condition> {
         let text = str::from_utf8(self.condition.value.as_ref()?).ok().filter(|text| text.contains(SUBJECT))?;
         let quoted = Value::from(subject).to_string();
         let value = text.replace(SUBJECT, &quoted[1..quoted.len() - 1]);
@@ -89,20 +89,20 @@ impl Leaf {
     }
 }
 
-pub(super) fn parse_path(text: &str) -> Result<QueryPath, String> {
+pub(crate) fn parse_path(text: &str) -> Result<QueryPath, String> {
     if text.contains(SUBJECT) || text.ends_with('/') {
         return Err(format!("the path {text:?} would match no field; remove its final `/` or its {SUBJECT}"));
     }
     QueryPath::parse(text).map_err(|error| error.to_string())
 }
 
-pub(super) fn filter(condition: &Condition, declarations: &Declarations) -> Result<Filter, String> {
+pub(crate) fn filter(condition: &Condition, declarations: &Declarations) -> Result<Filter, String> {
     let parsed = Parser::new(declarations, &[]).and_then(|mut parser| parser.filter(std::slice::from_ref(condition)));
     parsed.map_err(|error| error.to_string())
 }
 
 /// Whether a text has more than one comparison, or parentheses.
-pub(super) fn is_expression(text: &str) -> bool {
+pub(crate) fn is_expression(text: &str) -> bool {
     let text = text.trim();
     text.starts_with('(') || term_len(text, false) < text.len()
 }
