@@ -2,6 +2,7 @@ use std::error::Error;
 use std::io;
 
 use polyarch_client::Watch;
+use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 
 /// A failure of the mirror. No message contains the password.
@@ -17,6 +18,14 @@ pub enum MirrorError {
     /// A connection to these hosts has failed.
     #[error("PostgreSQL at {}: {}", .0, describe(.1))]
     Connect(String, tokio_postgres::Error),
+    /// A server at these hosts has agreed to TLS that the mirror need not verify, and the handshake has failed.
+    #[error(
+        "PostgreSQL at {} offers TLS, but the handshake failed: {}. The mirror needs the key exchange X25519, P-256 or \
+         P-384, and a certificate with a key of RSA (2,048 bits or more), P-256, P-384 or Ed25519. Change the server's \
+         settings, or set sslmode=disable to send the documents in clear text",
+        .0, .1
+    )]
+    Handshake(String, rustls::Error),
     /// A pooler at these hosts gives each transaction another session.
     #[error(
         "{0} is a pooler in transaction or statement mode, which would pass the mirror's locks and settings to other \
@@ -81,10 +90,18 @@ pub enum MirrorError {
 }
 
 impl MirrorError {
-    /// Whether a login could succeed with TLS if it had none, or the reverse.
-    pub(crate) fn may_depend_on_tls(&self) -> bool {
-        let Self::Connect(_, error) = self else { return false };
-        error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION) || error.to_string().contains("TLS")
+    /// The failure of a connection in a mode of TLS.
+    pub(crate) fn of_connection(hosts: String, mode: SslMode, error: tokio_postgres::Error) -> Self {
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>()?.get_ref());
+        match cause.and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
+            Some(cause) if mode == SslMode::Prefer => Self::Handshake(hosts, cause.clone()),
+            _ => Self::Connect(hosts, error),
+        }
+    }
+
+    /// Whether a login without TLS could succeed with it.
+    pub(crate) fn may_need_tls(&self) -> bool {
+        matches!(self, Self::Connect(_, error) if error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION))
     }
 
     /// Whether the failure can end without a change of settings.
@@ -126,6 +143,9 @@ pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
         (Some(error), _) if *error.code() == SqlState::DEPENDENT_OBJECTS_STILL_EXIST => {
             let dependents = error.detail().unwrap_or_default().replace('\n', ", ");
             format!("{} ({dependents}); drop them until the mirror has changed the view", error.message())
+        }
+        (Some(error), _) if error.message().contains("pg_hba.conf") && error.message().ends_with("SSL encryption") => {
+            format!("{}; permit that login, or set sslmode=disable if only `hostnossl` permits it", error.message())
         }
         (Some(error), _) => error.message().to_owned(),
         (None, Some(cause)) if cause.to_string() == "password missing" => {

@@ -46,3 +46,25 @@ fn a_password_works_over_verified_tls_and_is_never_logged() {
     status.env_remove("PGPASSWORD");
     finish(status, b"").ok();
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn no_login_continues_in_clear_text_after_the_server_has_agreed_to_tls() {
+    let mut bed = Testbed::start(&[""]);
+    for (kind, curve, cause) in
+        [("hostnossl", "prime256v1", "SSL encryption"), ("host", "secp521r1", "handshake failed")]
+    {
+        let data = bed.postgres.directory().join("data");
+        bed.postgres.crash();
+        let rules = format!("local all all trust\n{kind} all all 127.0.0.1/32 scram-sha-256");
+        std::fs::write(data.join("pg_hba.conf"), rules).unwrap();
+        std::fs::write(data.join("postgresql.auto.conf"), format!("ssl_ecdh_curve = '{curve}'")).unwrap();
+        bed.postgres.serve();
+        let log = bed.run("orders").exits(3);
+        assert!(log.contains(cause) && log.contains("sslmode=disable"), "{log}");
+        assert_eq!(bed.postgres.sql("SELECT to_regclass('orders')"), "");
+    }
+    bed.import("", 0..1, "");
+    let _mirror = bed.run("orders --database sslmode=disable");
+    assert_eq!(bed.wait_until_mirrored(""), 1);
+}

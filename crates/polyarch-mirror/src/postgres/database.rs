@@ -98,9 +98,9 @@ impl Database {
                     Err(error @ (MirrorError::Connect(..) | MirrorError::ConnectTimeout)) => error,
                     result => return result,
                 };
-                let depends_on_mode = error.may_depend_on_tls();
+                let may_need_tls = error.may_need_tls();
                 first.get_or_insert(error);
-                if !depends_on_mode {
+                if !may_need_tls {
                     break;
                 }
             }
@@ -113,7 +113,8 @@ impl Database {
     async fn attempt(&self, config: &Config, tls: &MakeRustlsConnect) -> Result<Connection, MirrorError> {
         let limit = config.get_connect_timeout().copied().unwrap_or_default().saturating_add(LOGIN_TIMEOUT);
         let connected = timeout(limit, config.connect(tls.clone())).await.map_err(|_| MirrorError::ConnectTimeout)?;
-        let (client, connection) = connected.map_err(|error| MirrorError::Connect(self.hosts.clone(), error))?;
+        let (client, connection) =
+            connected.map_err(|error| MirrorError::of_connection(self.hosts.clone(), config.get_ssl_mode(), error))?;
         if let Some(encoding) = connection.parameter("server_encoding").filter(|encoding| *encoding != "UTF8") {
             return Err(MirrorError::Encoding(encoding.to_owned()));
         }

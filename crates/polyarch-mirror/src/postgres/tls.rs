@@ -23,7 +23,8 @@ pub(super) fn configure(settings: &Settings) -> Result<(&'static [SslMode], Make
         _ if is_system && name != "verify-full" => return Err(invalid("sslrootcert=system needs sslmode=verify-full")),
         "disable" => &[SslMode::Disable],
         "allow" => &[SslMode::Disable, SslMode::Require],
-        "prefer" => &[SslMode::Prefer, SslMode::Disable],
+        // libpq would go on without TLS after a failed handshake, but it completes handshakes that rustls cannot.
+        "prefer" => &[SslMode::Prefer],
         "require" | "verify-ca" | "verify-full" => &[SslMode::Require],
         _ => return Err(invalid("sslmode must be disable, allow, prefer, require, verify-ca or verify-full")),
     };

@@ -29,12 +29,12 @@ A second mirror of a table waits as a standby, whatever its placements. It takes
 ends, and after 30 seconds if the first mirror hangs or its machine vanishes. A transaction of a hanging mirror can \
 keep its rows locked for five minutes.
 
-The connection uses libpq's variables, ~/.pgpass and --database. Passwords and client certificates are supported. \
-Service files, revocation lists and Kerberos are not, and $PGSERVICE, $PGSSLCRL, $PGSSLCRLDIR and $PGREQUIREAUTH are \
-rejected. The role must be able to create tables, including temporary ones. A pooler must be in session mode.
+--database, libpq's variables, service files and ~/.pgpass work as for psql. Revocation lists, Kerberos and \
+require_auth are rejected. The role must be able to create tables, including temporary ones. A pooler must be in \
+session mode.
 
-By default, the connection uses TLS if the server has it, and verifies nothing. The server's certificate must be \
-X.509 version 3, and `sslmode=verify-full` needs the host among the certificate's alternative names.
+By default, the connection uses TLS if the server offers it, and verifies nothing. If that handshake or login fails, \
+the mirror does not try again in clear text.
 
 --metrics serves these metrics. A node that stops responding is noticed after about 20 seconds.
   polyarch_mirror_active          1 if this process maintains the table
