@@ -71,8 +71,16 @@ export function queryScenarios(scenario, cluster) {
         await eventually(async () => (await listed(page))[0], '159');
         await button(page, 'Next').click();
         await eventually(async () => (await listed(page))[0], '109');
-        await find(page, 'total>=250');
-        await see(page.locator('form').getByRole('alert'), 'total>=250 is not a condition');
+        for (const [text, error] of [
+            ['total>=250', 'is not a path'],
+            ['/customer^=a', '/customer starts-with a'],
+            ['/customer!= /total>=250', 'empty value'],
+        ]) {
+            await find(page, text);
+            await see(region(page, 'Keys').getByRole('alert'), error);
+        }
+        await find(page, '/customer none-of ada,bo /customer contains y (/total<15 or /items has (/qty>2))');
+        await eventually(() => listed(page), ['102']);
         await find(page, '/customer=ada /total>=250');
         await eventually(() => listed(page), ['157', '154', '151']);
         await eventually(() => count(page), '3 documents');
@@ -111,16 +119,16 @@ export function queryScenarios(scenario, cluster) {
             if (!route.request().postDataJSON().after) return route.fulfill({ json });
         });
         const aborted = [];
-        page.on('requestfailed', (request) => aborted.push(request.postDataJSON()?.where?.[0].path));
-        await page.goto(`${cluster.url(1)}/#/${dataPath({ keyspace: 'doc', where: '/first' })}`);
-        for (const [path, leave] of [
-            ['/first', () => find(page, '/second')],
-            ['/second', () => link(page, 'Cluster').click()],
+        page.on('requestfailed', (request) => aborted.push(request.postDataJSON()?.where));
+        await page.goto(`${cluster.url(1)}/#/${dataPath({ keyspace: 'doc', where: '/first exists' })}`);
+        for (const [where, leave] of [
+            ['(/first exists)', () => find(page, '/second exists')],
+            ['(/second exists)', () => link(page, 'Cluster').click()],
         ]) {
             await see(page, 'Searching… 1,500 documents read');
             await see(page, 'Counting… 1,500 documents read');
             await leave();
-            await eventually(() => aborted.filter((other) => other === path).length, 2);
+            await eventually(() => aborted.filter((other) => other === where).length, 2);
         }
     });
 

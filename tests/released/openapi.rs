@@ -19,6 +19,10 @@ fn missing(current: &Value, released: &Value, at: &str) -> Vec<String> {
             let is_kept = |item| current.iter().any(|candidate| missing(candidate, item, at).is_empty());
             released.iter().filter(|item| !is_kept(item)).map(|item| format!("{at}/{item}")).collect()
         }
+        // A request can accept a further type.
+        (Value::Array(types), _) if at.contains("Input/") && at.ends_with("/type") && types.contains(released) => {
+            Vec::new()
+        }
         _ if current == released => Vec::new(),
         _ => vec![at.to_owned()],
     }

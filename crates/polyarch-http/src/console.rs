@@ -18,7 +18,6 @@ pub(crate) fn asset(path: &str) -> Option<(&'static str, &'static [u8])> {
         "/console/lib/api.js" => (SCRIPT, include_bytes!("../console/lib/api.js")),
         "/console/lib/bytes.js" => (SCRIPT, include_bytes!("../console/lib/bytes.js")),
         "/console/lib/changes.js" => (SCRIPT, include_bytes!("../console/lib/changes.js")),
-        "/console/lib/conditions.js" => (SCRIPT, include_bytes!("../console/lib/conditions.js")),
         "/console/lib/dom.js" => (SCRIPT, include_bytes!("../console/lib/dom.js")),
         "/console/lib/format.js" => (SCRIPT, include_bytes!("../console/lib/format.js")),
         "/console/lib/history.js" => (SCRIPT, include_bytes!("../console/lib/history.js")),

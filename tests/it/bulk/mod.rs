@@ -1,5 +1,6 @@
 //! `update` and `delete --where`. The crate `polyarch-transfer` tests the new value of one document.
 
+mod conditions;
 mod guards;
 mod rename;
 mod runs;

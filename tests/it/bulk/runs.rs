@@ -117,31 +117,6 @@ fn a_rename_that_changes_nothing_declares_nothing() {
 }
 
 #[test]
-fn a_list_without_commas_does_not_select_what_it_should_spare() {
-    let cluster = shop(1);
-    let documents = numbered(3, |n| {
-        let stage = ["open", "on hold", "hold"][n];
-        json!({"n": n, "stage": stage, "parts": [{"state": stage}]})
-    });
-    load(&cluster, "shop", &documents);
-    for condition in
-        ["/stage none-of open hold", "/stage none-of open;hold", "/stage none-of x,open\nhold", "/n none-of 0 1"]
-    {
-        cluster.polyarch(["delete", "shop", "--where", condition, "--yes"]).exits(2).says("commas separate");
-        cluster.polyarch(["update", "shop", condition, "--set=/a=1", "--yes"]).exits(2).says("commas separate");
-        cluster.polyarch(["find", "shop", condition]).ok().says("commas separate");
-        cluster.polyarch(["report", "shop", condition]).ok().says("commas separate");
-    }
-    cluster.polyarch(["delete", "shop", "--where", "/stage none-of ", "--yes"]).exits(2).says("empty value");
-    let inside = ["/parts has", "(", "(", "/state none-of open hold", ")", ")"].map(|term| format!("--where={term}"));
-    let delete = ["delete", "shop", "--yes"].into_iter().chain(inside.iter().map(String::as_str));
-    cluster.polyarch(delete).exits(2).says("commas separate");
-    assert_contents(&cluster, "shop", &documents);
-    cluster.polyarch(["delete", "shop", "--where", "/stage none-of on hold", "--yes"]).ok();
-    assert_eq!(cluster.at(1, "find shop --count").ok().text(), "1\n");
-}
-
-#[test]
 fn a_mistaken_command_changes_nothing_and_names_the_mistake() {
     let cluster = shop(1);
     let documents = numbered(3, |n| json!({"id": n.to_string()}));

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use serde_json::Value;
 
+use super::conditions::ANY;
 use super::guard::WriteKind;
 use crate::FieldPath;
 use crate::document::{
     self, ArrayForm, Declarations, Form, ValueType, elements, is_same_value, member_path, parts, sums, unescaped,
 };
-use crate::query::text::clause::ANY;
 use crate::query::{QueryPath, instant};
 
 /// The document or an element, before and after a write.

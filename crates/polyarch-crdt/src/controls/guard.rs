@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::conditions::{self, ANY, parse_path};
 use super::difference::overlaps;
 use crate::FieldPath;
 use crate::query::QueryPath;
-use crate::query::text::clause::{ANY, Clause, Leaf, leaves, parse_path};
+use crate::query::text::{Clause, Leaf, leaves};
 
 /// The most items in each list of a guard, and the most bytes of all.
 const ITEMS_MAX: usize = 64;
@@ -74,6 +75,15 @@ impl Guard {
         ]
     }
 
+    /// Checks the texts of its conditions as a query would. A text that one of the `stored` guards has is exempt.
+    ///
+    /// # Errors
+    /// The first text that is ambiguous, with a spelling that is not.
+    pub fn check_new_conditions(&self, stored: &[&Self]) -> Result<(), String> {
+        let is_new = |text: &&String| !stored.iter().any(|guard| guard.condition_texts().any(|own| own == *text));
+        self.condition_texts().filter(is_new).try_for_each(|text| conditions::check_is_clear(text))
+    }
+
     /// # Errors
     /// The first invalid item, or the limit that the guard exceeds.
     pub fn parse(&self) -> Result<ParsedGuard, String> {
@@ -100,6 +110,10 @@ impl Guard {
         let allowed = parse_paths(&self.allow)?;
         let on = parse_kinds(&self.on)?;
         Ok(ParsedGuard { definition: self.clone(), when, becomes, stated, protected, allowed, on, each })
+    }
+
+    fn condition_texts(&self) -> impl Iterator<Item = &String> {
+        self.when.iter().chain(&self.becomes)
     }
 }
 
@@ -139,7 +153,7 @@ impl ParsedGuard {
 fn parse_clauses(texts: &[String]) -> Result<Vec<Clause>, String> {
     let mut clauses = Vec::new();
     for text in texts {
-        clauses.extend(Clause::parse(text).map_err(|cause| format!("the condition {text:?} is invalid: {cause}"))?);
+        clauses.extend(conditions::parse(text)?);
     }
     if leaves(&clauses).len() > CONDITIONS_MAX {
         return Err(format!("`when` and `becomes` can each have {CONDITIONS_MAX} conditions"));

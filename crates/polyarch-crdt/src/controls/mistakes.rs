@@ -2,9 +2,10 @@
 
 use serde_json::Value;
 
+use super::conditions::{ANY, filter};
 use super::guard::{ParsedGuard, WriteKind};
 use crate::document::{self, Declarations, Form, member_path, printable};
-use crate::query::text::clause::{ANY, Clause, Leaf, filter, leaves};
+use crate::query::text::{self, Clause, Leaf, leaves};
 use crate::query::{Condition, Operator, QueryPath, Test, successor};
 
 /// Each value without a document costs a scan.
@@ -49,7 +50,10 @@ impl ParsedGuard {
     /// The mistakes that need no document to be seen.
     pub fn warnings(&self, declarations: &Declarations) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.check_can_apply(declarations).err());
-        warnings.extend(self.leaves().filter_map(value_warning));
+        warnings.extend(self.definition.check_new_conditions(&[]).err());
+        for leaf in self.leaves().filter(|leaf| leaf.condition.orders_untyped_text(declarations)) {
+            warnings.push(format!("{:?} orders text by its characters; declare the type of its path", leaf.text));
+        }
         let is_protected = |elements: &str| self.stated.iter().any(|path| path.elements() == Some(elements));
         for clause in self.when.iter().chain(&self.becomes).filter(|_| self.each.is_none()) {
             if let Clause::Leaf(leaf) = clause
@@ -217,51 +221,6 @@ fn values_of(leaf: &Leaf) -> Vec<Value> {
     }
 }
 
-/// A value that is written as a JSON string is meant as it is.
-fn value_warning(leaf: &Leaf) -> Option<String> {
-    values_of(leaf).iter().find_map(|value| {
-        let text = value.as_str().filter(|_| !leaf.text.contains(&value.to_string()))?;
-        let remedy = remedy_for(text, leaf.condition.operator)?;
-        Some(format!("{:?} compares with the text {value}; {remedy}, or write that text in double quotes", leaf.text))
-    })
-}
-
-fn remedy_for(text: &str, operator: Operator) -> Option<&'static str> {
-    let lower = text.to_lowercase();
-    let is_range = matches!(operator, Operator::Less | Operator::AtMost | Operator::Greater | Operator::AtLeast);
-    let is_part = matches!(operator, Operator::StartsWith | Operator::Contains);
-    let has = |parts: &[&str]| parts.iter().any(|part| lower.contains(part));
-    let is_variable = ["sub", "user", "me", "uid", "current_user"].contains(&&*lower)
-        || ["auth.", "request.", "resource.", "user.", "old.", "new.", "$", "@", ":"]
-            .iter()
-            .any(|one| lower.starts_with(one))
-        || has(&["{{", "{ sub", "<sub>"]);
-    if has(&["&", "|", ";", " /", " and ", " or ", " not ", "=", "<", ">"]) && !is_variable {
-        Some("join complete conditions with `and` or `or`")
-    } else if text.starts_with(['\'', '"', '`', '‘', '“', '„']) || text.ends_with(['\'', '"', '`', '’', '”'])
-    {
-        Some("remove the quotes")
-    } else if is_range && ["now", "today", "current_"].iter().any(|word| lower.starts_with(word)) {
-        Some("a guard has no clock, so state a date")
-    } else if is_variable {
-        Some("the only variable is {sub}")
-    } else if text.starts_with('/') && !is_part {
-        Some("a guard cannot compare two fields")
-    } else if ["true", "false", "null", "none", "nil", "undefined"].contains(&&*lower) {
-        Some("write true, false or null in lower case")
-    } else if text.starts_with(['(', '[', '{']) && !text.starts_with("{sub}") || text.contains(',') && !is_part {
-        Some("list values as in \"/stage one-of new,paid\"")
-    } else if text.starts_with(['*', '%']) || text.ends_with('*') || text.ends_with('%') && !is_range {
-        Some("use `starts-with` or `contains` instead of a wildcard")
-    } else if text.is_empty() || text.starts_with('!') || lower.starts_with("not ") || has(&[" #", " //"]) {
-        Some("state only a value after the operator")
-    } else if is_range && !text.get(..4).is_some_and(|year| year.bytes().all(|byte| byte.is_ascii_digit())) {
-        Some("write a plain number or a date")
-    } else {
-        None
-    }
-}
-
 fn is_suspect_name(name: &str) -> bool {
     let signs = ['.', ',', ';', '[', ']', '(', ')', '{', '$', '=', '<', '>', '!', '\'', '"', '*', '&', '|'];
     name.is_empty() || name != name.trim() || (name != ANY && name.contains(signs))
@@ -288,15 +247,11 @@ fn value_probes(leaf: &Leaf) -> Vec<(Condition, String)> {
 
 /// The conditions of a query, with paths that begin at `base`. One on the subject holds for some login.
 fn conditions(clauses: &[Clause], base: &str) -> Vec<Condition> {
-    let relative = |path: &QueryPath| path.as_str().strip_prefix(base).unwrap_or(path.as_str()).to_owned();
-    let condition = |clause: &Clause| match clause {
-        Clause::Leaf(leaf) if leaf.is_personal() && leaf.condition.operator == Operator::NoneOf => exists(""),
-        Clause::Leaf(leaf) if leaf.is_personal() => exists(&relative(&leaf.path)),
-        Clause::Leaf(leaf) => Condition { path: relative(&leaf.path), ..leaf.condition.clone() },
-        Clause::Any(groups) => Condition::any_of(&Vec::from_iter(groups.iter().map(|group| conditions(group, base)))),
-        Clause::Element(path, inner) => Condition::element(relative(path), &conditions(inner, path.as_str())),
-    };
-    clauses.iter().map(condition).collect()
+    text::conditions(clauses, base, &|leaf, path| match leaf.condition.operator {
+        Operator::NoneOf if leaf.is_personal() => exists(""),
+        _ if leaf.is_personal() => exists(&path),
+        _ => Condition { path, ..leaf.condition.clone() },
+    })
 }
 
 fn exists(path: &str) -> Condition {

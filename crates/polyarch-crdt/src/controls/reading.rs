@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 
+use super::conditions::filter;
 use super::difference::{overlaps, values_at};
 use super::transition::{Version, document_of};
 use crate::document::{Declarations, ValueType, is_within};
-use crate::query::text::clause::{Clause, Leaf, filter};
+use crate::query::text::{Clause, Leaf};
 use crate::query::{DocumentSource, Evaluation, Filter, QueryPath, Test};
 use crate::{FieldPath, Record, Sibling};
 

@@ -6,8 +6,7 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Guard;
-use crate::query::WrittenCondition;
-use crate::query::text::clause::is_expression;
+use crate::query::text::{Comparison, is_expression};
 
 const EXPRESSION: &str = "?";
 
@@ -77,8 +76,8 @@ impl<'de> Deserialize<'de> for Guard {
 
 /// A spelling of the text that is read as one condition.
 fn single_condition(text: &str) -> String {
-    match is_expression(text).then(|| WrittenCondition::parse(text.trim())) {
-        Some(Ok(condition)) => condition.text(),
+    match is_expression(text).then(|| Comparison::parse(text.trim())) {
+        Some(Ok(comparison)) => comparison.text(),
         _ => text.to_owned(),
     }
 }

@@ -13,7 +13,7 @@ use super::transition::{Transition, Version};
 use crate::document::{Declarations, EMPTY_OBJECT, Form, is_within, member_at};
 use crate::expiry::NEVER;
 use crate::query::QueryPath;
-use crate::query::text::clause::{Clause, Leaf, leaves};
+use crate::query::text::{Clause, Leaf, leaves};
 use crate::{Dot, FieldPath, Hlc, Origin, Sibling};
 
 impl ParsedGuard {

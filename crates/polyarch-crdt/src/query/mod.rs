@@ -31,4 +31,4 @@ pub use screen::Screen;
 pub use source::DocumentSource;
 pub use spelling::{Spelling, amount_of_key, millionths_of_key};
 pub use steps::{STEPS_MAX, Steps};
-pub use text::{WrittenCondition, json_or_string, split_quoted_path};
+pub use text::{Argument, Expression, StringReading, json_or_string, split_quoted_path};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::condition::Nested;
-use super::{Condition, Filter, Operator, QueryError, QueryPath, Test, Zone, period};
+use super::{Condition, Filter, Operator, QueryError, QueryPath, Test, Zone};
 use crate::document::{self, Declarations};
 
 /// The most conditions of a query.
@@ -99,7 +99,7 @@ impl<'a> Parser<'a> {
                 let inner = self.group(group, elements.as_str(), depth + 1)?;
                 filter.elements.push((elements, inner));
             }
-            _ if path.value_type().is_none() && period::names_zone(condition) => {
+            _ if path.value_type().is_none() && condition.names_zone() => {
                 return Err(QueryError::UntypedZone(text.clone()));
             }
             _ => {

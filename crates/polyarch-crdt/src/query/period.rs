@@ -172,13 +172,16 @@ pub fn is_period(text: &str) -> bool {
     limits(text).is_some()
 }
 
-/// Whether a value of a condition is a period with a known time zone.
-pub(super) fn names_zone(condition: &Condition) -> bool {
-    let json = condition.value.as_deref().filter(|json| json.windows(2).any(|pair| pair == b"]\""));
-    let Some(json) = json.filter(|_| condition.operator != Operator::Contains) else { return false };
-    let texts = serde_json::from_slice(json).or_else(|_| serde_json::from_slice::<String>(json).map(|text| vec![text]));
-    let mut parts = texts.iter().flatten().map(|text| split_zone(text));
-    parts.any(|(period, zone)| is_period(period) && zone.is_some_and(|name| zone_named(name).is_ok()))
+impl Condition {
+    /// Whether one of its values is a period with a known time zone.
+    pub fn names_zone(&self) -> bool {
+        let json = self.value.as_deref().filter(|json| json.windows(2).any(|pair| pair == b"]\""));
+        let Some(json) = json.filter(|_| self.operator != Operator::Contains) else { return false };
+        let texts =
+            serde_json::from_slice(json).or_else(|_| serde_json::from_slice::<String>(json).map(|text| vec![text]));
+        let mut parts = texts.iter().flatten().map(|text| split_zone(text));
+        parts.any(|(period, zone)| is_period(period) && zone.is_some_and(|name| zone_named(name).is_ok()))
+    }
 }
 
 /// The notation of RFC 9557.

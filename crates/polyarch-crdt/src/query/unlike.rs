@@ -1,12 +1,27 @@
 //! Comparisons whose result says nothing about the values, such as that of a date with other text.
 
 use super::order::{ABSENT, kind};
-use super::{QueryPath, Test};
+use super::{Condition, Operator, QueryPath, Test, is_period};
+use crate::document::Declarations;
 
 /// The beginning of a date, in which 0 is any digit.
 const DATE: &[u8] = b"0000-00-00";
 const YEAR_BYTES: usize = "2026".len();
 const MONTH_BYTES: usize = "2026-03".len();
+
+impl Condition {
+    /// Whether it is a range of text on a path without a type, in which `"100"` is less than `"20"`. The text of an ISO
+    /// date has the order of its days, so such a bound does not count.
+    pub fn orders_untyped_text(&self, declarations: &Declarations) -> bool {
+        let is_range =
+            matches!(self.operator, Operator::Less | Operator::AtMost | Operator::Greater | Operator::AtLeast);
+        let Some(bound) = self.value.as_deref().and_then(|json| serde_json::from_slice::<String>(json).ok()) else {
+            return false;
+        };
+        let is_date = bound.len() >= MONTH_BYTES && is_period(bound.get(..DATE.len()).unwrap_or(&bound));
+        is_range && !is_date && declarations.type_of(&self.path).is_none()
+    }
+}
 
 impl Test {
     /// Whether it compares the value that has this key with one of another type or meaning.
@@ -109,6 +124,28 @@ mod tests {
             ("m", "ada", false),
         ] {
             assert_eq!(result(None, Operator::Less, &json!(operand), &json!(value)), (true, is_unlike), "{value}");
+        }
+    }
+
+    #[test]
+    fn a_range_of_text_has_no_order_without_a_type_unless_its_bound_is_an_iso_date() {
+        let mut typed = Declarations::NONE;
+        typed.types = [("/a".parse().unwrap(), ValueType::String)].into_iter().collect();
+        for (bound, is_unordered) in [
+            (json!("20,00"), true),
+            (json!("8001"), true),
+            (json!("m"), true),
+            (json!("2026-3-1"), true),
+            (json!("01.03.2026"), true),
+            (json!("2026-03"), false),
+            (json!("2026-03-01"), false),
+            (json!("2026-03-01T09:30:00Z"), false),
+            (json!(20), false),
+        ] {
+            let range = Condition::new("/a", Operator::Less, &bound);
+            assert_eq!(range.orders_untyped_text(&Declarations::NONE), is_unordered, "{bound}");
+            assert!(!range.orders_untyped_text(&typed), "{bound}");
+            assert!(!Condition::new("/a", Operator::Equal, &bound).orders_untyped_text(&Declarations::NONE), "{bound}");
         }
     }
 

@@ -6,6 +6,7 @@ mod support;
 mod allocation;
 mod applied_set;
 mod base;
+mod conditions;
 mod counters;
 mod documents;
 mod expiry;

@@ -106,6 +106,16 @@ export function unescapedName(part) {
     return part.replaceAll('~1', '/').replaceAll('~0', '~');
 }
 
+/** @param {string} text */
+export function isJson(text) {
+    try {
+        JSON.parse(text);
+        return true;
+    } catch {
+        return false;
+    }
+}
+
 /** @param {string} name */
 function escapedName(name) {
     return name.replaceAll('~', '~0').replaceAll('/', '~1');
@@ -116,12 +126,7 @@ function escapedName(name) {
  * @param {string} text
  */
 function tokenize(text, lengthMax = LENGTH_MAX) {
-    if (text.length > lengthMax) return null;
-    try {
-        JSON.parse(text);
-    } catch {
-        return null;
-    }
+    if (text.length > lengthMax || !isJson(text)) return null;
     let depth = 0;
     const tokens = Array.from(text.matchAll(TOKEN), ([token]) => {
         depth += Number('{['.includes(token)) - Number('}]'.includes(token));

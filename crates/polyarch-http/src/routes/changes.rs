@@ -65,7 +65,7 @@ pub(super) fn router() -> OpenApiRouter {
         ("keyspace" = String, Query, description = "The keyspace's name or id."),
         ("prefix" = Option<String>, Query, description = "Only keys that begin with these bytes."),
         ("state" = Option<bool>, Query, description = "Send the current keys and their later values instead of writes."),
-        ("where" = Option<String>, Query, description = "With `state`: only documents that match this JSON array of conditions, as in a query."),
+        ("where" = Option<String>, Query, description = "With `state`: only documents that match these conditions, which are a JSON array or a text, as in a query."),
         ("defaults" = Option<String>, Query, description = "With `where`: a JSON object, as in a query."),
         ("key" = Option<String>, Query, description = "With `state`: only this key."),
         ("limit" = Option<u32>, Query, description = "With `state`: only this many of the first documents, up to 1,000."),

@@ -2,6 +2,7 @@
 
 mod changes;
 mod cluster;
+mod conditions;
 mod conflicts;
 mod controls;
 mod declarations;

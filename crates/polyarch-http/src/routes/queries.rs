@@ -5,13 +5,14 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use polyarch_model::client::{RequestV3, ResponseV3, StateOptions};
-use polyarch_model::query::{Condition, Operator, Query, QueryFault, QueryPage, QueryWarning, ReportRequest, Totals};
-use serde::{Deserialize, Deserializer, Serialize};
+use polyarch_model::query::{Query, QueryFault, QueryPage, QueryWarning, ReportRequest, Totals};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
+use utoipa::{OpenApi, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::conditions::{FilterInput, WhereInput, invalid_query, text_of};
 use super::lean::{Form, Items};
 use super::scans::{self, ListedKey};
 use super::{Reply, edits, json, json_text};
@@ -19,86 +20,16 @@ use crate::call::{Call, invalid};
 use crate::json::{ReportRowObject, TotalObject};
 use crate::problem::Problem;
 
+/// The schema of `where` refers to this one only by its name.
+#[derive(OpenApi)]
+#[openapi(components(schemas(FilterInput)))]
+struct ConditionSchemas;
+
 pub(super) fn router() -> OpenApiRouter {
-    OpenApiRouter::new()
+    OpenApiRouter::with_openapi(ConditionSchemas::openapi())
         .routes(routes!(find_documents))
         .routes(routes!(total_documents))
         .routes(routes!(report_documents))
-}
-
-/// A condition on a document. With a `*` in its path, it holds if it holds for any of the values.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct FilterInput {
-    /// A JSON Pointer, in which `*` stands for any element or member. That of `any` is empty.
-    #[schema(example = "/customer")]
-    path: String,
-    #[serde(default)]
-    op: OperatorInput,
-    /// Any JSON value, including null. `in` and `nin` take an array, and `prefix` and `contains` a string. `exists`, `absent`
-    /// and `mistyped` take none. `any` takes arrays of conditions, of which one must hold completely. `element` takes
-    /// conditions on one element of an array, with paths that begin at that element.
-    #[serde(default, deserialize_with = "present")]
-    #[schema(value_type = Value, required = false)]
-    value: Option<Box<RawValue>>,
-}
-
-/// Comparisons hold within one type, except that `ne` holds for any other value.
-#[derive(Default, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-enum OperatorInput {
-    #[default]
-    Eq,
-    Ne,
-    Lt,
-    Lte,
-    Gt,
-    Gte,
-    In,
-    Prefix,
-    Exists,
-    Absent,
-    Mistyped,
-    Nin,
-    Contains,
-    Any,
-    Element,
-}
-
-/// Reads null as a value.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::deserialize(deserializer).map(Some)
-}
-
-impl From<FilterInput> for Condition {
-    fn from(FilterInput { path, op, value }: FilterInput) -> Self {
-        let operator = match op {
-            OperatorInput::Eq => Operator::Equal,
-            OperatorInput::Ne => Operator::NotEqual,
-            OperatorInput::Lt => Operator::Less,
-            OperatorInput::Lte => Operator::AtMost,
-            OperatorInput::Gt => Operator::Greater,
-            OperatorInput::Gte => Operator::AtLeast,
-            OperatorInput::In => Operator::OneOf,
-            OperatorInput::Prefix => Operator::StartsWith,
-            OperatorInput::Exists => Operator::Exists,
-            OperatorInput::Absent => Operator::Absent,
-            OperatorInput::Mistyped => Operator::Mistyped,
-            OperatorInput::Nin => Operator::NoneOf,
-            OperatorInput::Contains => Operator::Contains,
-            OperatorInput::Any => Operator::AnyOf,
-            OperatorInput::Element => Operator::Element,
-        };
-        Self::of_text(path, operator, value.as_deref().map(text_of))
-    }
-}
-
-fn invalid_query(problem: Problem) -> Problem {
-    problem.of_query(QueryFault::Invalid)
-}
-
-fn text_of(value: &RawValue) -> Bytes {
-    Bytes::copy_from_slice(value.get().as_bytes())
 }
 
 type DefaultsInput = BTreeMap<String, Box<RawValue>>;
@@ -125,24 +56,15 @@ pub(super) fn state_options(call: &Call) -> Result<StateOptions, Problem> {
     Ok(options)
 }
 
-/// The conditions in the query parameter `where`.
-pub(super) fn conditions(call: &Call) -> Result<Vec<Condition>, Problem> {
-    let Some(text) = call.query_bytes("where") else { return Ok(Vec::new()) };
-    let inputs: Vec<FilterInput> =
-        serde_json::from_slice(&text).map_err(|error| invalid_query(invalid("where", error)))?;
-    Ok(inputs.into_iter().map(Condition::from).collect())
-}
-
 /// Adds the members that select documents to a struct, and `take_query`. serde's `flatten` cannot reject unknown members.
 macro_rules! with_selection {
     (struct $name:ident { $($own:tt)* }) => {
         #[derive(Deserialize, ToSchema)]
         #[serde(deny_unknown_fields)]
         struct $name {
-            /// All of them must hold.
             #[serde(default, rename = "where")]
-            #[schema(max_items = 32)]
-            conditions: Vec<FilterInput>,
+            #[schema(schema_with = WhereInput::schema)]
+            conditions: WhereInput,
             /// By JSON Pointer: the value that conditions and totals use if an object does not have that member.
             #[serde(default)]
             #[schema(value_type = Object)]
@@ -167,7 +89,7 @@ macro_rules! with_selection {
         impl $name {
             fn take_query(&mut self, call: &Call) -> Result<Query, Problem> {
                 let mut query = Query::new(call.keyspace()?);
-                query.conditions = self.conditions.drain(..).map(Condition::from).collect();
+                query.conditions = std::mem::take(&mut self.conditions).into_conditions()?;
                 query.options.defaults = defaults_of(&self.defaults);
                 query.prefix = edits::bytes("prefix", self.prefix.take(), self.prefix_base64.take())
                     .map_err(invalid_query)?

@@ -9,6 +9,7 @@ use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StatePosition, 
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::conditions::WhereInput;
 use super::lean::{Form, Items, has_parameter};
 use super::queries;
 use super::scans::ListedKey;
@@ -58,7 +59,7 @@ impl StateStream {
         let mut request = StateRequest::default();
         request.keyspace = keyspace;
         request.prefix = prefix;
-        request.conditions = queries::conditions(call)?;
+        request.conditions = WhereInput::of_parameter(call)?.into_conditions()?;
         request.options = queries::state_options(call)?;
         if let Some(key) = call.query_bytes("key") {
             if !request.prefix.is_empty() {

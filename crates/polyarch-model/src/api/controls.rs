@@ -95,10 +95,17 @@ pub fn check_guard(name: &str, guard: &Guard, declarations: &Declarations) -> Re
     guard.parse().and_then(|parsed| parsed.check_types(declarations)).map_err(|cause| invalid(&cause))
 }
 
-/// Like [`check_guard`], for one that is not stored yet. It must also be able to apply.
-pub(crate) fn check_new_guard(name: &str, guard: &Guard, declarations: &Declarations) -> Result<(), String> {
+/// Like [`check_guard`], for one that is not among the `stored` settings yet. It must also be clear, and able to apply.
+pub(crate) fn check_new_guard(
+    name: &str,
+    guard: &Guard,
+    stored: &Controls,
+    declarations: &Declarations,
+) -> Result<(), String> {
+    let invalid = |cause: String| format!("guard `{name}`: {cause}");
     check_guard(name, guard, declarations)?;
-    guard.parse()?.check_can_apply(declarations).map_err(|cause| format!("guard `{name}`: {cause}"))
+    guard.check_new_conditions(&Vec::from_iter(stored.guards.values())).map_err(invalid)?;
+    guard.parse()?.check_can_apply(declarations).map_err(invalid)
 }
 
 impl Controls {

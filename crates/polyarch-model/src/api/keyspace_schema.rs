@@ -209,7 +209,7 @@ impl KeyspaceSchema {
         }
         let declarations = self.fields.declarations();
         for (name, guard) in guards.iter().filter(|(name, guard)| before.controls.guards.get(*name) != Some(guard)) {
-            check_new_guard(name, guard, &declarations)?;
+            check_new_guard(name, guard, &before.controls, &declarations)?;
         }
         self.unsupported(name).map_or(Ok(()), |cause| Err(cause.to_owned()))
     }

@@ -3,21 +3,21 @@
 
 use std::cell::RefCell;
 use std::io::{self, IsTerminal};
+use std::path::Path;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::{Controls, Error, Filter, QueryWarning, Session, WarningCause, WriteConcern};
-use polyarch_crdt::query::Parser;
+use polyarch_crdt::query::{Condition, Expression, Operator, Parser};
 use polyarch_transfer::bulk::{Outcome, Run, RunId, Task};
 use serde::Serialize;
 
 use super::declarations::{declarations_of, if_available};
-use super::expression::{Term, absent_paths, filter_of, paths_of};
-use super::probable_lists::{has_match, list_warnings};
+use super::filter::filter_of;
 use super::text::view_of;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
-use crate::terminal::{Output, answer, counted, escaped, note, printable_line, quoted, warn};
+use crate::terminal::{Output, answer, counted, escaped, note, printable_line, quoted, shell_word, warn};
 use crate::times;
 
 /// The most skipped keys that notes name, and that JSON has.
@@ -81,13 +81,26 @@ pub(super) async fn new_run(session: Session, keyspace: &str, task: Task) -> Res
 }
 
 /// Limits a run to the documents that match conditions.
-pub(super) async fn select(run: &mut Run, conditions: &[Term]) -> Result<(), Failure> {
-    run.filter = filter_of(conditions)?;
-    run.condition_paths = paths_of(conditions);
+pub(super) async fn select(run: &mut Run, conditions: &Expression) -> Result<(), Failure> {
+    run.filter = filter_of(conditions.conditions());
+    run.condition_paths = conditions.comparisons().iter().map(|one| one.path.clone()).collect();
     let declarations = declarations_of(&run.session, &run.keyspace).await?;
     let checked = Parser::new(&declarations, &[]).and_then(|mut parser| parser.filter(run.filter.conditions()));
     run.checked = checked.map_err(|error| Error::Refused(error.into()))?;
-    Ok(())
+    match conditions.comparisons().into_iter().find(|one| one.orders_untyped_text(&declarations)) {
+        Some(range) => Err(needs_type(&run.keyspace, &range.path)),
+        None => Ok(()),
+    }
+}
+
+fn needs_type(keyspace: &str, path: &str) -> Failure {
+    let setting = shell_word(Path::new(&format!("{path}=number")));
+    let cause = format!("the range of `{path}` would order text by its characters, so that 100 is less than 20");
+    let remedy = format!(
+        "write a number as 20.5 and a date as 2026-03-01, or declare the type with `polyarch keyspace type {keyspace} \
+         {setting}`; the type string has the order of characters"
+    );
+    Failure::usage(printable_line(&cause)).after("nothing was changed").hint(printable_line(&remedy))
 }
 
 pub(super) fn note_undo(id: RunId, effect: &str) {
@@ -126,7 +139,7 @@ impl BulkOptions {
     }
 
     /// Counts and checks the selection. If it `shows`, it also makes a pass that writes nothing, and prints some values.
-    pub(super) async fn plan(self, run: &Run, conditions: &[Term], shows: bool) -> Result<Plan, Failure> {
+    pub(super) async fn plan(self, run: &Run, conditions: &Expression, shows: bool) -> Result<Plan, Failure> {
         let (total, has_warnings) = self.count(run, conditions).await?;
         let needs_flag = self.yes && !self.dry_run && !self.allow_unlike;
         // Otherwise a person sees the warning, and decides.
@@ -156,7 +169,7 @@ impl BulkOptions {
     }
 
     /// Returns the number of matching keys, and whether the query has warnings.
-    async fn count(self, run: &Run, conditions: &[Term]) -> Result<(u64, bool), Failure> {
+    async fn count(self, run: &Run, conditions: &Expression) -> Result<(u64, bool), Failure> {
         if let Task::Prune(omitted) = &run.task {
             return Ok((omitted.count(), false));
         }
@@ -164,21 +177,19 @@ impl BulkOptions {
         let count = query.count().await?;
         let warnings = &query.plan().warnings;
         warnings.iter().for_each(|warning| warn(&warning.message(&run.keyspace)));
+        let comparisons = conditions.comparisons();
         let selects_all = |warning: &QueryWarning| {
-            warning.cause == WarningCause::MissingPath && conditions.iter().any(|term| term.negates(&warning.path))
+            let negates = |one: &&Condition| {
+                one.path == warning.path && matches!(one.operator, Operator::NotEqual | Operator::NoneOf)
+            };
+            warning.cause == WarningCause::MissingPath && comparisons.iter().any(negates)
         };
         // An update can test the marker that it is about to write.
         let deletes = !matches!(run.task, Task::Update(_)) && count > 0;
         let mut is_suspect = deletes && warnings.iter().any(selects_all);
-        for path in absent_paths(conditions).iter().filter(|_| deletes) {
-            if !has_match(&run.session, &run.keyspace, Filter::new().exists(path)).await? {
+        for Condition { path, .. } in comparisons.iter().filter(|one| deletes && one.operator == Operator::Absent) {
+            if run.session.find(&run.keyspace, Filter::new().exists(path)).limit(1).next().await?.is_none() {
                 warn(&QueryWarning::new(path, WarningCause::MissingPath, count).message(&run.keyspace));
-                is_suspect = true;
-            }
-        }
-        if count > 0 {
-            for warning in list_warnings(&run.session, &run.keyspace, conditions).await? {
-                warn(&warning);
                 is_suspect = true;
             }
         }
@@ -195,7 +206,7 @@ impl BulkOptions {
     pub(super) async fn execute(
         self,
         run: &Run,
-        conditions: &[Term],
+        conditions: &Expression,
         prepare: impl AsyncFnOnce() -> Result<(), Failure>,
     ) -> Result<Report, Failure> {
         let mut signals = StopSignals::listen()?.and_hang_up()?;

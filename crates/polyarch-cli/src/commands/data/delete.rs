@@ -9,7 +9,7 @@ use polyarch_transfer::bulk::Task;
 
 use super::bulk::{BulkOptions, new_run, select};
 use super::conditions::ConditionArguments;
-use super::expression::{Term, filter_of};
+use super::filter::{Argument, expression_of, parse_argument};
 use super::record::{Seen, not_empty};
 use super::text::kind_of;
 use super::write_flags::WriteArguments;
@@ -55,9 +55,9 @@ pub(crate) struct Delete {
     #[arg(conflicts_with_all = KEY_ARGUMENTS)]
     prefix: Option<OsString>,
     /// Delete the documents that match these conditions, and any --prefix
-    #[arg(long = "where", value_name = "CONDITION", num_args = 1.., value_parser = Term::parse)]
+    #[arg(long = "where", value_name = "CONDITION", num_args = 1.., value_parser = parse_argument)]
     #[arg(conflicts_with_all = KEY_ARGUMENTS)]
-    filter: Vec<Term>,
+    filter: Vec<Argument>,
     /// List the keys that --where would delete, and change nothing
     #[arg(long, requires = "filter", conflicts_with_all = KEY_ARGUMENTS)]
     dry_run: bool,
@@ -105,13 +105,13 @@ impl Delete {
     }
 
     fn delete_matches(&self, mut connection: ConnectionArguments) -> Result<(), Failure> {
-        filter_of(&self.filter).map(drop)?;
+        let conditions = expression_of(&self.filter)?;
         let concern = connection.take_write_concern();
         connection.run(async |connection| {
             let mut run = new_run(self.write.session(&connection.bulk_client())?, &self.keyspace, Task::Delete).await?;
-            select(&mut run, &self.filter).await?;
+            select(&mut run, &conditions).await?;
             run.prefix = self.prefix.as_deref().unwrap_or_default().as_bytes().to_vec().into();
-            let report = self.options().execute(&run, &self.filter, async || Ok(())).await?;
+            let report = self.options().execute(&run, &conditions, async || Ok(())).await?;
             self.options().conclude(&run, &report, concern).await
         })
     }

@@ -10,7 +10,6 @@ pub(crate) mod declarations;
 pub(crate) mod delete;
 pub(crate) mod document;
 pub(crate) mod expiry;
-mod expression;
 mod filter;
 pub(crate) mod find;
 mod forms;
@@ -26,7 +25,7 @@ pub(crate) mod merge;
 #[cfg(feature = "mirror")]
 pub(crate) mod mirror;
 mod open_conflicts;
-mod probable_lists;
+mod order;
 pub(crate) mod ranges;
 mod read_flags;
 pub(crate) mod record;

@@ -7,13 +7,13 @@ use std::path::Path;
 use clap::{ArgGroup, Args};
 use polyarch_client::{FieldRule, Filter};
 use polyarch_crdt::document::{self, UnknownType};
+use polyarch_crdt::query::{json_or_string, split_quoted_path};
 use polyarch_transfer::bulk::{Existing, Operation, Run, Task, Update};
 use serde_json::Value;
 
 use super::bulk::{BulkOptions, RUN_UNDO, new_run, select};
 use super::declarations::{declarations_of, if_available};
-use super::expression::{Term, ZONE_HINT, filter_of};
-use super::filter::{json_or_string, parse_path, split_quoted_path};
+use super::filter::{Argument, ZONE_HINT, expression_of, parse_argument, parse_path};
 use super::spelling::SpellingArguments;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
@@ -36,7 +36,10 @@ guards, write permission, or whether an owner or the deciding member responds.
 
 --yes needs --allow-unlike if a condition selects a document by comparing unlike values: /id!=1 matches \"1\", and \
 '/paid<2026-01-01' matches \"01/03/2027\" unless the path has a type. A delete also needs it for `absent` or `none-of` on a path that \
-no document has. Both commands need it if a `none-of` is empty, or a value looks like a list without commas.
+no document has.
+
+A range of text, such as '/name<m', needs a declared type, because 100 is less than 20 as text. Its bound can be an ISO \
+date without one.
 
 A run is not atomic. You can repeat it, and a finished document is not written again. If a document changes on the \
 node between the read and the write, the command reads it and checks the conditions again.
@@ -78,8 +81,8 @@ pub(crate) struct UpdateCommand {
     /// Name or id of a keyspace of the kind doc
     keyspace: String,
     /// Such as /customer=ada or '/total>=100' [default: all documents]
-    #[arg(value_name = "CONDITION", value_parser = Term::parse)]
-    conditions: Vec<Term>,
+    #[arg(value_name = "CONDITION", value_parser = parse_argument)]
+    conditions: Vec<Argument>,
     /// Only keys that start with this prefix
     #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
     prefix: OsString,
@@ -125,7 +128,7 @@ impl UpdateCommand {
     }
 
     pub(crate) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {
-        filter_of(&self.conditions).map(drop)?;
+        let conditions = expression_of(&self.conditions)?;
         if self.spelling.typing().times.zone.is_some() {
             if self.convert.is_empty() {
                 return Err(Failure::usage("--zone applies only to --convert; nothing was changed").hint(ZONE_HINT));
@@ -159,7 +162,7 @@ impl UpdateCommand {
             let moves_elements = update.moves_elements();
             let forms = update.new_forms.clone();
             let mut run = new_run(session, &self.keyspace, Task::Update(Box::new(update))).await?;
-            select(&mut run, &self.conditions).await?;
+            select(&mut run, &conditions).await?;
             if let (Task::Update(update), false) = (&mut run.task, self.all_elements) {
                 update.elements = run.checked.clone();
             }
@@ -179,7 +182,7 @@ impl UpdateCommand {
                 }
                 Ok(())
             };
-            let mut report = self.options.execute(&run, &self.conditions, declare).await?;
+            let mut report = self.options.execute(&run, &conditions, declare).await?;
             if !self.rename.is_empty() && !self.options.dry_run {
                 report.remaining = Some(self.count_remaining(&run).await?);
             }

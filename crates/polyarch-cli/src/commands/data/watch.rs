@@ -9,12 +9,12 @@ use futures_util::{Stream, StreamExt};
 use polyarch_client::{Cursor, Error, Session, StateCursor, Watch, WatchEvent, WriteEvent};
 use polyarch_http::json::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor};
 
-use super::expression::{OrderArguments, Term, filter_of};
-use super::probable_lists::list_warnings;
+use super::filter::{Argument, expression_of, filter_of, parse_argument};
+use super::order::OrderArguments;
 use super::state;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
-use crate::terminal::{Output, escaped, note, warn};
+use crate::terminal::{Output, escaped, note};
 
 /// The pause after a transient error, which a short `--timeout` would otherwise repeat in a tight loop.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -66,8 +66,8 @@ pub(crate) struct WatchCommand {
     #[arg(long)]
     state: bool,
     /// With --state: only documents that match this condition of `polyarch find`; others are `gone`. Can be repeated
-    #[arg(long = "where", value_name = "CONDITION", requires = "state", value_parser = Term::parse)]
-    conditions: Vec<Term>,
+    #[arg(long = "where", value_name = "CONDITION", requires = "state", value_parser = parse_argument)]
+    conditions: Vec<Argument>,
     /// With --state: only this key
     #[arg(long, requires = "state", conflicts_with_all = ["prefix", "conditions", "order"], allow_negative_numbers = true)]
     key: Option<OsString>,
@@ -118,7 +118,7 @@ impl WatchCommand {
             Some(After::Changes(_)) => return Err(Failure::usage("the cursor is of changes; omit --state or --after")),
             None => None,
         };
-        let filter = filter_of(&self.conditions)?;
+        let filter = filter_of(expression_of(&self.conditions)?.conditions());
         let watch = if let Some(key) = &self.key {
             session.watch_key(&self.keyspace, key.as_bytes()).await?
         } else if self.order.is_given() {
@@ -126,10 +126,6 @@ impl WatchCommand {
         } else {
             session.watch_matching(&self.keyspace, self.prefix(), filter, cursor).await?
         };
-        // The watch has started, so an error here must not end it.
-        for warning in list_warnings(session, &self.keyspace, &self.conditions).await.unwrap_or_default() {
-            warn(&warning);
-        }
         note(&format!("watching the state of `{}`", self.keyspace));
         follow(watch, if self.json { state::print_json } else { state::print_text }).await
     }

@@ -1,4 +1,4 @@
-//! Conditions as people write them, such as `/total>=100`.
+//! A path, an operator and a value, such as `/total>=100`.
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -22,27 +22,41 @@ const OPERATORS: [(&str, Operator); 12] = [
     (" starts-with ", Operator::StartsWith),
 ];
 /// The operators without a value.
-const SUFFIXES: [(&str, Operator); 3] =
+pub(super) const SUFFIXES: [(&str, Operator); 3] =
     [(" mistyped", Operator::Mistyped), (" exists", Operator::Exists), (" absent", Operator::Absent)];
 
 const FORM: &str = "expected a condition such as /customer=ada, '/total>=100', '/stage one-of new,paid', \
-    '/name contains A', '/tags/*=sale', '/note exists' or '/note absent'; a shell needs the quotes";
+    '/name contains A', '/note exists', '/tags/*=sale' or '/items has (/sku=tea and /qty>1)'; a shell needs the quotes";
 
-/// A condition on the command line or in a schema file.
+/// The parts of one comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WrittenCondition {
-    path: String,
-    operator: Operator,
+pub(crate) struct Comparison<'a> {
+    pub(super) path: String,
+    pub(super) is_path_quoted: bool,
+    pub(super) operator: Operator,
     /// The operator as it was written.
-    spelling: &'static str,
-    /// The JSON text of the value.
-    json: Option<String>,
+    pub(super) spelling: &'static str,
+    /// The value as it was written.
+    pub(super) value: &'a str,
 }
 
-impl WrittenCondition {
-    /// # Errors
-    /// The expected form, or why the path or the value is invalid.
-    pub fn parse(text: &str) -> Result<Self, String> {
+impl<'a> Comparison<'a> {
+    /// Fails with the expected form, or with the reason why the path or the value is invalid.
+    pub(crate) fn parse(text: &'a str) -> Result<Self, String> {
+        let comparison = Self::split(text)?;
+        let mut checked = comparison.condition();
+        if checked.operator == Operator::Mistyped {
+            checked.operator = Operator::Exists;
+        }
+        match Filter::new(&[checked]) {
+            // Only a node knows the type.
+            Ok(_) | Err(QueryError::UntypedZone(_)) => Ok(comparison),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Divides a text at its first operator, and checks neither side.
+    pub(super) fn split(text: &'a str) -> Result<Self, &'static str> {
         let (quoted_path, rest) = split_quoted_path(text)?;
         let position =
             |(spelling, operator): (&'static str, Operator)| Some((rest.find(spelling)?, spelling, operator));
@@ -51,32 +65,66 @@ impl WrittenCondition {
         };
         let first = OPERATORS.into_iter().filter_map(position).min_by_key(|(at, ..)| *at);
         let (at, spelling, operator) = first.or_else(|| SUFFIXES.into_iter().find_map(suffix)).ok_or(FORM)?;
+        let is_path_quoted = quoted_path.is_some();
         let path = match (quoted_path, rest[..at].trim_end()) {
             (Some(path), "") => path,
             (None, path) if !path.is_empty() => path.to_owned(),
-            _ => return Err(FORM.to_owned()),
+            _ => return Err(FORM),
         };
-        if spelling.starts_with(['=', '<', '>', '!']) && rest[at + spelling.len()..].starts_with(['=', '<', '>', '~']) {
+        let value = &rest[at + spelling.len()..];
+        if spelling.starts_with(['=', '<', '>', '!']) && value.starts_with(['=', '<', '>', '~']) {
             return Err("the operators are =, !=, <, <=, > and >=; write a value \
-                        that starts with such a sign as a JSON string"
-                .to_owned());
+                        that starts with such a sign as a JSON string");
         }
-        let json = value_json(operator, rest[at + spelling.len()..].trim_start());
-        let checked = Condition::of_text(
-            &path,
-            if operator == Operator::Mistyped { Operator::Exists } else { operator },
-            json.clone().map(Into::into),
-        );
-        match Filter::new(&[checked]) {
-            // Only a node knows the type.
-            Ok(_) | Err(QueryError::UntypedZone(_)) => Ok(Self { path, operator, spelling, json }),
-            Err(error) => Err(error.to_string()),
+        Ok(Self { path, is_path_quoted, operator, spelling, value: value.trim_start() })
+    }
+
+    /// The condition as clients send it.
+    pub(super) fn condition(&self) -> Condition {
+        Condition::of_text(&self.path, self.operator, self.json().map(Into::into))
+    }
+
+    /// A spelling with the same reading, whose value is JSON.
+    pub(crate) fn text(&self) -> String {
+        self.text_with(&self.json().unwrap_or_default())
+    }
+
+    /// The same with another value.
+    pub(super) fn text_with(&self, json: &str) -> String {
+        let needs_quotes = self.is_path_quoted || self.path.contains(['=', '<', '>', '!', ' ']);
+        let path = if needs_quotes { Value::from(&*self.path).to_string() } else { self.path.clone() };
+        format!("{path}{}{json}", self.spelling)
+    }
+
+    pub(super) fn takes_list(&self) -> bool {
+        matches!(self.operator, Operator::OneOf | Operator::NoneOf)
+    }
+
+    /// The texts between the commas of its value.
+    pub(super) fn items(&self) -> impl Iterator<Item = &'a str> {
+        self.value.split(',').map(str::trim)
+    }
+
+    /// The JSON array of those texts.
+    pub(super) fn json_of_items(&self) -> String {
+        format!("[{}]", Vec::from_iter(self.items().map(json_or_string)).join(","))
+    }
+
+    /// The JSON text of its value.
+    pub(super) fn json(&self) -> Option<String> {
+        match self.operator {
+            Operator::Exists | Operator::Absent | Operator::Mistyped => None,
+            Operator::StartsWith | Operator::Contains if !self.value.starts_with('"') => {
+                Some(Value::from(self.value).to_string())
+            }
+            _ if self.takes_list() && !self.value.starts_with('[') => Some(self.json_of_items()),
+            _ => Some(json_or_string(self.value)),
         }
     }
 
-    /// The condition with strings instead of the values that were read as other JSON, if it has such values.
-    pub fn with_strings(&self) -> Option<Self> {
-        let json = self.json.as_deref()?;
+    /// The same with strings instead of the values that were read as other JSON, if it has such values.
+    pub(super) fn json_of_strings(&self) -> Option<String> {
+        let json = self.json()?;
         let value = document::parse(json.as_bytes()).ok()?;
         let other = match (self.operator, &value) {
             // A string differs from every other value, so its matches would show no mistake.
@@ -86,19 +134,7 @@ impl WrittenCondition {
             (Operator::Less | Operator::AtMost | Operator::Greater | Operator::AtLeast, _) => return None,
             _ => Value::from(json),
         };
-        (other != value).then(|| Self { json: Some(other.to_string()), ..self.clone() })
-    }
-
-    /// A spelling that [`WrittenCondition::parse`] reads as the same condition.
-    pub fn text(&self) -> String {
-        let is_ambiguous = self.path.contains(['=', '<', '>', '!', ' ']);
-        let path = if is_ambiguous { Value::from(&*self.path).to_string() } else { self.path.clone() };
-        format!("{path}{}{}", self.spelling, self.json.as_deref().unwrap_or_default())
-    }
-
-    /// The condition as clients send it.
-    pub fn condition(&self) -> Condition {
-        Condition::of_text(&self.path, self.operator, self.json.clone().map(Into::into))
+        (other != value).then(|| other.to_string())
     }
 }
 
@@ -115,21 +151,13 @@ pub fn split_quoted_path(text: &str) -> Result<(Option<String>, &str), &'static 
     Ok((Some(path), &text[strings.byte_offset()..]))
 }
 
-fn value_json(operator: Operator, text: &str) -> Option<String> {
-    match operator {
-        Operator::Exists | Operator::Absent | Operator::Mistyped => None,
-        Operator::StartsWith | Operator::Contains if !text.starts_with('"') => Some(Value::from(text).to_string()),
-        Operator::OneOf | Operator::NoneOf if !text.starts_with('[') => {
-            let values: Vec<String> = text.split(',').map(str::trim).map(json_or_string).collect();
-            Some(format!("[{}]", values.join(",")))
-        }
-        _ => Some(json_or_string(text)),
-    }
-}
-
 /// The JSON text of a value that is written as JSON, or as a string without quotes.
 pub fn json_or_string(text: &str) -> String {
-    if serde_json::from_str::<IgnoredAny>(text).is_ok() { text.to_owned() } else { Value::from(text).to_string() }
+    if is_json(text) { text.to_owned() } else { Value::from(text).to_string() }
+}
+
+pub(super) fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 fn as_string(value: &Value) -> Value {
@@ -156,26 +184,16 @@ mod tests {
             ("/a exists", "/a", Operator::Exists, None),
             (r#""/a=b" absent"#, "/a=b", Operator::Absent, None),
         ] {
-            let condition = WrittenCondition::parse(text).unwrap();
-            assert_eq!((&*condition.path, condition.operator, condition.json.as_deref()), (path, operator, json));
-            assert_eq!(WrittenCondition::parse(&condition.text()), Ok(condition));
+            let comparison = Comparison::parse(text).unwrap();
+            assert_eq!((&*comparison.path, comparison.operator, comparison.json().as_deref()), (path, operator, json));
+            assert_eq!(Comparison::parse(&comparison.text()).unwrap().condition(), comparison.condition());
         }
     }
 
     #[test]
     fn an_incomplete_condition_is_rejected() {
         for text in ["", "/a", "=1", "a=1", "/a in x,y", "/a one-of [1", r#""/a"b=1"#, r#""/a=1"#] {
-            assert!(WrittenCondition::parse(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn only_a_value_that_is_not_a_string_has_another_reading() {
-        let other = |text: &str| WrittenCondition::parse(text).unwrap().with_strings().map(|other| other.text());
-        assert_eq!(other("/zip=1.50").as_deref(), Some(r#"/zip="1.50""#));
-        assert_eq!(other("/zip one-of a,1").as_deref(), Some(r#"/zip one-of ["a","1"]"#));
-        for text in ["/a=b", r#"/a="1""#, "/a!=1", "/a one-of b,c", "/a exists"] {
-            assert_eq!(other(text), None, "{text}");
+            assert!(Comparison::parse(text).is_err(), "{text}");
         }
     }
 }

@@ -6,7 +6,6 @@
  * @property {string} sort A JSON Pointer, or '' for the order of the keys.
  * @property {boolean} reverse
  */
-import { conditionsJson } from '../../lib/conditions.js';
 import { h } from '../../lib/dom.js';
 import { button, form, input, messageDialog } from '../../widgets/controls.js';
 import { hint } from '../../widgets/layout.js';
@@ -15,11 +14,12 @@ const EXAMPLES = [
     ['/customer=ada', 'equals'],
     ['/stage!=sent', 'exists and differs'],
     ['/total>=100', 'also >, < and <='],
-    ['/name^=Ad', 'starts with'],
-    ['/stage@=["new","paid"]', 'is one of'],
-    ['/phone', 'exists'],
-    ['!/phone', 'is absent'],
+    ['/name starts-with Ad', 'also contains'],
+    ['/stage one-of new,paid', 'also none-of'],
+    ['/phone exists', 'also absent'],
     ['/items/*/qty>1', 'in any element'],
+    ['/items has (/sku=tea /qty>1)', 'in one element'],
+    ['/stage=new or /total>100', 'either holds'],
 ];
 
 /** @type {(params: URLSearchParams) => Query} */
@@ -41,15 +41,14 @@ export function isActive({ where, sort, reverse }) {
 }
 
 /**
- * The JSON text of a request for documents or totals. Throws if the filter is invalid.
+ * The JSON text of a request for documents or totals. Inside parentheses, the node also divides conditions at spaces.
  * @type {(where: string, prefix: string, members: object) => string}
  */
 export function queryBody(where, prefix, members) {
-    const others = JSON.stringify({ prefix_base64: btoa(prefix), ...members });
-    return `{"where":${conditionsJson(where)},${others.slice(1)}`;
+    return JSON.stringify({ where: where === '' ? [] : `(${where})`, prefix_base64: btoa(prefix), ...members });
 }
 
-/** @param {(where: string) => unknown} apply Receives only a valid filter. */
+/** @param {(where: string) => unknown} apply */
 export function filterForm(apply) {
     const placeholder = 'Conditions, such as /customer=ada /total>=100';
     const text = input({ type: 'search', placeholder, 'aria-label': 'Conditions' });
@@ -60,7 +59,6 @@ export function filterForm(apply) {
     text.addEventListener('search', () => text.value === '' && element.requestSubmit());
 
     function submit() {
-        conditionsJson(text.value);
         apply(text.value.trim());
     }
     /** @param {string} where */
@@ -76,6 +74,6 @@ function showHelp() {
     messageDialog('Conditions',
         h('p', {}, 'Separate conditions with spaces. A document is listed if all of them hold.'),
         h('dl', { class: 'fields examples' }, examples),
-        hint('A value is JSON if it parses, and otherwise a string. Use quotes for a string with spaces, ',
-            'or one that looks like a number: ', h('code', {}, '/zip="01067"'), '.'));
+        hint('A value is JSON if it parses, and otherwise a string. Use double quotes for a string that is ',
+            'empty, has punctuation or looks like a number: ', h('code', {}, '/zip="01067"'), '.'));
 }

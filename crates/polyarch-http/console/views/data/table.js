@@ -4,10 +4,9 @@
 /** @import { Row } from './rows.js' */
 /** @import { Preview } from './previews.js' */
 import { overlap } from '../../lib/changes.js';
-import { isJson } from '../../lib/conditions.js';
 import { h } from '../../lib/dom.js';
 import { counted, lengthText, shortened, visible } from '../../lib/format.js';
-import { children, parts, unescapedName } from '../../lib/json.js';
+import { children, isJson, parts, unescapedName } from '../../lib/json.js';
 import { badge, hint } from '../../widgets/layout.js';
 import { deadlineText } from './rows.js';
 

@@ -1,5 +1,6 @@
 //! A guard that protects nothing is rejected, or has a warning.
 
+use polyarch_protocol::catalog::{KeyspaceKind, KeyspaceSchema};
 use polyarch_protocol::controls::Guard;
 use serde_json::json;
 
@@ -16,7 +17,7 @@ fn warnings(definition: &Value) -> Vec<String> {
 }
 
 #[test]
-fn a_new_guard_that_can_never_apply_is_rejected() {
+fn a_new_guard_that_is_ambiguous_or_can_never_apply_is_rejected() {
     for (definition, cause) in [
         (json!({"when": ["/stage=paid", "/stage=shipped"]}), "no value meets"),
         (json!({"when": ["/a exists and /a absent"]}), "no value meets"),
@@ -24,6 +25,10 @@ fn a_new_guard_that_can_never_apply_is_rejected() {
         (json!({"when": ["/a one-of []"]}), "no value meets"),
         (json!({"when": ["/l has (/n=1 /n!=1)"]}), "no value meets"),
         (json!({"when": ["/l has /n>1"]}), "condition on an element"),
+        (json!({"when": ["/stage='paid'"]}), "quotation mark"),
+        (json!({"when": ["/stage=paid && /total>0"]}), "several conditions"),
+        (json!({"becomes": ["/by!=$sub"]}), "ambiguous"),
+        (json!({"becomes": ["/stage="]}), "empty value"),
         (json!({"protect": ["/lines/price"]}), "is an array"),
         (json!({"protect": ["/total/net"]}), "has the type number"),
         (json!({"protect": ["/a/b"], "allow": ["/a"]}), "`allow` covers"),
@@ -39,25 +44,24 @@ fn a_new_guard_that_can_never_apply_is_rejected() {
 }
 
 #[test]
+fn a_stored_ambiguous_text_has_a_warning_and_can_stay_in_a_changed_guard() {
+    let guard = |definition: Value| serde_json::from_value::<Guard>(definition).unwrap();
+    let schema = |name: &str, guard: &Guard| {
+        let mut schema = KeyspaceSchema::new(Some(KeyspaceKind::Doc));
+        schema.controls.guards.insert(name.to_owned(), guard.clone());
+        schema
+    };
+    let old = guard(json!({"when": ["/city!=North York"]}));
+    assert!(old.parse().unwrap().warnings(&document::Declarations::NONE)[0].contains(r#"/city!="North York""#));
+    let changed = guard(json!({"when": ["/city!=North York", "/a=1"], "except": ["managers"]}));
+    assert_eq!(schema("renamed", &changed).check("k", &schema("g", &old)), Ok(()));
+    let added = guard(json!({"when": ["/city!=North York", "/town!=South York"]}));
+    assert!(schema("g", &added).check("k", &schema("g", &old)).unwrap_err().contains("South York"));
+}
+
+#[test]
 fn a_probable_mistake_has_a_warning_and_a_deliberate_text_has_none() {
-    let mistaken = [
-        "/stage='paid'",
-        "/stage=paid && /total>0",
-        "/stage=paid /total>0",
-        "/stage=paid or shipped",
-        "/stage=paid,shipped",
-        "/stage one-of ('paid')",
-        "/created<now",
-        "/paid=True",
-        "/by!=$sub",
-        "/net>/limit",
-        "/sku=tea*",
-        "/n>1,000",
-        "/n>20%",
-        "/pay.amount>0",
-        "/items[*]/price>0",
-        "/stage=",
-    ];
+    let mistaken = ["/created<now", "/net>/limit", "/n>1,000", "/n>20%", "/pay.amount>0", "/items[*]/price>0"];
     for condition in mistaken {
         assert_eq!(warnings(&json!({"when": [condition]})).len(), 1, "{condition}");
     }

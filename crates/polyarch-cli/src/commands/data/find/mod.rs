@@ -9,14 +9,14 @@ use std::path::Path;
 use clap::Args;
 use polyarch_client::{Find, GroupTotal, QueryPlan, Record, Session};
 use polyarch_crdt::document;
+use polyarch_crdt::query::Condition;
 use polyarch_http::json::TotalObject;
 use polyarch_transfer::sheet::{DocumentSheet, Style};
 use serde::Serialize;
 
 use self::several::Summed as _;
-use super::expression::{OrderArguments, Paths, Term, ZONE_HINT, filter_of};
-use super::filter::{Condition, parse_path};
-use super::probable_lists::list_warnings;
+use super::filter::{Argument, ZONE_HINT, expression_of, filter_of, parse_argument, parse_path};
+use super::order::{OrderArguments, Paths};
 use super::read_flags::KeyRangeArguments;
 use super::scan::{note_conflicts, print_key, print_record};
 use crate::commands::spinner;
@@ -41,15 +41,21 @@ All conditions must hold. Quote those with <, >, !, * or a space, which a shell 
   '/total mistyped'         its value does not fit the type of `polyarch keyspace type`
 With the type time, a month or a date is that period, in UTC unless it names a zone:
   '/paid=2026-03[Europe/Paris]'
-The argument `or` divides alternatives, and parentheses group conditions:
+`and`, `or` and parentheses join conditions, inside one argument or as arguments of their own. An argument counts as \
+if it were in parentheses, so each of these lines needs /stage=new:
+  /stage=new '/owner=ada or /author=ada'
   /stage=new '(' /owner=ada or /author=ada ')'
-  '/items has' '(' /sku=tea '/qty>1' ')'    both hold for one element
+With `has`, all conditions hold for one element:
+  '/items has (/sku=tea and /qty>1)'
 A path is a JSON Pointer, in which * is any element or field, and a number also selects an element of an array. \
 Write a path that contains an operator as a JSON string.
 
 A value is JSON if it parses, and otherwise a string: /zip=8001 is a number, and '/zip=\"8001\"' is a string. If \
 only the other reading has matches, the command prints a note. If the path has a type, the value is read as that \
 type. A warning names the values that the query could not compare or add.
+
+A value that could be a mistake must be JSON, as in '/note=\"\"' and '/city!=\"North York\"'. Otherwise the command \
+fails, and prints that spelling.
 
 With --csv, the columns have the order of --fields.
 
@@ -116,29 +122,30 @@ struct SelectionArguments {
     /// Name or id of a keyspace of the kind doc
     keyspace: String,
     /// Such as /customer=ada or '/total>=100'
-    #[arg(value_name = "CONDITION", value_parser = Term::parse)]
-    conditions: Vec<Term>,
+    #[arg(value_name = "CONDITION", value_parser = parse_argument)]
+    conditions: Vec<Argument>,
     #[command(flatten)]
     range: KeyRangeArguments,
 }
 
 impl SelectionArguments {
-    fn query(&self, session: &Session, conditions: &[Term]) -> Result<Find, Failure> {
-        let mut find = session.find(&self.keyspace, filter_of(conditions)?).prefix(self.range.prefix.as_bytes());
+    fn query(&self, session: &Session) -> Result<Find, Failure> {
+        Ok(self.query_of(session, expression_of(&self.conditions)?.conditions()))
+    }
+
+    fn query_of(&self, session: &Session, conditions: Vec<Condition>) -> Find {
+        let mut find = session.find(&self.keyspace, filter_of(conditions)).prefix(self.range.prefix.as_bytes());
         if let Some(after) = &self.range.after {
             find = find.start([after.as_bytes(), b"\0"].concat());
         }
         if let Some(before) = &self.range.before {
             find = find.end(before.as_bytes());
         }
-        Ok(find)
+        find
     }
 
-    async fn warnings(&self, session: &Session, plan: &QueryPlan) -> Vec<String> {
-        let mut warnings: Vec<String> = plan.warnings.iter().map(|warning| warning.message(&self.keyspace)).collect();
-        // The result is complete, so an error here must not fail the command.
-        warnings.extend(list_warnings(session, &self.keyspace, &self.conditions).await.unwrap_or_default());
-        warnings
+    fn warnings(&self, plan: &QueryPlan) -> Vec<String> {
+        plan.warnings.iter().map(|warning| warning.message(&self.keyspace)).collect()
     }
 }
 
@@ -186,7 +193,7 @@ impl FindCommand {
             let (client, absences) = Absences::asked_if(has_totals && !is_part, &connection.client).await?;
             let session = self.session.session(&self.read.client(&client))?;
             let mut output = Output::stdout();
-            let find = self.order.apply(self.query(&session, &self.selection.conditions)?);
+            let find = self.order.apply(self.query(&session)?);
             let mut find = find.skip(self.skip.unwrap_or(0)).fields(&Paths::all(&self.fields));
             let (results, has_matches) = if has_totals {
                 let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
@@ -200,7 +207,7 @@ impl FindCommand {
                 self.print_plan(find.plan(), results, &mut output)?;
             }
             output.flush()?;
-            self.selection.warnings(&session, find.plan()).await.iter().for_each(|warning| warn(warning));
+            self.selection.warnings(find.plan()).iter().for_each(|warning| warn(warning));
             absences.warn(&connection.client).await;
             if !has_matches && self.order.limit != Some(0) && self.skip.is_none() {
                 // The result is complete, so an error here must not fail the command.
@@ -210,8 +217,8 @@ impl FindCommand {
         })
     }
 
-    fn query(&self, session: &Session, conditions: &[Term]) -> Result<Find, Failure> {
-        let find = self.selection.query(session, conditions)?;
+    fn query(&self, session: &Session) -> Result<Find, Failure> {
+        let find = self.selection.query(session)?;
         // Only JSON records have contexts.
         Ok(if self.json && !self.keys_only { find } else { find.without_contexts() })
     }
@@ -304,18 +311,9 @@ impl FindCommand {
 
     /// Prints a note if documents match once one value, or each value, is read as a string.
     async fn note_other_reading(&self, session: &Session) -> Result<(), Failure> {
-        let others = self.selection.conditions.iter().enumerate().filter_map(|(at, term)| match term {
-            Term::Condition(one) => Some((at, one.with_strings()?)),
-            _ => None,
-        });
-        let others: Vec<(usize, Condition)> = others.collect();
-        let together = (others.len() > 1).then_some(&others[..]);
-        for changes in others.chunks(1).chain(together) {
-            let mut conditions = self.selection.conditions.clone();
-            changes.iter().for_each(|(at, other)| conditions[*at] = Term::Condition(other.clone()));
-            if self.query(session, &conditions)?.limit(1).next().await?.is_some() {
-                let words: Vec<String> =
-                    changes.iter().map(|(_, other)| shell_word(Path::new(&other.text()))).collect();
+        for reading in expression_of(&self.selection.conditions)?.string_readings() {
+            if self.selection.query_of(session, reading.conditions).limit(1).next().await?.is_some() {
+                let words: Vec<String> = reading.texts.iter().map(|text| shell_word(Path::new(text))).collect();
                 let words = printable_line(&words.join(" "));
                 note(&format!("a value is read as JSON if it parses; documents match with a string: {words}"));
                 break;

@@ -11,8 +11,9 @@ use polyarch_transfer::sheet::{Cell, Style};
 use super::SelectionArguments;
 use super::several::{INCOMPLETE, Summed};
 use crate::commands::data::declarations::declarations_of;
-use crate::commands::data::expression::Paths;
+use crate::commands::data::filter::expression_of;
 use crate::commands::data::open_conflicts::first_open;
+use crate::commands::data::order::Paths;
 use crate::commands::spinner;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::coverage::CoverageArguments;
@@ -105,7 +106,8 @@ pub(crate) struct ReportCommand {
 impl ReportCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         let has_periods = Paths::all(&self.by).iter().any(|path| path.contains(':') && !path.ends_with(":value"));
-        if has_periods && self.zone.is_none() && self.selection.conditions.iter().any(|term| term.has_zone()) {
+        let names_zone = expression_of(&self.selection.conditions)?.comparisons().iter().any(|one| one.names_zone());
+        if has_periods && self.zone.is_none() && names_zone {
             warn("the zone of a condition does not apply to the groups, which are in UTC; pass --zone");
         }
         if connection.selects_several() {
@@ -141,13 +143,13 @@ impl ReportCommand {
         progress: impl FnMut(u64),
     ) -> Result<(Vec<ReportRow>, Vec<String>), Failure> {
         let session = self.session.session(&self.read.client(client))?;
-        let mut find = self.selection.query(&session, &self.selection.conditions)?;
+        let mut find = self.selection.query(&session)?;
         let member = |path: &str| path.split(['/', ':']).nth(1).map(str::to_owned);
         let paths = request.by.iter().chain(request.measures.iter().map(|(_, path)| path));
         let members: Vec<_> = paths.map(|path| member(path)).collect();
         let disputed = first_open(&session, &self.selection.keyspace, |field| members.contains(&member(field))).await;
         let rows = find.report_with_progress(&request.into(), progress).await?;
-        let mut warnings = self.selection.warnings(&session, find.plan()).await;
+        let mut warnings = self.selection.warnings(find.plan());
         if let Some(place) = disputed {
             warnings.push(format!("a report counts the latest value of an open conflict, as in {place}"));
         }

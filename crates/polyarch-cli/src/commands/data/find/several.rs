@@ -92,13 +92,13 @@ impl Summed for FindCommand {
 
     async fn part(&self, client: &Client) -> Result<(Self::Part, Vec<String>), Failure> {
         let session = self.session.session(&self.read.client(client))?;
-        let mut find = self.query(&session, &self.selection.conditions)?;
+        let mut find = self.query(&session)?;
         let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
         let mut group_type = None;
         if let Some(by) = &self.by {
             group_type = declarations_of(client, &self.selection.keyspace).await?.type_of(by);
         }
-        Ok(((group_type, totals), self.selection.warnings(&session, find.plan()).await))
+        Ok(((group_type, totals), self.selection.warnings(find.plan())))
     }
 
     fn add(sum: &mut Sum, name: &PlacementName, (group_type, totals): Self::Part) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{DatabaseArguments, take_patterns};
 use crate::commands::data::bulk::{BulkOptions, Plan, Report, can_ask, is_confirmed, new_run, note_undo, select};
-use crate::commands::data::expression::{Term, filter_of};
+use crate::commands::data::filter::{Argument, expression_of, parse_argument};
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::{Failure, Status};
 use crate::placements::selected;
@@ -48,8 +48,8 @@ pub(crate) struct ArchiveCommand {
     /// Name of a keyspace of the kind doc
     keyspace: String,
     /// As for `find`, such as '/closed<2026-01-01'
-    #[arg(value_name = "CONDITION", value_parser = Term::parse, required = true)]
-    conditions: Vec<Term>,
+    #[arg(value_name = "CONDITION", value_parser = parse_argument, required = true)]
+    conditions: Vec<Argument>,
     #[command(flatten)]
     database: DatabaseArguments,
     #[command(flatten)]
@@ -80,7 +80,7 @@ impl ArchiveCommand {
     }
 
     async fn archive(&self, connection: &Connection, placements: &[Option<PlacementName>]) -> Result<(), Failure> {
-        filter_of(&self.conditions).map(drop)?;
+        expression_of(&self.conditions)?;
         let mut archive = Archive::open(&self.database.database()?, &self.keyspace).await?;
         let mut failed = Vec::new();
         // One placement's failure does not stop the others.
@@ -135,7 +135,7 @@ impl ArchiveCommand {
     async fn new_run(&self, connection: &Connection, placement: Option<&PlacementName>) -> Result<Run, Failure> {
         let session = connection.in_placement(placement).bulk_client().session();
         let mut run = new_run(session, &self.keyspace, Task::Delete).await?;
-        select(&mut run, &self.conditions).await?;
+        select(&mut run, &expression_of(&self.conditions)?).await?;
         run.allows_unlike.set(self.options.allow_unlike || !self.options.yes);
         Ok(run)
     }
@@ -150,7 +150,8 @@ impl ArchiveCommand {
         let run = self.new_run(connection, placement).await?;
         // Standard output has one line for each placement, and no keys.
         let options = BulkOptions { json: true, ..self.options };
-        let Plan { total, report } = options.plan(&run, &self.conditions, options.dry_run || !options.yes).await?;
+        let Plan { total, report } =
+            options.plan(&run, &expression_of(&self.conditions)?, options.dry_run || !options.yes).await?;
         let placement = placement.map(ToString::to_string).unwrap_or_default();
         let skipped = report.map_or(0, |report| report.skipped);
         Ok(Counts { placement, matching: total, skipped, ..Counts::default() })

@@ -10,6 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Error, KeyspaceKind, Refusal, Session};
 use polyarch_crdt::document::unescaped;
+use polyarch_crdt::query::Expression;
 use polyarch_transfer::TransferError;
 use polyarch_transfer::bulk::{Omitted, RunId, RunMarks, Task};
 use polyarch_transfer::from_redis::{self, Address};
@@ -348,7 +349,7 @@ impl Import {
         }
         self.check_is_complete(summary).map_err(|failure| failure.after("--prune has deleted nothing"))?;
         let run = new_run(session, keyspace, Task::Prune(summary.omitted.take().unwrap_or_default())).await?;
-        self.prune_options().execute(&run, &[], async || Ok(())).await
+        self.prune_options().execute(&run, &Expression::default(), async || Ok(())).await
     }
 
     /// A generated key that has another value belongs to another file, so its record is missing.
