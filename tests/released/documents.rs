@@ -61,6 +61,11 @@ fn the_cursors_and_the_context_of_a_client_of_0_8_0_stay_valid() {
 }
 
 #[test]
+fn the_cursors_and_the_context_of_a_client_of_0_9_0_stay_valid() {
+    check_client_state("0.9.0");
+}
+
+#[test]
 fn the_types_and_the_blocked_login_of_0_7_0_still_apply() {
     let cluster = start(&Fixture::unpack("0.7.0", "sled"));
     cluster.at(1, r#"put payments new {"paid":1}"#).exits(3).says("has the type time");
@@ -89,7 +94,16 @@ fn a_rule_follows_its_type_and_an_import_restores_misfits_only_after_the_upgrade
 
 #[test]
 fn the_guards_and_the_groups_of_0_8_0_still_apply() {
-    let cluster = start(&Fixture::unpack("0.8.0", "sled"));
+    check_guards("0.8.0");
+}
+
+#[test]
+fn the_guards_and_the_groups_of_0_9_0_still_apply() {
+    check_guards("0.9.0");
+}
+
+fn check_guards(version: &str) {
+    let cluster = start(&Fixture::unpack(version, "sled"));
     for key in ["checkpointed/paid", "tail/paid"] {
         let patch =
             |user: &str, patch: &str| cluster.at(1, &format!("guard try invoices {key} --as {user} --patch {patch}"));
@@ -102,7 +116,16 @@ fn the_guards_and_the_groups_of_0_8_0_still_apply() {
 
 #[test]
 fn the_history_of_0_8_0_is_continued() {
-    let cluster = start(&Fixture::unpack("0.8.0", "sled"));
+    check_history("0.8.0");
+}
+
+#[test]
+fn the_history_of_0_9_0_is_continued() {
+    check_history("0.9.0");
+}
+
+fn check_history(version: &str) {
+    let cluster = start(&Fixture::unpack(version, "sled"));
     let entries = || cluster.at(1, "history invoices tail/paid --json").ok().json_lines();
     let released = entries();
     cluster.at(1, r#"patch invoices tail/paid {"total":9}"#).ok();
@@ -113,10 +136,19 @@ fn the_history_of_0_8_0_is_continued() {
     cluster.at(1, "put invoice-history forged {}").exits(3).says("is a history");
 }
 
-/// The node may continue the file or build the index. The keys 0, 1 and 9 have changed since the file was written.
 #[test]
 fn the_index_cache_of_0_8_0_leads_to_a_current_index() {
-    let fixture = Fixture::unpack("0.8.0", "sled");
+    check_index_cache("0.8.0");
+}
+
+#[test]
+fn the_index_cache_of_0_9_0_leads_to_a_current_index() {
+    check_index_cache("0.9.0");
+}
+
+/// The node may continue the file or build the index. The keys 0, 1 and 9 have changed since the file was written.
+fn check_index_cache(version: &str) {
+    let fixture = Fixture::unpack(version, "sled");
     assert_eq!(file_names(&fixture.data().join("index-cache")).len(), 1);
     let cluster = start(&fixture);
     let find = |options: &str| cluster.at(1, &format!("find readings /n<3 {options}")).ok();
@@ -134,6 +166,11 @@ fn the_schema_file_of_0_7_0_creates_the_schema_of_its_data_directory() {
 #[test]
 fn the_schema_file_of_0_8_0_creates_the_schema_of_its_data_directory() {
     check_schema_file("0.8.0");
+}
+
+#[test]
+fn the_schema_file_of_0_9_0_creates_the_schema_of_its_data_directory() {
+    check_schema_file("0.9.0");
 }
 
 fn check_schema_file(version: &str) {

@@ -26,6 +26,11 @@ async fn the_directory_the_invitation_and_the_form_of_0_8_0_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_directory_the_invitation_and_the_form_of_0_9_0_work() {
+    check(unpack_released("0.9.0", "embedded").path()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_newest_code_writes_such_a_fixture() {
     let temporary = TempDir::with_prefix("polyarch-test-").unwrap();
     let directory = temporary.path();

@@ -8,6 +8,7 @@
 //! 0.5.0, it has a rule in Lua, a data directory has an audit trail, and `chain` has a backup with two increments.
 //! Since 0.6.0, the keyspace `shop` has declared forms, remnants and indexes. Since 0.7.0, `payments` has types.
 //! Since 0.8.0, `invoices` has guards and a history, and a data directory has an index cache of `readings`.
+//! Since 0.9.0, the data has strict keyspaces, tombstones, late renewals, receipts, and guards with expressions.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -18,6 +19,7 @@ mod databases_upgrade;
 mod declared_upgrade;
 mod documents;
 mod embedded;
+mod guards;
 mod invitations;
 mod level_upgrade;
 mod messages;
@@ -25,9 +27,12 @@ mod newest_messages;
 mod old_binary;
 mod openapi;
 mod placements_upgrade;
+mod receipts;
 mod redis_cli;
 mod redis_upgrade;
+mod removals;
 mod sites;
+mod strict;
 mod upgrade;
 
 use std::ffi::OsString;
@@ -40,7 +45,7 @@ use polyarch_store::state::{ScanRange, StateConfig, StateDirectory, StateOpener,
 use serde_json::Value;
 use support::archives::unpack_released;
 use support::redis::open_gateway;
-use support::{Cluster, EQUAL_MAX, eventually};
+use support::{Cluster, EQUAL_MAX, eventually, gateways};
 use tempfile::TempDir;
 
 /// The longest retention, 100 years. With the default, the ledger would prune the fixtures' conflicts after 30 days.
@@ -48,6 +53,8 @@ const KEEP_CONFLICTS: &str = "[conflicts]\nledger_days_max = 36500";
 /// The key prefix of SSTable blocks in the keyspace of resolved conflicts, as in `ledger/sstable.rs` of the store.
 const SSTABLE_BLOCKS: [u8; 2] = [0, 0];
 const PLACEMENT: &str = "eu";
+/// The keys with the first prefix are in the state store of a data directory, and the others only in its log.
+const PREFIXES: [&str; 2] = ["checkpointed", "tail"];
 const CHECKPOINT_MAX: Duration = Duration::from_secs(60);
 
 #[test]
@@ -217,6 +224,26 @@ fn a_backup_chain_of_0_8_0_is_restored_into_fjall_and_continued() {
     check_chain("0.8.0");
 }
 
+#[test]
+fn a_sled_data_directory_of_0_9_0_is_read() {
+    check_raft_log(check_data_directory("0.9.0", "sled"));
+}
+
+#[test]
+fn an_fjall_data_directory_of_0_9_0_is_read() {
+    check_raft_log(check_data_directory("0.9.0", "fjall"));
+}
+
+#[test]
+fn a_backup_of_0_9_0_is_restored_into_sled() {
+    check_backup("0.9.0", "sled");
+}
+
+#[test]
+fn a_backup_chain_of_0_9_0_is_restored_into_fjall_and_continued() {
+    check_chain("0.9.0");
+}
+
 fn check_chain(version: &str) {
     let fixture = Fixture::unpack(version, "chain");
     let mut cluster = prepare(&fixture, "fjall");
@@ -347,9 +374,39 @@ fn install(fixture: &Fixture, backend: &str) -> Cluster {
     cluster
 }
 
-fn check_backup(version: &str, backend: &str) {
-    let fixture = Fixture::unpack(version, "backup");
-    let mut cluster = prepare(&fixture, backend);
+/// The stored forms of a release's data.
+#[derive(Clone, Copy)]
+enum Source {
+    Sled,
+    Fjall,
+    Backup,
+}
+
+impl Source {
+    const ALL: [Self; 3] = [Self::Sled, Self::Fjall, Self::Backup];
+}
+
+/// Returns a running cluster whose node has a release's data, and an HTTP gateway.
+fn open(version: &str, source: Source) -> Cluster {
+    let name = match source {
+        Source::Sled => "sled",
+        Source::Fjall => "fjall",
+        Source::Backup => "backup",
+    };
+    println!("opening {version}/{name}.tar.gz");
+    let fixture = Fixture::unpack(version, name);
+    let mut cluster = match source {
+        Source::Sled | Source::Fjall => install(&fixture, name),
+        Source::Backup => restore(&fixture, "sled"),
+    };
+    cluster.node(1).configure(&gateways::settings("http", ""));
+    serve(&mut cluster, &fixture);
+    cluster
+}
+
+/// Returns a stopped cluster whose node is restored from the fixture's backup.
+fn restore(fixture: &Fixture, backend: &str) -> Cluster {
+    let mut cluster = prepare(fixture, backend);
     let report = verify(&cluster, &fixture.data());
     assert!(report["backup"]["write_sets"].as_u64() > Some(0), "the backup has a log tail: {report}");
 
@@ -363,10 +420,17 @@ fn check_backup(version: &str, backend: &str) {
         cluster.polyarch([&[Path::new("restore"), &backup], &options[..], &[&config]].concat()).ok();
         start_new_group(&mut cluster);
     }
+    cluster
+}
+
+fn check_backup(version: &str, backend: &str) {
+    let fixture = Fixture::unpack(version, "backup");
+    let mut cluster = restore(&fixture, backend);
     check_node(&mut cluster, &fixture);
 
     // The restored node has written since, and its log continues the released backup.
     serve(&mut cluster, &fixture);
+    let backup = fixture.data();
     let increment = cluster.directory().join("increment");
     cluster.polyarch([Path::new("backup"), &increment, Path::new("--since"), &backup]).ok();
     let report = cluster.polyarch([Path::new("verify"), &backup, &increment, Path::new("--json")]).ok().json();

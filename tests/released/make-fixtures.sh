@@ -814,6 +814,12 @@ go_to_2020() {
     export LD_PRELOAD FAKETIME=$((1577836800 - EPOCHSECONDS)) FAKETIME_DONT_FAKE_MONOTONIC=1
 }
 
+# write_lapsed PREFIX: node 2 edits a document without its deadline, from which reads derive a tombstone.
+write_lapsed() {
+    on 1 expire parcels "$1/lapsed" 1s
+    on 2 patch parcels "$1/lapsed" '{"title": "Mate"}'
+}
+
 # The sweeper waits for the absent member, so the directories keep their tombstones and their expired values.
 make_partition() (
     trap 'jobs -p | xargs -r kill -KILL' EXIT
@@ -829,15 +835,18 @@ make_partition() (
     serve 2
     create_removable
     write_receipts checkpointed
+    for prefix in checkpointed tail; do on 1 put parcels "$prefix/lapsed" '{"title": "Tea", "city": "Paris"}'; done
     for prefix in checkpointed tail; do write_before_cut "$prefix"; done
     eventually converged
     on 1 link cut 2
     for prefix in checkpointed tail; do renew_in_time "$prefix"; done
+    write_lapsed checkpointed
     write_after_expiry checkpointed
     for node in 1 2; do
         jq -nj '"x" * 1048576' | on "$node" put sessions "filler-$node" -
         eventually test -e "data/node-$node/checkpoint.toml"
     done
+    write_lapsed tail
     write_after_expiry tail
     write_receipts tail
     mkdir partition

@@ -11,7 +11,7 @@ use polyarch_protocol::compression::decompress;
 use polyarch_protocol::peer::{PeerMessage, PeerVersion};
 use polyarch_protocol::placements::PlacementView;
 use polyarch_protocol::pubsub::Packet;
-use polyarch_protocol::{SnapshotPart, SnapshotRequest, WriteSet};
+use polyarch_protocol::{SnapshotPart, SnapshotRequest, UndoFilter, WriteSet};
 
 use crate::fixture_text;
 use crate::upgrade::unhex;
@@ -139,7 +139,23 @@ fn messages_of_0_7_0_keep_their_bytes_and_their_meaning() {
 fn messages_of_0_8_0_keep_their_bytes_and_their_meaning() {
     check_peer_messages("0.8.0", PeerVersion::V8);
     check_client_messages("0.8.0", 6);
-    for (name, bytes) in samples("0.8.0", "system_record") {
+    check_system_records("0.8.0");
+}
+
+#[test]
+fn messages_of_0_9_0_keep_their_bytes_and_their_meaning() {
+    check_peer_messages("0.9.0", PeerVersion::V9);
+    check_client_messages("0.9.0", 7);
+    check_system_records("0.9.0");
+    for (name, bytes) in samples("0.9.0", "undo_filter") {
+        let (filter, request) = UndoFilter::decode(&bytes).expect(&name);
+        assert_eq!((&filter.periods[..], request), (&[(4, 5)][..], &[][..]));
+        assert_eq!(filter.encode(), bytes, "{name}");
+    }
+}
+
+fn check_system_records(version: &str) {
+    for (name, bytes) in samples(version, "system_record") {
         let record = SystemRecord::decode(&bytes).expect(&name);
         assert!(has_variant(&name, &record), "{name}: {record:?}");
         assert_eq!(record.encode(), bytes, "{name}");

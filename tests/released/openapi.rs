@@ -33,7 +33,7 @@ fn the_openapi_document_extends_that_of_each_release() {
     let cluster = Cluster::start_with(1, &gateways::settings("http", ""));
     let response = http::get(&format!("http://{}/v1/openapi.json", cluster.gateway(1, "http")));
     let current: Value = serde_json::from_slice(&response.bytes()).unwrap();
-    for version in ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"] {
+    for version in ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"] {
         let released: Value = serde_json::from_str(&fixture_text(&format!("{version}/openapi.json"))).unwrap();
         assert!(released["paths"].as_object().unwrap().len() > 30);
         assert_eq!(missing(&current, &released, ""), [""; 0], "{version}");

@@ -16,7 +16,7 @@ use crate::{assert_clean, assert_objects};
 const STABLE: [&str; 4] =
     ["src/", "crates/polyarch-client/src/", "crates/polyarch-node/src/", "crates/polyarch-cli/src/"];
 /// One line for each released exhaustive type, as [`PublicType::shape`] prints it.
-const RELEASED: &str = "tests/released/fixtures/0.8.0/exhaustive-types.txt";
+const RELEASED: &str = "tests/released/fixtures/0.9.0/exhaustive-types.txt";
 /// The file and the name of an internal type that shares its name with a type of the client.
 const NAMESAKE: (&str, &str) = ("crates/polyarch-crdt/src/query/path.rs", "Document");
 
@@ -151,7 +151,7 @@ fn new_exported_types_are_non_exhaustive_and_released_ones_are_unchanged() {
 #[test]
 fn the_newest_release_has_the_exhaustive_types_of_the_earlier_ones() {
     let newest = read(RELEASED);
-    for version in ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"] {
+    for version in ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"] {
         for shape in read(&format!("tests/released/fixtures/{version}/exhaustive-types.txt")).lines() {
             assert!(newest.lines().any(|line| line == shape), "{version}: {shape}");
         }

@@ -28,7 +28,7 @@ it('the package has every public name of the released clients', async () => {
     }
 });
 
-for (const release of ['0.6.0', '0.7.0', '0.8.0']) {
+for (const release of ['0.6.0', '0.7.0', '0.8.0', '0.9.0']) {
     it(`the document and the views that ${release} stored are restored`, async () => {
         const stored = storedBy(release);
         const shop = disconnected().documents('shop');
@@ -44,12 +44,13 @@ for (const release of ['0.6.0', '0.7.0', '0.8.0']) {
     });
 }
 
-for (const release of ['0.7.0', '0.8.0']) {
+for (const release of ['0.7.0', '0.8.0', '0.9.0']) {
     describe(`with the data directory of ${release}`, { timeout: 3 * DEADLINE_MS }, () => useDataOf(release));
 }
 
 function useDataOf(release) {
     const hasBatches = release !== '0.7.0';
+    const hasGuardedSteps = hasBatches && release !== '0.8.0';
     const cluster = new Cluster([1]);
     let db;
     before(async () => {
@@ -78,7 +79,7 @@ function useDataOf(release) {
         context.after(() => store.close());
         const stocks = () => store.documents('shop', { prefix: 'device/' }).snapshot().map(({ value }) => value.stock);
         await eventually(stocks, [14, 1, 12, 13]);
-        assert.equal(store.status.pending, hasBatches ? 6 : 4);
+        assert.equal(store.status.pending, 4 + (hasBatches ? 2 : 0) + (hasGuardedSteps ? 1 : 0));
         await store.close();
 
         const shop = db.documents('shop');
@@ -96,6 +97,7 @@ function useDataOf(release) {
         for (const key in uploaded) assert.deepEqual((await shop.get(`device/${key}`)).value, uploaded[key]);
         await eventually(stocks, [14, 1, 112, 13]);
         if (hasBatches) await checkBatches(cluster, store, db.documents('invoices'));
+        if (hasGuardedSteps) await checkGuardedSteps(cluster);
     });
 }
 
@@ -109,6 +111,13 @@ async function checkBatches(cluster, store, invoices) {
     await paid.retry();
     assert.equal((await store.flushed()).length, 1);
     for (const { key } of [paid, sent]) assert.equal((await invoices.get(key)).value.total, 80);
+}
+
+/** Two edits of a field that a guard reads are uploaded separately, so each has an entry in the history. */
+async function checkGuardedSteps(cluster) {
+    const lines = await cluster.cli('history', 'invoices', 'device/steps', '--json');
+    const stages = lines.split('\n').map((line) => JSON.parse(line).changes.find(({ path }) => path === '/stage').new);
+    assert.deepEqual(stages, ['sent', 'checked', 'steps']);
 }
 
 async function first(views) {

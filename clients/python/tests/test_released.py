@@ -14,7 +14,7 @@ def test_every_public_name_of_a_released_client_still_exists():
         assert set(file.read_text().splitlines()) - public_names() == set(), file
 
 
-@pytest.mark.parametrize("release", ["0.6.0", "0.7.0", "0.8.0"])
+@pytest.mark.parametrize("release", ["0.6.0", "0.7.0", "0.8.0", "0.9.0"])
 def test_the_document_and_the_view_that_a_released_client_stored_are_restored(db, release):
     stored = json.loads((FIXTURES / release / "python-stored.json").read_text())
     shop = db.documents("shop")

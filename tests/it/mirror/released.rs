@@ -8,7 +8,17 @@ use crate::support::archives::{install_released_hub, unpack_released};
 #[test]
 #[ignore = "needs PostgreSQL; .ci/run runs it"]
 fn the_table_and_the_archive_of_0_8_0_are_continued_without_a_listing() {
-    let fixture = unpack_released("0.8.0", "sites");
+    continue_mirror("0.8.0");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; .ci/run runs it"]
+fn the_table_and_the_archive_of_0_9_0_are_continued_without_a_listing() {
+    continue_mirror("0.9.0");
+}
+
+fn continue_mirror(version: &str) {
+    let fixture = unpack_released(version, "sites");
     let mut cluster = install_released_hub(fixture.path());
     cluster.node(1).serve();
     cluster.wait_until_equal_in("shop-07", &[1]);
