@@ -154,3 +154,11 @@ fn the_guards_of_0_9_0_with_allow_on_each_and_expressions_still_apply() {
         assert_eq!(eve.rejecting_guard("DELETE", "closed", ""), None);
     }
 }
+
+#[test]
+fn an_undo_of_a_drop_restores_the_unusual_guards_of_0_9_0() {
+    let cluster = open("0.9.0", Source::Sled);
+    let dropped = cluster.at(1, "keyspace drop unusual --yes --json").ok().json();
+    cluster.at(1, &format!("undo {} --yes", dropped["gtid"].as_str().unwrap())).ok();
+    check_unusual_guards(&cluster);
+}

@@ -131,7 +131,7 @@ fn check(files: &[RepositoryFile], released: &str) -> Vec<String> {
     let mut violations = Vec::new();
     for found in exhaustive.iter().filter(|found| !released.lines().any(|line| line == found.shape())) {
         violations.push(format!(
-            "{}: `{}` is exported, and is not in {RELEASED}. Make a new type #[non_exhaustive], and leave a released one as it is",
+            "{}: `{}` is exported, and is not in {RELEASED}. Make a new type #[non_exhaustive]. A change of a released one needs an upgrade step in the changelog",
             found.place,
             found.shape()
         ));

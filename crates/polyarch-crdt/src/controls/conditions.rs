@@ -12,20 +12,22 @@ const SUBJECT: &str = "{sub}";
 
 /// The clauses of a text, which can be ambiguous if it is stored already.
 pub(super) fn parse(text: &str) -> Result<Vec<Clause>, String> {
-    let parsed = text::read(text).and_then(|clauses| {
-        leaves(&clauses).into_iter().try_for_each(check_leaf)?;
-        Ok(clauses)
-    });
-    parsed.map_err(|cause| {
-        // A query would get the error of its checks.
-        let cause = text::check(text, SUBJECT).err().unwrap_or(cause);
-        format!("the condition {text:?} is invalid: {cause}")
-    })
+    let invalid = |cause: String| format!("the condition {text:?} is invalid: {cause}");
+    // A query would get the error of its checks.
+    let clauses = text::read(text).map_err(|cause| invalid(text::check(text, SUBJECT).err().unwrap_or(cause)))?;
+    leaves(&clauses).into_iter().try_for_each(check_leaf).map_err(invalid)?;
+    Ok(clauses)
 }
 
 /// Rejects a text that a query would reject as ambiguous.
 pub(super) fn check_is_clear(text: &str) -> Result<(), String> {
     text::check(text, SUBJECT).map_err(|cause| format!("the condition {text:?} is ambiguous: {cause}"))
+}
+
+/// An ambiguous text in a clear spelling, and any other text as it is.
+pub(super) fn respell(text: &str) -> String {
+    let respelled = check_is_clear(text).is_err().then(|| text::respell(text, SUBJECT));
+    respelled.and_then(Result::ok).unwrap_or_else(|| text.to_owned())
 }
 
 pub(super) fn parse_path(text: &str) -> Result<QueryPath, String> {
@@ -66,7 +68,7 @@ fn check_leaf(leaf: &Leaf) -> Result<(), String> {
     // A node of release 0.9 could not read such a guard.
     let ends_quoted = leaf.text.ends_with('"') || leaf.text.ends_with("\"]");
     if [" or /", " OR /", " and /", " AND /"].iter().any(|word| leaf.text.contains(word)) && !ends_quoted {
-        return Err(r"inside the quotes of a guard, write `\/` for a `/` that follows `and` or `or`".to_owned());
+        return Err(r"its quotes do not match, or a `/` after `and` or `or` inside them must be `\/`".to_owned());
     }
     let value = String::from_utf8_lossy(leaf.condition.value.as_deref().unwrap_or_default());
     let is_claim = |rest: &str| rest.starts_with(char::is_alphabetic) && !rest.starts_with(&SUBJECT[1..]);

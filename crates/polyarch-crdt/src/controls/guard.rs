@@ -84,6 +84,13 @@ impl Guard {
         self.condition_texts().filter(is_new).try_for_each(|text| conditions::check_is_clear(text))
     }
 
+    /// The same guard, with quotes in the texts that a new guard could not have.
+    #[must_use]
+    pub fn with_clear_conditions(self) -> Self {
+        let respelled = |texts: &[String]| texts.iter().map(|text| conditions::respell(text)).collect();
+        Self { when: respelled(&self.when), becomes: respelled(&self.becomes), ..self }
+    }
+
     /// # Errors
     /// The first invalid item, or the limit that the guard exceeds.
     pub fn parse(&self) -> Result<ParsedGuard, String> {

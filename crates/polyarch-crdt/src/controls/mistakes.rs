@@ -150,6 +150,9 @@ fn check_path(path: &QueryPath, declarations: &Declarations) -> Result<(), Strin
     let never = |cause: String| Err(format!("the path {:?} can match no field: {cause}", path.as_str()));
     let mut outer = String::new();
     for name in path.names() {
+        if name.is_empty() {
+            return never("it has an empty name".to_owned());
+        }
         if name.ends_with(" has") || name.ends_with(" has ") || name.contains(" has (") {
             return never("write a condition on an element as in \"/items has (/sku=tea and /qty>1)\"".to_owned());
         }

@@ -1,7 +1,9 @@
 //! Comparisons whose result says nothing about the values, such as that of a date with other text.
 
+use jiff::civil::DateTime;
+
 use super::order::{ABSENT, kind};
-use super::{Condition, Operator, QueryPath, Test, is_period};
+use super::{Condition, Operator, QueryPath, Test, instant, is_period};
 use crate::document::Declarations;
 
 /// The beginning of a date, in which 0 is any digit.
@@ -18,8 +20,7 @@ impl Condition {
         let Some(bound) = self.value.as_deref().and_then(|json| serde_json::from_slice::<String>(json).ok()) else {
             return false;
         };
-        let is_date = bound.len() >= MONTH_BYTES && is_period(bound.get(..DATE.len()).unwrap_or(&bound));
-        is_range && !is_date && declarations.type_of(&self.path).is_none()
+        is_range && !is_iso_date(&bound) && declarations.type_of(&self.path).is_none()
     }
 }
 
@@ -55,6 +56,12 @@ impl Test {
         };
         is_range && key.first() == Some(&kind::STRING) && !path.fits_key(key)
     }
+}
+
+/// Whether a text is a month, or a date with or without a time.
+fn is_iso_date(text: &str) -> bool {
+    let has_time = || instant::parse(text).is_some() || text.parse::<DateTime>().is_ok();
+    text.len() >= MONTH_BYTES && (is_period(text) || (text.get(..DATE.len()).is_some_and(is_period) && has_time()))
 }
 
 /// The first bytes of a string, with 0 for each digit.
@@ -137,6 +144,9 @@ mod tests {
             (json!("m"), true),
             (json!("2026-3-1"), true),
             (json!("01.03.2026"), true),
+            (json!("2026-03-01..2026-04-01"), true),
+            (json!("20260301"), true),
+            (json!("2026-03-01 09:30"), false),
             (json!("2026-03"), false),
             (json!("2026-03-01"), false),
             (json!("2026-03-01T09:30:00Z"), false),

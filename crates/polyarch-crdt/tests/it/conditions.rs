@@ -76,7 +76,8 @@ fn list(operator: Operator) -> BoxedStrategy<(Value, Vec<String>)> {
     let spelled = |(items, is_array): (Vec<(Value, String)>, bool)| {
         let (values, texts): (Vec<Value>, Vec<String>) = items.into_iter().unzip();
         let array = Value::from(values);
-        let needs_array = texts[0].starts_with('[') || texts.iter().any(|text| text.contains(','));
+        let needs_array =
+            array == json!([""]) || texts[0].starts_with('[') || texts.iter().any(|text| text.contains(','));
         let texts = if is_array || needs_array { vec![array.to_string()] } else { texts };
         (array, texts)
     };
@@ -261,7 +262,8 @@ fn an_error_names_the_mistake_and_offers_a_spelling_with_the_old_reading() {
         ("/stage=paid&/shop=Rome", "several conditions"),
         ("/total> =5", "sign of an operator"),
         ("/stage none-of (new,paid)", "bracket"),
-        ("/stage=paid)", "parentheses"),
+        ("/created<2026-01-01 and stage one-of new,paid", "several conditions"),
+        (r#"/stage none-of """#, "is empty"),
         ("/stage one-of new paid", "commas"),
         ("/stage one-of new/paid", "commas"),
         ("/stage one-of new;paid,sent", "commas"),
@@ -292,7 +294,9 @@ fn a_short_or_incomplete_form_is_an_error_that_gives_the_long_one() {
         ("!/phone /a=1", "`/phone absent`"),
         ("/a=1 !/phone", "`/phone absent`"),
         ("/stage starts-with ", r#"/stage starts-with """#),
-        ("/stage none-of []", "every document"),
+        ("/stage none-of []", "is empty"),
+        ("/title=Jaws (1975)", "in double quotes"),
+        ("/stage is absent", "no part of an operator"),
         ("/stage none-of [new,paid]", r#"["new","paid"]"#),
         ("/items has /qty>1", "/items has (/qty>1)"),
         ("/a absent and b absent", "several conditions"),
@@ -322,6 +326,14 @@ fn ordinary_values_need_no_quotes() {
     }
     assert_eq!(guard("/by!={sub} or /to none-of {sub},team-{sub}").check_new_conditions(&[]), Ok(()));
     assert!(of_text("/by!={sub}").is_err());
+}
+
+#[test]
+fn a_long_list_of_paths_inside_parentheses_ends_at_a_keyword() {
+    let list = format!("/a one-of [{}]", [r#""/x""#; 100].join(", "));
+    assert_eq!(of_text(&format!("({list} and /b=1)")), of_guard(&format!("({list} /b=1)")));
+    assert!(of_text(&format!("({list} and /b=1)")).is_ok());
+    assert!(of_text(&format!("({list} /b=1)")).is_err());
 }
 
 #[test]

@@ -16,7 +16,7 @@ use utoipa::openapi::schema::{Array, ArrayBuilder, SchemaType, Type};
 use crate::call::{Call, invalid, parse};
 use crate::problem::Problem;
 
-/// The time to divide a text into its conditions can grow with the square of its length.
+/// The task of the connection reads a text, so it must be quick.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
 pub(super) enum WhereInput {

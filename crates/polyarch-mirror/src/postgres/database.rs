@@ -96,6 +96,7 @@ impl Database {
             for config in configs {
                 let error = match self.attempt(&config, &tls).await {
                     Err(error @ (MirrorError::Connect(..) | MirrorError::ConnectTimeout)) => error,
+                    // That includes a failed handshake, because the next host could have no TLS.
                     result => return result,
                 };
                 let may_need_tls = error.may_need_tls();

@@ -41,7 +41,7 @@ pub(super) fn check(terms: &[Term], placeholder: Option<&str>) -> Result<(), Str
     Ok(())
 }
 
-fn check_comparison(text: &str, placeholder: Option<&str>) -> Result<(), String> {
+pub(super) fn check_comparison(text: &str, placeholder: Option<&str>) -> Result<(), String> {
     // Without its value, an operator such as `none-of` has lost the space after it too.
     let padded = format!("{text} ");
     let comparison = match Comparison::split(text).or_else(|error| Comparison::split(&padded).or(Err(error))) {
@@ -54,7 +54,7 @@ fn check_comparison(text: &str, placeholder: Option<&str>) -> Result<(), String>
     check_value(&comparison, placeholder)
 }
 
-fn check_array(array: &str) -> Result<(), String> {
+pub(super) fn check_array(array: &str) -> Result<(), String> {
     match split_quoted_path(array)? {
         (None, path) => check_path(path),
         (Some(_), "") => Ok(()),
@@ -63,7 +63,7 @@ fn check_array(array: &str) -> Result<(), String> {
 }
 
 /// Checks a path without quotes.
-fn check_path(path: &str) -> Result<(), String> {
+pub(super) fn check_path(path: &str) -> Result<(), String> {
     if let Some(error) = path.split_whitespace().find(|word| word.starts_with("!/")).and_then(lone_path_error) {
         return Err(error);
     }
@@ -77,8 +77,8 @@ fn check_path(path: &str) -> Result<(), String> {
         format!(
             "looks like several conditions; give each an operator, as in `{first} exists`, and join them with `and`"
         )
-    } else if path.ends_with(['^', '@', '!']) {
-        "ends with the sign of an operator".to_owned()
+    } else if path.ends_with(['^', '@', '!']) || matches!(last_word(path).as_deref(), Some("is" | "not")) {
+        "ends with a word or a sign that is no part of an operator".to_owned()
     } else if path.starts_with('/') && (path.ends_with('/') || path.contains("//")) {
         "has an empty name".to_owned()
     } else {
@@ -108,9 +108,10 @@ fn short_operator_error(comparison: &Comparison<'_>) -> Option<String> {
 fn check_value(comparison: &Comparison<'_>, placeholder: Option<&str>) -> Result<(), String> {
     let value = comparison.value;
     let Some(json) = comparison.json() else { return Ok(()) };
-    let is_empty_array = serde_json::from_str::<[u8; 0]>(value).is_ok();
-    if comparison.operator == Operator::NoneOf && is_empty_array {
-        return Err(format!("`{} none-of` has no value, so it holds for every document", printable(&comparison.path)));
+    let path = printable(&comparison.path);
+    if comparison.operator == Operator::NoneOf && (value == r#""""# || serde_json::from_str::<[u8; 0]>(value).is_ok()) {
+        let exact = visible(&comparison.text_with(r#"[""]"#));
+        return Err(format!("the list of `{path} none-of` is empty. For the empty string, write {exact}"));
     }
     // A value that is read as JSON keeps its text.
     if json == value {
@@ -124,9 +125,16 @@ fn check_value(comparison: &Comparison<'_>, placeholder: Option<&str>) -> Result
     for text in bare {
         let letters = placeholder.map_or_else(|| text.to_owned(), |placeholder| text.replace(placeholder, "x"));
         let Some(cause) = ambiguity(&letters, comparison) else { continue };
-        let (path, exact) = (printable(&comparison.path), visible(&comparison.text_with(&json)));
+        let exact = visible(&comparison.text_with(&json));
         if text.is_empty() {
             return Err(format!("the condition on `{path}` has an empty value. For the empty string, write {exact}"));
+        }
+        // Inside parentheses, such a value does not end where its writer meant it to.
+        if !has_matching_parentheses(value) {
+            return Err(format!(
+                "the value `{}` {cause}. Write a value with such signs in double quotes",
+                printable(text)
+            ));
         }
         return Err(format!("the value `{}` {cause}. For exactly that text, write {exact}", printable(text)));
     }
@@ -137,7 +145,7 @@ fn check_value(comparison: &Comparison<'_>, placeholder: Option<&str>) -> Result
 fn ambiguity(text: &str, comparison: &Comparison<'_>) -> Option<String> {
     let has_space = text.contains(char::is_whitespace);
     let is_item = comparison.takes_list();
-    let is_only_item = is_item && comparison.items().count() == 1;
+    let is_only_item = is_item && !comparison.value.contains(',');
     let cause = if text.is_empty() {
         "is empty"
     } else if Condition::new("", Operator::Equal, &text.into()).names_zone() {
@@ -150,13 +158,13 @@ fn ambiguity(text: &str, comparison: &Comparison<'_>) -> Option<String> {
         text.split_whitespace().skip(1).find(|word| word.starts_with("!/")).and_then(lone_path_error)
     {
         return Some(format!("looks like several conditions, and {error}"));
-    } else if (has_space && text.contains(['=', '<', '>'])) || has_further_term(text) {
+    } else if (has_space && text.contains(['=', '<', '>'])) || has_further_term(text) || has_second_comparison(text) {
         "looks like several conditions; join them with `and` or `or`, and begin each path with `/`"
     } else if ends_with_conjunction(text) {
         "ends as if a condition followed; only `and` and `or` join conditions"
     } else if is_item && text.starts_with(any_of(BRACKETS)) {
         r#"begins with a bracket; a list is new,paid or the JSON array ["new","paid"]"#
-    } else if text.matches('(').count() != text.matches(')').count() {
+    } else if !has_matching_parentheses(text) {
         "has parentheses that do not match"
     } else if (is_item && text.contains([';', '|'])) || (is_only_item && (has_space || text.contains('/'))) {
         "looks like several values; separate them with commas"
@@ -182,10 +190,24 @@ fn has_further_term(text: &str) -> bool {
     words.skip(1).any(|word| starts_term(word.trim_start_matches('!')))
 }
 
+/// Whether a keyword and an operator follow, as when the `/` of a path is missing.
+fn has_second_comparison(text: &str) -> bool {
+    let has_keyword = text.split_whitespace().any(|word| matches!(&*word.to_lowercase(), "and" | "or"));
+    has_keyword && Comparison::split(text).is_ok()
+}
+
 /// Inside parentheses, what stands before the next path becomes a part of the value.
 fn ends_with_conjunction(text: &str) -> bool {
-    let last_word = text.rsplit_once(char::is_whitespace).map(|(_, word)| word.to_lowercase());
-    matches!(last_word.as_deref(), Some("and" | "or" | "not" | "!")) || text.ends_with(any_of(SEPARATORS))
+    matches!(last_word(text).as_deref(), Some("and" | "or" | "not" | "!")) || text.ends_with(any_of(SEPARATORS))
+}
+
+/// The last of several words, in lower case.
+fn last_word(text: &str) -> Option<String> {
+    text.rsplit_once(char::is_whitespace).map(|(_, word)| word.to_lowercase())
+}
+
+fn has_matching_parentheses(text: &str) -> bool {
+    text.matches('(').count() == text.matches(')').count()
 }
 
 fn has_control(text: &str) -> bool {

@@ -129,7 +129,7 @@ fn parse_path(text: &str) -> Result<QueryPath, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::text::read;
+    use crate::query::text::{check, read, respell};
 
     fn outline(clauses: &[Clause]) -> String {
         let one = |clause: &Clause| match clause {
@@ -165,6 +165,7 @@ mod tests {
     fn an_ambiguous_text_that_a_guard_has_stored_keeps_its_reading() {
         for (text, expected) in [
             ("/a=it has (/no) end", r#"/a:"it has (/no) end""#),
+            ("/l has (/a='x' /b={sub}) or (/c exists) /d=1", r#"([/l/*/a:"'x'" /l/*/b:"{sub}"] | /c: /d:1)"#),
             ("/a!=", r#"/a:"""#),
             ("/a!=x /b=y", r#"/a:"x /b=y""#),
             ("/a exists /b=1", "/a exists /b:1"),
@@ -174,7 +175,13 @@ mod tests {
             (r#""/l" exists /m has (/a=1)"#, "[/l/*/a:1]"),
         ] {
             assert_eq!(outline(&read(text).unwrap()), expected, "{text}");
-            assert!(crate::query::text::check(text, "{sub}").is_err(), "{text}");
+            assert!(check(text, "{sub}").is_err(), "{text}");
+            let clear = respell(text, "{sub}").unwrap();
+            assert_eq!(
+                (outline(&read(&clear).unwrap()), check(&clear, "{sub}")),
+                (expected.to_owned(), Ok(())),
+                "{clear}"
+            );
         }
     }
 

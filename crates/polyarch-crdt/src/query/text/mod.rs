@@ -3,7 +3,7 @@
 //!
 //! - `terms` divides a text into keywords, parentheses and comparisons, and `comparison` reads one comparison.
 //! - `clause` joins the terms.
-//! - `ambiguity` rejects a text that could be a mistake, whatever the data.
+//! - `ambiguity` rejects a text that could be a mistake, whatever the data. `respelling` makes a stored one clear.
 //!
 //! **Architecture Invariant:** a text that was once valid keeps its reading, because guards are stored as text and nodes
 //! of the previous release read them too. A new rule goes to `ambiguity`, which can only reject.
@@ -11,6 +11,7 @@
 mod ambiguity;
 mod clause;
 mod comparison;
+mod respelling;
 mod terms;
 
 use std::ptr;
@@ -22,6 +23,9 @@ pub use self::comparison::{json_or_string, split_quoted_path};
 use self::terms::Term;
 pub(crate) use self::terms::is_expression;
 use super::Condition;
+
+/// How often the end of one comparison of a query is sought before a path. A guard has no such limit, and few bytes.
+const ATTEMPTS_MAX: usize = 32;
 
 /// Conditions that were read from text. The default has none, and matches every document.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -93,7 +97,7 @@ impl FromStr for Expression {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Self::of_terms(&terms::split(text)?)
+        Self::of_terms(&terms::split(text, ATTEMPTS_MAX)?)
     }
 }
 
@@ -104,7 +108,7 @@ impl FromStr for Argument {
         if let Some(term) = Term::lone(text) {
             return Ok(Self(vec![term]));
         }
-        let mut terms = terms::split(text)?;
+        let mut terms = terms::split(text, ATTEMPTS_MAX)?;
         Expression::of_terms(&terms)?;
         if terms.len() > 1 {
             terms.insert(0, Term::Open);
@@ -116,10 +120,15 @@ impl FromStr for Argument {
 
 /// Reads a text that can be stored already, and so can be ambiguous.
 pub(crate) fn read(text: &str) -> Result<Vec<Clause>, String> {
-    clause::join(&terms::split(text)?)
+    clause::join(&terms::split(text, usize::MAX)?)
 }
 
 /// Rejects an ambiguous text. In its values, `placeholder` counts as a letter.
 pub(crate) fn check(text: &str, placeholder: &str) -> Result<(), String> {
-    ambiguity::check(&terms::split(text)?, Some(placeholder))
+    ambiguity::check(&terms::split(text, usize::MAX)?, Some(placeholder))
+}
+
+/// A text with the same reading that passes [`check`], unless it has `none-of []`.
+pub(crate) fn respell(text: &str, placeholder: &str) -> Result<String, String> {
+    respelling::clear_text(&terms::split(text, usize::MAX)?, placeholder)
 }

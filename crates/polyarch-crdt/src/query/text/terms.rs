@@ -32,12 +32,14 @@ impl Term {
     }
 }
 
-pub(super) fn split(text: &str) -> Result<Vec<Term>, String> {
+/// Inside parentheses, a path ends the comparison before it if that is complete. Each attempt to find that out reads the
+/// comparison again. After `attempts_max`, only a keyword or a parenthesis ends it.
+pub(super) fn split(text: &str, attempts_max: usize) -> Result<Vec<Term>, String> {
     let mut terms = Vec::new();
     let mut rest = text.trim();
     let mut depth = 0;
     while !rest.is_empty() {
-        let (term, after) = first_term(rest, depth > 0);
+        let (term, after) = first_term(rest, depth > 0, attempts_max);
         match term {
             Term::Open if depth == DEPTH_MAX => return Err(format!("parentheses can be nested {DEPTH_MAX} deep")),
             Term::Open => depth += 1,
@@ -53,10 +55,10 @@ pub(super) fn split(text: &str) -> Result<Vec<Term>, String> {
 /// Whether a text has more than one comparison, or parentheses.
 pub(crate) fn is_expression(text: &str) -> bool {
     let text = text.trim();
-    text.starts_with('(') || term_len(text, false) < text.len()
+    text.starts_with('(') || term_len(text, false, usize::MAX) < text.len()
 }
 
-fn first_term(text: &str, is_nested: bool) -> (Term, &str) {
+fn first_term(text: &str, is_nested: bool, attempts_max: usize) -> (Term, &str) {
     if let Some(rest) = text.strip_prefix('(') {
         (Term::Open, rest)
     } else if let Some(rest) = text.strip_prefix(')') {
@@ -66,7 +68,7 @@ fn first_term(text: &str, is_nested: bool) -> (Term, &str) {
     } else if let Some(rest) = after_keyword(text, "and") {
         (Term::And, rest)
     } else {
-        let (term, rest) = text.split_at(term_len(text, is_nested));
+        let (term, rest) = text.split_at(term_len(text, is_nested, attempts_max));
         let term = term.trim_end();
         let has = Term::has(term).filter(|_| rest.starts_with('('));
         (has.unwrap_or_else(|| Term::Comparison(term.to_owned())), rest)
@@ -74,13 +76,15 @@ fn first_term(text: &str, is_nested: bool) -> (Term, &str) {
 }
 
 /// The length of the comparison at the start of a text, or of a path and its `has`. JSON strings can contain anything.
-fn term_len(text: &str, is_nested: bool) -> usize {
+fn term_len(text: &str, is_nested: bool, attempts_max: usize) -> usize {
     let mut is_quoted = false;
     let mut is_escaped = false;
     // Before its operator, a term is a path.
     let mut has_operator = false;
+    let mut attempts = 0;
     let mut is_comparison = |end: usize| {
-        has_operator = has_operator || Comparison::parse(text[..end].trim_end()).is_ok();
+        attempts += 1;
+        has_operator = has_operator || (attempts <= attempts_max && Comparison::parse(text[..end].trim_end()).is_ok());
         has_operator
     };
     for (at, character) in text.char_indices() {

@@ -29,6 +29,8 @@ fn a_new_guard_that_is_ambiguous_or_can_never_apply_is_rejected() {
         (json!({"when": ["/stage=paid && /total>0"]}), "several conditions"),
         (json!({"becomes": ["/by!=$sub"]}), "ambiguous"),
         (json!({"becomes": ["/stage="]}), "empty value"),
+        (json!({"becomes": ["/by!={user}"]}), "the only placeholder"),
+        (json!({"when": [r#""/l/" has (/a=1)"#]}), "empty name"),
         (json!({"protect": ["/lines/price"]}), "is an array"),
         (json!({"protect": ["/total/net"]}), "has the type number"),
         (json!({"protect": ["/a/b"], "allow": ["/a"]}), "`allow` covers"),

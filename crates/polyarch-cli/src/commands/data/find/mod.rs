@@ -41,8 +41,8 @@ All conditions must hold. Quote those with <, >, !, * or a space, which a shell 
   '/total mistyped'         its value does not fit the type of `polyarch keyspace type`
 With the type time, a month or a date is that period, in UTC unless it names a zone:
   '/paid=2026-03[Europe/Paris]'
-`and`, `or` and parentheses join conditions, inside one argument or as arguments of their own. An argument counts as \
-if it were in parentheses, so each of these lines needs /stage=new:
+`and`, `or` and parentheses join conditions, inside one argument or as arguments of their own. An `or` inside an \
+argument does not reach beyond it, so each of these lines needs /stage=new:
   /stage=new '/owner=ada or /author=ada'
   /stage=new '(' /owner=ada or /author=ada ')'
 With `has`, all conditions hold for one element:

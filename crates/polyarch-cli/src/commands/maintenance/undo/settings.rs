@@ -57,7 +57,9 @@ async fn restore_controls(name: &str, old: KeyspaceId, catalog: &Catalog, client
         return client.ensure_schema(&schema).await.map(drop);
     }
     let mut controls = client.controls(name).await?;
-    controls.guards = had.controls.guards.into_iter().chain(controls.guards).collect();
+    // The node checks them as new guards.
+    let restored = had.controls.guards.into_iter().map(|(name, guard)| (name, guard.with_clear_conditions()));
+    controls.guards = restored.chain(controls.guards).collect();
     client.set_controls(name, &controls).await?;
     client.set_history(name, controls.history.or(had.controls.history)).await.map(drop)
 }
