@@ -8,7 +8,6 @@ use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, Timestamp};
 
-use crate::connection::parse_duration;
 use crate::failure::Failure;
 use crate::terminal::{moment, note};
 
@@ -141,14 +140,9 @@ fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
     if !age.starts_with(char::is_numeric) || !age.ends_with(char::is_alphabetic) || age.contains(':') {
         return None;
     }
-    let time = match parse_duration(age) {
-        Ok(age) => now.checked_sub(age).ok(),
-        Err(_) => {
-            let age: Span = age.parse().ok()?;
-            now.to_zoned_datetime(TimeZone::UTC).checked_sub(age).ok().map(|time| time.timestamp())
-        }
-    };
-    Some(time.unwrap_or(Timestamp::UNIX_EPOCH))
+    let age: Span = age.parse().ok()?;
+    let time = now.to_zoned_datetime(TimeZone::UTC).checked_sub(age);
+    Some(time.map_or(Timestamp::UNIX_EPOCH, |time| time.timestamp()))
 }
 
 impl Parts {

@@ -2,23 +2,22 @@
 
 use std::time::Duration;
 
-/// A whole number of `ms`, `s`, `m`, `h` or `d`; the default unit is seconds.
+use jiff::{Span, SpanRelativeTo};
+
+const FORM: &str = "expected a duration in whole numbers, such as 500ms, 5s, 1h30m or 3d";
+
+/// Whole numbers with units up to weeks, such as `1h30m`. A number alone is seconds, and a day has 24 hours.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let number: u64 = digits.parse().map_err(|_| "expected a duration such as 500ms, 5s, 2m, 8h or 3d".to_owned())?;
-    let millis = match &text[digits.len()..] {
-        "ms" => Some(number),
-        "" | "s" => number.checked_mul(1_000),
-        "m" => number.checked_mul(60_000),
-        "h" => number.checked_mul(3_600_000),
-        "d" => number.checked_mul(86_400_000),
-        _ => return Err("expected a duration such as 500ms, 5s, 2m, 8h or 3d".to_owned()),
-    };
-    match millis {
-        Some(0) => Err("the duration must be at least 1ms".to_owned()),
-        Some(millis) => Ok(Duration::from_millis(millis)),
-        None => Err("the duration is too long".to_owned()),
+    // jiff would read `3,600s` as 3.6 seconds, and `1:30:00` could be a time of day.
+    if !text.starts_with(|first: char| first.is_ascii_digit()) || text.contains([',', '.', ':']) {
+        return Err(FORM.to_owned());
     }
+    let unit = if text.bytes().all(|byte| byte.is_ascii_digit()) { "s" } else { "" };
+    let span: Span = format!("{text}{unit}").parse().or(Err(FORM))?;
+    let signed = span.to_duration(SpanRelativeTo::days_are_24_hours());
+    let signed = signed.or(Err("months and years have no fixed length; write days, such as 30d"))?;
+    let duration = Duration::try_from(signed).ok().filter(|duration| duration.as_millis() > 0);
+    duration.ok_or_else(|| "the duration must be at least 1ms".to_owned())
 }
 
 /// Milliseconds as whole days, hours or seconds, if that is exact.
@@ -37,7 +36,12 @@ mod tests {
         for (text, millis) in [("500ms", 500), ("5s", 5_000), ("5", 5_000), ("2m", 120_000), ("8h", 28_800_000)] {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
-        for text in ["", "s", "0", "1w", "-1s", "1.5s", "99999999999999999999", "18446744073709551615m", "5 s"] {
+        for (text, minutes) in [("1h30m", 90), ("1h 30m", 90), ("90 minutes", 90), ("1w1d", 8 * 24 * 60)] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_mins(minutes)), "{text}");
+        }
+        let unclear = ["1.5s", "3,600s", "1:30:00", "1h30", "6mo", "1y", "6M", "1h ago", "P1D"];
+        let invalid = ["", "s", "0", "5us", "-1s", "99999999999999999999", "18446744073709551615m"];
+        for text in unclear.into_iter().chain(invalid) {
             assert!(parse_duration(text).is_err(), "{text}");
         }
     }

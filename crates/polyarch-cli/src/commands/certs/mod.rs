@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use polyarch_transport::certs::{
     CertificateFiles, CertificateOptions, MEMBER_VALIDITY_DAYS, create_ca, issue, issue_gateway, issue_holder,
     issue_restricted,
@@ -280,21 +282,9 @@ fn show(certificates: &[CertificateDetails], json: bool) -> Result<(), Failure> 
 
 /// Formats a time according to RFC 3339, in UTC and whole seconds.
 fn date_time(time: SystemTime) -> String {
-    let seconds = match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => i64::try_from(after.as_secs()).unwrap_or(i64::MAX),
-        Err(before) => -i64::try_from(before.duration().as_secs()).unwrap_or(i64::MAX),
-    };
-    let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // Howard Hinnant's "chrono-compatible low-level date algorithms": eras of 400 years that begin on 1 March.
-    let day_0000_03_01 = days + 719_468;
-    let (era, day_of_era) = (day_0000_03_01.div_euclid(146_097), day_0000_03_01.rem_euclid(146_097));
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", second / 3600, second / 60 % 60, second % 60)
+    // A `Timestamp` ends a day before the year 9999 does, which stands for a certificate without an expiry.
+    let since_epoch = SignedDuration::system_until(UNIX_EPOCH, time).unwrap_or(SignedDuration::MAX);
+    format!("{:.0}Z", DateTime::constant(1970, 1, 1, 0, 0, 0, 0).saturating_add(since_epoch))
 }
 
 #[cfg(test)]
@@ -310,6 +300,7 @@ mod tests {
             (951_782_400, "2000-02-29T00:00:00Z"),
             (1_764_950_399, "2025-12-05T15:59:59Z"),
             (4_107_542_400, "2100-03-01T00:00:00Z"),
+            (253_402_300_799, "9999-12-31T23:59:59Z"),
         ] {
             assert_eq!(date_time(UNIX_EPOCH + Duration::from_secs(seconds)), expected);
         }

@@ -27,7 +27,7 @@ Example:
 pub(crate) struct Expire {
     #[command(flatten)]
     place: RecordPlace,
-    /// The time to live, such as 500ms, 30s, 15m, 8h or 3d
+    /// The time to live, such as 500ms, 30s, 15m, 1h30m or 3d
     #[arg(value_name = "TIME", value_parser = parse_duration)]
     ttl: Duration,
     #[command(flatten)]
