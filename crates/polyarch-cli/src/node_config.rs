@@ -1,6 +1,5 @@
 //! A node's settings for the commands that act on its files: from `--config` and from the environment.
 
-use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -93,10 +92,6 @@ impl ConfigArguments {
 }
 
 /// Empty if the system does not report one.
-#[expect(unsafe_code, reason = "the standard library cannot query the host name")]
 fn hostname() -> String {
-    let mut buffer = [0_u8; 256];
-    // SAFETY: the buffer is valid for the given length.
-    unsafe { libc::gethostname(buffer.as_mut_ptr().cast(), buffer.len()) };
-    CStr::from_bytes_until_nul(&buffer).unwrap_or_default().to_string_lossy().into_owned()
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

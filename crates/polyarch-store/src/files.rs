@@ -9,11 +9,8 @@
 #[cfg(any(test, feature = "simulated-disk"))]
 pub mod simulated;
 
-use std::ffi::CString;
 use std::fs;
 use std::io;
-use std::mem::MaybeUninit;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -303,20 +300,9 @@ impl Files for Directory {
         fs::File::open(&self.path)?.sync_all()
     }
 
-    #[expect(unsafe_code, reason = "the only way to ask a file system how full it is")]
     fn free_bytes(&self) -> Option<u64> {
-        let path = CString::new(self.path.as_os_str().as_bytes()).ok()?;
-        let mut statistics = MaybeUninit::<libc::statvfs>::uninit();
-        // SAFETY: the path ends with a zero byte, and the structure is as long as the call writes.
-        let status = unsafe { libc::statvfs(path.as_ptr(), statistics.as_mut_ptr()) };
-        if status != 0 {
-            return None;
-        }
-        // SAFETY: a call that succeeded has initialized the structure.
-        let statistics = unsafe { statistics.assume_init() };
-        #[allow(clippy::useless_conversion, reason = "the fields have 32 bits on macOS and on 32-bit Linux")]
-        let (blocks, block_bytes) = (u64::from(statistics.f_bavail), u64::from(statistics.f_frsize));
-        Some(blocks.saturating_mul(block_bytes))
+        let statistics = rustix::fs::statvfs(&*self.path).ok()?;
+        Some(statistics.f_bavail.saturating_mul(statistics.f_frsize))
     }
 }
 

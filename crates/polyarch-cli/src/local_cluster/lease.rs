@@ -34,8 +34,6 @@ pub(super) fn registry() -> PathBuf {
     format!("/tmp/polyarch-ports-{}", user_id()).into()
 }
 
-#[expect(unsafe_code, reason = "the standard library has no call for the user id")]
 fn user_id() -> u32 {
-    // SAFETY: `geteuid` has no preconditions and cannot fail.
-    unsafe { libc::geteuid() }
+    rustix::process::geteuid().as_raw()
 }

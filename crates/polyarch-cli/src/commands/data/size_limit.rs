@@ -1,5 +1,6 @@
 //! `polyarch keyspace limit`: the size limit of a Redis database.
 
+use bytesize::ByteSize;
 use clap::Args;
 use indicatif::HumanBytes;
 use polyarch_client::Client;
@@ -8,18 +9,6 @@ use serde::Serialize;
 use crate::commands::print_written;
 use crate::failure::Failure;
 use crate::terminal::Output;
-
-const UNITS: [(&str, u64); 9] = [
-    ("B", 1),
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("TiB", 1 << 40),
-    ("kB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("TB", 1_000_000_000_000),
-];
 
 /// Show, set or remove the size above which a Redis database evicts keys
 #[derive(Debug, Args)]
@@ -85,16 +74,12 @@ impl Limit {
 /// The unit is required, because a forgotten one would empty the database.
 fn parse_size(text: &str) -> Result<u64, &'static str> {
     const FORM: &str = "expected a number with a unit, such as 512MiB or 10GiB; --remove removes the limit";
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(FORM)?);
-    let (_, factor) = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit.trim())).ok_or(FORM)?;
-    let bytes = (number.parse::<f64>().map_err(|_| FORM)? * *factor as f64).round();
-    if bytes < 1.0 {
-        return Err("a limit of 0 would evict every key; --remove removes the limit");
+    let size = text.parse::<ByteSize>().ok().filter(|_| text.ends_with(['B', 'b'])).ok_or(FORM)?;
+    match size.as_u64() {
+        0 => Err("a limit of 0 would evict every key; --remove removes the limit"),
+        bytes if bytes >= i64::MAX as u64 => Err("the size is too large"),
+        bytes => Ok(bytes),
     }
-    if bytes >= i64::MAX as f64 {
-        return Err("the size is too large");
-    }
-    Ok(bytes as u64)
 }
 
 #[cfg(test)]

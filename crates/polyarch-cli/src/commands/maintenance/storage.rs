@@ -162,12 +162,9 @@ fn summary(converted: &Converted, to: StateBackend) -> String {
 }
 
 /// The new files are private to their creator, so a conversion by root would lock the node's user out.
-#[expect(unsafe_code, reason = "the standard library cannot query the user id")]
 fn check_owner(data_dir: &Path) -> Result<(), Failure> {
-    // SAFETY: the call has no arguments and cannot fail.
-    let user = unsafe { libc::geteuid() };
     match std::fs::metadata(data_dir.join("identity.toml")).map(|metadata| metadata.uid()) {
-        Ok(owner) if user == 0 && owner != 0 => Err(Failure::usage(format_args!(
+        Ok(owner) if rustix::process::geteuid().is_root() && owner != 0 => Err(Failure::usage(format_args!(
             "{} belongs to user {owner}, who could not read files that root creates; nothing was changed",
             data_dir.display()
         ))

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use polyarch_client::Secret;
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::failure::Failure;
 use crate::terminal::{answer, unreadable};
@@ -30,33 +31,21 @@ async fn line() -> Result<Secret, Failure> {
 }
 
 /// Disables the terminal's echo until it is dropped.
-struct HiddenInput(libc::termios);
+struct HiddenInput(Termios);
 
-#[expect(unsafe_code, reason = "the standard library cannot configure a terminal")]
 impl HiddenInput {
     fn begin() -> io::Result<Self> {
-        // SAFETY: `termios` consists of integers, so zero is a valid value.
-        let mut original: libc::termios = unsafe { std::mem::zeroed() };
-        // SAFETY: the pointer is valid for the call.
-        checked(unsafe { libc::tcgetattr(libc::STDIN_FILENO, &raw mut original) })?;
-        let mut hidden = original;
-        hidden.c_lflag = (hidden.c_lflag & !libc::ECHO) | libc::ECHONL;
-        Self::apply(&hidden).map(|()| Self(original))
-    }
-
-    fn apply(settings: &libc::termios) -> io::Result<()> {
-        // SAFETY: the pointer is valid for the call.
-        checked(unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, settings) })
+        let original = tcgetattr(io::stdin())?;
+        let mut hidden = original.clone();
+        hidden.local_modes = (hidden.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+        tcsetattr(io::stdin(), OptionalActions::Now, &hidden)?;
+        Ok(Self(original))
     }
 }
 
 impl Drop for HiddenInput {
     fn drop(&mut self) {
         // This fails only if the terminal is gone.
-        let _ = Self::apply(&self.0);
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
     }
-}
-
-fn checked(status: libc::c_int) -> io::Result<()> {
-    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
