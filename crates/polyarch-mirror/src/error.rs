@@ -21,8 +21,9 @@ pub enum MirrorError {
     /// A server at these hosts has agreed to TLS that the mirror need not verify, and the handshake has failed.
     #[error(
         "PostgreSQL at {} offers TLS, but the handshake failed: {}. The mirror needs the key exchange X25519, P-256 or \
-         P-384, and a certificate with a key of RSA (2,048 bits or more), P-256, P-384 or Ed25519. Check the server's \
-         settings and any client certificate, or set sslmode=disable to send the documents in clear text",
+         P-384, the cipher AES-GCM or ChaCha20, and a certificate with a key of RSA (2,048 bits or more), P-256, P-384 \
+         or Ed25519. Check the server's settings and any client certificate, or set sslmode=disable to send the \
+         documents in clear text",
         .0, .1
     )]
     Handshake(String, rustls::Error),

@@ -90,7 +90,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn is_socket(&self) -> bool {
-        self.host.starts_with('/') && self.address.is_empty()
+        self.host.starts_with('/')
     }
 }
 
@@ -165,6 +165,8 @@ impl Settings {
             let has_socket = |directory: &&str| Path::new(directory).join(format!(".s.PGSQL.{port}")).exists();
             let socket = || SOCKET_DIRECTORIES.into_iter().find(has_socket).unwrap_or(SOCKET_DIRECTORIES[0]);
             let [host, address] = [&hosts, &addresses].map(|list| list.get(at).copied().unwrap_or_default());
+            // An address means TCP, and TLS cannot take the directory of a socket for the server's name.
+            let host = if host.starts_with('/') && !address.is_empty() { address } else { host };
             let host = [host, address].into_iter().find(|name| !name.is_empty()).unwrap_or_else(socket);
             Server { host: host.to_owned(), address: address.to_owned(), port: (*port).to_owned() }
         };
@@ -248,6 +250,7 @@ mod tests {
             assert_eq!(config.get_ports(), [7]);
         }
         assert_eq!(config("shop").unwrap().get_dbname(), Some("shop"));
+        assert_eq!(read("host=/run hostaddr=127.0.0.1").unwrap().servers().unwrap()[0].host, "127.0.0.1");
         let several = read("postgresql://[::1]:1,b").unwrap().servers().unwrap();
         assert_eq!(Vec::from_iter(several.iter().map(|one| (&*one.host, &*one.port))), [("::1", "1"), ("b", "5432")]);
     }
