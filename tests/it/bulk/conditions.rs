@@ -108,6 +108,9 @@ fn a_bulk_change_by_a_range_of_text_needs_a_type() {
     }
     cluster.at(1, "update orders /city<M --set /a=1 --yes").exits(2).says("/city=number");
     assert_contents(&cluster, "orders", &documents);
+    cluster.at(1, r#"put orders 5 {"at":"2026-03-01T10:00:00Z"}"#).ok();
+    cluster.at(1, "delete orders --where /at>2026-03-01 --yes").exits(2).says("unlike");
+    cluster.at(1, "delete orders --where /at>=2026-03-01 --yes").ok();
     cluster.at(1, "keyspace type orders /city=string").ok();
     cluster.at(1, "delete orders --where /city<M --yes").ok();
     documents.remove("4");

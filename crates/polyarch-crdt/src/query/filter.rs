@@ -102,7 +102,8 @@ impl Filter {
     pub fn unlike_match(&self, document: &Evaluation<'_>) -> Option<(String, Value)> {
         let mut found = None;
         let is_match = self.matches_observed(document, &mut |path, test, value, key| {
-            let Some(value) = value.filter(|_| found.is_none() && test.is_unlike(path, key)) else { return };
+            let is_unlike = || test.is_unlike(path, key) || test.divides_period(path, key);
+            let Some(value) = value.filter(|_| found.is_none() && is_unlike()) else { return };
             if test.holds_for(value, key) && !test.excludes_misfit(path, key) {
                 found = Some((path.as_str().to_owned(), value.clone()));
             }

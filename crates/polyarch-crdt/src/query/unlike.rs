@@ -48,6 +48,27 @@ impl Test {
             || (value.date_bytes() >= Some(MONTH_BYTES) && bound.date_bytes().is_none() && bound.has_digit())
     }
 
+    /// Whether it selects an untyped time only because that is spelled unlike a bound on the same day or in the same month.
+    /// As text, `2026-03-01T10:00:00Z` is greater than `2026-03-01`.
+    pub(super) fn divides_period(&self, path: &QueryPath, key: &[u8]) -> bool {
+        let bounds = match self {
+            Self::Within(_) if self.is_range() => self.bounds(),
+            Self::Other(other) => vec![&other[..]],
+            Self::NoneOf(keys) => keys.iter().map(Vec::as_slice).collect(),
+            _ => return false,
+        };
+        let [kind::STRING, value @ .., end] = key else { return false };
+        let divides = |bound: &[u8]| {
+            let [kind::STRING, bound @ .., _] = bound else { return false };
+            let is_inside = value.starts_with(bound) && !self.holds(&[&[kind::STRING], bound, &[*end]].concat());
+            let separators = value.get(DATE.len()).zip(bound.get(DATE.len()));
+            let has_other_separator =
+                separators.is_some_and(|(own, other)| own != other && value[..DATE.len()] == bound[..DATE.len()]);
+            Beginning::of(bound).date_bytes() >= Some(MONTH_BYTES) && (is_inside || has_other_separator)
+        };
+        path.value_type().is_none() && bounds.into_iter().any(divides)
+    }
+
     /// Whether it is a range of times, and the value with this key is no time.
     pub fn excludes_misfit(&self, path: &QueryPath, key: &[u8]) -> bool {
         let is_range = match self {
@@ -156,6 +177,25 @@ mod tests {
             assert_eq!(range.orders_untyped_text(&Declarations::NONE), is_unordered, "{bound}");
             assert!(!range.orders_untyped_text(&typed), "{bound}");
             assert!(!Condition::new("/a", Operator::Equal, &bound).orders_untyped_text(&Declarations::NONE), "{bound}");
+        }
+    }
+
+    #[test]
+    fn an_untyped_time_is_unlike_the_day_that_has_it() {
+        let value = json!("2026-03-15T10:00:00Z");
+        for (operator, operand, is_unlike) in [
+            (Operator::Greater, json!("2026-03-15"), true),
+            (Operator::Greater, json!("2026-03"), true),
+            (Operator::Greater, json!("2026-03-15 12:00:00"), true),
+            (Operator::NotEqual, json!("2026-03-15"), true),
+            (Operator::NoneOf, json!(["2026-01-01", "2026-03-15", "2026-05-01"]), true),
+            (Operator::Greater, json!("2026-03-14"), false),
+            (Operator::Greater, json!("2026-03-15T09:00:00Z"), false),
+            (Operator::AtLeast, json!("2026-03-15"), false),
+            (Operator::Less, json!("2026-03-16"), false),
+            (Operator::NotEqual, json!("2026-03-16"), false),
+        ] {
+            assert_eq!(result(None, operator, &operand, &value), (true, is_unlike), "{operator:?} {operand}");
         }
     }
 

@@ -254,7 +254,9 @@ fn an_error_names_the_mistake_and_offers_a_spelling_with_the_old_reading() {
         ("/stage!=\u{feff}paid", "control character"),
         ("/stage!='paid'", "quotation mark"),
         ("/stage=“paid”", "quotation mark"),
-        (r#"/city none-of "Paris, TX",Lyon"#, "quotation mark"),
+        ("/stage!=%STAGE%", "every document"),
+        (r"/stage!=paid\r", "every document"),
+        ("/stage one-of draft,new or paid", "commas"),
         ("/stage!=paid /shop=Rome", "several conditions"),
         ("/stage=paid and shop=Rome", "several conditions"),
         (r#"/stage=paid "/a b" exists"#, "several conditions"),
@@ -296,6 +298,8 @@ fn a_short_or_incomplete_form_is_an_error_that_gives_the_long_one() {
         ("/stage starts-with ", r#"/stage starts-with """#),
         ("/stage none-of []", "is empty"),
         ("/title=Jaws (1975)", "in double quotes"),
+        (r#"/city none-of "Paris, TX",Lyon"#, r#"["a, b","c"]"#),
+        ("/total=>50", "the operators are"),
         ("/stage is absent", "no part of an operator"),
         ("/stage none-of [new,paid]", r#"["new","paid"]"#),
         ("/items has /qty>1", "/items has (/qty>1)"),
@@ -306,6 +310,14 @@ fn a_short_or_incomplete_form_is_an_error_that_gives_the_long_one() {
         let error = of_text(&format!("({text})")).unwrap_err();
         assert!(error.contains(remedy), "{text}: {error}");
     }
+}
+
+#[test]
+fn a_final_space_is_not_dropped_from_a_part_of_a_string() {
+    assert!(of_text("/name starts-with Ann ").unwrap_err().contains(r#""Ann ""#));
+    assert!(of_arguments(&["/a=1 and /name contains Ann ".to_owned()]).is_err());
+    assert!(of_guard("/name starts-with Ann ").is_err());
+    assert_eq!(of_text("/name starts-with Ann\r\n"), of_text(r#"/name starts-with "Ann" "#));
 }
 
 #[test]

@@ -10,16 +10,35 @@ use super::{Comparison, split_quoted_path};
 use crate::document::printable;
 use crate::query::{Condition, Operator};
 
-const QUOTATION_MARKS: &str = "\"'`´‘’‚‛“”„‟«»‹›「」『』＂＇";
+const QUOTATION_MARKS: &str = "\"'`´‘’‚‛“”„‟«»‹›「」『』＂＇′″";
 const BRACKETS: &str = "()[]{}<>（）［］｛｝【】";
 /// What people write between values or conditions.
-const SEPARATORS: &str = ",;|&，；、";
-/// They mark a list, a variable, a pattern or a string.
-const SIGNS: &str = "/$*\"";
+const SEPARATORS: &str = ",;|&，；、،؛";
+/// The punctuation of names, addresses and times. Other signs of ASCII mark lists, variables, patterns or escapes.
+const WORD_SIGNS: &str = "-_.'@:+#";
 /// Files and copied text can have these: the byte order mark, spaces without width, and marks of direction.
 const INVISIBLE: &str = "\u{feff}\u{200b}\u{2060}\u{200e}\u{200f}\u{202a}\u{202b}\u{202c}\u{202d}\u{202e}";
 
-/// In a value, `placeholder` counts as a letter.
+/// Checks a text with its terms. In a value, `placeholder` counts as a letter.
+pub(super) fn check_text(text: &str, terms: &[Term], placeholder: Option<&str>) -> Result<(), String> {
+    check(terms, placeholder)?;
+    // Without its final space, a part of a string would select more.
+    if let Some(Term::Comparison(last)) = terms.last()
+        && text.trim_end_matches(['\r', '\n']).ends_with(' ')
+        && let Ok(comparison) = Comparison::split(last)
+        && matches!(comparison.operator, Operator::StartsWith | Operator::Contains)
+        && !comparison.value.starts_with('"')
+    {
+        let spaced = shown_json(&format!("{} ", comparison.value));
+        return Err(format!(
+            "a space follows the value `{}`; remove it, or write {spaced}",
+            printable(comparison.value)
+        ));
+    }
+    Ok(())
+}
+
+/// The same for terms that can come from several texts.
 pub(super) fn check(terms: &[Term], placeholder: Option<&str>) -> Result<(), String> {
     if terms.is_empty() {
         return Err("the condition is empty".to_owned());
@@ -90,7 +109,7 @@ pub(super) fn check_path(path: &str) -> Result<(), String> {
 /// The long form of `/phone` or `!/phone`.
 fn lone_path_error(text: &str) -> Option<String> {
     let (path, operator) = text.strip_prefix('!').map_or((text, "exists"), |path| (path, "absent"));
-    let is_path = path.starts_with('/') && !path.contains(char::is_whitespace) && Comparison::split(path).is_err();
+    let is_path = path.starts_with('/') && !path.contains(char::is_whitespace) && !path.contains(['=', '<', '>']);
     let (text, path) = (printable(text), printable(path));
     is_path.then(|| format!("`{text}` has no operator; write `{path} {operator}`, or a comparison such as `{path}=1`"))
 }
@@ -129,8 +148,8 @@ fn check_value(comparison: &Comparison<'_>, placeholder: Option<&str>) -> Result
         if text.is_empty() {
             return Err(format!("the condition on `{path}` has an empty value. For the empty string, write {exact}"));
         }
-        // Inside parentheses, such a value does not end where its writer meant it to.
-        if !has_matching_parentheses(value) {
+        // Such a value or item does not end where its writer meant it to, so its JSON would mislead.
+        if !has_matching_parentheses(value) || (comparison.takes_list() && text.starts_with(any_of(QUOTATION_MARKS))) {
             return Err(format!(
                 "the value `{}` {cause}. Write a value with such signs in double quotes",
                 printable(text)
@@ -166,7 +185,9 @@ fn ambiguity(text: &str, comparison: &Comparison<'_>) -> Option<String> {
         r#"begins with a bracket; a list is new,paid or the JSON array ["new","paid"]"#
     } else if !has_matching_parentheses(text) {
         "has parentheses that do not match"
-    } else if (is_item && text.contains([';', '|'])) || (is_only_item && (has_space || text.contains('/'))) {
+    } else if (is_item && (text.contains([';', '|']) || text.to_lowercase().contains(" or ")))
+        || (is_only_item && (has_space || text.contains('/')))
+    {
         "looks like several values; separate them with commas"
     } else if !comparison.spelling.ends_with(' ') && text.starts_with(['=', '<', '>']) {
         "begins with the sign of an operator; the operators are =, !=, <, <=, > and >="
@@ -180,7 +201,8 @@ fn ambiguity(text: &str, comparison: &Comparison<'_>) -> Option<String> {
 }
 
 fn is_word(text: &str) -> bool {
-    let has_sign = [SEPARATORS, SIGNS, BRACKETS].iter().any(|signs| text.contains(any_of(signs)));
+    let is_sign = |character: char| character.is_ascii_punctuation() && !WORD_SIGNS.contains(character);
+    let has_sign = text.contains(is_sign) || text.contains(any_of(SEPARATORS)) || text.contains(any_of(BRACKETS));
     !has_sign && !text.contains(char::is_whitespace) && !text.ends_with(any_of(QUOTATION_MARKS))
 }
 

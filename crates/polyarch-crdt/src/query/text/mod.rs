@@ -55,7 +55,8 @@ impl Expression {
             return Ok(Self::default());
         }
         let terms: Vec<Term> = arguments.iter().flat_map(|argument| argument.0.clone()).collect();
-        Self::of_terms(&terms)
+        ambiguity::check(&terms, None)?;
+        clause::join(&terms).map(Self)
     }
 
     /// The conditions as clients send them.
@@ -80,8 +81,8 @@ impl Expression {
         changes.chunks(1).chain(together).map(reading).collect()
     }
 
-    fn of_terms(terms: &[Term]) -> Result<Self, String> {
-        ambiguity::check(terms, None)?;
+    fn of_text(text: &str, terms: &[Term]) -> Result<Self, String> {
+        ambiguity::check_text(text, terms, None)?;
         clause::join(terms).map(Self)
     }
 
@@ -97,7 +98,7 @@ impl FromStr for Expression {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Self::of_terms(&terms::split(text, ATTEMPTS_MAX)?)
+        Self::of_text(text, &terms::split(text, ATTEMPTS_MAX)?)
     }
 }
 
@@ -109,7 +110,7 @@ impl FromStr for Argument {
             return Ok(Self(vec![term]));
         }
         let mut terms = terms::split(text, ATTEMPTS_MAX)?;
-        Expression::of_terms(&terms)?;
+        Expression::of_text(text, &terms)?;
         if terms.len() > 1 {
             terms.insert(0, Term::Open);
             terms.push(Term::Close);
@@ -125,7 +126,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Clause>, String> {
 
 /// Rejects an ambiguous text. In its values, `placeholder` counts as a letter.
 pub(crate) fn check(text: &str, placeholder: &str) -> Result<(), String> {
-    ambiguity::check(&terms::split(text, usize::MAX)?, Some(placeholder))
+    ambiguity::check_text(text, &terms::split(text, usize::MAX)?, Some(placeholder))
 }
 
 /// A text with the same reading that passes [`check`], unless it has `none-of []`.
