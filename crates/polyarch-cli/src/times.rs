@@ -140,7 +140,11 @@ fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
     if !age.starts_with(char::is_numeric) || !age.ends_with(char::is_alphabetic) || age.contains(':') {
         return None;
     }
-    let age: Span = age.parse().ok()?;
+    let Ok(age) = age.parse::<Span>() else {
+        // An age with too many digits for a span precedes every write.
+        let unit = age.trim_start_matches(|character: char| character.is_ascii_digit());
+        return format!("1{unit}").parse::<Span>().is_ok().then_some(Timestamp::UNIX_EPOCH);
+    };
     let time = now.to_zoned_datetime(TimeZone::UTC).checked_sub(age);
     Some(time.map_or(Timestamp::UNIX_EPOCH, |time| time.timestamp()))
 }

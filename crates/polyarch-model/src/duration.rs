@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
-const FORM: &str = "expected a duration in whole numbers, such as 500ms, 5s, 1h30m or 3d";
+const FORM: &str = "expected a duration in whole numbers, such as 500ms, 5s, 1h30m or 3d, of at most 7000000d";
 
 /// Whole numbers with units up to weeks, such as `1h30m`. A number alone is seconds, and a day has 24 hours.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
