@@ -37,7 +37,7 @@ fn an_invalid_query_is_rejected_with_its_cause() {
         ("find", json!({"limit": 1_001}), "limit"),
         ("find", json!({"selector": {}}), "selector"),
         ("find", json!({"sort": "/a", "after": "AAAA"}), "cursor"),
-        ("totals", json!({"sum": "/a/*", "by": "/b/*"}), "cannot both have `*`"),
+        ("totals", json!({"sum": "/*/*/*/*/*"}), "too many `*`"),
         ("indexes", json!({"paths": []}), "1 to 4 paths"),
         ("indexes", json!({"paths": ["/a/*", "/b/*"]}), "at most one path"),
         ("indexes", json!({"paths": ["/a", "/a"]}), "each path once"),

@@ -260,6 +260,8 @@ struct TotalsPage {
 
 /// Count documents, and add up a field
 ///
+/// As in a report, only the elements under a `*` that meet the conditions are grouped and added.
+///
 /// The node works on a request for about a second at most. `next` then carries the totals so far.
 ///
 /// `next` has all groups so far, so it can be several MiB long.

@@ -1,7 +1,10 @@
 //! A checked report. `tally` adds one document to it, and `table` holds its groups.
 //!
-//! A report finds its documents as totals do. It then visits the elements under each `*`, and evaluates the filter
-//! again as if each list had only the visited element.
+//! In each matching document, a report visits the elements under each `*`, and evaluates the filter again as if each
+//! list had only the visited element.
+//!
+//! Totals are a report with at most one sum and one path of groups. Only the form of their groups differs: absent values
+//! are apart from null, and the table has the limits and the cursor of totals.
 //!
 //! Documents, cursors and placements all add rows to the table, in any order. An average therefore travels as its sum
 //! and count, and the largest groups are chosen only at the end. A period is identified by its local name, so no change
@@ -10,16 +13,19 @@
 pub(crate) mod table;
 pub(crate) mod tally;
 
-use polyarch_crdt::query::{Parser, Period, QueryPath, Zone};
+use polyarch_crdt::document::is_within;
+use polyarch_crdt::query::{Filter, Parser, Period, QueryPath, Zone};
 use polyarch_model::client::Refusal;
-use polyarch_model::query::{Aggregate, ReportError, ReportRequest};
+use polyarch_model::query::{Aggregate, ReportError, ReportRequest, Totals};
 
+#[derive(Default)]
 pub(crate) struct Report {
     pub(crate) zone: Option<Zone>,
     pub(crate) by: Vec<(QueryPath, Option<Period>)>,
     /// The nested lists whose elements have the values of the groups, from the outermost on. Each path ends with `*`.
     lists: Vec<QueryPath>,
     measures: Vec<Measure>,
+    pub(crate) is_of_totals: bool,
 }
 
 struct Measure {
@@ -39,23 +45,64 @@ impl Report {
             return Err(ReportError::InvalidTop.into());
         }
         let zone = request.zone.as_deref().map(zone_named).transpose()?;
-        let mut report = Self { zone, by: Vec::new(), lists: Vec::new(), measures: Vec::new() };
+        let mut report = Self { zone, ..Self::default() };
         for (text, period) in request.by.iter().map(|text| Period::split(text)) {
-            report.by.push((parser.path(text)?, period));
-            let mut lists = lists_of(text, parser)?;
-            let shared = shared_len(&report.lists, &lists);
-            if let (Some(one), Some(other)) = (report.lists.get(shared), lists.get(shared)) {
-                return Err(ReportError::SeparateLists(one.as_str().into(), other.as_str().into()).into());
-            }
-            report.lists.extend(lists.drain(shared..));
+            report.add_grouping(text, period, parser)?;
         }
         for (function, text) in &request.measures {
-            let path = parser.path(text)?;
-            let lists = lists_of(text, parser)?;
-            let shared = shared_len(&report.lists, &lists);
-            report.measures.push(Measure { function: *function, path, lists, shared });
+            report.add_measure(*function, text, parser)?;
         }
         Ok(report)
+    }
+
+    pub(crate) fn of_totals(totals: &Totals, parser: &Parser<'_>) -> Result<Self, Refusal> {
+        let mut report = Self { is_of_totals: true, ..Self::default() };
+        if let Some(text) = &totals.by {
+            report.add_grouping(text, None, parser)?;
+        }
+        if let Some(text) = &totals.sum {
+            report.add_measure(Aggregate::Sum, text, parser)?;
+        }
+        Ok(report)
+    }
+
+    fn add_grouping(&mut self, text: &str, period: Option<Period>, parser: &Parser<'_>) -> Result<(), Refusal> {
+        debug_assert!(self.measures.is_empty(), "a measure refers to the lists of all groups");
+        self.by.push((parser.path(text)?, period));
+        let mut lists = lists_of(text, parser)?;
+        let shared = shared_len(&self.lists, &lists);
+        if let (Some(one), Some(other)) = (self.lists.get(shared), lists.get(shared)) {
+            return Err(ReportError::SeparateLists(one.as_str().into(), other.as_str().into()).into());
+        }
+        self.lists.extend(lists.drain(shared..));
+        Ok(())
+    }
+
+    fn add_measure(&mut self, function: Aggregate, text: &str, parser: &Parser<'_>) -> Result<(), Refusal> {
+        let path = parser.path(text)?;
+        let lists = lists_of(text, parser)?;
+        let shared = shared_len(&self.lists, &lists);
+        self.measures.push(Measure { function, path, lists, shared });
+        Ok(())
+    }
+
+    /// Whether a condition can leave out some of the elements that it groups or measures.
+    pub(crate) fn selects_elements(&self, filter: &Filter) -> bool {
+        let mut lists = self.lists.iter().chain(self.measures.iter().flat_map(|measure| &measure.lists));
+        lists.any(|list| filter.has_test(&|path, _| is_within(path.as_str(), list.as_str())))
+    }
+
+    /// Whether it only counts documents, in groups that the entries of an index can show.
+    pub(crate) fn is_count(&self, filter: &Filter) -> bool {
+        let has_plain_groups = match (&self.by[..], &self.lists[..]) {
+            ([], _) => true,
+            ([_], []) => self.is_of_totals,
+            // An index has an entry for each element of `/tags/*`, but none for an element without `/items/*/sku`.
+            ([(path, _)], [list]) => self.is_of_totals && path.as_str() == list.as_str(),
+            _ => false,
+        };
+        // The warnings about a zone need the documents.
+        has_plain_groups && self.measures.is_empty() && self.zone.is_none() && !self.selects_elements(filter)
     }
 
     pub(crate) fn measures(&self) -> impl Iterator<Item = (Aggregate, &QueryPath)> {

@@ -11,7 +11,7 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document::{self, Declarations, ValueType};
-use polyarch_crdt::query::{Period, order_key, typed_key, unix_nanos};
+use polyarch_crdt::query::{ABSENT, Period, order_key, typed_key, unix_nanos};
 use polyarch_crdt::totals::Amount as _;
 use polyarch_model::client::Refusal;
 use polyarch_model::query::{Aggregate, GroupTotal, Measured, QueryFault, ReportError, ReportRequest, ReportRow};
@@ -67,6 +67,14 @@ impl Table {
 
     pub(crate) fn has(&self, key: &[u8]) -> bool {
         self.rows.contains_key(key)
+    }
+
+    /// Counts one document in a table without groups or measures.
+    pub(crate) fn count_one(&mut self) -> Result<(), Refusal> {
+        debug_assert!(self.by.is_empty() && self.functions.is_empty());
+        let mut row = ReportRow::default();
+        row.count = 1;
+        self.add_at(if self.is_of_totals { ABSENT.to_vec() } else { Vec::new() }, row)
     }
 
     /// Adds to a group of totals. `value` is its JSON text, which only a new group needs.

@@ -1,7 +1,8 @@
-//! What one matching document adds to a report. Each of its values counts at most once in a group.
+//! What one matching document adds to a report or to totals. Each of its values counts at most once in a group.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use polyarch_crdt::document::{self, sums};
 use polyarch_crdt::query::{ABSENT, Element, Evaluation, Filter, Period, QueryPath, kind, unix_nanos};
 use polyarch_model::client::Refusal;
@@ -28,22 +29,19 @@ impl Tally<'_> {
         // For each group, the addresses of the last elements that were in it.
         let mut visited = BTreeMap::new();
         self.each(&self.report.lists, &[], warnings, &mut |chosen, warnings| {
-            let mut row = ReportRow::default();
-            let mut group = Vec::new();
-            for (path, period) in &self.report.by {
-                let value = self.group_value(path, *period, chosen, warnings);
-                let text = document::text(&value);
-                if text.len() > ReportRequest::GROUP_BYTES_MAX {
-                    return Err(ReportError::GroupTooLong(path.as_str().to_owned()).into());
-                }
-                self.document.steps().take(VALUE_STEPS + text.len());
-                row.group.push(text);
-                group.push(value);
-            }
-            let key = table.key(&group);
-            let addresses: Vec<_> = chosen.iter().map(|(_, value)| std::ptr::from_ref(*value)).collect();
+            let (key, texts) = if self.report.is_of_totals {
+                self.group_of_totals(table, chosen, warnings)
+            } else {
+                self.group(table, chosen, warnings)?
+            };
             // The group already has the values of the document, and of this many of the chosen elements.
-            let counted = visited.insert(key.clone(), addresses.clone()).map(|last| shared_len(&last, &addresses));
+            let mut counted = None;
+            if !self.report.lists.is_empty() {
+                let addresses: Vec<_> = chosen.iter().map(|(_, value)| std::ptr::from_ref(*value)).collect();
+                counted = visited.insert(key.clone(), addresses.clone()).map(|last| shared_len(&last, &addresses));
+            }
+            let mut row = ReportRow::default();
+            row.group = texts;
             row.count = u64::from(counted.is_none());
             row.values.reserve_exact(self.report.measures.len());
             for measure in &self.report.measures {
@@ -57,6 +55,46 @@ impl Tally<'_> {
             }
             table.add_at(key, row)
         })
+    }
+
+    /// The key of the group of the chosen elements, and the JSON texts of its values.
+    fn group(
+        &self,
+        table: &Table,
+        chosen: &[Element<'_>],
+        warnings: &mut Warnings,
+    ) -> Result<(Vec<u8>, Vec<Bytes>), Refusal> {
+        let mut values = Vec::new();
+        let mut texts = Vec::new();
+        for (path, period) in &self.report.by {
+            let value = self.group_value(path, *period, chosen, warnings);
+            let text = document::text(&value);
+            if text.len() > ReportRequest::GROUP_BYTES_MAX {
+                return Err(ReportError::GroupTooLong(path.as_str().to_owned()).into());
+            }
+            self.document.steps().take(VALUE_STEPS + text.len());
+            texts.push(text);
+            values.push(value);
+        }
+        Ok((table.key(&values), texts))
+    }
+
+    /// The same for totals. Only a new group with a value has a text.
+    fn group_of_totals(&self, table: &Table, chosen: &[Element<'_>], warnings: &mut Warnings) -> (Vec<u8>, Vec<Bytes>) {
+        let mut found = None;
+        let mut texts = Vec::new();
+        if let Some((path, _)) = self.report.by.first() {
+            self.document.any_keyed(path, path.innermost(chosen, None), &mut |value, key| {
+                if !table.has(key) {
+                    texts.push(document::text(&document::normalized(value.clone())));
+                }
+                found = Some(key.to_vec());
+                true
+            });
+            self.document.steps().take(VALUE_STEPS);
+            warnings.observe(path, Usage::Group, found.as_deref().unwrap_or(ABSENT));
+        }
+        (found.unwrap_or_else(|| ABSENT.to_vec()), texts)
     }
 
     /// Visits each element of nested lists that meets the conditions, with the elements around it. If a list is empty,

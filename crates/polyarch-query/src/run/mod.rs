@@ -13,13 +13,12 @@ mod covered;
 pub(crate) mod cursor;
 pub(crate) mod divided;
 mod fields;
-mod totals;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
-use polyarch_crdt::query::{ABSENT, Evaluation, QueryPath, STEPS_MAX, Steps};
+use polyarch_crdt::query::{Evaluation, QueryPath, STEPS_MAX, Steps};
 use polyarch_model::RecordKey;
 use polyarch_model::client::Refusal;
 use polyarch_model::query::{Query, QueryFault, QueryPage, index_command};
@@ -149,9 +148,9 @@ impl Run {
 
     /// Whether the entries of indexes can have all that it needs.
     fn is_count(&self) -> bool {
-        let Selection { catalog, keyspace, sum, by, .. } = &self.selection;
+        let Selection { catalog, keyspace, is_count, .. } = &self.selection;
         let is_indexed = |by: &QueryPath| catalog.indexes(*keyspace).iter().flatten().any(|path| path == by.as_str());
-        self.query.totals.is_some() && sum.is_none() && by.as_ref().is_none_or(is_indexed)
+        *is_count && self.selection.totals_by().is_none_or(is_indexed)
     }
 
     /// Works for one slice, and returns whether the page is complete. It hides the values that have expired by `now_ms`.
@@ -219,7 +218,7 @@ impl Run {
             page.next = Some(cursor.into_bytes(&query, selection.keyspace, &selection.types()));
         } else if let Some(table) = cursor.table {
             if table.is_of_totals() {
-                page.totals = table.into_totals(selection.by.is_some());
+                page.totals = table.into_totals(selection.totals_by().is_some());
             } else {
                 page.rows = table.into_rows();
             }
@@ -278,13 +277,11 @@ impl Run {
 
     /// Counts a matching document without reading it, if that is possible.
     fn count_unread(&mut self, key: &[u8]) -> bool {
-        let Some(table) = self.cursor.table.as_mut().filter(|table| table.is_of_totals()) else { return false };
-        let groups = match (&self.plan, &self.selection.by) {
-            _ if self.selection.sum.is_some() => None,
-            // Only a document has the spelling of a new group.
-            (Some(plan), Some(by)) => plan.keys_at(key, by).filter(|keys| keys.iter().all(|key| table.has(key))),
-            _ => Some([ABSENT.to_vec()].into()),
-        };
+        let Some(table) = self.cursor.table.as_mut().filter(|_| self.selection.is_count) else { return false };
+        let Some(by) = self.selection.totals_by() else { return table.count_one().is_ok() };
+        let groups = self.plan.as_ref().and_then(|plan| plan.keys_at(key, by));
+        // Only a document has the spelling of a new group.
+        let groups = groups.filter(|keys| keys.iter().all(|key| table.has(key)));
         groups.is_some_and(|keys| keys.into_iter().all(|key| table.add_total(key, None, 1, Decimal::default()).is_ok()))
     }
 
@@ -294,7 +291,7 @@ impl Run {
         let mut record = self.read(source, key, scanned)?;
         let table = self.cursor.table.as_mut().expect("totals have a table");
         let is_counted = Documents::of(source).inspect_stored(key, &mut record, self.now_ms, |document| {
-            totals::count(&self.selection, document, table, &mut self.warnings)
+            self.selection.count(document, table, &mut self.warnings)
         });
         self.matches += u64::from(is_counted??);
         Ok(())

@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::document::is_within;
 use polyarch_crdt::query::{ABSENT, Evaluation, Filter, Parser, QueryPath, Test, successor};
 use polyarch_model::KeyspaceId;
 use polyarch_model::catalog::Catalog;
@@ -16,6 +15,7 @@ use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX, War
 use crate::index::Entries;
 use crate::report::Report;
 use crate::report::table::Table;
+use crate::report::tally::Tally;
 use crate::run::cursor::{Cursor, invalid_cursor};
 use crate::selection::order::Order;
 use crate::warnings::{Usage, Warnings};
@@ -30,13 +30,10 @@ pub struct Selection {
     pub(crate) filter: Filter,
     pub(crate) order: Order,
     pub(crate) fields: Vec<QueryPath>,
-    pub(crate) sum: Option<QueryPath>,
-    pub(crate) by: Option<QueryPath>,
-    /// The elements in which both of those are, so that each element adds to its own group.
-    pub(crate) grouped_elements: Option<QueryPath>,
-    /// Whether a condition is about elements that the sum does not keep apart.
-    pub(crate) sums_tested_elements: bool,
+    /// What totals or a report compute.
     pub(crate) report: Option<Report>,
+    /// Whether the entries of indexes can show all that a document adds to those.
+    pub(crate) is_count: bool,
 }
 
 /// The keys that a query names and its client may read.
@@ -104,42 +101,23 @@ impl Selection {
         debug_assert!(prefixes.is_sorted_by(|one, next| one < next && !next.starts_with(one)));
         check_limits(query)?;
         let mut parser = Parser::new(catalog.declarations(keyspace), &query.options.defaults)?;
-        let report = query.report.as_ref().map(|request| Report::new(request, &parser)).transpose()?;
+        let report = match (&query.report, &query.totals) {
+            (Some(request), _) => Some(Report::new(request, &parser)?),
+            (None, Some(totals)) => Some(Report::of_totals(totals, &parser)?),
+            (None, None) => None,
+        };
         parser.set_zone(report.as_ref().and_then(|report| report.zone.clone()));
         let filter = parser.filter(&query.conditions)?;
         let order = Order::of(query, &parser)?;
         let fields = query.options.fields.iter().map(|text| parser.path(text)).collect::<Result<_, _>>()?;
-        let path = |text: Option<&String>| text.map(|text| parser.path(text)).transpose();
-        let sum = path(query.totals.as_ref().and_then(|totals| totals.sum.as_ref()))?;
-        let by = path(query.totals.as_ref().and_then(|totals| totals.by.as_ref()))?;
-        let [summed, grouped] = [&sum, &by].map(|path| path.as_ref().and_then(QueryPath::elements));
-        let grouped_elements = summed.and(grouped).map(|text| parser.path(text)).transpose()?;
-        let sums_tested_elements = filter.has_test(&|path, _| {
-            let shares_elements =
-                summed.zip(path.elements()).is_some_and(|(one, other)| is_within(one, other) || is_within(other, one));
-            shares_elements && by.as_ref().is_none_or(|by| by.as_str() != path.as_str())
-        });
-        let fault = if summed.zip(grouped).is_some_and(|(summed, grouped)| !is_within(summed, grouped)) {
-            "the paths of a sum and of its groups cannot both have `*`, unless the sum is inside the elements of the groups"
-        } else if query.totals.is_some() && report.is_some() {
+        let fault = if query.totals.is_some() && query.report.is_some() {
             "a query has either totals or a report"
         } else if query.is_aggregate() && (query.sort.is_some() || query.is_reverse || query.options.skip > 0) {
             "totals cannot be sorted or skipped; they are in the order of their groups"
         } else {
             let range = KeyRange { prefixes, start: query.start.clone(), end: query.end.clone() };
-            return Ok(Self {
-                catalog,
-                keyspace,
-                range,
-                filter,
-                order,
-                fields,
-                sum,
-                by,
-                grouped_elements,
-                sums_tested_elements,
-                report,
-            });
+            let is_count = report.as_ref().is_some_and(|report| report.is_count(&filter));
+            return Ok(Self { catalog, keyspace, range, filter, order, fields, report, is_count });
         };
         Err(QueryFault::Invalid.refusal(fault))
     }
@@ -172,6 +150,21 @@ impl Selection {
         })
     }
 
+    /// Adds a document to the totals or the report, and returns whether it matches.
+    pub(crate) fn count(
+        &self,
+        document: &Evaluation<'_>,
+        table: &mut Table,
+        warnings: &mut Warnings,
+    ) -> Result<bool, Refusal> {
+        if !self.matches(document, warnings) {
+            return Ok(false);
+        }
+        let report = self.report.as_ref().expect("a query with a table has a report");
+        Tally { report, filter: &self.filter, document }.add_to(table, warnings)?;
+        Ok(true)
+    }
+
     /// The value by which a matching document is ordered. It is empty without a sort.
     pub fn sort_value(&self, document: &Evaluation<'_>) -> Option<Vec<u8>> {
         self.sort_value_observed(document, &mut Warnings::default())
@@ -200,14 +193,27 @@ impl Selection {
 
     /// The types on which the content of a cursor depends. It is empty if there are none.
     pub(crate) fn types(&self) -> String {
+        let totals = self.report.as_ref().filter(|report| report.is_of_totals);
+        let report = self.report.as_ref().filter(|report| !report.is_of_totals);
+        let summed = totals.into_iter().flat_map(Report::measures).map(|(_, path)| path);
         let tested = self.filter.tests().iter().map(|(path, _)| path);
-        let declared = self.sum.iter().chain(tested).filter(|path| self.is_declared(path));
-        let paths =
-            self.order.paths.iter().chain(&self.by).chain(declared).chain(self.report.iter().flat_map(Report::paths));
-        let types: String =
+        let declared = summed.chain(tested).filter(|path| self.is_declared(path));
+        let paths = self.order.paths.iter().chain(self.totals_by()).chain(declared);
+        let paths = paths.chain(report.into_iter().flat_map(Report::paths));
+        let mut types: String =
             paths.filter_map(|path| Some(format!("{}={}", path.as_str(), path.value_type()?))).collect();
+        // Release 0.9 adds all elements, so neither release may continue such totals of the other.
+        if totals.is_some_and(|totals| totals.selects_elements(&self.filter)) {
+            types.push('*');
+        }
         // Release 0.7 reads a date as an instant, so it must not continue such totals.
         if self.filter.has_test(&|_, test| matches!(test, Test::During(_))) { types + "\0" } else { types }
+    }
+
+    /// The path of the groups of totals.
+    pub(crate) fn totals_by(&self) -> Option<&QueryPath> {
+        let totals = self.report.as_ref().filter(|report| report.is_of_totals)?;
+        totals.by.first().map(|(path, _)| path)
     }
 
     fn is_declared(&self, path: &QueryPath) -> bool {
@@ -221,8 +227,8 @@ impl Selection {
             return Cursor::of_report(query, self.keyspace, &self.types(), table).ok_or_else(invalid_cursor);
         }
         let mut cursor = self.respelled_cursor(query)?;
-        if query.totals.is_some() {
-            cursor.table = Some(std::mem::take(&mut cursor.groups).into_table(self.sum.is_some())?);
+        if let Some(totals) = &query.totals {
+            cursor.table = Some(std::mem::take(&mut cursor.groups).into_table(totals.sum.is_some())?);
         }
         Ok(cursor)
     }
@@ -230,7 +236,7 @@ impl Selection {
     /// A cursor of release 0.6 has other order keys for sums and for times in UTC.
     fn respelled_cursor(&self, query: &Query) -> Result<Cursor, Refusal> {
         let read = |types: &str| Cursor::of(query, self.keyspace, types);
-        let path = match (&self.order.paths[..], &self.by) {
+        let path = match (&self.order.paths[..], self.totals_by()) {
             ([path], _) | (_, Some(path)) if !self.is_declared(path) && query.after.is_some() => path,
             _ => return read(&self.types()),
         };
@@ -238,7 +244,7 @@ impl Selection {
         if cursor.order_keys().all(|key| path.respelled(key).is_none()) {
             return Ok(cursor);
         }
-        if self.by.is_some() {
+        if self.totals_by().is_some() {
             return Err(invalid_cursor());
         }
         cursor.finished = None;

@@ -101,7 +101,33 @@ fn completed(document: &Value, query: &Value) -> Value {
 /// What a condition or a total sees at a path.
 fn meanings(document: &Value, path: &str, query: &Value) -> Vec<Value> {
     let document = if query["defaults"].get(path).is_some() { &completed(document, query) } else { document };
-    values(document, path).into_iter().map(|value| meaning(path, value)).collect()
+    visible(document, path, query).into_iter().map(|value| meaning(path, value)).collect()
+}
+
+/// The values at a path. If the query is about one element of a list, that list has no other.
+fn visible<'a>(document: &'a Value, path: &str, query: &Value) -> Vec<&'a Value> {
+    let Some(list) = query["list"].as_str().filter(|list| path.starts_with(list)) else {
+        return values(document, path);
+    };
+    values(values(document, list)[query["element"].as_u64().unwrap() as usize], &path[list.len()..])
+}
+
+/// What totals see at a path with at most one `*`: the value of each element that meets the conditions on its own. A
+/// document without elements counts as one.
+fn counted(document: &Value, path: &str, query: &Value) -> Vec<Option<Value>> {
+    let list = path.find('*').map(|at| &path[..=at]);
+    let len = list.map_or(0, |list| values(document, list).len());
+    if len == 0 {
+        return vec![meanings(document, path, query).pop()];
+    }
+    let about = |element: usize| {
+        let mut query = query.clone();
+        query["list"] = json!(list);
+        query["element"] = json!(element);
+        query
+    };
+    let matching = (0..len).map(about).filter(|query| meets(query, document));
+    matching.map(|query| meanings(document, path, &query).pop()).collect()
 }
 
 pub(super) fn totals(scan: &Scan, query: &Value) -> Vec<Total> {
@@ -110,12 +136,9 @@ pub(super) fn totals(scan: &Scan, query: &Value) -> Vec<Total> {
         groups.insert(Rank::Absent, (0, 0));
     }
     for key in keys(scan, query) {
-        let at = |name: &str| query[name].as_str().map(|path| meanings(&scan[&key], path, query)).unwrap_or_default();
-        let amount: i128 = at("sum").iter().filter_map(Value::as_number).map(thousandths).sum();
-        let mut own: BTreeSet<Rank> = at("by").iter().map(Rank::of).collect();
-        if own.is_empty() {
-            own.insert(Rank::Absent);
-        }
+        let at = |name: &str| query[name].as_str().map_or_else(|| vec![None], |path| counted(&scan[&key], path, query));
+        let amount: i128 = at("sum").iter().flatten().filter_map(Value::as_number).map(thousandths).sum();
+        let own: BTreeSet<Rank> = at("by").iter().map(|value| value.as_ref().map_or(Rank::Absent, Rank::of)).collect();
         for group in own {
             let (count, sum) = groups.entry(group).or_default();
             *count += 1;
@@ -155,7 +178,11 @@ fn selects(query: &Value, key: &str, document: &Value) -> bool {
     query["prefix"].as_str().is_none_or(|prefix| key.starts_with(prefix))
         && query["start"].as_str().is_none_or(|start| key >= start)
         && query["end"].as_str().is_none_or(|end| key < end)
-        && query["where"].as_array().into_iter().flatten().all(|condition| holds(condition, document, query))
+        && meets(query, document)
+}
+
+fn meets(query: &Value, document: &Value) -> bool {
+    query["where"].as_array().into_iter().flatten().all(|condition| holds(condition, document, query))
 }
 
 fn holds(condition: &Value, document: &Value, query: &Value) -> bool {
@@ -170,10 +197,12 @@ fn holds(condition: &Value, document: &Value, query: &Value) -> bool {
         .map(|default| json!({"defaults": {"/m": default}}))
         .unwrap_or_default();
     match condition["op"].as_str().unwrap_or("eq") {
-        "exists" => !values(document, path).is_empty(),
-        "absent" => values(document, path).is_empty(),
+        "exists" => !visible(document, path, query).is_empty(),
+        "absent" => visible(document, path, query).is_empty(),
         "any" => operands().any(|group| all_hold(group, document, query)),
-        "element" => values(document, &format!("{path}/*")).into_iter().any(|one| all_hold(operand, one, &of_element)),
+        "element" => {
+            visible(document, &format!("{path}/*"), query).into_iter().any(|one| all_hold(operand, one, &of_element))
+        }
         "in" => operands().any(|one| has("eq", one)),
         "nin" => !operands().any(|one| has("eq", one)),
         operator => has(operator, operand),

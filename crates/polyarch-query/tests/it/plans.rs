@@ -25,6 +25,7 @@ fn each_query_of_a_list_screen_reads_only_its_results() {
         ("find", json!({"where": [is("/url", json!(url(7)))]}), "/url", 1),
         ("find", json!({"where": [active, either]}), "/created", 2),
         ("totals", json!({"where": [active, {"path": "/team", "op": "nin", "value": [1]}]}), "/active", 0),
+        ("report", json!({"where": [active, {"path": "/team", "op": "nin", "value": [1]}]}), "/active", 0),
         ("totals", json!({}), "/active", 0),
         ("totals", json!({"by": "/active"}), "/active", 0),
     ] {

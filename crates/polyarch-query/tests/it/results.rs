@@ -59,22 +59,44 @@ fn ties_and_long_values_keep_their_order_across_pages_in_both_directions() {
 }
 
 #[test]
-fn a_sum_warns_of_elements_that_its_condition_excludes_and_groups_keep_them_apart() {
+fn totals_group_and_add_only_the_elements_that_meet_their_conditions() {
     let documents = Documents::new();
     documents.fill_from(&json!({
         "1": {"items": [{"sku": "tea", "qty": 1}, {"sku": "jam", "qty": 10}]},
         "2": {"items": [{"sku": "tea", "qty": 2}, {"sku": "tea", "qty": 4}, {"qty": 100}]},
     }));
     let element = json!({"path": "/items", "op": "element", "value": [{"path": "/sku", "value": "tea"}]});
-    for tea in [json!({"path": "/items/*/sku", "value": "tea"}), element] {
-        let page =
-            |by: Option<&str>| documents.page("totals", &json!({"where": [tea], "sum": "/items/*/qty", "by": by}));
-        assert_eq!(page(None)["warnings"], json!(["all-elements"]));
-        let grouped = page(Some("/items/*/sku"));
+    let conditions = [json!({"path": "/items/*/sku", "value": "tea"}), element];
+    let (qty, sku) = ("/items/*/qty", "/items/*/sku");
+    let check = |query: Value, totals: Value| {
+        let page = documents.page("totals", &query);
+        assert_eq!((&page["totals"], &page["warnings"]), (&totals, &json!([])), "{query}");
+    };
+    with_each_index(&documents, &[&[sku]], || {
+        for tea in &conditions {
+            check(json!({"where": [tea], "sum": qty}), json!([{"count": 2, "sum": 7.0}]));
+            check(json!({"where": [tea], "sum": qty, "by": sku}), json!([{"group": "tea", "count": 2, "sum": 7.0}]));
+            check(json!({"where": [tea], "by": sku}), json!([{"group": "tea", "count": 2, "sum": null}]));
+        }
         let totals = json!([
             {"count": 1, "sum": 100.0}, {"group": "jam", "count": 1, "sum": 10.0}, {"group": "tea", "count": 2, "sum": 7.0},
         ]);
-        assert_eq!((&grouped["totals"], &grouped["warnings"]), (&totals, &json!([])));
-    }
-    assert_eq!(documents.page("totals", &json!({"sum": "/items/*/qty"}))["warnings"], json!([]));
+        check(json!({"sum": qty, "by": sku}), totals);
+    });
+}
+
+#[test]
+fn a_count_from_an_index_has_the_groups_of_the_elements() {
+    let documents = Documents::new();
+    let both = json!({"tags": ["a", "b"], "items": [{"sku": "tea"}, {}]});
+    documents.fill_from(&json!({"1": both, "2": both, "3": both}));
+    let counts = |query: Value| {
+        let page = documents.page("totals", &query);
+        Value::from_iter(page["totals"].as_array().unwrap().iter().map(|one| json!([one["group"], one["count"]])))
+    };
+    with_each_index(&documents, &[&["/tags/*"], &["/items/*/sku"]], || {
+        assert_eq!(counts(json!({"by": "/tags/*"})), json!([["a", 3], ["b", 3]]));
+        assert_eq!(counts(json!({"by": "/tags/*", "where": [{"path": "/tags/*", "value": "a"}]})), json!([["a", 3]]));
+        assert_eq!(counts(json!({"by": "/items/*/sku"})), json!([[null, 3], ["tea", 3]]));
+    });
 }

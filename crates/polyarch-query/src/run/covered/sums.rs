@@ -1,4 +1,4 @@
-//! What the entries of an index add to totals or to a report. The tallies of documents are the oracles of its tests.
+//! What the entries of an index add to totals or to a report. The tally of documents is the oracle of its tests.
 
 use std::collections::BTreeMap;
 
@@ -100,15 +100,14 @@ impl Sums {
         if paths.iter().any(QueryPath::has_wildcard) || !has_all || filter.decide(&mut |_, _| Some(true)).is_none() {
             return None;
         }
-        let report = selection.report.as_ref();
-        let groupings = report.iter().flat_map(|report| &report.by).map(|(path, period)| (path, *period));
+        let report = selection.report.as_ref()?;
         let mut by = Vec::new();
-        for (path, period) in groupings.chain(selection.by.iter().map(|path| (path, None))) {
-            by.push(Grouping { path: path.clone(), place: columns.place(path)?, period, named: Default::default() });
+        for (path, period) in &report.by {
+            let place = columns.place(path)?;
+            by.push(Grouping { path: path.clone(), place, period: *period, named: Default::default() });
         }
         let mut measures = Vec::new();
-        let sum = selection.sum.iter().map(|path| (Aggregate::Sum, path));
-        for (function, path) in report.iter().flat_map(|report| report.measures()).chain(sum) {
+        for (function, path) in report.measures() {
             // The least and the greatest time are returned as they are spelled.
             let place = columns.place(path).filter(|_| path.value_type().is_none_or(ValueType::is_numeric))?;
             measures.push((function, path.clone(), place));
@@ -117,7 +116,7 @@ impl Sums {
             columns,
             by,
             measures,
-            is_of_totals: report.is_none(),
+            is_of_totals: report.is_of_totals,
             groups: Vec::new(),
             places: BTreeMap::new(),
             recent: vec![0; RECENT_LEN],

@@ -11,7 +11,6 @@ use super::Page;
 use crate::documents::Documents;
 use crate::report::table::Table;
 use crate::run::cursor::Position;
-use crate::run::totals;
 use crate::selection::Selection;
 use crate::source::Source;
 use crate::warnings::Warnings;
@@ -88,7 +87,7 @@ impl Examiner<'_> {
             }
             Goal::Totals => {
                 let table = table.as_mut().expect("totals have a table");
-                part.matches += u64::from(totals::count(self.selection, document, table, warnings)?);
+                part.matches += u64::from(self.selection.count(document, table, warnings)?);
             }
         }
         Ok(())
