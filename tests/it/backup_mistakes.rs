@@ -143,7 +143,6 @@ fn a_backup_names_a_placement_that_is_stored_but_closed_and_not_listed() {
     }
     eventually("node 2 to close the placement", EQUAL_MAX, || cluster.listed("eu", 2));
     run(&cluster, "backup plain").exits(6).says("left out these placements: eu");
-    run(&cluster, "backup all --all-placements").exits(6).says("left out these placements: eu");
     run(&cluster, "backup excepted --except-placement eu").ok();
 }
 

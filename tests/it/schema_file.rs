@@ -81,9 +81,9 @@ fn a_later_run_makes_the_steps_that_remained_and_an_undo_restores_a_value_that_d
     cluster.at(1, &format!("undo {} --yes", deleted["gtid"].as_str().unwrap())).ok();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert!(cluster.at(2, "find orders /customer=ADA").ok().text().contains("many"));
-    cluster.at(2, "find orders --sum /items/*/qty").ok().says("did not fit");
+    cluster.at(2, "report orders --sum /items/*/qty").ok().says("did not fit");
     cluster.at(2, "find orders /items/*/qty=>5").exits(2);
-    assert_eq!(cluster.at(2, "find orders /customer<>bob --count").ok().text(), "1\n");
+    assert_eq!(cluster.at(2, "report orders /customer<>bob").ok().text(), "count\n1\n");
 }
 
 #[test]

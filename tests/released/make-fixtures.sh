@@ -599,7 +599,7 @@ record_shop() {
     record get shop tail/item-remnant --json "$@"
     record explain shop tail/merged --json "$@"
     record find shop /name=Tea --sort /stock --json "$@"
-    record find shop '/tags/*=old' --sum /stock --by /name --json "$@"
+    record report shop '/tags/*=old' --sum /stock --by /name --json "$@"
 }
 
 record_all() {
@@ -628,7 +628,7 @@ record_all() {
     record keyspace type payments --json
     record find payments '/paid<2026-03-01' /payer=emile --json
     record find payments --sort -/parts,/payer --skip 1 --fields /payer --json
-    record find payments '/amount>0' --sum /amount --by /payer --json
+    record report payments '/amount>0' --sum /amount --by /payer --json
     record find payments '/amount mistyped' --json
     record guard list invoices --json
     record guard list tickets --json

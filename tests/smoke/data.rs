@@ -59,7 +59,7 @@ fn a_query_sorts_sums_and_uses_an_index() {
         cluster.at(1, &format!("put orders {key} {}", json!({"customer": customer, "total": total}))).ok();
     }
     cluster.prints(1, "find orders /customer=ada --sort /total --keys-only", "3\n1");
-    cluster.prints(1, "find orders --sum /total", "30");
+    cluster.prints(1, "report orders --sum /total", "count\tsum(/total)\n3\t30");
     cluster.at(1, "index add orders /customer").ok();
     assert_eq!(cluster.at(1, "find orders /customer=bob --explain --json").ok().json()["examined"], 1);
 }

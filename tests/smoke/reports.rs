@@ -36,7 +36,7 @@ fn the_largest_group_of_all_placements_is_the_largest_of_none() {
     }
     let best = "report sales --by /sku --sum /n --avg /n --top 1 --placement shop-*";
     cluster.prints(1, best, "/sku\tcount\tsum(/n)\tavg(/n)\n\"tea\"\t3\t0.6\t0.2");
-    cluster.prints(1, "find sales --sum /n --placement shop-*", "1.5");
+    cluster.prints(1, "report sales --sum /n --placement shop-*", "count\tsum(/n)\n5\t1.5");
     cluster.at(1, "keyspace type sales /sku=text --placement shop-a").ok();
     cluster.at(1, best).exits(3).says("different types");
 }

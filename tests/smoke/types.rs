@@ -11,7 +11,7 @@ fn types_apply_to_writes_merge_rules_and_queries() {
     cluster.at(1, "merge add bids /bid=max").ok();
     cluster.at(1, r#"put bids 1 {"bid":"120.00","at":"2026-03-01T00:30:00+01:00"}"#).ok();
     cluster.everywhere(r#"put bids 1 {"bid":"99.50"} --nothing-seen"#);
-    cluster.prints(2, "find bids /at=2026-03[Europe/Paris] --sum /bid", "120");
+    cluster.prints(2, "report bids /at=2026-03[Europe/Paris] --sum /bid", "count\tsum(/bid)\n1\t120");
     cluster.at(2, "find bids /at=2026-03").ok().says("name the zone");
     cluster.at(2, r#"put bids 2 {"bid":"high"}"#).exits(3).says("has the type number");
 }

@@ -300,7 +300,7 @@ impl Command {
             Self::Undo(undo) => undo.check_several().map(|()| plain)?,
             Self::Export(export) => export.for_each()?,
             Self::Conflicts(Conflicts::List(list)) => list.for_each(),
-            Self::Find(find) => return find.for_each(),
+            Self::Find(find) => find.for_each()?,
             _ => return Ok(None),
         }))
     }
@@ -501,7 +501,7 @@ mod tests {
             "polyarch scan k --prefix p --limit 3 --json",
             "polyarch scan k --after -5 --before z --keys-only",
             "polyarch find k /a=1 /b>=x --sort /c --reverse --limit 2 --prefix p --explain --stale --json",
-            "polyarch find k --count --sum /a --by /b/*",
+            "polyarch report k --sum /a --by /b/*",
             "polyarch index add k /a /b --no-wait --json",
             "polyarch index list",
             "polyarch index remove k /a",
@@ -557,7 +557,6 @@ mod tests {
             "polyarch placement erase shop-07 --force --node 127.0.0.1:7401",
             "polyarch certs node --server-id 1 --placement shop-*,eu",
             "polyarch get k a --placement eu",
-            "polyarch backup d --all-placements",
             "polyarch backup - --since e --write-position p --except-placement a,b-* --allow-partial",
             "polyarch restore d e --before 3-9f2c01ab:42 --config f",
             "polyarch export k --from-backup d --from-backup e --until 14:03",
@@ -606,7 +605,7 @@ mod tests {
         for (line, kind) in [
             ("polyarch", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
             ("polyarch scan k --count --keys-only", ErrorKind::ArgumentConflict),
-            ("polyarch find k --count --limit 1", ErrorKind::ArgumentConflict),
+            ("polyarch find k --csv --json", ErrorKind::ArgumentConflict),
             ("polyarch find k --sort created", ErrorKind::ValueValidation),
             ("polyarch watch k --where /a=1", ErrorKind::MissingRequiredArgument),
             ("polyarch dev --nodes 0", ErrorKind::ValueValidation),

@@ -194,13 +194,13 @@ mod tests {
 
     #[test]
     fn replaced_commands_and_options_are_not_listed() {
-        for line in ["polyarch --help", "polyarch node --help", "polyarch find --help"] {
+        for line in ["polyarch --help", "polyarch node --help"] {
             assert!(!help(line).contains("Replaced by"), "{line}");
         }
         assert!(help("polyarch serve --help").starts_with("Replaced by `start`"));
         let listed = without_hidden(&command_definition());
         assert!(listed.find_subcommand("serve").is_none());
-        assert!(listed.find_subcommand("find").unwrap().get_arguments().all(|option| option.get_id() != "sum"));
+        assert!(listed.find_subcommand("start").unwrap().get_arguments().all(|option| option.get_id() != "supervised"));
         listed.debug_assert();
     }
 

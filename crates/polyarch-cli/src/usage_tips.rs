@@ -23,6 +23,18 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("load", "import"),
 ];
 
+/// A command, options that it does not have, and what to do instead.
+const SUCCESSORS: &[(&str, &str, &str)] = &[
+    ("find", "--count", "did you mean 'polyarch report'? It prints the count without an option"),
+    ("find", "--sum --by --avg --min --max --top", "did you mean 'polyarch report'? It has this option"),
+    (
+        "find",
+        "--zone",
+        "'polyarch report' has this option; a condition names its own zone, as in '/paid=2026-03[Europe/Paris]'",
+    ),
+    ("backup", "--all-placements", "omit it; a backup covers all placements, and has the root in DIRECTORY itself"),
+];
+
 /// Adds a tip to the error of a command line, if there is one.
 pub(crate) fn with_tip(mut error: Error, mut program: Command, args: &[OsString]) -> Error {
     program.build();
@@ -33,11 +45,13 @@ pub(crate) fn with_tip(mut error: Error, mut program: Command, args: &[OsString]
             let before = args.split(|arg| *arg == *typed).next().unwrap_or_default();
             synonym_tip(selected(&program, before), &typed)
         }
+        ErrorKind::UnknownArgument => successor_tip(&program, args, &context(ContextKind::InvalidArg)),
         ErrorKind::MissingRequiredArgument => input_tip(selected(&program, args), &context(ContextKind::InvalidArg)),
         _ => None,
     };
     if let Some(tip) = tip {
         error.remove(ContextKind::SuggestedSubcommand);
+        error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
@@ -55,6 +69,13 @@ fn synonym_tip(parent: &Command, typed: &str) -> Option<String> {
     let (_, meanings) = SYNONYMS.iter().find(|(words, _)| words.split(' ').any(|word| word == typed))?;
     let meant = meanings.split(' ').find(|name| parent.find_subcommand(name).is_some())?;
     Some(format!("did you mean '{meant}'?"))
+}
+
+fn successor_tip(program: &Command, args: &[OsString], typed: &str) -> Option<String> {
+    let command = args.iter().skip(1).find_map(|arg| program.find_subcommand(arg))?.get_name();
+    let has_typed = |options: &str| options.split(' ').any(|option| option == typed);
+    let (.., tip) = SUCCESSORS.iter().find(|(name, options, _)| *name == command && has_typed(options))?;
+    Some((*tip).to_owned())
 }
 
 /// Names `-` if one of the missing arguments can come from standard input.
@@ -93,6 +114,21 @@ mod tests {
             assert!(text.contains(&format!("did you mean '{meant}'?")) && !text.contains("similar"), "{text}");
         }
         assert!(error("polyarch stauts").contains("'status'"));
+    }
+
+    #[test]
+    fn a_removed_option_names_its_successor() {
+        for (line, tip) in [
+            ("polyarch find k --count", "did you mean 'polyarch report'?"),
+            ("polyarch --timeout 5s find k /a=1 --sum /n", "did you mean 'polyarch report'?"),
+            ("polyarch find k --by=/shop", "did you mean 'polyarch report'?"),
+            ("polyarch find k --zone UTC", "a condition names its own zone"),
+            ("polyarch backup monday --all-placements", "omit it"),
+        ] {
+            let text = error(line);
+            assert!(text.contains(tip) && !text.contains("similar") && !text.contains("as a value"), "{text}");
+        }
+        assert!(!error("polyarch log find --sum /n").contains("polyarch report"));
     }
 
     #[test]

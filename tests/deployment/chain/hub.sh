@@ -25,9 +25,9 @@ seq 256 | xargs -I{} polyarch site invite shop-{} > "$work/sites.log" 2>&1
 print_cost '256 empty placements'
 polyarch schema apply shop.toml --placement 'shop-*' > "$work/schema.log" 2>&1
 seq 256 | xargs -P4 -I{} polyarch put orders 1 '{"total": "{}.01"}' --placement shop-{} > /dev/null
-expect 0 '^32898.56$' polyarch find orders --sum /total --placement 'shop-*'
+expect 0 '^256\s32898.56$' polyarch report orders --sum /total --placement 'shop-*'
 print_cost 'a write in each'
 stop hub-1
 start_hub
-time expect 0 '^32898.56$' polyarch find orders --sum /total --placement 'shop-*'
+time expect 0 '^256\s32898.56$' polyarch report orders --sum /total --placement 'shop-*'
 print_cost 'after a crash'

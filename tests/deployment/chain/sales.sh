@@ -44,6 +44,6 @@ is_converged() {
 }
 
 has_takings() {
-    polyarch find orders --count --sum /total --placement 'shop-*' --json "$@" | tee "$work/takings.log" |
-        jq --exit-status ".count == $sold and (.sum | tonumber) == $((sold * 101))e-2"
+    polyarch report orders --sum /total --placement 'shop-*' --json "$@" | tee "$work/takings.log" |
+        jq --exit-status ".count == $sold and .sum[0] == $((sold * 101))e-2"
 }

@@ -59,7 +59,7 @@ lose_line_and_clock() {
     stop shop-1
     start_shop shop-1 "export LD_PRELOAD=$faketime FAKETIME='@1970-01-02 00:00:00' FAKETIME_DONT_FAKE_MONOTONIC=1"
     sell shop-1
-    eventually expect 6 'shop-1 .* away since' polyarch find orders --sum /total --placement 'shop-*'
+    eventually expect 6 'shop-1 .* away since' polyarch report orders --sum /total --placement 'shop-*'
     eventually prints_transcript Report 6
     polyarch site list
     # No command at the desk waits for the shop.

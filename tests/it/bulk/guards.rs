@@ -34,7 +34,7 @@ fn an_administrator_deletes_entries_without_an_undo() {
     let deleted = cluster.at(1, "delete log --where /kind=write --yes --json").ok();
     assert_eq!(deleted.json()["changed"], 3);
     assert!(deleted.json()["run"].is_null() && !deleted.stderr.contains("undo"));
-    assert_eq!(cluster.at(1, "find log --count").ok().text(), "0\n");
+    assert_eq!(cluster.at(1, "report log").ok().text(), "count\n0\n");
 }
 
 #[test]

@@ -87,12 +87,12 @@ fn one_run_and_one_undo_cover_several_placements() {
     let file = cluster.directory().join("d.csv");
     std::fs::write(&file, "key,/a\nk,1\n").unwrap();
     cluster.at(1, &format!("import d {} --placement shop-*", file.display())).ok();
-    let sum = || cluster.at(1, "find d --sum /a --placement shop-*").ok().text();
+    let sum = || cluster.at(1, "report d --sum /a --placement shop-*").ok().text();
     cluster.at(1, "update d --set /a=5 --placement shop-*").exits(2).says("does not ask");
     let reports = cluster.at(1, "update d --set /a=5 --placement shop-* --yes --json").ok().json_lines();
-    assert_eq!(sum(), "10\n");
+    assert_eq!(sum(), "count\tsum(/a)\n2\t10\n");
     undo(&cluster, &reports[0], " --placement shop-*");
-    assert_eq!(sum(), "2\n");
+    assert_eq!(sum(), "count\tsum(/a)\n2\t2\n");
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn a_cutoff_date_deletes_no_other_text() {
     cluster.at(1, "merge set shop /top=max").ok();
     cluster.at(1, "index add shop /paid").ok();
     for range in ["/paid<2026-01-01", "/paid<2026-01-01T10:00:00Z", "/paid>=2026-01-01T10:00:00Z"] {
-        assert_eq!(cluster.at(1, &format!("find shop {range} --count")).ok().text(), "1\n", "{range}");
+        assert_eq!(cluster.at(1, &format!("report shop {range}")).ok().text(), "count\n1\n", "{range}");
     }
     cluster.at(1, delete).ok();
     expected.remove(&key(0));
@@ -124,7 +124,7 @@ fn a_statement_needs_no_header_and_loses_its_title_and_totals() {
     import(rows, "--generate-keys a --delimiter ;").exits(2).says("--columns");
     import(&[title, rows].concat(), "--generate-keys a --columns day,,amount").ok().says("imported 2 records");
     import(&[title, "day;text;amount\n", rows].concat(), "--generate-keys b").ok().says("imported 2 records");
-    assert_eq!(cluster.at(1, "find shop --sum /amount").ok().text(), "-1800.5\n");
+    assert_eq!(cluster.at(1, "report shop --sum /amount").ok().text(), "count\tsum(/amount)\n4\t-1800.5\n");
 }
 
 #[test]

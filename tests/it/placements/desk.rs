@@ -24,13 +24,14 @@ fn a_pattern_totals_exactly_and_names_the_shop_that_is_away() {
     }
     cluster.at(1, r#"put orders 1 {"total":0.1} --placement shop-a"#).ok();
     cluster.at(1, r#"put orders 1 {"total":0.2} --placement shop-b"#).ok();
-    let sum = "find orders --sum /total --placement shop-*";
-    assert_eq!(cluster.at(1, sum).ok().text(), "0.3\n");
-    cluster.at(1, "find orders --count --placement kiosk-*").exits(2).says("no placement matches");
+    let sum = "report orders --sum /total --placement shop-*";
+    let total = "count\tsum(/total)\n2\t0.3\n";
+    assert_eq!(cluster.at(1, sum).ok().text(), total);
+    cluster.at(1, "report orders --placement kiosk-*").exits(2).says("no placement matches");
 
     // As that of a shop that was just invited.
     cluster.create_placement("shop-c", &[1]);
-    assert_eq!(cluster.at(1, sum).ok().says("without this keyspace: shop-c").text(), "0.3\n");
+    assert_eq!(cluster.at(1, sum).ok().says("without this keyspace: shop-c").text(), total);
     let found = cluster.at(1, "find orders /total>0.1 --keys-only --placement shop-*");
     assert_eq!(found.ok().text(), "shop-b\t1\n");
     cluster.at(1, "find odrers --placement shop-*").exits(3).says("odrers");

@@ -1,6 +1,7 @@
 //! Backups and damaged stores of placements.
 
 use std::fs;
+use std::path::Path;
 
 use crate::support::Cluster;
 
@@ -52,12 +53,29 @@ fn a_damaged_placement_stays_closed_while_the_others_serve() {
     assert_serves(&cluster, &["a", "b"]);
 }
 
+/// Gives a backup the layout of `--all-placements`, which releases 0.4 to 0.9 have.
+fn move_root(backup: &Path) {
+    fs::create_dir(backup.join("root")).unwrap();
+    for name in ["manifest.toml", "backup.snapshot"] {
+        fs::rename(backup.join(name), backup.join("root").join(name)).unwrap();
+    }
+}
+
 #[test]
-fn the_backups_of_all_placements_restore_a_lost_node() {
+fn a_backup_with_the_root_in_its_own_directory_restores_a_lost_node() {
     let mut cluster = with_two_placements(&["a,b"]);
     let path = |name: &str| cluster.directory().join(name).display().to_string();
     let (all, config) = (path("all"), path("node-1.toml"));
-    cluster.polyarch(["backup", &all, "--all-placements"]).ok();
+    cluster.polyarch(["backup", &all, "--all-placements"]).exits(2).says("omit it");
+    cluster.polyarch(["backup", &all]).ok();
+    move_root(Path::new(&all));
+    assert_ne!(cluster.polyarch(["backup", &all]).says("use a new directory").code, Some(0));
+    cluster.polyarch(["verify", &all]).ok();
+    cluster.node(1).kill();
+    fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
+    cluster.polyarch(["restore", &all, "--config", &config]).ok();
+    cluster.node(1).serve();
+    assert_serves(&cluster, &["a", "b"]);
     cluster.node(1).kill();
     fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
 
@@ -103,6 +121,6 @@ fn a_node_without_data_does_not_hide_placements_from_a_backup() {
     cluster.on_end(2, 1, &["cut"]);
     cluster.node(1).serve();
     let all = cluster.directory().join("all");
-    cluster.polyarch(["backup", all.to_str().unwrap(), "--all-placements"]).ok();
-    assert!(["root", "placements/a", "placements/b"].iter().all(|part| all.join(part).join("manifest.toml").exists()));
+    cluster.polyarch(["backup", all.to_str().unwrap()]).ok();
+    assert!([".", "placements/a", "placements/b"].iter().all(|part| all.join(part).join("manifest.toml").exists()));
 }

@@ -86,14 +86,13 @@ fn conditions_select_documents(cluster: &Cluster) {
 }
 
 fn totals_are_exact(cluster: &Cluster) {
-    assert_eq!(find(cluster, &["/customer=ada", "--count"]).ok().text(), "3\n");
-    assert_eq!(find(cluster, &["/total<1", "--sum", "/total"]).ok().text(), "0.3\n");
-    let groups = find(cluster, &["--sum", "/total", "--by", "/shop"]).ok().text();
-    assert_eq!(groups, "absent\t1\t0.2\n\"north\"\t2\t100.1\n\"south\"\t1\t250\n");
-    assert_eq!(
-        find(cluster, &["/total>100", "--by", "/shop", "--json"]).ok().json(),
-        json!({"group": "south", "count": 1})
-    );
+    let report = |arguments: &str| cluster.at(1, &format!("report orders {arguments}")).ok();
+    assert_eq!(report("/customer=ada").text(), "count\n3\n");
+    assert_eq!(report("/total<1 --sum /total").text(), "count\tsum(/total)\n2\t0.3\n");
+    let groups = report("--sum /total --by /shop").text();
+    assert_eq!(groups, "/shop\tcount\tsum(/total)\nnull\t1\t0.2\n\"north\"\t2\t100.1\n\"south\"\t1\t250\n");
+    let row = json!({"group": ["south"], "count": 1, "sum": [], "avg": [], "min": [], "max": []});
+    assert_eq!(report("/total>100 --by /shop --json").json(), row);
 }
 
 fn a_filtered_watch_reports_a_document_that_stops_matching(cluster: &Cluster) {

@@ -188,7 +188,7 @@ fn the_undo_of_a_delete_completes_what_a_tombstone_hides() {
         deleted = run("delete orders 1 --json").ok().json();
         sites.cluster.at(2, r#"patch orders 1 {"title":"Tea"}"#).ok();
     });
-    assert_eq!(run("find orders --count").ok().text(), "0\n");
+    assert_eq!(run("report orders").ok().text(), "count\n0\n");
     run(&format!("undo {} --yes", deleted["gtid"].as_str().unwrap())).ok();
     assert_eq!(run("get orders 1").ok().text(), "{\"paid\":true,\"title\":\"Tea\"}");
 }

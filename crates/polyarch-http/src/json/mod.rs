@@ -13,7 +13,8 @@ pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerOb
 pub use conflict::ConflictObject;
 pub(crate) use document::CandidateObject;
 pub use document::{ConflictsObject, DocumentObject, RemnantObject};
-pub use query::{IndexObject, ReportRowObject, TotalObject};
+pub(crate) use query::TotalObject;
+pub use query::{IndexObject, ReportRowObject};
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
 pub(crate) use record::{NameText, text_or_base64};
 pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};

@@ -9,7 +9,7 @@ use super::document::plain;
 
 /// The totals of one group of documents.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct TotalObject {
+pub(crate) struct TotalObject {
     /// The value that the documents have at the path `by`. Omitted if they have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Value, required = false)]

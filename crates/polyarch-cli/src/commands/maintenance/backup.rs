@@ -18,13 +18,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::{PlacementName, PlacementView, StatusView};
 use polyarch_protocol::{ChainHeads, plural};
 use polyarch_store::files::Directory;
-use polyarch_store::{BackupDirectory, BackupDirectoryError, BackupManifest};
+use polyarch_store::{BackupDirectory, BackupManifest};
 use polyarch_transport::PlacementPattern;
 use tokio::task::spawn_blocking;
 
 use self::donors::Gaps;
 use self::position::Position;
-use self::set::{BackupSet, LIST, PLACEMENTS, PlacementList, ROOT};
+use self::set::{BackupSet, LIST, PLACEMENTS, PlacementList};
 use super::archive;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
@@ -75,7 +75,7 @@ the chain has a gap.
 The backup contains the cluster key, which can be used to forge contexts. Its files are readable only by their \
 owner. Protect it like a node's data directory.
 
-With --json; \"placements\" is omitted if there are none, and --all-placements prints one object for each backup:
+With --json; \"placements\" is omitted if there are none:
   {\"directory\", \"cluster\", \"cluster_id\", \"donor\", \"version\", \"time\", \"records\", \"write_sets\",
    \"bytes\", \"blake3\", \"began_with\": [GTID..], \"holds\": [GTID..], \"log_end\": SEGMENT:OFFSET or null,
    \"authority\": SHA-256 of the CA certificate, \"incremental\", \"placements\": {NAME: {..}}}
@@ -101,9 +101,6 @@ pub(crate) struct Backup {
     /// Exit with status 0 even if a placement cannot be backed up, or the backup may be missing writes
     #[arg(long)]
     allow_partial: bool,
-    /// Write the root into DIRECTORY/root, as release 0.4 did. Placements are covered without this option too
-    #[arg(long)]
-    all_placements: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -135,9 +132,6 @@ impl Backup {
         }
         let since = self.since.as_deref().map(Position::read).transpose()?;
         connection.run(async |connection| {
-            if self.all_placements {
-                connection.require_root()?;
-            }
             let connection = &donors::without_silent_nodes(connection).await;
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
             let temporary = self.is_to_stdout().then(archive::temporary_directory).transpose()?;
@@ -190,7 +184,7 @@ impl Run<'_> {
             .hint("name an earlier backup of it, or take a full backup without --since"));
         }
         let list = self.list(&status).await?;
-        let top = self.open_top()?;
+        let top = BackupDirectory::open(self.directory)?;
         self.is_opened.set(true);
         let failed = self.back_up_parts(top, &status, list).await.map_err(|failure| self.not_complete(failure))?;
         if self.options.is_to_stdout() {
@@ -234,20 +228,6 @@ impl Run<'_> {
             }
         }
         Ok(Some(list))
-    }
-
-    fn top_path(&self) -> PathBuf {
-        if self.options.all_placements { self.directory.join(ROOT) } else { self.directory.to_owned() }
-    }
-
-    fn open_top(&self) -> Result<BackupDirectory, Failure> {
-        if self.options.all_placements {
-            if BackupManifest::is_in(self.directory) {
-                return Err(BackupDirectoryError::Complete(self.directory.to_owned()).into());
-            }
-            Directory::open(self.directory).map_err(|error| Failure::file(self.directory, &error))?;
-        }
-        Ok(BackupDirectory::open(&self.top_path())?)
     }
 
     /// A placement that fails does not keep the others from being backed up. The root is last, and marks the end.
@@ -348,13 +328,12 @@ impl Run<'_> {
         for path in self.with_gaps.take() {
             let _ = fs::remove_dir_all(path);
         }
-        let top = self.top_path();
-        if !BackupManifest::is_in(&top) && !self.directory.join(PLACEMENTS).exists() {
+        if !BackupManifest::is_in(self.directory) && !self.directory.join(PLACEMENTS).exists() {
             // The directory may not have been empty before, or may be a mount point.
             let _ = fs::remove_file(self.directory.join(LIST));
-            let _ = BackupDirectory::remove_unbegun(&top);
+            let _ = BackupDirectory::remove_unbegun(self.directory);
         }
-        if !top.exists() {
+        if !self.directory.exists() {
             return failure;
         }
         let word = shell_word(self.directory);
@@ -405,8 +384,6 @@ impl Run<'_> {
                 note(&summary(*placement, "to standard output", manifest));
             } else if !self.options.json {
                 output.line(summary(*placement, &format!("into {}", path.display()), manifest))?;
-            } else if self.options.all_placements {
-                output.json(&BackupObject::of(path, manifest))?;
             } else if let Some(name) = placement {
                 object.placements.insert(name.as_str(), BackupObject::of(path, manifest));
             } else {

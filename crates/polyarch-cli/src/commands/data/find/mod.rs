@@ -1,21 +1,18 @@
-//! `polyarch find`: list or add up the documents that match conditions.
+//! `polyarch find`: list the documents that match conditions.
 
 pub(crate) mod report;
-mod several;
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use clap::Args;
-use polyarch_client::{Find, GroupTotal, QueryPlan, Record, Session};
+use polyarch_client::{Find, QueryPlan, Record, Session};
 use polyarch_crdt::document;
 use polyarch_crdt::query::Condition;
-use polyarch_http::json::TotalObject;
 use polyarch_transfer::sheet::{DocumentSheet, Style};
 use serde::Serialize;
 
-use self::several::Summed as _;
-use super::filter::{Argument, ZONE_HINT, expression_of, filter_of, parse_argument, parse_path};
+use super::filter::{Argument, expression_of, filter_of, parse_argument};
 use super::order::{OrderArguments, Paths};
 use super::read_flags::KeyRangeArguments;
 use super::scan::{note_conflicts, print_key, print_record};
@@ -23,9 +20,8 @@ use crate::commands::spinner;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
-use crate::placements::Absences;
 use crate::placements::each::Each;
-use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word, warn};
+use crate::terminal::{Output, counted, note, printable_line, shell_word, warn};
 
 /// Find documents by their content
 #[derive(Debug, Args)]
@@ -52,7 +48,7 @@ Write a path that contains an operator as a JSON string.
 
 A value is JSON if it parses, and otherwise a string: /zip=8001 is a number, and '/zip=\"8001\"' is a string. If \
 only the other reading has matches, the command prints a note. If the path has a type, the value is read as that \
-type. A warning names the values that the query could not compare or add.
+type. A warning names the values that the query could not compare.
 
 A value that could be a mistake must be JSON, as in '/note=\"\"' and '/city!=\"North York\"'. Otherwise the command \
 fails, and prints that spelling.
@@ -77,28 +73,14 @@ pub(crate) struct FindCommand {
     #[command(flatten)]
     order: OrderArguments,
     /// Leave out this many of the first documents
-    #[arg(long, value_name = "N", conflicts_with_all = TOTALS)]
+    #[arg(long, value_name = "N")]
     skip: Option<u64>,
     /// Print only the values at these paths, as in /customer,/total
-    #[arg(long, value_name = "PATH", value_parser = Paths::parse, conflicts_with_all = TOTALS)]
+    #[arg(long, value_name = "PATH", value_parser = Paths::parse)]
     fields: Vec<Paths>,
     /// Print keys without documents
-    #[arg(long, conflicts_with_all = TOTALS)]
+    #[arg(long)]
     keys_only: bool,
-    /// Replaced by `report`. Print the number of matching documents. With --json: {"count"}. With --placement 'shop-*',
-    /// the totals cover all those placements; if one is missing or a holder is away, the exit status is 6
-    #[arg(long, hide = true, conflicts_with = "order")]
-    count: bool,
-    /// Replaced by `report --sum`. Print the exact sum of the numbers at this path. With --json: {"sum"}
-    #[arg(long, hide = true, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
-    sum: Option<String>,
-    /// Replaced by `report --by`. Print GROUP<TAB>COUNT for each value at this path, and then any sum; GROUP is JSON, or
-    /// `absent`. With --json, one line per group: {"group", "count", "sum"}, without the keys that do not apply
-    #[arg(long, hide = true, value_name = "PATH", value_parser = parse_path, conflicts_with = "order")]
-    by: Option<String>,
-    /// The options of `report`, so that their error can name that command
-    #[arg(long = "zone", aliases = ["avg", "min", "max", "top"], hide = true)]
-    report_options: Vec<String>,
     /// Run the query, and print its index and the number of documents that it read instead of its results
     #[arg(long)]
     explain: bool,
@@ -149,9 +131,6 @@ impl SelectionArguments {
     }
 }
 
-/// The arguments that ask for totals instead of documents.
-const TOTALS: [&str; 3] = ["count", "sum", "by"];
-
 #[derive(Serialize)]
 struct PlanObject<'a> {
     index: Option<&'a [String]>,
@@ -160,15 +139,8 @@ struct PlanObject<'a> {
 }
 
 impl FindCommand {
-    fn has_totals(&self) -> bool {
-        self.count || self.sum.is_some() || self.by.is_some()
-    }
-
-    /// How the command lists the documents of several placements. It adds up totals by itself.
-    pub(crate) fn for_each(&self) -> Result<Option<Each>, Failure> {
-        if self.has_totals() && !self.explain {
-            return Ok(None);
-        }
+    /// How the command lists the documents of several placements.
+    pub(crate) fn for_each(&self) -> Result<Each, Failure> {
         if self.csv.is_some() {
             return Err(Failure::usage("--csv takes one placement")
                 .hint("`polyarch export --csv` writes a file for each placement"));
@@ -176,44 +148,26 @@ impl FindCommand {
         if self.order.is_given() || self.skip.is_some() {
             note("--sort, --reverse, --skip and --limit apply to each placement separately");
         }
-        Ok(Some(Each::reading(&self.selection.keyspace, self.coverage)))
+        Ok(Each::reading(&self.selection.keyspace, self.coverage))
     }
 
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let has_totals = self.has_totals();
-        if (has_totals && self.csv.is_some()) || !self.report_options.is_empty() {
-            return Err(Failure::usage("`find` has only plain counts and sums")
-                .hint(format_args!("`polyarch report` has these options; {ZONE_HINT}")));
-        }
-        if connection.selects_several() && has_totals && !self.explain {
-            return self.run_in_several(connection, self.coverage);
-        }
-        let is_part = connection.part.is_some();
         connection.run(async |connection| {
-            let (client, absences) = Absences::asked_if(has_totals && !is_part, &connection.client).await?;
-            let session = self.session.session(&self.read.client(&client))?;
+            let session = self.session.session(&self.read.client(&connection.client))?;
             let mut output = Output::stdout();
             let find = self.order.apply(self.query(&session)?);
             let mut find = find.skip(self.skip.unwrap_or(0)).fields(&Paths::all(&self.fields));
-            let (results, has_matches) = if has_totals {
-                let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
-                self.print_totals(&totals, &mut output)?;
-                (totals.len() as u64, totals.iter().any(|total| total.count > 0))
-            } else {
-                let documents = self.print_documents(&mut find, &session, &mut output).await?;
-                (documents, documents > 0)
-            };
+            let results = self.print_documents(&mut find, &session, &mut output).await?;
             if self.explain {
                 self.print_plan(find.plan(), results, &mut output)?;
             }
             output.flush()?;
             self.selection.warnings(find.plan()).iter().for_each(|warning| warn(warning));
-            absences.warn(&connection.client).await;
-            if !has_matches && self.order.limit != Some(0) && self.skip.is_none() {
+            if results == 0 && self.order.limit != Some(0) && self.skip.is_none() {
                 // The result is complete, so an error here must not fail the command.
                 let _ = self.note_other_reading(&session).await;
             }
-            absences.check(several::INCOMPLETE, self.coverage)
+            Ok(())
         })
     }
 
@@ -275,28 +229,6 @@ impl FindCommand {
         } else {
             print_record(key, record, session, self.json, output)
         }
-    }
-
-    fn print_totals(&self, totals: &[GroupTotal], output: &mut Output) -> Result<(), Failure> {
-        if self.explain {
-            return Ok(());
-        }
-        for total in totals {
-            if self.json {
-                output.json(&TotalObject::from(total))?;
-                continue;
-            }
-            let mut columns = Vec::new();
-            if self.by.is_some() {
-                columns.push(total.group.as_deref().map_or_else(|| "absent".to_owned(), escaped));
-            }
-            if self.count || self.by.is_some() {
-                columns.push(total.count.to_string());
-            }
-            columns.extend(total.sum.clone());
-            output.line(columns.join("\t"))?;
-        }
-        Ok(())
     }
 
     fn print_plan(&self, plan: &QueryPlan, results: u64, output: &mut Output) -> Result<(), Failure> {

@@ -9,17 +9,18 @@ use polyarch_query::Table;
 use polyarch_transfer::sheet::{Cell, Style};
 
 use super::SelectionArguments;
-use super::several::{INCOMPLETE, Summed};
 use crate::commands::data::declarations::declarations_of;
 use crate::commands::data::filter::expression_of;
 use crate::commands::data::open_conflicts::first_open;
 use crate::commands::data::order::Paths;
 use crate::commands::spinner;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
-use crate::coverage::CoverageArguments;
+use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
-use crate::placements::Absences;
+use crate::placements::{Absences, Missing, for_each, note_without_keyspace, selected};
 use crate::terminal::{Output, printable_line, warn};
+
+const INCOMPLETE: &str = "the totals may be incomplete";
 
 /// Compute counts, sums, averages, least and greatest values, by value or by period
 #[derive(Debug, Args)]
@@ -111,7 +112,7 @@ impl ReportCommand {
             warn("the zone of a condition does not apply to the groups, which are in UTC; pass --zone");
         }
         if connection.selects_several() {
-            return self.run_in_several(connection, self.coverage);
+            return self.run_in_several(connection);
         }
         connection.run(async |connection| {
             let (client, absences) = Absences::asked(&connection.client).await?;
@@ -124,6 +125,57 @@ impl ReportCommand {
             absences.warn(&connection.client).await;
             absences.check(INCOMPLETE, self.coverage)
         })
+    }
+
+    fn run_in_several(&self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+        let patterns = connection.take_patterns();
+        connection.run(async |connection| {
+            let names = selected(connection, &patterns).await?;
+            let mut sum = Sum::default();
+            let mut coverage = Coverage::default();
+            let mut absences = Absences::default();
+            let mut failures = Vec::new();
+            let work = async |name: &PlacementName| {
+                let client = connection.client.placement(name);
+                match Missing::asked(&client).await {
+                    Ok((node, missing)) => (missing, self.part(&client.only(&node)).await),
+                    Err(error) => (Missing::default(), Err(error.into())),
+                }
+            };
+            let take = |name: &PlacementName, (missing, part): (_, Result<Part, Failure>)| {
+                absences.add(name, missing);
+                let Ok(part) = part.map_err(|failure| failures.push((name.clone(), failure))) else { return Ok(()) };
+                part.warnings.iter().for_each(|warning| warn(&format!("{name}: {warning}")));
+                sum.add(name, part)
+            };
+            for_each(&names, work, take).await?;
+            if failures.len() == names.len() {
+                let (name, failure) = failures.swap_remove(0);
+                return Err(failure.after(format_args!("placement `{name}`")));
+            }
+            let mut without_keyspace = Vec::new();
+            for (name, failure) in failures {
+                if matches!(failure.refusal(), Some(Refusal::UnknownKeyspace(_))) {
+                    without_keyspace.push(name);
+                } else {
+                    coverage.keep::<()>(name, Err(failure))?;
+                }
+            }
+            self.print_rows(&sum.into_rows())?;
+            note_without_keyspace(without_keyspace);
+            absences.warn(&connection.client).await;
+            coverage.finish(self.coverage)?;
+            absences.check(INCOMPLETE, self.coverage)
+        })
+    }
+
+    async fn part(&self, client: &Client) -> Result<Part, Failure> {
+        // The largest group of all need not be among the largest of any placement.
+        let mut complete = self.request();
+        complete.top = None;
+        let (rows, warnings) = self.rows(client, complete, |_| {}).await?;
+        let declarations = declarations_of(client, &self.selection.keyspace).await?;
+        Ok(Part { empty: Table::of_placements(&self.request(), &declarations), rows, warnings })
     }
 
     fn request(&self) -> ReportRequest {
@@ -175,31 +227,33 @@ impl ReportCommand {
     }
 }
 
-impl Summed for ReportCommand {
-    /// An empty table with the placement's types, and its rows.
-    type Part = (Table, Vec<ReportRow>);
-    type Sum = Option<(PlacementName, Table)>;
+/// The report of one of several placements.
+struct Part {
+    /// A table without rows, which has the placement's types.
+    empty: Table,
+    rows: Vec<ReportRow>,
+    warnings: Vec<String>,
+}
 
-    async fn part(&self, client: &Client) -> Result<(Self::Part, Vec<String>), Failure> {
-        // The largest group of all need not be among the largest of any placement.
-        let mut complete = self.request();
-        complete.top = None;
-        let (rows, warnings) = self.rows(client, complete, |_| {}).await?;
-        let declarations = declarations_of(client, &self.selection.keyspace).await?;
-        Ok(((Table::of_placements(&self.request(), &declarations), rows), warnings))
-    }
+/// The rows of the placements so far, with the name of the first.
+#[derive(Default)]
+struct Sum(Option<(PlacementName, Table)>);
 
-    fn add(sum: &mut Self::Sum, name: &PlacementName, (empty, rows): Self::Part) -> Result<(), Failure> {
-        if let Some((first, _)) = sum.as_ref().filter(|(_, table)| !table.groups_like(&empty)) {
-            return Err(super::several::different_types(first, name));
+impl Sum {
+    fn add(&mut self, name: &PlacementName, Part { empty, rows, .. }: Part) -> Result<(), Failure> {
+        if let Some((first, _)) = self.0.as_ref().filter(|(_, table)| !table.groups_like(&empty)) {
+            return Err(Failure::refused(format_args!(
+                "the path of --by has different types in `{first}` and `{name}`"
+            ))
+            .hint("apply one schema to all placements"));
         }
-        let (_, table) = sum.get_or_insert((name.clone(), empty));
+        let (_, table) = self.0.get_or_insert((name.clone(), empty));
         let added = rows.into_iter().try_for_each(|row| table.add(row));
         added.map_err(|error| polyarch_client::Error::Refused(Refusal::Report(error)).into())
     }
 
-    fn print(&self, sum: Self::Sum) -> Result<(), Failure> {
-        self.print_rows(&sum.map(|(_, table)| table.into_rows()).unwrap_or_default())
+    fn into_rows(self) -> Vec<ReportRow> {
+        self.0.map(|(_, table)| table.into_rows()).unwrap_or_default()
     }
 }
 

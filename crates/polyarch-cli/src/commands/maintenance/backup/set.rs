@@ -2,7 +2,8 @@
 //!
 //! | path | contents |
 //! |---|---|
-//! | `.`, or `root` with `--all-placements` | the backup of the root, or of the one placement that was selected |
+//! | `.` | the backup of the root, or of the one placement that was selected |
+//! | `root` | the backup of the root instead, if `--all-placements` of releases 0.4 to 0.9 wrote the directory |
 //! | `placements/NAME` | the backup of a placement |
 //! | `placements.toml` | the placements that the cluster had, and the positions of omitted ones; releases before 0.5 did not write it |
 
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 
-pub(crate) const ROOT: &str = "root";
+const ROOT: &str = "root";
 pub(crate) const PLACEMENTS: &str = "placements";
 pub(crate) const LIST: &str = "placements.toml";
 pub(crate) const LIST_BYTES_MAX: usize = 1 << 20;
