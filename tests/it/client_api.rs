@@ -147,9 +147,6 @@ async fn conflicts_and_values_of_another_type_are_errors() {
     values.put_with("k", "many", record.shown()).await.unwrap();
     assert_eq!(values.get("k").await.unwrap().unwrap().single_value().unwrap(), "many");
     assert!(matches!(values.counter("k").await, Err(Error::NotACounter { .. })));
-    #[allow(deprecated)]
-    let released = (record.value(), client.count("mv", "k").await.unwrap());
-    assert_eq!(released, (None, 0));
 
     assert_eq!(counters.counter("k").await.unwrap(), None);
     counters.increment("k", -3).await.unwrap();

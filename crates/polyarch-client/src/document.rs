@@ -228,18 +228,6 @@ impl Client {
         }
     }
 
-    /// Reads a counter. Returns 0 if the key does not exist, and also if its value is not an integer.
-    ///
-    /// # Errors
-    /// As [`Client::get`].
-    #[deprecated(since = "0.3.0", note = "returns 0 for a value that is not an integer; use `counter`")]
-    pub async fn count(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<i128, Error> {
-        match self.counter(keyspace, key).await {
-            Err(Error::NotACounter { .. } | Error::MultipleValues(_)) => Ok(0),
-            total => total.map(Option::unwrap_or_default),
-        }
-    }
-
     pub(crate) async fn edit(
         &self,
         keyspace: &str,

@@ -55,12 +55,6 @@ impl Record {
         single.ok_or_else(|| MultipleValues { count: self.values().collect::<BTreeSet<_>>().len() })
     }
 
-    /// The value, or `None` if the record has different values.
-    #[deprecated(since = "0.3.0", note = "`None` means a conflict, not an absent key; use `single_value` or `values`")]
-    pub fn value(&self) -> Option<&Bytes> {
-        self.single_value().ok()
-    }
-
     /// Whether the record has different values. Equal siblings are not a conflict. Also true for a set with several
     /// elements. A document is one value, whatever its [`conflicts`](Record::conflicts).
     pub fn is_conflict(&self) -> bool {
@@ -70,7 +64,7 @@ impl Record {
     /// The fields of a document whose concurrent values no rule merges, in order. The document has the latest value of
     /// each. [`Client::resolve`](crate::Client::resolve) resolves them.
     ///
-    /// Empty for the other kinds, and if the node is older than 0.5.
+    /// Empty for the other kinds.
     pub fn conflicts(&self) -> &[OpenConflict] {
         &self.conflicts
     }
