@@ -6,9 +6,7 @@ use polyarch_crdt::{AppliedSet, Dot, Origin};
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::call::{Call, CallBody, Report};
 use polyarch_protocol::catalog::{KeyspaceKind, KeyspaceSchema, MemberStatus, SystemRecord};
-use polyarch_protocol::client::{
-    ClientCodec, ClientRequest, ClientResponse, NodeCodec, Refusal, Request, RequestV3, ResponseV3, Supersede,
-};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, RequestV3, ResponseV3, Supersede};
 use polyarch_protocol::commit::Commit;
 use polyarch_protocol::edit::{Action, Edit};
 use polyarch_protocol::peer::PeerMessage;
@@ -75,10 +73,7 @@ fn requests_have_the_released_bytes() {
             command(Command::SetGuard { keyspace: keyspace(), name: "final".into(), guard: parse(guard()) }),
         ),
     ];
-    let codec = ClientCodec::new(7);
-    check("client_request", samples, |request| {
-        codec.encode(&ClientRequest { id: 1, wait_ms: 0, token: None, request })
-    });
+    check("client_request", samples, |request| ClientRequest { id: 1, wait_ms: 0, token: None, request }.encode_v3());
 }
 
 #[test]
@@ -112,7 +107,7 @@ fn responses_have_the_released_bytes() {
         ("Stuck", Err(Refusal::Stuck)),
         ("Restricted", Err(Refusal::Restricted)),
     ];
-    check("client_response", samples, |result| NodeCodec::new(7, false, 1).encode(ClientResponse { id: 1, result }));
+    check("client_response", samples, |result| ClientResponse { id: 1, result }.encode_v3());
 }
 
 #[test]

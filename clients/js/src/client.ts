@@ -12,7 +12,7 @@ import { Counters, Sets, Siblings, Values } from './kinds.js';
 import { DocumentModel } from './model.js';
 import { Nodes } from './nodes.js';
 import { checkOptions, checkSurplus, OPTIONS } from './options.js';
-import { type Index, type Misfits, throwQueryError, type ValueType } from './queries.js';
+import { type Index, type Misfits, type ValueType } from './queries.js';
 import { Queue } from './queue.js';
 import { ensure, type Ensured, jsonSchemaOf, type Model } from './schema.js';
 import { Session } from './session.js';
@@ -47,9 +47,7 @@ export type KeyspaceKind = 'lww' | 'mv' | 'doc' | 'set' | 'counter';
 
 export interface KeyspaceOptions {
     certified?: boolean;
-    /**
-     * In an `mv` keyspace, a write replaces siblings only with a context or `replace`. It needs nodes of release 0.9.
-     */
+    /** In an `mv` keyspace, a write replaces siblings only with a context or `replace`. */
     strict?: boolean;
     /** The required fields of a `doc` keyspace, as for `Client.setRequiredMembers`. */
     required?: readonly string[];
@@ -202,14 +200,11 @@ export class Client {
     }
 
     async createKeyspace(name: string, kind: KeyspaceKind, options: KeyspaceOptions = {}): Promise<void> {
-        const { certified = false, existOk = false } = checkOptions(options, OPTIONS.keyspace);
+        const { certified = false, strict = false, existOk = false } = checkOptions(options, OPTIONS.keyspace);
         const path = `/v1/keyspaces/${segment(name)}`;
         const members = patternsOf(options.required ?? []);
-        // Nodes of older releases reject these members.
-        const required = members.length > 0 ? members : undefined;
-        const strict = options.strict || undefined;
         try {
-            await this.#administer('PUT', path, { kind, certified, strict, required });
+            await this.#administer('PUT', path, { kind, certified, strict, required: members });
         } catch (error) {
             if (!existOk || !hasCode(error, ['keyspace-exists'])) throw error;
             const existing = await this.#transport.read<Keyspace>({ method: 'GET', path });
@@ -218,7 +213,7 @@ export class Client {
                 const detail = `${JSON.stringify(name)} exists, but is not strict`;
                 throw new RejectedError({ code: error.code, status: error.status, detail });
             }
-            const present = required ? await this.requiredMembers(name) : [];
+            const present = members.length > 0 ? await this.requiredMembers(name) : [];
             if (members.every((member) => present.includes(member))) return;
             const cause = `${JSON.stringify(name)} exists, but does not require all of ${JSON.stringify(members)}`;
             const detail = `${cause}; use \`setRequiredMembers\``;
@@ -300,19 +295,19 @@ export class Client {
      */
     async addIndex(keyspace: string, paths: readonly string[]): Promise<void> {
         const path = `/v1/keyspaces/${segment(keyspace)}/indexes`;
-        await this.#administer('POST', path, { paths: pathsOf(paths) }).catch(throwQueryError);
+        await this.#administer('POST', path, { paths: pathsOf(paths) });
     }
 
     /** The indexes of a keyspace, with their state at the node that responds. */
     async indexes(keyspace: string): Promise<Index[]> {
         const request: Request = { method: 'GET', path: `/v1/keyspaces/${segment(keyspace)}/indexes` };
-        return (await this.#transport.read<{ items: Index[] }>(request).catch(throwQueryError)).items;
+        return (await this.#transport.read<{ items: Index[] }>(request)).items;
     }
 
     /** Throws `RejectedError` if the keyspace has no index of these fields in this order. */
     async removeIndex(keyspace: string, paths: readonly string[]): Promise<void> {
         const path = `/v1/keyspaces/${segment(keyspace)}/indexes/remove`;
-        await this.#administer('POST', path, { paths: pathsOf(paths) }).catch(throwQueryError);
+        await this.#administer('POST', path, { paths: pathsOf(paths) });
     }
 
     /** Cuts the link between the client's node and a member. Use a client of one node. */

@@ -26,7 +26,7 @@ export interface ScanOptions {
     end?: Data;
     /** The scan ends after this many keys. */
     limit?: number;
-    /** Yields the same range in descending order. It needs nodes of release 0.6. */
+    /** Yields the same range in descending order. */
     reverse?: boolean;
 }
 

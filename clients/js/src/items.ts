@@ -3,13 +3,12 @@
 import { stringify } from './json.js';
 import type { ListedKey, SiblingObject } from './wire.js';
 
-/** What a read requests. A node of release 0.5 always returns the full form. */
+/** What a read requests. */
 export type Form = 'full' | 'lean' | 'lean-without-context';
 
 export const JSON_HEADERS = headersByForm('application/json');
 const EVENT_HEADERS = headersByForm('text/event-stream');
 
-/** A node before release 0.8 ignores the request for parts. */
 export function eventHeaders(form: Form, inParts = false): Record<string, string> | undefined {
     const headers = EVENT_HEADERS[form];
     return inParts ? { Accept: `${headers?.Accept ?? 'text/event-stream'}; parts=true` } : headers;

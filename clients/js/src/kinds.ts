@@ -31,7 +31,7 @@ export interface SiblingsRead<T> {
 export interface SiblingsOptions {
     /** Those of the read that returned this context. */
     context?: string;
-    /** All that the node has. It needs nodes of release 0.9. */
+    /** All that the node has. */
     replace?: boolean;
 }
 

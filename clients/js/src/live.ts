@@ -29,7 +29,7 @@ export interface LiveOptions extends StreamOptions {
 }
 
 export interface DocumentLiveOptions extends LiveOptions {
-    /** Only the documents that match, as in `find`. It needs nodes of release 0.6. */
+    /** Only the documents that match, as in `find`. */
     where?: Where;
     defaults?: Defaults;
     /** Only this many of the first results of `find`, at most 1,000, in their order. `sort` and `reverse` need it. */

@@ -2,7 +2,6 @@
 
 import { type Data, segment, toBase64 } from './bytes.js';
 import { conditionsOf, type Defaults, defaultsOf, type Filter, pathOf, sortOf, type Where } from './conditions.js';
-import { RejectedError } from './errors.js';
 import type { ScanOptions } from './handle.js';
 import { type Json, stringify } from './json.js';
 import { checkLimit, checkOptions, OPTIONS, warnOnce } from './options.js';
@@ -10,7 +9,6 @@ import { PAGE_ITEMS_MAX, pages } from './pages.js';
 import { readLane } from './queue.js';
 import type { Request, Transport } from './transport.js';
 import type { FilterInput, FoundPage, QueryProgress, TotalsPage } from './wire.js';
-import { hasCode } from './writes.js';
 
 type Route = 'find' | 'totals' | 'report';
 
@@ -130,15 +128,6 @@ export async function lastPage<T>(transport: Transport, keyspace: string, route:
     return page;
 }
 
-/** Explains the error with which an older node rejects the routes of queries, indexes and reports. */
-export function throwQueryError(error: unknown, route?: Route): never {
-    if (!hasCode(error, ['unknown-route'])) throw error;
-    const detail = route === 'report'
-        ? 'the node has no reports; they need release 0.8 or later'
-        : 'the node has no queries or indexes; they need release 0.6 or later';
-    throw new RejectedError({ code: error.code, status: error.status, detail });
-}
-
 async function post<T>(
     transport: Transport,
     keyspace: string,
@@ -149,7 +138,7 @@ async function post<T>(
     const path = `/v1/keyspaces/${segment(keyspace)}/${route}`;
     const request: Request = { method: 'POST', path, body: stringify(body), beforeParse };
     const lane = readLane(keyspace, transport.options.stale);
-    const page = await transport.read<T & QueryProgress>(request, lane).catch((error) => throwQueryError(error, route));
+    const page = await transport.read<T & QueryProgress>(request, lane);
     for (const one of page.warnings ?? []) warnOnce(`${keyspace} ${one.code} ${one.path}`, one.message);
     return page;
 }

@@ -1,7 +1,6 @@
 // The declarations that a program adds at its start. The node derives them from the JSON Schema of a model.
 
 import { withConcern } from './concern.js';
-import { RejectedError } from './errors.js';
 import type { Request, Transport } from './transport.js';
 
 /** A schema of zod 4.2 or later, or of another library that implements Standard JSON Schema. */
@@ -40,14 +39,8 @@ export function jsonSchemaOf(model: object): object {
 
 export async function ensure(transport: Transport, body: object): Promise<Ensured> {
     const request: Request = { method: 'POST', path: '/v1/schema/ensure', body: JSON.stringify(body) };
-    try {
-        // It can be repeated like a read.
-        const ensured = await withConcern(transport, () => transport.read<Ensured>(request));
-        for (const warning of ensured.warnings) console.warn(`polyarch: ${warning}`);
-        return ensured;
-    } catch (error) {
-        if (!(error instanceof RejectedError) || error.code !== 'unknown-route') throw error;
-        const detail = '`ensure` needs a node of release 0.8 or later';
-        throw new RejectedError({ code: error.code, status: error.status, detail });
-    }
+    // It can be repeated like a read.
+    const ensured = await withConcern(transport, () => transport.read<Ensured>(request));
+    for (const warning of ensured.warnings) console.warn(`polyarch: ${warning}`);
+    return ensured;
 }

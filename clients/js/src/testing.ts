@@ -202,9 +202,6 @@ export class TestCluster {
         supervisor.unref();
         (supervisor.stdout as Socket).resume().unref();
         if (this.#nodes.length > 0) return;
-        if (/unexpected argument.*--json/.test(output)) {
-            throw new Error(`the server ${this.#binary} is too old for \`dev --json\`; install version 0.8.0 or newer`);
-        }
         throw new Error(`the test cluster did not start; ${this.#binary} printed:\n${output}`);
     }
 

@@ -132,8 +132,7 @@ export interface BatchInput {
 
 export interface Caller {
     server_id: number;
-    /** Since release 0.8. */
-    limits?: { key_bytes_max: number; value_bytes_max: number; changes_max: number; write_set_bytes_max: number };
+    limits: { key_bytes_max: number; value_bytes_max: number; changes_max: number; write_set_bytes_max: number };
 }
 
 export interface StateObject {

@@ -22,8 +22,6 @@ import type { BatchInput, Caller, EditInput } from './wire.js';
 
 /** A write to a node that has died is in doubt until it returns. So a node that was silent this long is asked first. */
 const SILENCE_MS_MAX = 1_000;
-/** The codes with which a node rejects an idempotency key, but would accept the write without one. */
-const KEY_UNAVAILABLE = ['idempotency-unavailable', 'upgrade-not-finished'];
 /** The codes after which no attempt with the same key can succeed. */
 const KEY_SPENT = ['retry-too-late', 'idempotency-mismatch'];
 
@@ -59,24 +57,12 @@ export function commitNow(transport: Transport, batch: BatchInput, waitedMs = 0)
     return commitReporting(transport, batch, waitedMs).then(() => {});
 }
 
-/** Like `commitNow`. Returns false if the write is known to have changed nothing. */
-export function commitReporting(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<boolean> {
-    return commitKeyed(transport, batch, waitedMs).catch((error) => {
-        if (!hasCode(error, ['malformed']) || !/unknown field `(default|read_id)`/.test(error.message)) throw error;
-        return commitKeyed(transport, { ...batch, edits: batch.edits.map(forOlderNode) }, 0);
-    });
-}
-
 function placesOf({ edits, conditions }: BatchInput): EditInput[] {
     return conditions ? [...edits, ...conditions] : edits;
 }
 
-/** The edit without the members that release 0.6 rejects. */
-function forOlderNode(edit: EditInput): EditInput {
-    return { ...edit, read_id: undefined, fields: edit.fields?.map((field) => ({ ...field, default: undefined })) };
-}
-
-async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: number): Promise<boolean> {
+/** Like `commitNow`. Returns false if the write is known to have changed nothing. */
+export async function commitReporting(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<boolean> {
     const { writeConcern } = transport.options;
     const lane = commitLane(placesOf(batch), writeConcern);
     const headers: Record<string, string> = {};
@@ -110,11 +96,7 @@ async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: nu
             if (REPEATS_REQUESTS && isUnavailable) doubted ??= keyed;
             // So can a 401, if the token has just expired. Only this member is certain to have the receipt.
             if (mayCountTwice && error instanceof RejectedError && error.status === 401) decidingMember = member;
-            // Sums need a later upgrade than idempotency keys do.
-            const hasNoSums = hasCode(error, ['upgrade-not-finished']) && !batch.edits.some(isIncrement);
-            if ((hasNoSums || !mayCountTwice) && hasCode(error, KEY_UNAVAILABLE)) {
-                return sendOnce(transport, turn, plain);
-            }
+            if (!mayCountTwice && hasCode(error, ['idempotency-unavailable'])) return sendOnce(transport, turn, plain);
             throw hasCode(error, KEY_SPENT) ? new OutcomeUnknownError(error) : error;
         }
     };

@@ -43,7 +43,7 @@ function problem(status, code) {
     return Response.json({ type: `urn:polyarch:problem:${code}`, code, status, detail: code }, { status });
 }
 
-/** @type {typeof fetch} A node of release 0.5 ignores the request for the lean form. */
+/** @type {typeof fetch} It omits the request for the lean form. */
 const inFullForm = (url, init) => fetch(url, { ...init, headers: { ...init.headers, Accept: '*/*' } });
 
 const cluster = new Cluster([1]);
@@ -179,15 +179,6 @@ describe('documents', () => {
         assert.deepEqual(await orders.explain(where), { index: null, examined: 4 });
         await assert.rejects(db.removeIndex('orders', paths), { name: 'RejectedError' });
         await assert.rejects(db.addIndex('orders', '/total'), TypeError);
-    });
-
-    it('cannot be queried at an older node, whose error names the release', async () => {
-        const older = (url, init) => (url.endsWith('/v1/me') ? fetch(url, init) : problem(404, 'unknown-route'));
-        const client = open({ fetch: older });
-        const expected = { name: 'RejectedError', code: 'unknown-route', message: /release 0\.6/ };
-        await assert.rejects(client.documents('orders').find({}).next(), expected);
-        await assert.rejects(client.addIndex('orders', ['total']), expected);
-        await assert.rejects(client.indexes('orders'), expected);
     });
 
     it('enter and leave a view with conditions, also from a stored copy', async () => {

@@ -1,7 +1,7 @@
 // `polyarch/testing`. tests/deployment/server_packages.py runs the example of its page.
 
 import assert from 'node:assert/strict';
-import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { after, it } from 'node:test';
 import { TestCluster } from 'polyarch/testing';
@@ -46,14 +46,10 @@ it('two concurrent test clusters get different ports', async () => {
     assert.deepEqual(await leftovers(), []);
 });
 
-it('a test cluster reports an invalid schema, a wrong option and a missing or old server', async () => {
+it('a test cluster reports an invalid schema, a wrong option and a missing server', async () => {
     await assert.rejects(TestCluster.start(1, { schema: new URL(import.meta.url) }), /did not start.*testing\.test/s);
     await assert.rejects(TestCluster.start(1, { shema: 'a.toml' }), /unknown options: shema/);
     await assert.rejects(runTest('', { POLYARCH_BINARY: '/missing' }), /`\/missing` is missing.*install the packages/);
-    const old = `${directory}/old`;
-    await writeFile(old, `#!/bin/sh\necho "error: unexpected argument '$2' found" >&2`, { mode: 0o755 });
-    await assert.rejects(runTest('', { POLYARCH_BINARY: old }), /old is too old for `dev --json`/);
-    await rm(old);
     assert.deepEqual(await leftovers(), []);
 });
 

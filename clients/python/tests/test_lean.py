@@ -16,7 +16,7 @@ class Job:
 
 
 def ignore_accept(monkeypatch):
-    """Without `Accept`, a node responds as one of release 0.5 does."""
+    """Without `Accept`, a node responds in the full form."""
     send = blocking.Pool.send
 
     def send_without_accept(pool, request):
@@ -115,7 +115,7 @@ WRITES = [
 ]
 
 
-def test_a_document_without_a_context_is_never_written_back(db, key, form):
+def test_a_document_without_a_context_is_never_written_back(db, key):
     jobs = db.documents("doc", Job)
     jobs.put(key, Job(1))
     view = next(jobs.live(key, context=False))

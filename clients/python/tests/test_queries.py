@@ -348,22 +348,6 @@ def test_events_have_a_cursor_only_for_a_complete_copy_of_the_same_selection(ord
     assert next(orders.live_events(after="damaged")) == reset
 
 
-def test_an_older_node_gives_a_clear_error(db, monkeypatch):
-    """It has neither the routes nor the parameter."""
-
-    def send(pool, request):
-        problem = {"type": "urn:polyarch:problem:", "code": "unknown-route", "status": 404, "detail": "no route"}
-        if request.is_stream:
-            problem |= {"code": "malformed", "status": 400, "detail": "unknown query parameter `where`; this route"}
-        return Response(problem["status"], {}, json.dumps(problem).encode()), None
-
-    monkeypatch.setattr(blocking.Pool, "send", send)
-    orders = db.documents("doc")
-    for call in (orders.find_page, orders.count, lambda: db.indexes("doc"), lambda: next(orders.live(where={"a": 1}))):
-        with pytest.raises(polyarch.Rejected, match="release 0.6 or later"):
-            call()
-
-
 def test_the_asynchronous_form_has_the_same_queries(dev, admin, orders):
     async def main():
         options = {"token": dev.admin_token, "session": admin.session_token, "timeout": DEADLINE_SECONDS}

@@ -68,15 +68,6 @@ def test_a_missing_server_is_reported(monkeypatch):
         TestCluster()
 
 
-def test_an_old_server_is_reported(tmp_path, monkeypatch):
-    old = tmp_path / "old"
-    old.write_text("""#!/bin/sh\necho "error: unexpected argument '$2' found" >&2""")
-    old.chmod(0o755)
-    monkeypatch.setenv("POLYARCH_BINARY", str(old))
-    with pytest.raises(RuntimeError, match="old is too old for `dev --json`"):
-        TestCluster()
-
-
 @pytest.mark.parametrize("is_ready", [False, True])
 def test_a_killed_test_leaves_nothing(leftovers, is_ready):
     program = "from polyarch.testing import TestCluster; cluster = TestCluster(1); input('ready\\n')"

@@ -45,7 +45,7 @@ impl From<RangesView> for Routing {
 }
 
 impl Diagnosis {
-    /// Adds the keyspace's settings. An older node has no ranges, and the keyspace may have been dropped.
+    /// Adds the keyspace's settings. The keyspace may have been dropped.
     pub(crate) async fn fetch(client: &Client, server_id: u32, rate: ConflictRateView) -> Self {
         let routing = client.ranges(&rate.keyspace).await.map(Routing::from).unwrap_or_default();
         let field_without_rule = field_without_rule(client, &rate).await;

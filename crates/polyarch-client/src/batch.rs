@@ -156,7 +156,7 @@ impl Batch {
 
     /// Records the batch in the node's audit trail, as the action `write` with this note. The note must not be secret.
     ///
-    /// The client needs the role `admin`, and the node must run 0.6 or later.
+    /// The client needs the role `admin`.
     pub fn audited(mut self, note: impl Into<String>) -> Self {
         self.audit_note = Some(note.into());
         self

@@ -118,7 +118,7 @@ impl Client {
         deadline: &mut Deadline,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
-        let RequestClass { is_write, reads_values, since, .. } = request.request.class();
+        let RequestClass { is_write, reads_values, .. } = request.request.class();
         let mut needs_leader = self.nodes.routes.certified.need_leader(&request.request);
         let can_wait = needs_leader || self.nodes.routes.can_wait(&request.request);
         let nodes = match (needs_leader, can_wait) {
@@ -139,12 +139,6 @@ impl Client {
                 Some(owner) => owner,
                 None => course.link().await?,
             };
-            if since > link.version() {
-                let feature =
-                    format!("the node at {} runs an older release, so this request", self.nodes.address(index));
-                course.take_detour(index, Refusal::UpgradeNotFinished { feature })?;
-                continue;
-            }
             if let Some(timeout_ms) = request.request.timeout_ms_mut().filter(|_| waits_for_members) {
                 *timeout_ms = course.members_timeout_ms(&link);
             }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use polyarch_model::admin::Command;
 use polyarch_model::certificates::{CertificatesView, Revocation};
-use polyarch_model::client::{Refusal, Request, Response, Written};
+use polyarch_model::client::{Request, Response, Written};
 use polyarch_transport::{
     CredentialFiles, Credentials, CredentialsError, FilesVersion, KeyFingerprint, ReloadableCredentials,
 };
@@ -15,8 +15,7 @@ use crate::error::Error;
 
 /// # Operations: certificates
 impl Client {
-    /// Returns the node's certificates and the revocations that it has applied, or `None` if the node is of an older
-    /// release.
+    /// Returns the node's certificates and the revocations that it has applied. The result is never `None`.
     ///
     /// # Errors
     /// As for [`Client::get`].
@@ -25,10 +24,7 @@ impl Client {
             Response::Certificates(view) => Some(*view),
             _ => None,
         };
-        match self.call(Request::Certificates, view).await {
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => Ok(None),
-            result => result.map(Some),
-        }
+        self.call(Request::Certificates, view).await.map(Some)
     }
 
     /// Permanently revokes all certificates of a key. Each member closes the key's connections when it applies this write.

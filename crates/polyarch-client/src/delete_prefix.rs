@@ -35,8 +35,8 @@ impl Client {
         let found = found.ok_or_else(|| Error::Refused(Refusal::UnknownKeyspace(keyspace.to_owned())))?;
         // By id, so that another keyspace that takes the name meanwhile is not affected.
         let id = found.id.to_string();
-        let supersede = if found.kind == KeyspaceKind::Mv { session.replacing(&id).await? } else { Supersede::Held };
-        // One write has one owner. An older node rejects the request, and has no owners.
+        let supersede = if found.kind == KeyspaceKind::Mv { Supersede::all() } else { Supersede::Held };
+        // One write has one owner.
         let ranges = session.ranges(&id).await.ok();
         let (mut scan, mut keys, mut last_key) = (session.scan(&id, prefix), 0, Bytes::new());
         while let Some(page) = scan.next_page().await? {

@@ -62,7 +62,7 @@ pub(crate) struct Pages {
 
 /// # Queries
 impl Client {
-    /// Starts a query for the documents that match a filter, in key order. The node must run 0.6 or later.
+    /// Starts a query for the documents that match a filter, in key order.
     ///
     /// ```no_run
     /// use polyarch_client::Filter;
@@ -233,7 +233,7 @@ impl<T> Find<T> {
     }
 
     /// Adds the numbers at a path of the matching documents. The result is an exact decimal, which can have more digits
-    /// than a float.
+    /// than a float. Under a `*`, only the elements that meet the conditions are added.
     ///
     /// # Errors
     /// As [`Find::next_page`].
@@ -254,7 +254,7 @@ impl<T> Find<T> {
     }
 
     /// Computes a report of the matching documents. Under a `*`, it has only the elements that meet the conditions.
-    /// The order, the limit and the position of the query do not affect it. The node must run 0.8 or later.
+    /// The order, the limit and the position of the query do not affect it.
     ///
     /// # Errors
     /// As [`Find::next_page`]. [`Refusal::Report`](crate::Refusal::Report) if the report is invalid or too large.

@@ -115,15 +115,10 @@ impl Client {
         let mut keyed = plain.clone().map(as_commit);
         let commit = keyed.request.commit_mut().expect("only edits and commits are idempotent");
         let is_optional = commit.idempotency.is_none();
-        if is_optional && self.nodes.link(deadline).await?.1.version() < 2 {
-            return self.send(&mut plain, deadline, sink).await;
-        }
         commit.idempotency.get_or_insert_with(new_key);
         commit.timeout_ms = UNTIL_DEADLINE;
         match self.send(&mut keyed, deadline, sink).await {
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. } | Refusal::IdempotencyUnavailable(_)))
-                if is_optional =>
-            {
+            Err(Error::Refused(Refusal::IdempotencyUnavailable(_))) if is_optional => {
                 self.send(&mut plain, deadline, sink).await
             }
             Err(unknown) if unknown.is_outcome_unknown() => self.retry(keyed, unknown, deadline, sink).await,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use polyarch_model::admin::Command;
-use polyarch_model::client::{Refusal, RequestV3, Response, ResponseV3};
+use polyarch_model::client::{RequestV3, Response, ResponseV3};
 use polyarch_model::placements::PlacementView;
 use polyarch_transport::PlacementName;
 
@@ -45,7 +45,7 @@ impl Client {
         Self { nodes: Arc::new(self.nodes.in_placement(placement)), seen: None, ..self.clone() }
     }
 
-    /// Lists the placements that the current node knows. A node of an older release knows none.
+    /// Lists the placements that the current node knows.
     ///
     /// # Errors
     /// As for [`Client::get`].
@@ -54,17 +54,15 @@ impl Client {
             ResponseV3::Placements(views) => Some(views),
             _ => None,
         };
-        match self.read(RequestV3::Placements, views).await {
-            Err(Error::Refused(Refusal::Malformed(_) | Refusal::UpgradeNotFinished { .. })) => Ok(Vec::new()),
-            result => result,
-        }
+        self.read(RequestV3::Placements, views).await
     }
 
     /// Creates a placement on the first node whose certificate permits it. The other such members then join it. Returns
     /// `false` if the placement exists. It needs a client of the root with the `admin` role, and can be repeated.
     ///
     /// # Errors
-    /// As for [`Client::put`]. [`Refusal::PlacementNotPermitted`] if no node's certificate permits the name.
+    /// As for [`Client::put`]. [`Refusal::PlacementNotPermitted`](crate::Refusal::PlacementNotPermitted) if no
+    /// node's certificate permits the name.
     pub async fn create_placement(&self, placement: &PlacementName) -> Result<bool, Error> {
         let is_new = |response| match response {
             Response::Written(_) => Some(true),
@@ -79,7 +77,7 @@ impl Client {
     /// with the `admin` role, and can be repeated.
     ///
     /// # Errors
-    /// As for [`Client::put`]. [`Refusal::Placement`] if a condition does not hold.
+    /// As for [`Client::put`]. [`Refusal::Placement`](crate::Refusal::Placement) if a condition does not hold.
     pub async fn erase_placement(
         &self,
         node: &NodeAddress,

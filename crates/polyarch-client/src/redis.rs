@@ -1,7 +1,7 @@
 //! Redis commands, for keyspaces of kind `redis`. They need no gateway.
 //!
-//! [`Client::redis_call`] takes any data command as its argument list. [`Client::redis`] takes the typed form that the
-//! commands of release 0.3 have. Within a node's process, `LocalConnection::redis_call` takes the same argument lists.
+//! [`Client::redis_call`] takes any data command as its argument list. [`Client::redis`] takes the typed form that some
+//! commands have. Within a node's process, `LocalConnection::redis_call` takes the same argument lists.
 //!
 //! Only the gateway has `FLUSHALL`. Send a `FLUSHDB` for each database instead.
 //!
@@ -34,7 +34,7 @@ use crate::error::Error;
 /// # Redis commands
 impl Client {
     /// Runs one Redis command, or several as `MULTI` and `EXEC` do. Their replies are in [`Replies::values`]. Sessions,
-    /// write concern and key owners apply as to any other request. The node must run release 0.4 or later.
+    /// write concern and key owners apply as to any other request.
     ///
     /// # Errors
     /// As for [`Client::put`]. A command that fails alone has a [`Value::Error`], and the others still run.

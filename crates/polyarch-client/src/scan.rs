@@ -66,8 +66,8 @@ impl Scan {
         }
     }
 
-    /// Returns the keys in descending order. The node must run 0.6 or later, and the keyspace must not be a Redis
-    /// database. The node reads the keys of a page one by one, so a page can have part of a batch.
+    /// Returns the keys in descending order. The keyspace must not be a Redis database. The node reads the keys
+    /// of a page one by one, so a page can have part of a batch.
     pub fn reverse(mut self) -> Self {
         self.is_reverse = true;
         self

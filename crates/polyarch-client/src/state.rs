@@ -42,7 +42,7 @@ pub struct StateUpdate {
     /// The position of the copy after this update. `None` while the copy is incomplete.
     pub cursor: Option<StateCursor>,
     /// The position for [`Client::watch_in_parts`], also of an incomplete copy. `None` within the listing of a view with a
-    /// limit, or of a node before 0.8.
+    /// limit.
     pub position: Option<StatePosition>,
     /// A session token for reads that must include this update.
     pub token: Bytes,
@@ -101,7 +101,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As for [`Client::get`]. The node must run 0.5 or later.
+    /// As for [`Client::get`].
     pub async fn watch_state(&self, keyspace: &str, prefix: impl AsRef<[u8]>) -> Result<StateWatch, Error> {
         StateWatch::of(self, of_prefix(keyspace, prefix.as_ref(), Filter::new(), None)).await
     }
@@ -123,7 +123,7 @@ impl Client {
     /// Live state of one key. If it is absent, the listing is empty.
     ///
     /// # Errors
-    /// As for [`Client::get`]. The node must run 0.7 or later.
+    /// As for [`Client::get`].
     pub async fn watch_key(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<StateWatch, Error> {
         StateWatch::of(self, of_one_key(keyspace, key.as_ref())).await
     }
@@ -134,7 +134,7 @@ impl Client {
     /// have. The cursor of another filter gives a [`StateEvent::Reset`].
     ///
     /// # Errors
-    /// As for [`Client::watch_state`]. Conditions need a `doc` keyspace, and a node that runs 0.6 or later.
+    /// As for [`Client::watch_state`]. Conditions need a `doc` keyspace.
     pub async fn watch_matching(
         &self,
         keyspace: &str,

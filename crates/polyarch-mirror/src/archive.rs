@@ -71,10 +71,8 @@ impl Archive {
             return Ok(());
         }
         // The entries of a history never change.
-        match client.controls(keyspace).await {
-            Ok(controls) if controls.history_of.is_some() => return Ok(()),
-            Ok(_) | Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {}
-            Err(error) => return Err(error.into()),
+        if client.controls(keyspace).await?.history_of.is_some() {
+            return Ok(());
         }
         // A certified keyspace has no late edits.
         match client.certification().await {

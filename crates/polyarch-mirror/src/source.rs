@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_client::{Client, Error, KeyspaceId, KeyspaceKind, PlacementName, Refusal, ValueType};
+use polyarch_client::{Client, KeyspaceId, KeyspaceKind, PlacementName, ValueType};
 use polyarch_transport::PlacementPattern;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -91,22 +91,13 @@ impl Source {
         let client = self.client(placement);
         let status = client.status().await?;
         let mut peers = status.peers;
-        let alarms = match client.gaps().await {
-            Ok(gaps) => {
-                peers.retain(|peer| gaps.missing.contains(&peer.server_id));
-                gaps.alarms
-            }
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {
-                peers.retain(|peer| !peer.reachable && !peer.status.has_left());
-                Vec::new()
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let gaps = client.gaps().await?;
+        peers.retain(|peer| gaps.missing.contains(&peer.server_id));
         // A site's own writes are all that a reader there expects.
         let away = peers.first().filter(|_| status.name != placement);
         let away = away
             .map(|peer| format!("{} (member {}) is away, so its later writes are missing", peer.name, peer.server_id));
-        Ok(away.or(alarms.into_iter().next()))
+        Ok(away.or(gaps.alarms.into_iter().next()))
     }
 
     pub(crate) async fn columns(&self, placement: &str, keyspace: &str) -> Result<Columns, MirrorError> {

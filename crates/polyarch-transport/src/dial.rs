@@ -90,8 +90,17 @@ impl ConnectError {
 
     /// Whether a retry cannot succeed until certificates, versions or addresses change.
     pub fn is_lasting(&self) -> bool {
-        let is_lasting = matches!(self, Self::Alpn { .. } | Self::Address { .. } | Self::EndpointClosed | Self::Tls(_));
-        is_lasting || matches!(self, Self::Peer { .. } | Self::CertificateRefused { .. } | Self::NotHeld { .. })
+        matches!(
+            self,
+            Self::Alpn { .. }
+                | Self::TooOld { .. }
+                | Self::Address { .. }
+                | Self::EndpointClosed
+                | Self::Tls(_)
+                | Self::Peer { .. }
+                | Self::CertificateRefused { .. }
+                | Self::NotHeld { .. }
+        )
     }
 }
 

@@ -35,11 +35,14 @@ use crate::revocation::{KeyFingerprint, RevokedKeys};
 pub enum Alpn {
     /// `polyarch-peer/1` to `/9`: a link between two nodes. A client certificate never opens one.
     Peer,
-    /// `polyarch-client/1` to `/7`: requests of a client, or of a node that acts as one.
+    /// `polyarch-client/7`: requests of a client, or of a node that acts as one.
     Client,
 }
 
-/// The supported protocols: service, version and ALPN name. The newest version of each service comes first, because the
+/// The oldest release whose nodes and clients can connect.
+pub(crate) const RELEASE_MIN: &str = "0.9.0";
+
+/// The known protocols: service, version and ALPN name. The newest version of each service comes first, because the
 /// accepting side selects the first of its own names that the dialler offers.
 const PROTOCOLS: [(Alpn, u8, &str); 16] = [
     (Alpn::Peer, 9, "polyarch-peer/9"),
@@ -90,6 +93,11 @@ impl Protocol {
         Self::all().find(|(_, known)| known.as_bytes() == name).map(|(protocol, _)| protocol)
     }
 
+    /// Whether this release speaks the protocol. It negotiates an older one only to report which side is too old.
+    pub(crate) fn is_supported(self) -> bool {
+        self.version >= self.alpn.version_min()
+    }
+
     fn all() -> impl Iterator<Item = (Self, &'static str)> {
         let row = |is_placed| move |(alpn, version, name)| (Self { alpn, version, is_placed }, name);
         PROTOCOLS.into_iter().map(row(false)).chain(PLACEMENT_PROTOCOLS.into_iter().map(row(true)))
@@ -97,14 +105,26 @@ impl Protocol {
 }
 
 impl Alpn {
+    /// The version that [`RELEASE_MIN`] has.
+    const fn version_min(self) -> u8 {
+        match self {
+            Self::Peer => 1,
+            Self::Client => 7,
+        }
+    }
+
+    fn supported(self) -> impl Iterator<Item = (Alpn, u8, &'static str)> {
+        PROTOCOLS.into_iter().filter(move |(alpn, version, _)| *alpn == self && *version >= self.version_min())
+    }
+
     /// The supported versions of the service, newest first.
     pub fn versions(self) -> impl Iterator<Item = u8> {
-        PROTOCOLS.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(_, version, _)| version)
+        self.supported().map(|(_, version, _)| version)
     }
 
     /// The ALPN names, one for each of [`versions`](Self::versions), in the same order.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        PROTOCOLS.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(.., name)| name)
+        self.supported().map(|(.., name)| name)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::security::testbed::{TARGET, Testbed};
 use crate::security::{turn_alone, window};
 
 const PEER: &str = "polyarch-peer/2";
-const CLIENT: &str = "polyarch-client/1";
+const CLIENT: &str = "polyarch-client/7";
 /// The allowed memory growth for a few hundred concurrent handshakes: TLS and QUIC buffers that the allocator keeps.
 const GROWTH_MIB_MAX: u64 = 16;
 

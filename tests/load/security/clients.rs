@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::security::testbed::{TARGET, Testbed};
 use crate::security::{turn_alone, window};
 
-const CLIENT: &str = "polyarch-client/1";
+const CLIENT: &str = "polyarch-client/7";
 /// The number of concurrent connections of a client, although one would suffice.
 const CONNECTIONS: usize = 4;
 /// The memory of a connection's QUIC windows, one in each direction.

@@ -196,15 +196,9 @@ export class Requests {
         }
     }
 
-    /** A node before 0.8 has no guards, and one of 0.8 does not report what they read. */
     async #guardedPaths(keyspace: string): Promise<string[] | undefined> {
-        try {
-            const { guards } = await this.#describe<{ guards: { reads?: string[] }[] }>(keyspace, '/controls');
-            return guards.length > 0 ? guards.flatMap(({ reads = [''] }) => reads) : undefined;
-        } catch (error) {
-            if (error instanceof RejectedError && error.status === 404) return undefined;
-            throw error;
-        }
+        const { guards } = await this.#describe<{ guards: { reads: string[] }[] }>(keyspace, '/controls');
+        return guards.length > 0 ? guards.flatMap(({ reads }) => reads) : undefined;
     }
 
     #describe<T>(keyspace: string, part: string): Promise<T> {

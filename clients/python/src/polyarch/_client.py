@@ -22,7 +22,7 @@ from ._core.nodes import Nodes
 from ._core.paths import path_of
 from ._core.renames import unfinished_renames
 from ._core.schema import Ensured, ensure, json_schema
-from ._core.search import Misfits, naming_the_release
+from ._core.search import Misfits
 from ._core.session import Session
 from ._documents import Documents
 from ._drivers import Async, Blocking
@@ -227,17 +227,10 @@ class Client(Bound[F]):
         In a `strict` keyspace of the kind `mv`, a write replaces siblings only with a context or `replace`.
         `exist_ok` accepts an existing one that has the same kind and certification, requires these members, and is
         strict if `strict` is set.
-
-        `strict` needs nodes of release 0.9.
         """
         path = f"/v1/keyspaces/{wire.segment(name)}"
         members = patterns_of(required)
-        body: wire.Json = {"kind": kind, "certified": certified}
-        # Nodes of older releases reject these members.
-        if members:
-            body["required"] = members
-        if strict:
-            body["strict"] = True
+        body: wire.Json = {"kind": kind, "certified": certified, "required": members, "strict": strict}
         try:
             yield from self._administer("PUT", path, body)
         except Rejected as error:
@@ -344,8 +337,7 @@ class Client(Bound[F]):
     def indexes(self, keyspace: str) -> Steps[list[Index]]:
         """The indexes of a keyspace, with their state at the node that responds."""
         call = Call(self._scope, "read", "GET", f"/v1/keyspaces/{wire.segment(keyspace)}/indexes")
-        with naming_the_release():
-            items = (yield from call.json())["items"]
+        items = (yield from call.json())["items"]
         return [Index(tuple(one["paths"]), one["state"], one["entries"], one["bytes"]) for one in items]
 
     @operation
@@ -366,8 +358,7 @@ class Client(Bound[F]):
         if isinstance(fields, str):
             raise TypeError("the fields of an index must be a list, not one field")
         body = {"paths": [path_of(None, field) for field in fields]}
-        with naming_the_release():
-            yield from self._administer("POST", f"/v1/keyspaces/{wire.segment(keyspace)}/{route}", body)
+        yield from self._administer("POST", f"/v1/keyspaces/{wire.segment(keyspace)}/{route}", body)
 
     def _administer(self, method: str, path: str, body: object = None) -> Steps[None]:
         yield from with_concern(self._scope, Call(self._scope, "write", method, path, body).send())

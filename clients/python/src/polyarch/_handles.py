@@ -246,8 +246,6 @@ class Siblings(Register[F, T, list[T]]):
 
         Without either, it adds a sibling in a strict keyspace, and replaces all in any other.
         The value expires after `ttl` seconds, rounded up, or else never.
-
-        `replace` needs nodes of release 0.9.
         """
         return self._write(key, self._put(value) | wire.lifetime(ttl) | self._superseding(context, replace))
 

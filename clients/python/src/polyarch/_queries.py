@@ -298,7 +298,7 @@ class Queries(Register[F, T, V]):
         return {"where": conditions} | search.key_range(prefix, start, end) | paths | defaults
 
     def _order(self, sort: Sort, reverse: bool, skip: int = 0) -> Json:
-        """Only what differs from the default, which older nodes may not know."""
+        """Only what differs from the default."""
         if not isinstance(skip, int) or skip < 0:
             raise ValueError("`skip` must be a number of documents")
         order: Json = {"reverse": bool(reverse), "skip": skip}

@@ -175,8 +175,6 @@ class TestCluster:
                 self.nodes = [ClusterNode(**{name: node[name] for name in names}) for node in json.loads(line)["nodes"]]
                 return
             output += line
-        if "unexpected argument" in output and "--json" in output:
-            raise RuntimeError(f"the server {self._binary} is too old for `dev --json`; install version 0.8.0 or newer")
         raise RuntimeError(f"the test cluster did not start; {self._binary} printed:\n{output}")
 
     def _check(self, server_id: int) -> None:

@@ -45,7 +45,7 @@ pub(crate) struct StatusObject<'a> {
     placements: Vec<PlacementObject<'a>>,
     #[serde(flatten)]
     condition: Option<ConditionObject<'a>>,
-    /// By keyspace. Omitted for a node that does not support the request.
+    /// By keyspace.
     #[serde(skip_serializing_if = "Option::is_none")]
     conflict_rates: Option<Vec<KeyspaceCountsObject<'a>>>,
     #[serde(flatten)]
@@ -68,7 +68,7 @@ struct KeyspaceCountsObject<'a> {
     alarm: bool,
 }
 
-/// The health details in `status`. Omitted for a node that does not support the request.
+/// The health details in `status`. Omitted for a user without the role `operate`.
 #[derive(Debug, Serialize)]
 struct ConditionObject<'a> {
     paused: Vec<PausedObject<'a>>,

@@ -1,18 +1,14 @@
 //! The writes that a read of a placement can be missing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use polyarch_client::{Client, Error, NodeAddress, PeerView, PlacementName, Refusal};
+use polyarch_client::{Client, Error, NodeAddress, PeerView, PlacementName};
 
 use crate::commands::site::absence;
 use crate::coverage::CoverageArguments;
 use crate::failure::Failure;
 use crate::fan_out::should_run;
 use crate::terminal::{counted, printable_line, warn};
-
-/// How long a node of release 0.8 waits for the holders.
-const BARRIER_WAIT: Duration = Duration::from_secs(5);
 
 /// What the responding node may be missing in one placement.
 #[derive(Default)]
@@ -45,31 +41,11 @@ impl Missing {
         client.keyspaces().await?;
         let (node, status) = client.status_with_node().await?;
         let client = client.only(&node);
-        let (missing, alarms) = match client.gaps().await {
-            Ok(gaps) => (gaps.missing, gaps.alarms),
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {
-                (Self::at_older_node(&client).await?, Vec::new())
-            }
-            Err(error) => return Err(error),
-        };
+        let gaps = client.gaps().await?;
         let is_at_site = client.placement_name().is_some_and(|name| name.as_str() == status.name);
-        let mut holders = if missing.is_empty() { Vec::new() } else { client.status().await?.peers };
-        holders.retain(|peer| missing.contains(&peer.server_id));
-        Ok((node, Self { holders, alarms, is_at_site }))
-    }
-
-    /// Only an administrator can make such a node ask.
-    async fn at_older_node(client: &Client) -> Result<Vec<u32>, Error> {
-        let mut peers = client.status().await?.peers;
-        peers.retain(should_run);
-        if peers.iter().all(|peer| peer.reachable) {
-            match client.with_timeout(BARRIER_WAIT).synchronize().await {
-                Ok(()) => return Ok(Vec::new()),
-                Err(Error::Refused(Refusal::MembersMissing { missing })) => return Ok(missing),
-                Err(_) => {}
-            }
-        }
-        Ok(peers.iter().filter(|peer| !peer.reachable || peer.behind > 0).map(|peer| peer.server_id).collect())
+        let mut holders = if gaps.missing.is_empty() { Vec::new() } else { client.status().await?.peers };
+        holders.retain(|peer| gaps.missing.contains(&peer.server_id));
+        Ok((node, Self { holders, alarms: gaps.alarms, is_at_site }))
     }
 }
 

@@ -19,14 +19,14 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Unreachable`] or [`Error::TimedOut`]. [`Error::SnapshotGivenUp`] if the node rejects the request.
-    /// [`Error::SnapshotBrokeOff`] if the connection is lost, or if the node's version does not support snapshots.
+    /// [`Error::SnapshotBrokeOff`] if the connection is lost.
     pub async fn snapshot_of(&self, node: &NodeAddress, resume: Option<Resume>) -> Result<SnapshotStream, Error> {
         SnapshotStream::open(&self.only(node), Fetch::Snapshot(SnapshotFetch { resume, ..SnapshotFetch::default() }))
             .await
     }
 
     /// Resumes a snapshot like [`snapshot_of`](Self::snapshot_of), without repeating the write sets in `log_held`, which
-    /// the earlier transfer delivered. A node of 0.2.0 repeats them.
+    /// the earlier transfer delivered.
     ///
     /// # Errors
     /// As [`snapshot_of`](Self::snapshot_of).
@@ -44,7 +44,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`snapshot_of`](Self::snapshot_of). [`Error::SnapshotGivenUp`], also from the stream, if the node's log does
-    /// not continue that backup or its release is older than 0.5.
+    /// not continue that backup.
     pub async fn increment_of(&self, node: &NodeAddress, since: ChainHeads) -> Result<SnapshotStream, Error> {
         SnapshotStream::open(&self.only(node), Fetch::Increment(IncrementFetch { since })).await
     }
@@ -56,7 +56,7 @@ impl Client {
         self.read_part_for_undo(node, since, None).await
     }
 
-    /// Like [`read_for_undo`](Self::read_for_undo). A node of release 0.8 or earlier ignores the filter.
+    /// Like [`read_for_undo`](Self::read_for_undo), for the write sets and records that a filter selects.
     #[doc(hidden)]
     pub async fn read_part_for_undo(
         &self,

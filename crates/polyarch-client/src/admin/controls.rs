@@ -24,7 +24,7 @@ impl Client {
     /// Returns the history and the guards of a keyspace. Its entries decode as [`HistoryEntry`](crate::HistoryEntry).
     ///
     /// # Errors
-    /// As for [`Client::get`]. A node of an older release rejects the request.
+    /// As for [`Client::get`].
     pub async fn controls(&self, keyspace: &str) -> Result<Controls, Error> {
         Ok(self.keyspace_schema(keyspace).await?.controls)
     }

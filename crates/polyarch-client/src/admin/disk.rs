@@ -1,6 +1,6 @@
 //! A node's disk use.
 
-use polyarch_model::client::{Refusal, Request, RequestV3, Response, ResponseV3};
+use polyarch_model::client::{Request, RequestV3, Response, ResponseV3};
 use polyarch_model::disk::{DiskView, ShortHistory};
 
 use crate::client::Client;
@@ -8,7 +8,7 @@ use crate::error::Error;
 
 /// # Operations: disk
 impl Client {
-    /// Returns the node's disk use and free space, or `None` if the node is of an older release.
+    /// Returns the node's disk use and free space. The result is never `None`.
     ///
     /// # Errors
     /// As for [`Client::get`].
@@ -17,16 +17,13 @@ impl Client {
             Response::Disk(view) => Some(*view),
             _ => None,
         };
-        match self.call(Request::Disk, view).await {
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => Ok(None),
-            result => result.map(Some),
-        }
+        self.call(Request::Disk, view).await.map(Some)
     }
 
     /// Returns how far the node's log reaches back, if segments were deleted before `log_hours_min`.
     ///
     /// # Errors
-    /// As for [`Client::get`]. A node of an older release rejects the request.
+    /// As for [`Client::get`].
     pub async fn short_history(&self) -> Result<Option<ShortHistory>, Error> {
         let history = |response| if let ResponseV3::ShortHistory(history) = response { Some(history) } else { None };
         self.read(RequestV3::ShortHistory, history).await

@@ -17,7 +17,7 @@ impl Client {
     /// Each node builds the index in the background, and its queries scan until [`Client::indexes`] shows it as ready.
     ///
     /// # Errors
-    /// As for [`Client::put`]. At most one path can have `*`, and the upgrade to 0.6 must be finished.
+    /// As for [`Client::put`]. At most one path can have `*`.
     pub async fn add_index(&self, keyspace: &str, paths: &[impl AsRef<str>]) -> Result<Written, Error> {
         self.administer(Command::AddIndex { keyspace: keyspace.to_owned(), paths: pointers(paths) }, written).await
     }
@@ -33,7 +33,7 @@ impl Client {
     /// Lists the indexes of a keyspace, with their state and size on the current node.
     ///
     /// # Errors
-    /// As for [`Client::get`]. The node must run 0.6 or later.
+    /// As for [`Client::get`].
     pub async fn indexes(&self, keyspace: &str) -> Result<Vec<IndexView>, Error> {
         Ok(self.read(RequestV3::Indexes { keyspace: Some(keyspace.to_owned()) }, report).await?.indexes)
     }

@@ -13,7 +13,7 @@ impl Client {
     /// Returns the heaviest logins of the connected node. It needs the `operate` or `admin` role.
     ///
     /// # Errors
-    /// As for [`Client::get`]. A node of an older release rejects the request.
+    /// As for [`Client::get`].
     pub async fn logins(&self) -> Result<LoginReport, Error> {
         let report = |response| if let ResponseV3::Logins(report) = response { Some(report) } else { None };
         self.read(RequestV3::Logins, report).await
@@ -22,7 +22,7 @@ impl Client {
     /// Makes all nodes reject the JWTs of a login such as `jwt:ada`, or accept them again. It needs the root's `admin` role.
     ///
     /// # Errors
-    /// As for [`Client::put`]. The upgrade to 0.7 must be finished.
+    /// As for [`Client::put`].
     pub async fn set_blocked(&self, login: &str, is_blocked: bool) -> Result<Written, Error> {
         self.administer(Command::SetBlocked { login: login.to_owned(), is_blocked }, written).await
     }

@@ -38,7 +38,7 @@ impl RuleRef<'_> {
 
 /// # Schema: merge rules
 ///
-/// All calls need the role `admin`, and a node of release 0.5 or later.
+/// All calls need the role `admin`.
 impl Client {
     /// Stores a merge rule in Lua, or replaces it in all keyspaces that use it. `samples` are values that it merges.
     ///
@@ -57,7 +57,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::put`]. [`Refusal::FieldRules`](crate::Refusal::FieldRules) if the name, the source or a sample is
-    /// invalid. The rule need not pass [`Client::check_rule`], except at a node of release 0.5.
+    /// invalid. The rule need not pass [`Client::check_rule`].
     pub async fn define_merge_rule(&self, name: &str, source: &str, samples: &[Value]) -> Result<Written, Error> {
         let definition = RuleDefinition::new(source, texts(samples));
         self.administer(Command::DefineRule { rule: name.to_owned(), definition }, written).await

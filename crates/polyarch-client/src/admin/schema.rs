@@ -122,7 +122,7 @@ impl Client {
         self.administer(Command::Confirm { without: without.to_vec() }, done).await
     }
 
-    /// Returns the node's upgrade state, confirmation and quiesces, or `None` if the node is of an older release.
+    /// Returns the node's upgrade state, confirmation and quiesces. The result is never `None`.
     ///
     /// # Errors
     /// As for [`Client::get`].
@@ -131,10 +131,7 @@ impl Client {
             Response::Coordination(view) => Some(*view),
             _ => None,
         };
-        match self.call(Request::Coordination, view).await {
-            Err(Error::Refused(crate::Refusal::UpgradeNotFinished { .. })) => Ok(None),
-            result => result.map(Some),
-        }
+        self.call(Request::Coordination, view).await.map(Some)
     }
 
     pub(crate) async fn administer<T: Send + Sync>(

@@ -1,7 +1,7 @@
 //! Sites: their reports over the links, their invitations and their certificates.
 
 use polyarch_model::admin::Command;
-use polyarch_model::client::{ClientCodec, ClientRequest, Refusal, RequestV3, ResponseV3, Written};
+use polyarch_model::client::{ClientRequest, RequestV3, ResponseV3, Written};
 use polyarch_model::enrolment::{Renewal, Restriction, SiteRecord};
 use polyarch_model::sites::{Gaps, SiteRequest, SiteResponse, SiteRow, SiteView};
 
@@ -14,7 +14,7 @@ impl Client {
     /// Lists all members with their reports, which the node collects over its links. It needs the role `operate`.
     ///
     /// # Errors
-    /// As [`Client::get`]. The node must run 0.8 or later.
+    /// As [`Client::get`].
     pub async fn sites(&self) -> Result<Vec<SiteView>, Error> {
         self.read(RequestV3::Sites(SiteRequest::List { is_fresh: true }), list).await
     }
@@ -38,13 +38,7 @@ impl Client {
     async fn table(&self, is_fresh: bool) -> Result<Vec<SiteRow>, Error> {
         let rows = |response| if let SiteResponse::Table(rows) = of_sites(response)? { Some(rows) } else { None };
         let request = if is_fresh { SiteRequest::Table } else { SiteRequest::KnownTable };
-        match self.read(RequestV3::Sites(request), rows).await {
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => {
-                let sites = self.read(RequestV3::Sites(SiteRequest::List { is_fresh }), list).await?;
-                Ok(sites.into_iter().map(|site| SiteRow::new(site, None)).collect())
-            }
-            result => result,
-        }
+        self.read(RequestV3::Sites(request), rows).await
     }
 
     #[doc(hidden)]
@@ -67,7 +61,7 @@ impl Client {
     /// empty, later reads at that node have every write that was acknowledged before the call.
     ///
     /// # Errors
-    /// As [`Client::get`]. The node must run 0.9 or later.
+    /// As [`Client::get`].
     pub async fn gaps(&self) -> Result<Gaps, Error> {
         let gaps = |response| if let SiteResponse::Gaps(gaps) = of_sites(response)? { Some(gaps) } else { None };
         self.read(RequestV3::Sites(SiteRequest::Gaps), gaps).await
@@ -79,23 +73,16 @@ impl Client {
         self.read(RequestV3::Sites(SiteRequest::Hosts), hosts).await
     }
 
-    /// The certificate that the cluster delivers for a key, as PEM. A node of release 0.8 returns none.
+    /// The certificate that the cluster delivers for a key, as PEM.
     #[doc(hidden)]
     pub async fn renewal(&self, key_sha256: [u8; 32]) -> Result<Option<String>, Error> {
         let pem = |response| if let SiteResponse::Renewal(pem) = of_sites(response)? { Some(pem) } else { None };
-        match self.read(RequestV3::Sites(SiteRequest::Renewal(key_sha256)), pem).await {
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => Ok(None),
-            result => result,
-        }
+        self.read(RequestV3::Sites(SiteRequest::Renewal(key_sha256)), pem).await
     }
 
-    /// A node of release 0.8 records nothing.
     #[doc(hidden)]
     pub async fn record_site(&self, site: SiteRecord) -> Result<(), Error> {
-        match self.administer(Command::RecordSite(Box::new(site)), written).await {
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => Ok(()),
-            result => result.map(drop),
-        }
+        self.administer(Command::RecordSite(Box::new(site)), written).await.map(drop)
     }
 
     #[doc(hidden)]
@@ -142,7 +129,7 @@ impl Client {
 
     pub(crate) fn relayed(&self, request: RequestV3) -> RequestV3 {
         let Some(to) = self.reported.filter(|_| request.can_be_relayed()) else { return request };
-        let frame = ClientCodec::NEWEST.encode(&ClientRequest { id: 0, wait_ms: 0, token: None, request });
+        let frame = ClientRequest { id: 0, wait_ms: 0, token: None, request }.encode_v3();
         RequestV3::Sites(SiteRequest::Relay { to, frame: frame.into() })
     }
 }

@@ -13,8 +13,7 @@ impl Client {
     /// the limit. It creates a database that does not exist yet, and needs the `admin` role.
     ///
     /// # Errors
-    /// As for [`Client::put`]. The keyspace must be a Redis database that is not certified, and the upgrade to 0.4 must be
-    /// finished.
+    /// As for [`Client::put`]. The keyspace must be a Redis database that is not certified.
     pub async fn set_size_limit(&self, keyspace: &str, bytes: Option<u64>) -> Result<Written, Error> {
         self.administer(Command::SetSizeLimit { keyspace: keyspace.to_owned(), bytes }, written).await
     }

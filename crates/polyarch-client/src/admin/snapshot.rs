@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_model::codec::CodecError;
 use polyarch_model::limits::wire::LARGE_FRAME_BYTES_MAX;
-use polyarch_model::{IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, UndoFilter, decompress_part};
-use polyarch_transport::{CloseReason, Connection, FrameReader, StreamError};
+use polyarch_model::{IncrementFetch, SnapshotFetch, SnapshotPart, UndoFilter, decompress_part};
+use polyarch_transport::{Connection, FrameReader, StreamError};
 
 use crate::address::NodeAddress;
 use crate::boxed::Boxed;
@@ -16,11 +16,6 @@ use crate::error::Error;
 use crate::link::Link;
 use crate::nodes::Nodes;
 
-/// The first client protocol that has [`SnapshotFetch`].
-const FETCH_SINCE_VERSION: u8 = 2;
-/// The first client protocol that has [`IncrementFetch`].
-const INCREMENT_SINCE_VERSION: u8 = 3;
-const FILTER_SINCE_VERSION: u8 = 7;
 /// How long a snapshot transfer may stall on a low-latency path.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 
@@ -43,21 +38,17 @@ pub struct SnapshotStream {
 pub(crate) enum Fetch {
     Snapshot(SnapshotFetch),
     Increment(IncrementFetch),
-    /// Either of them, for an undo. The caller has checked that the node has client protocol 4.
+    /// Either of them, for an undo.
     ForUndo(Box<Self>, Option<Box<UndoFilter>>),
 }
 
 impl Fetch {
-    /// The request in a version of the client protocol, if that version has it.
-    fn encode(self, version: u8) -> Option<Vec<u8>> {
+    fn encode(self) -> Vec<u8> {
         match self {
-            Self::Snapshot(fetch) if version >= FETCH_SINCE_VERSION => Some(fetch.encode()),
-            Self::Snapshot(fetch) => Some(SnapshotRequest { resume: fetch.resume }.encode()),
-            Self::Increment(fetch) => (version >= INCREMENT_SINCE_VERSION).then(|| fetch.encode()),
-            Self::ForUndo(fetch, Some(filter)) if version >= FILTER_SINCE_VERSION => {
-                Some([filter.encode(), fetch.encode(version)?].concat())
-            }
-            Self::ForUndo(fetch, _) => Some([&polyarch_model::UNDO_READ_HEADER[..], &fetch.encode(version)?].concat()),
+            Self::Snapshot(fetch) => fetch.encode(),
+            Self::Increment(fetch) => fetch.encode(),
+            Self::ForUndo(fetch, Some(filter)) => [filter.encode(), fetch.encode()].concat(),
+            Self::ForUndo(fetch, None) => [&polyarch_model::UNDO_READ_HEADER[..], &fetch.encode()].concat(),
         }
     }
 }
@@ -69,19 +60,15 @@ impl SnapshotStream {
             let (index, link) = client.nodes.link(&Deadline::start(client.timeout)).await?;
             let node = client.nodes.address(index).clone();
             let after = client.timeout.duration();
-            let Some(request) = fetch.encode(link.version()) else {
-                let reason = "incremental backups need release 0.5 or later".to_owned();
-                return Err(Error::SnapshotGivenUp { node, reason });
-            };
             let Some(connection) = link.connection() else {
                 let reason = "the client of an embedded node takes no backups; connect with a profile".to_owned();
                 return Err(Error::SnapshotGivenUp { node, reason });
             };
-            let opening = ask(connection, &request, after).await;
+            let opening = ask(connection, &fetch.encode(), after).await;
             let (first, reader) = match opening {
                 Ok(answered) => answered,
                 Err(StreamError::Stalled { .. }) => return Err(Error::TimedOut { node, after }),
-                Err(error) => return Err(unanswered(node, &error)),
+                Err(error) => return Err(Error::SnapshotBrokeOff { node, cause: error.to_string() }),
             };
             let Some(first) = first else {
                 return Err(Error::SnapshotBrokeOff { node, cause: "the node sent no data".to_owned() });
@@ -162,15 +149,4 @@ async fn ask(
     writer.flush_unless_stalled(stall_max).await?;
     let first = reader.next_unless_stalled(LARGE_FRAME_BYTES_MAX, stall_max).await?;
     Ok((first, reader))
-}
-
-/// A node that does not support snapshots closes the connection, and so does a node that is stopping.
-fn unanswered(node: NodeAddress, error: &StreamError) -> Error {
-    let cause = match error {
-        StreamError::ConnectionLost(CloseReason::ByPeer { .. }) => {
-            format!("{error}; if the node's version does not support snapshots, upgrade the node")
-        }
-        _ => error.to_string(),
-    };
-    Error::SnapshotBrokeOff { node, cause }
 }

@@ -1,7 +1,7 @@
 //! Reports about one node.
 
 use polyarch_crdt::Dot;
-use polyarch_model::client::{AlarmView, BucketPage, BucketScan, EventView, Refusal, Request, Response, StatusView};
+use polyarch_model::client::{AlarmView, BucketPage, BucketScan, EventView, Request, Response, StatusView};
 use polyarch_model::condition::ConditionView;
 use polyarch_model::conflict_rate::ConflictRateView;
 use polyarch_model::{ChainHash, PeerDigest};
@@ -42,7 +42,7 @@ impl Client {
         self.only(node).status().await
     }
 
-    /// Returns the health details of the current node, or `None` if the node's version does not support the request.
+    /// Returns the health details of the current node. The result is never `None`.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -51,10 +51,10 @@ impl Client {
             Response::Condition(condition) => Some(*condition),
             _ => None,
         });
-        if_understood(condition.await)
+        condition.await.map(Some)
     }
 
-    /// Returns the active alarms of the current node, or `None` if the node's version does not support the request.
+    /// Returns the active alarms of the current node. The result is never `None`.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -63,11 +63,10 @@ impl Client {
             Response::Alarms(alarms) => Some(alarms),
             _ => None,
         });
-        if_understood(alarms.await)
+        alarms.await.map(Some)
     }
 
-    /// Returns the conflict rate and causes of each keyspace on the current node, or `None` if the node's version does
-    /// not support the request.
+    /// Returns the conflict rate and causes of each keyspace on the current node. The result is never `None`.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -76,7 +75,7 @@ impl Client {
             Response::ConflictRates(rates) => Some(rates),
             _ => None,
         });
-        if_understood(rates.await)
+        rates.await.map(Some)
     }
 
     /// Returns the last `limit` entries of the current node's event log, oldest first.
@@ -132,14 +131,5 @@ impl Client {
             _ => None,
         };
         self.call(Request::ChainHash { dot }, hash).await
-    }
-}
-
-/// Maps the refusal of a node that does not support the request to `None`.
-fn if_understood<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
-    match answer {
-        Ok(answer) => Ok(Some(answer)),
-        Err(Error::Refused(Refusal::Malformed(_))) => Ok(None),
-        Err(error) => Err(error),
     }
 }

@@ -1,7 +1,7 @@
 //! Strict keyspaces.
 
 use polyarch_model::admin::Command;
-use polyarch_model::client::{Refusal, Supersede, Written};
+use polyarch_model::client::Written;
 
 use crate::batch::written;
 use crate::client::Client;
@@ -10,10 +10,11 @@ use crate::error::Error;
 /// # Schema: strict keyspaces
 impl Client {
     /// Makes a keyspace strict, or not. In a strict `mv` keyspace, a put without a context adds a sibling, and a delete
-    /// without one is rejected. [`Supersede::all`] replaces all values. It needs the `admin` role.
+    /// without one is rejected. [`Supersede::all`](crate::Supersede::all) replaces all values. It needs
+    /// the `admin` role.
     ///
     /// # Errors
-    /// As for [`Client::put`]. The upgrade to 0.9 must be finished.
+    /// As for [`Client::put`].
     pub async fn set_strict(&self, keyspace: &str, is_strict: bool) -> Result<Written, Error> {
         self.administer(Command::SetStrict { keyspace: keyspace.to_owned(), is_strict }, written).await
     }
@@ -23,16 +24,6 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`].
     pub async fn is_strict(&self, keyspace: &str) -> Result<bool, Error> {
-        match self.keyspace_schema(keyspace).await {
-            Ok(schema) => Ok(schema.is_strict),
-            Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// What replaces all values of a key in a keyspace, also at the nodes of older releases.
-    #[doc(hidden)]
-    pub async fn replacing(&self, keyspace: &str) -> Result<Supersede, Error> {
-        Ok(if self.is_strict(keyspace).await? { Supersede::all() } else { Supersede::Held })
+        Ok(self.keyspace_schema(keyspace).await?.is_strict)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use polyarch_model::client::{ClientRequest, ClientResponse, Refusal, ResponseV3};
-use polyarch_transport::{Alpn, PlacementName};
+use polyarch_transport::PlacementName;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::{End, IN_FLIGHT_DEFAULT, Link, Requests};
@@ -22,7 +22,7 @@ pub trait EmbeddedNode: Send + Sync {
 
 /// A connection whose requests take effect in order.
 pub trait EmbeddedConnection: Send + Sync {
-    /// Queues a frame of the newest client protocol.
+    /// Queues a frame of the client protocol.
     fn send_frame<'a>(&'a self, frame: &'a [u8]) -> BoxFuture<'a, EmbeddedResponse>;
 }
 
@@ -44,8 +44,7 @@ impl Link {
                 () = running.receive(pending) => {}
             }
         });
-        let version = Alpn::Client.versions().next().expect("there is a client protocol");
-        Self { requests, connection: None, server_id, version }
+        Self { requests, connection: None, server_id }
     }
 }
 

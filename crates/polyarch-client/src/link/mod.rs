@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use polyarch_model::client::{ClientCodec, ClientRequest, ClientResponse, Refusal, RequestV3, Response, ResponseV3};
+use polyarch_model::client::{ClientRequest, ClientResponse, Refusal, RequestV3, Response, ResponseV3};
 use polyarch_model::limits::wire::{FRAME_BYTES_MAX, LARGE_FRAME_BYTES_MAX};
 use polyarch_transport::{CloseCode, CloseReason, Connection, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -43,9 +43,6 @@ const ANSWERS_PER_BATCH: usize = 256;
 /// The close code for an invalid response.
 const CLOSE_PROTOCOL: CloseCode = CloseCode::new(1);
 
-/// The cause of closing a link after a response of the wrong type.
-pub(crate) const MISMATCH: &str = "the response does not match the request";
-
 /// One connection to a node, on which requests are pipelined. Dropping the link closes the connection.
 #[derive(Debug)]
 pub(crate) struct Link {
@@ -53,7 +50,6 @@ pub(crate) struct Link {
     /// `None` for a node in this process.
     connection: Option<Connection>,
     server_id: Option<u32>,
-    version: u8,
 }
 
 /// A node's response to a request.
@@ -84,7 +80,7 @@ impl Link {
         tokio::spawn(write_requests(writer, Arc::clone(&requests)));
         tokio::spawn(read_answers(reader, Ender(Arc::clone(&requests), connection.clone())));
         let server_id = connection.identity().server_id();
-        Ok(Self { requests, server_id, version: connection.version(), connection: Some(connection) })
+        Ok(Self { requests, server_id, connection: Some(connection) })
     }
 
     /// Whether the link accepts requests.
@@ -99,17 +95,7 @@ impl Link {
         deadline: &mut Deadline,
     ) -> Result<Answer<ResponseV3>, Unanswered> {
         request.id = self.requests.next_id.fetch_add(1, Ordering::Relaxed);
-        let codec = ClientCodec::new(self.version());
-        match self.exchange(request.id, codec.encode(request), deadline).await? {
-            Ok(response) => codec.response_to(&request.request, response).map(Ok).ok_or_else(|| self.mismatch()),
-            Err(refusal) => Ok(Err(refusal)),
-        }
-    }
-
-    /// Closes the link after a response of the wrong type.
-    fn mismatch(&self) -> Unanswered {
-        self.end_garbled(MISMATCH);
-        Unanswered::Garbled(MISMATCH.into())
+        self.exchange(request.id, request.encode_v3(), deadline).await
     }
 
     async fn exchange(
@@ -172,11 +158,6 @@ impl Link {
 
     pub(crate) fn round_trip(&self) -> Duration {
         self.connection().map_or(Duration::ZERO, Connection::round_trip)
-    }
-
-    /// The client protocol version that was negotiated for this link.
-    pub(crate) fn version(&self) -> u8 {
-        self.version
     }
 
     pub(crate) fn connection(&self) -> Option<&Connection> {
@@ -432,11 +413,10 @@ async fn write_requests(mut writer: FrameWriter, requests: Arc<Requests>) {
 
 /// Reads responses, and wakes their callers in batches.
 async fn read_answers(mut reader: FrameReader, ender: Ender) {
-    let codec = ClientCodec::new(ender.1.version());
     let mut answers = Vec::new();
     let end = loop {
         let next = reader.next(LARGE_FRAME_BYTES_MAX).await;
-        let failure = read_batch(&mut reader, codec, next, &mut answers);
+        let failure = read_batch(&mut reader, next, &mut answers);
         // Responses that arrived before the failure are still delivered.
         let answered = ender.0.answer(&mut answers);
         match answered.map_err(End::Garbled).and(failure) {
@@ -452,14 +432,14 @@ async fn read_answers(mut reader: FrameReader, ender: Ender) {
 
 fn read_batch(
     reader: &mut FrameReader,
-    codec: ClientCodec,
     first: Result<Option<bytes::Bytes>, StreamError>,
     answers: &mut Vec<ClientResponse<ResponseV3>>,
 ) -> Result<(), End> {
     let mut frame =
         first.map_err(|error| stream_end(&error))?.ok_or_else(|| End::Lost("the node closed the stream".into()))?;
     loop {
-        let answer = codec.decode(&frame).map_err(|error| End::Garbled(format!("invalid response: {error}").into()))?;
+        let answer = ClientResponse::decode_v3(&frame)
+            .map_err(|error| End::Garbled(format!("invalid response: {error}").into()))?;
         answers.push(answer);
         if answers.len() >= ANSWERS_PER_BATCH {
             return Ok(());

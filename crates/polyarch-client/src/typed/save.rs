@@ -9,7 +9,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::{self, Declarations, Directive, FieldEdit, ReadId, member_at};
 use polyarch_crdt::{SealedContext, SessionToken};
 use polyarch_model::catalog::FieldSettings;
-use polyarch_model::client::{OpenConflict, Refusal, Supersede, Written};
+use polyarch_model::client::{OpenConflict, Supersede, Written};
 use polyarch_model::commit::{Check, Commit};
 use polyarch_model::edit::{Action, Edit};
 use serde::de::DeserializeOwned;
@@ -79,8 +79,8 @@ impl Batch {
         Ok(self.with_save(document.into_save()?.1))
     }
 
-    /// Like [`save`](Self::save), but the batch fails with [`Refusal::Changed`] if the document has changed since its
-    /// read. Unless the key is certified or has an owner, this makes the batch's conditions [local](Self::local).
+    /// Like [`save`](Self::save), but the batch fails with [`Refusal::Changed`](crate::Refusal::Changed) if the
+    /// document has changed since its read. Unless the key is certified or has an owner, this makes the batch's conditions [local](Self::local).
     ///
     /// # Errors
     /// As [`save`](Self::save).
@@ -115,7 +115,6 @@ impl Batch {
 
     async fn send_saves(mut self, claimed: &mut Vec<Arc<AtomicBool>>) -> Result<Written, Error> {
         let saves = std::mem::take(&mut self.saves);
-        let mut without_directives = self.clone();
         for (position, save) in saves.into_iter().rev() {
             let mut fields = save.changed_fields(&self.client).await?;
             if let Some(is_saved) = &save.basis.is_saved {
@@ -132,7 +131,6 @@ impl Batch {
             let bases = save.bases_of_new_sums(&self.client).await?;
             let Save { basis, id, .. } = save;
             let supersede = if fields.is_empty() { Supersede::Held } else { basis.shown() };
-            without_directives.edits.insert(position, basis.edit(fields.clone(), supersede.clone()));
             fields.extend(basis.defaults(&fields));
             fields.extend(bases);
             fields.extend(id.map(|id| Directive::Read(id).into()));
@@ -141,13 +139,7 @@ impl Batch {
         if self.edits.is_empty() && self.options == Commit::default() {
             return Ok(Written { dot: None, hlc: None, token: SessionToken::default().to_bytes().into() });
         }
-        match self.send().await {
-            // A node of release 0.6 takes a directive for the path of a field.
-            Err(Error::Refused(Refusal::Document(text))) if text.starts_with("`?") || text.starts_with("`#") => {
-                without_directives.send().await
-            }
-            result => result,
-        }
+        self.send().await
     }
 }
 

@@ -1,6 +1,6 @@
 //! The lean form of reads: each document once, and its context only if it is wanted.
 //!
-//! `Accept` requests it, because an older node ignores that header's parameters and rejects those of a URL.
+//! The parameters of `Accept` request it.
 
 use std::borrow::Cow;
 

@@ -15,17 +15,7 @@ use crate::model::sequence::Sequence;
 
 /// An administrator's command. A keyspace is given by its name, or by its id as text.
 ///
-/// Variants are appended only, and each row has the first variant that a release added:
-///
-/// | from | client protocol | release |
-/// |---|---|---|
-/// | `FinishUpgrade` | 2 | 0.3.0 |
-/// | `SetSizeLimit` | 2 | 0.4.0 |
-/// | `DefineRule` | 3 | 0.5.0 |
-/// | `Require` | 4 | 0.6.0 |
-/// | `SetBlocked` | 5 | 0.7.0 |
-/// | `ResetTimestamps` | 6 | 0.8.0 |
-/// | `SetStrict` | 7 | 0.9.0 |
+/// Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
@@ -155,7 +145,7 @@ pub enum Command {
         /// The limit, or `None` to remove it.
         bytes: Option<u64>,
     },
-    /// Reads the size limit of a Redis database. The response is a [`KeyspaceStats`] whose `bytes` are the limit, or 0.
+    /// Unused, and rejected. It keeps the numbers of the later variants.
     GetSizeLimit {
         /// The keyspace.
         keyspace: String,
@@ -175,7 +165,7 @@ pub enum Command {
         /// Erases a copy that was not drained. Writes that only it has are lost.
         force: bool,
     },
-    /// Lists the placements. [`PlacementView::list_of`](crate::placements::PlacementView::list_of) reads the response.
+    /// Unused, and rejected. It keeps the numbers of the later variants.
     ListPlacements,
     /// Sets this node's record in the directory of placements. A node does that by itself.
     Advertise {
@@ -434,7 +424,7 @@ pub struct CoordinationView {
     pub counters: CoordinationCounters,
     /// The Raft group and the certified keyspaces.
     pub certification: CertificationView,
-    /// The size limits. Empty if the node is of an older release than 0.5.
+    /// The size limits.
     #[serde(skip)]
     pub eviction: EvictionView,
 }

@@ -6,7 +6,7 @@ use crate::api::Request;
 use crate::api::admin::Command;
 use crate::api::commit::Commit;
 use crate::api::redis::Commands;
-use crate::api::users::UserChange;
+use crate::api::sites::SiteRequest;
 use crate::api::v3::RequestV3;
 use crate::model::grant::Access;
 
@@ -65,8 +65,6 @@ pub enum Execution {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RequestClass {
-    /// The first version of the client protocol that has the request.
-    pub since: u8,
     /// The permission that it needs.
     pub verb: Verb,
     /// When and where a node runs it.
@@ -87,12 +85,8 @@ pub struct RequestClass {
 }
 
 impl RequestClass {
-    const PLACEMENTS: Self = Self::new(2, Verb::Read, Execution::Deferred).without_data();
-    const SIZE_LIMIT: Self = Self::new(2, Verb::Read, Execution::Deferred).operation();
-
-    const fn new(since: u8, verb: Verb, execution: Execution) -> Self {
+    const fn new(verb: Verb, execution: Execution) -> Self {
         Self {
-            since,
             verb,
             execution,
             is_operation: false,
@@ -132,38 +126,40 @@ impl RequestClass {
         Self { is_bulk: true, ..self }
     }
 
-    fn of_commit(since: u8, commit: &Commit) -> Self {
-        Self::new(since, Verb::Write, Execution::Routed)
-            .write_if(!commit.edits.is_empty() || !commit.expiries.is_empty())
+    fn of_commit(commit: &Commit) -> Self {
+        Self::new(Verb::Write, Execution::Routed).write_if(!commit.edits.is_empty() || !commit.expiries.is_empty())
     }
 
     fn of_command(command: &Command) -> Self {
-        let class = |since, execution| Self::new(since, Verb::Administer, execution);
+        let class = |execution| Self::new(Verb::Administer, execution);
         match command {
-            Command::GetSizeLimit { .. } => Self::SIZE_LIMIT,
-            Command::ListPlacements => Self::PLACEMENTS,
-            Command::CreatePlacement(_) | Command::ErasePlacement { .. } => class(2, Execution::Deferred),
+            Command::CreatePlacement(_) | Command::ErasePlacement { .. } => class(Execution::Deferred),
             // The rule is checked first.
-            Command::DefineRule { .. } | Command::AssignRule { .. } => class(3, Execution::Deferred).write(),
-            Command::UndefineRule { .. } | Command::UnassignRule { .. } => class(3, Execution::Direct).write(),
-            Command::Require { .. }
+            Command::DefineRule { .. } | Command::AssignRule { .. } => class(Execution::Deferred).write(),
+            // It can be repeated like a read.
+            Command::Ensure { .. } | Command::TryWrite { .. } => class(Execution::Deferred),
+            Command::UndefineRule { .. }
+            | Command::UnassignRule { .. }
+            | Command::Require { .. }
             | Command::CreateRequiring { .. }
             | Command::AddIndex { .. }
-            | Command::RemoveIndex { .. } => class(4, Execution::Direct).write(),
-            // It can be repeated like a read.
-            Command::Ensure { .. } | Command::TryWrite { .. } => class(6, Execution::Deferred),
-            Command::SetHistory { .. } | Command::SetGuard { .. } => class(6, Execution::Direct),
-            Command::ClaimInvitation { .. } | Command::Renew(_) => class(6, Execution::Direct),
-            Command::SetStrict { .. }
+            | Command::RemoveIndex { .. }
+            | Command::ResetTimestamps { .. }
+            | Command::SetBlocked { .. } => class(Execution::Direct).write(),
+            Command::GetSizeLimit { .. }
+            | Command::ListPlacements
+            | Command::SetHistory { .. }
+            | Command::SetGuard { .. }
+            | Command::ClaimInvitation { .. }
+            | Command::Renew(_)
+            | Command::SetStrict { .. }
             | Command::RecordSite(_)
             | Command::RecordRevokedMachine(_)
             | Command::Restrict(_)
             | Command::AdvertiseSite { .. }
-            | Command::AbandonMachines(_) => class(7, Execution::Direct),
+            | Command::AbandonMachines(_) => class(Execution::Direct),
             // It is for a node that was removed.
-            Command::Reclaim { .. } => class(7, Execution::Direct).without_data(),
-            Command::ResetTimestamps { .. } => class(6, Execution::Direct).write(),
-            Command::SetBlocked { .. } => class(5, Execution::Direct).write(),
+            Command::Reclaim { .. } => class(Execution::Direct).without_data(),
             Command::FinishUpgrade
             | Command::Confirm { .. }
             | Command::Drop { .. }
@@ -187,9 +183,7 @@ impl RequestClass {
             | Command::CertifyDatabase(_)
             | Command::CancelConversion(_)
             | Command::ContinueConversion(_)
-            | Command::Advertise { .. } => {
-                class(2, Execution::Direct).write_if(!command.is_idempotent()).without_data()
-            }
+            | Command::Advertise { .. } => class(Execution::Direct).write_if(!command.is_idempotent()).without_data(),
         }
     }
 
@@ -197,11 +191,11 @@ impl RequestClass {
     #[doc(hidden)]
     pub fn of_commands(commands: &Commands) -> Self {
         let class = if commands.writes() {
-            Self::new(2, Verb::Write, Execution::Routed).write()
+            Self::new(Verb::Write, Execution::Routed).write()
         } else if commands.uses_watch() {
-            Self::new(2, Verb::Read, Execution::Routed).values()
+            Self::new(Verb::Read, Execution::Routed).values()
         } else {
-            Self::new(2, Verb::Read, Execution::Published).values()
+            Self::new(Verb::Read, Execution::Published).values()
         };
         Self { is_bulk: commands.reads_range(), ..class }
     }
@@ -215,56 +209,44 @@ impl Request {
         use Verb::{Administer, Read, Write};
         let class = RequestClass::new;
         match self {
-            Self::Get { .. } | Self::Explain { .. } => class(1, Read, Published).values(),
-            Self::StaleGet { .. } => class(2, Read, Published).values().stale(),
-            Self::Lifetime { .. } => class(2, Read, Published).values(),
-            Self::Scan(_) => class(1, Read, Published).values().bulk(),
-            Self::StaleScan(_) => class(2, Read, Published).values().bulk().stale(),
-            Self::GetFieldRules { .. } | Self::ListKeyspaces => class(1, Read, Published),
-            Self::KeyspaceStats { .. } => class(2, Read, Published),
-            Self::ScanBuckets(_) => class(1, Read, Published).bulk().operation(),
+            Self::Get { .. } | Self::Explain { .. } | Self::Lifetime { .. } => class(Read, Published).values(),
+            Self::StaleGet { .. } => class(Read, Published).values().stale(),
+            Self::Scan(_) => class(Read, Published).values().bulk(),
+            Self::StaleScan(_) => class(Read, Published).values().bulk().stale(),
+            Self::GetFieldRules { .. } | Self::ListKeyspaces | Self::KeyspaceStats { .. } => class(Read, Published),
+            Self::ScanBuckets(_) => class(Read, Published).bulk().operation(),
 
-            Self::Write(_) | Self::Edit(_) | Self::Review(_) => class(1, Write, Routed).write(),
-            Self::Commit(commit) => RequestClass::of_commit(2, commit),
+            Self::Write(_) | Self::Edit(_) | Self::Review(_) => class(Write, Routed).write(),
+            Self::Commit(commit) => RequestClass::of_commit(commit),
             // Ids whose response is lost are only a gap.
-            Self::NextIds(_) => class(2, Write, Routed),
+            Self::NextIds(_) => class(Write, Routed),
             Self::Commands(commands) => RequestClass::of_commands(commands),
 
-            Self::Status | Self::ConflictRates => class(1, Read, Deferred).without_data(),
-            Self::ConflictValue(_) => class(1, Read, Deferred),
-            Self::Conflicts(_) => class(1, Read, Deferred).bulk(),
-            Self::Ranges { .. } => class(2, Read, Deferred),
-            Self::Watch(_) => class(2, Read, Deferred).bulk(),
-            Self::Condition | Self::Alarms | Self::Events { .. } => class(1, Read, Deferred).operation(),
-            Self::Digest => class(1, Read, Deferred).bulk().operation(),
-            Self::Certificates | Self::Coordination | Self::Disk => class(2, Read, Deferred).operation(),
+            Self::Status | Self::ConflictRates => class(Read, Deferred).without_data(),
+            Self::ConflictValue(_) | Self::Ranges { .. } => class(Read, Deferred),
+            Self::Conflicts(_) | Self::Watch(_) => class(Read, Deferred).bulk(),
+            Self::Condition | Self::Alarms | Self::Events { .. } => class(Read, Deferred).operation(),
+            Self::Digest => class(Read, Deferred).bulk().operation(),
+            Self::Certificates | Self::Coordination | Self::Disk => class(Read, Deferred).operation(),
 
             // It reads much of the log.
-            Self::ChainHash { .. } => class(1, Administer, Deferred).operation(),
+            Self::ChainHash { .. } => class(Administer, Deferred).operation(),
             // It takes a second of CPU time.
-            Self::CheckMergeRule { .. } => class(1, Administer, Deferred),
+            Self::CheckMergeRule { .. } => class(Administer, Deferred),
             // The rules are first checked against the keyspace's values.
-            Self::SetFieldRules { .. } => class(1, Administer, Deferred).write(),
-            Self::Users => class(2, Administer, Deferred),
-            Self::ChangeUser { change, .. } if matches!(**change, UserChange::Join(_) | UserChange::Leave(_)) => {
-                class(6, Administer, Deferred).write()
-            }
-            Self::ChangeUser { .. } => class(2, Administer, Deferred).write(),
+            Self::SetFieldRules { .. } => class(Administer, Deferred).write(),
+            Self::Users => class(Administer, Deferred),
+            Self::ChangeUser { .. } => class(Administer, Deferred).write(),
 
-            Self::CreateKeyspace { .. } => class(1, Administer, Direct).write(),
-            Self::ChangeMember { .. } => class(1, Administer, Direct).write().without_data(),
-            Self::SetTopology(_) => class(1, Administer, Direct).write().operation(),
+            Self::CreateKeyspace { .. } => class(Administer, Direct).write(),
+            Self::ChangeMember { .. } => class(Administer, Direct).write().without_data(),
+            Self::SetTopology(_) => class(Administer, Direct).write().operation(),
             // These are idempotent, and always go to the same node.
             Self::CutLink { .. } | Self::HealLink { .. } | Self::RetryOrigin { .. } => {
-                class(1, Administer, Direct).operation()
+                class(Administer, Direct).operation()
             }
             Self::Administer { command, .. } => RequestClass::of_command(command),
         }
-    }
-
-    /// The first version of the client protocol that has this request.
-    pub fn since(&self) -> u8 {
-        self.class().since
     }
 
     /// The request in its general form: [`Request::Edit`] for a plain write, and [`Request::Get`] or
@@ -281,53 +263,42 @@ impl Request {
 }
 
 impl RequestV3 {
-    /// The request's class. Its `since` is 2 if protocol 2 can carry the request in another form.
+    /// The request's class.
     #[inline]
     pub fn class(&self) -> RequestClass {
+        use Execution::{Deferred, Published};
+        use Verb::{Administer, Read};
+        let class = RequestClass::new;
         match self {
             Self::Frozen(request) => request.class(),
-            Self::Placements => RequestClass::PLACEMENTS,
-            Self::SizeLimit { .. } => RequestClass::SIZE_LIMIT,
-            Self::Rules(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred),
-            Self::State(state) => RequestClass::new(state.since(), Verb::Read, Execution::Deferred).bulk(),
-            Self::FindWrites(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
-            Self::Audit(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred).bulk().operation(),
-            Self::ReverseScan { is_stale, .. } => RequestClass {
-                is_stale: *is_stale,
-                ..RequestClass::new(4, Verb::Read, Execution::Published).values().bulk()
-            },
+            Self::ReverseScan { is_stale, .. } => {
+                RequestClass { is_stale: *is_stale, ..class(Read, Published).values().bulk() }
+            }
+            Self::Query(query) => RequestClass { is_stale: query.is_stale, ..class(Read, Published).values().bulk() },
             // Other users must not be able to fill the audit trail.
             Self::AuditedCommit(audited) => {
-                RequestClass { verb: Verb::Administer, ..RequestClass::of_commit(4, &audited.commit) }
+                RequestClass { verb: Administer, ..RequestClass::of_commit(&audited.commit) }
             }
-            Self::Query(query) => RequestClass {
-                is_stale: query.is_stale,
-                ..RequestClass::new(query.since(), Verb::Read, Execution::Published).values().bulk()
-            },
-            // It is part of a status, which a node without data reports too.
-            Self::Indexes { keyspace: None } => RequestClass::new(4, Verb::Read, Execution::Deferred).operation(),
-            Self::Sites(super::sites::SiteRequest::Secret { .. }) => {
-                RequestClass::new(6, Verb::Administer, Execution::Deferred)
+
+            Self::Placements => class(Read, Deferred).without_data(),
+            Self::State(_) | Self::FindWrites(_) | Self::Survey(_) => class(Read, Deferred).bulk(),
+            // The list of all indexes is part of a status, which a node without data reports too.
+            Self::Indexes { keyspace: None } | Self::SizeLimit { .. } | Self::ShortHistory => {
+                class(Read, Deferred).operation()
             }
-            Self::Sites(super::sites::SiteRequest::Changes(_) | super::sites::SiteRequest::Renewal(_)) => {
-                RequestClass::new(7, Verb::Administer, Execution::Deferred)
+            Self::Schema { .. } | Self::Sequence { .. } | Self::Required { .. } | Self::Indexes { .. } => {
+                class(Read, Deferred)
             }
-            Self::Sites(super::sites::SiteRequest::Gaps) => RequestClass::new(7, Verb::Read, Execution::Deferred),
-            Self::Sites(
-                super::sites::SiteRequest::Table
-                | super::sites::SiteRequest::Hosts
-                | super::sites::SiteRequest::KnownTable
-                | super::sites::SiteRequest::Linked
-                | super::sites::SiteRequest::Copies,
-            ) => RequestClass::new(7, Verb::Read, Execution::Deferred).operation(),
-            Self::Sites(_) => RequestClass::new(6, Verb::Read, Execution::Deferred).operation(),
-            Self::Schema { .. } => RequestClass::new(6, Verb::Read, Execution::Deferred),
-            Self::Sequence { .. } => RequestClass::new(5, Verb::Read, Execution::Deferred),
-            Self::Required { .. } | Self::Indexes { .. } => RequestClass::new(4, Verb::Read, Execution::Deferred),
-            Self::Survey(_) => RequestClass::new(4, Verb::Read, Execution::Deferred).bulk(),
-            Self::Logins => RequestClass::new(5, Verb::Administer, Execution::Deferred).operation(),
-            Self::ShortHistory => RequestClass::new(5, Verb::Read, Execution::Deferred).operation(),
-            Self::LogStart | Self::AuditUndo(_) => RequestClass::new(4, Verb::Administer, Execution::Deferred),
+
+            Self::Rules(_) | Self::LogStart | Self::AuditUndo(_) => class(Administer, Deferred),
+            Self::Audit(_) => class(Administer, Deferred).bulk().operation(),
+            Self::Logins => class(Administer, Deferred).operation(),
+
+            Self::Sites(SiteRequest::Secret { .. } | SiteRequest::Changes(_) | SiteRequest::Renewal(_)) => {
+                class(Administer, Deferred)
+            }
+            Self::Sites(SiteRequest::Gaps) => class(Read, Deferred),
+            Self::Sites(_) => class(Read, Deferred).operation(),
         }
     }
 

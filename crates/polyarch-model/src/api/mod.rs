@@ -4,7 +4,6 @@ pub mod adapter;
 pub mod admin;
 pub mod certificates;
 mod class;
-pub(crate) mod codecs;
 pub mod commit;
 pub mod conflict;
 pub mod conflict_rate;
@@ -82,7 +81,7 @@ pub struct ClientRequest<R = Request> {
     pub request: R,
 }
 
-/// A request of client protocols 1 and 2. The variants are frozen.
+/// A request in a frame `Q`. The variants are frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// Reads one record.
@@ -187,7 +186,7 @@ pub enum Request {
     ConflictRates,
     /// Returns one value of a conflict, from wherever the node stores it.
     ConflictValue(ConflictValueQuery),
-    /// A write with conditions, expiry or a write concern. This and all later requests need client protocol 2.
+    /// A write with conditions, expiry or a write concern.
     Commit(Box<Commit>),
     /// An administrator's command.
     Administer {
@@ -279,7 +278,7 @@ pub enum Supersede {
     /// The values returned by the read that issued this context. In an `lww` keyspace, also every sibling that the node
     /// has.
     ///
-    /// Since client protocol 7, the context `*` has the meaning of `Held`, without the exception for strict keyspaces.
+    /// The context `*` has the meaning of `Held`, without the exception for strict keyspaces.
     Shown(SealedContext),
 }
 
@@ -287,7 +286,7 @@ impl Supersede {
     /// No node issues this context.
     const ALL: &[u8] = b"*";
 
-    /// Every sibling that the node has, also in a strict keyspace. The nodes of 0.8 reject it.
+    /// Every sibling that the node has, also in a strict keyspace.
     pub fn all() -> Self {
         Self::Shown(SealedContext::from_bytes(Self::ALL.to_vec()))
     }
@@ -334,7 +333,7 @@ pub struct ClientResponse<R = Response> {
     pub result: Result<R, Refusal>,
 }
 
-/// A response of client protocols 1 and 2. The variants are frozen.
+/// A response in a frame `A`. The variants are frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     /// To [`Request::Get`]. A record without siblings means that the key does not exist on this node. It is also the
@@ -397,7 +396,7 @@ pub enum Response {
         /// The session token that covers this response.
         token: Bytes,
     },
-    /// To [`Command::Barrier`]. This and all later responses need client protocol 2.
+    /// To [`Command::Barrier`].
     Barrier(Box<BarrierView>),
     /// To [`Request::Coordination`].
     Coordination(Box<CoordinationView>),

@@ -53,10 +53,10 @@ pub struct Query {
     pub after: Option<Bytes>,
     /// Whether a certified keyspace is read without contacting the leader.
     pub is_stale: bool,
-    /// These need client protocol 5, which encodes them separately.
+    /// A frame has these separately.
     #[serde(skip)]
     pub options: QueryOptions,
-    /// Asks for a report instead of documents or totals. It needs client protocol 6, which encodes it separately.
+    /// Asks for a report instead of documents or totals. A frame has it separately.
     #[serde(skip)]
     pub report: Option<Box<ReportRequest>>,
 }
@@ -111,19 +111,10 @@ impl Query {
     pub fn is_aggregate(&self) -> bool {
         self.totals.is_some() || self.report.is_some()
     }
-
-    /// The first client protocol that has all of it.
-    pub(super) fn since(&self) -> u8 {
-        if self.report.is_some() {
-            return 6;
-        }
-        let is_descending = self.sort.as_ref().is_some_and(|path| path.starts_with('-'));
-        if is_descending || self.options != QueryOptions::default() { 5 } else { since(&self.conditions) }
-    }
 }
 
-/// What a query adds up in addition to the count of its documents. If both paths have a `*`, the sum must be inside the
-/// elements of the groups, and each element adds to its own group.
+/// What a query adds up in addition to the count of its documents. As in a report, only the elements under a `*` that
+/// meet the conditions are grouped and added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Totals {
@@ -159,10 +150,10 @@ pub struct QueryPage {
     pub examined: u64,
     /// A session token for reads that must include this page.
     pub token: Bytes,
-    /// What this request could not compare or add. Client protocol 5 encodes these separately.
+    /// What this request could not compare or add. A frame has these separately.
     #[serde(skip)]
     pub warnings: Vec<QueryWarning>,
-    /// On the last page of a report: its rows. Client protocol 6 encodes these separately.
+    /// On the last page of a report: its rows. A frame has these separately.
     #[serde(skip)]
     pub rows: Vec<ReportRow>,
 }
@@ -180,11 +171,6 @@ pub struct Misfits {
 impl Misfits {
     /// The most keys that are named.
     pub const KEYS_MAX: u32 = 5;
-}
-
-/// The first client protocol that has all these conditions.
-pub(super) fn since(conditions: &[Condition]) -> u8 {
-    if conditions.iter().any(|condition| condition.operator as u8 > Operator::Absent as u8) { 5 } else { 4 }
 }
 
 /// The totals of one group.

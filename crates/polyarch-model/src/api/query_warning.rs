@@ -38,10 +38,10 @@ pub enum WarningCause {
     NestedOperand,
     /// The values do not fit their declared type.
     Mistyped,
-    /// A period without a zone was read in UTC, and the stored offsets would give another result. This and all later
-    /// causes need client protocol 6.
+    /// A period without a zone was read in UTC, and the stored offsets would give another result.
     TimeZone,
-    /// A sum includes all elements of an array, although a condition is about some of them.
+    /// A sum includes all elements of an array, although a condition is about some of them. Only nodes of release 0.9
+    /// send it.
     AllElements,
     /// A report groups by periods, and the values are not times.
     NotATime,
@@ -49,7 +49,7 @@ pub enum WarningCause {
     MissingZone,
     /// A report omits a list of a matching document, because no single element meets all conditions.
     NoElement,
-    /// A range has compared a date with text in another form. This cause needs client protocol 7.
+    /// A range has compared a date with text in another form.
     DateAndText,
 }
 
@@ -127,7 +127,7 @@ impl QueryWarning {
                  zone, such as Europe/Paris or UTC"
             ),
             WarningCause::NoElement => format!(
-                "a document met the conditions only with different elements at `{path}`, so the report has none of \
+                "a document met the conditions only with different elements at `{path}`, so the result has none of \
                  them; to require one element, use the operator `element` (`has` on the command line)"
             ),
             WarningCause::DateAndText => format!(

@@ -67,7 +67,7 @@ pub struct IdRequest {
     pub concern: Option<WriteConcern>,
     /// How long the node may wait for other members, in milliseconds.
     pub timeout_ms: u32,
-    /// Whether a node that is not confirmed returns large random ids instead of an error. Nodes before 0.8 ignore it.
+    /// Whether a node that is not confirmed returns large random ids instead of an error.
     #[serde(skip)]
     pub allows_random: bool,
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_redis::{Command, ErrorReply, Flag, Invocation, KeySpec, Reply, ReplyShape, SourcePage, Value, to_typed};
+use polyarch_redis::{Command, ErrorReply, Flag, Invocation, KeySpec, Reply, SourcePage, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::api::adapter::{EncodedCommands, NotFromClients};
@@ -145,8 +145,6 @@ enum Form {
     Invocations,
     /// [`Commands::commands`] and [`Replies::replies`].
     Typed,
-    /// The client sent argument lists, which an owner receives as typed commands.
-    Translated(Vec<(DatabaseId, Command)>, Box<[ReplyShape]>),
 }
 
 /// How [`Commands`] run. Watches belong to a connection. Variants are appended only.
@@ -256,7 +254,7 @@ impl Commands {
         }
     }
 
-    /// Lets the request and its replies exceed a frame of release 0.4. The node that receives the request decides this.
+    /// Lets the request and its replies exceed an ordinary frame. The node that receives the request decides this.
     #[doc(hidden)]
     pub fn allow_large(&mut self, is_allowed: bool) {
         self.may_be_large = is_allowed;
@@ -294,7 +292,6 @@ impl Commands {
         match &self.form {
             Form::Invocations => None,
             Form::Typed => Some(&self.commands),
-            Form::Translated(commands, _) => Some(commands),
         }
     }
 
@@ -421,30 +418,12 @@ impl Commands {
         Replies::new(replies.collect(), written)
     }
 
-    /// Gives the request a [typed](Self::typed) form for owners of release 0.3, if that release has all its commands.
-    #[doc(hidden)]
-    pub fn translate(&mut self, now_ms: u64) {
-        let translate = |(database, invocation): &(DatabaseId, Invocation)| {
-            to_typed(invocation, now_ms).map(|(command, shape)| ((*database, command), shape))
-        };
-        if self.form == Form::Invocations
-            && let Some((commands, shapes)) =
-                self.invocations.iter().map(translate).collect::<Option<(Vec<_>, Vec<_>)>>()
-        {
-            self.form = Form::Translated(commands, shapes.into());
-        }
-    }
-
     /// Like [`Commands::replies`], from the replies of the owner to which the request was forwarded.
     #[doc(hidden)]
     pub fn forwarded_replies(&self, replies: Vec<Reply>, written: Written) -> Replies {
         match &self.form {
             Form::Invocations => Replies::new(replies, written).with_decoded_values(),
             Form::Typed => Replies::new(replies, written),
-            Form::Translated(_, shapes) => Replies::of_values(
-                shapes.iter().zip(replies).map(|(shape, reply)| shape.apply(reply)).collect(),
-                written,
-            ),
         }
     }
 }

@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::api::Request;
 use crate::api::admin::Command;
-use crate::api::codecs::NodeCodec;
 use crate::api::v3::RequestV3;
+use crate::api::{ClientRequest, Request};
 use crate::codec;
 pub use crate::enrolment::SiteState;
 
@@ -87,7 +86,7 @@ pub enum SiteResponse {
 pub struct SiteRow {
     /// The site.
     pub site: SiteView,
-    /// `None` from a node of release 0.8.
+    /// Its state. A node always reports it.
     pub state: Option<SiteState>,
     /// The names of the alarms in its last report, and of those that other members have about it.
     #[serde(deserialize_with = "codec::changes")]
@@ -164,7 +163,7 @@ impl SiteRequest {
     /// The member and the command, if the request relays one.
     pub fn relayed_command(&self) -> Option<(u32, Command)> {
         let Self::Relay { to, frame } = self else { return None };
-        match NodeCodec::new(6, true, 0).decode(frame).ok()?.request {
+        match ClientRequest::decode_v3(frame).ok()?.request {
             RequestV3::Frozen(Request::Administer { command, .. }) => Some((*to, command)),
             _ => None,
         }

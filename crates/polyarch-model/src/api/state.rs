@@ -28,10 +28,10 @@ pub struct StateRequest {
     pub previous: Option<(u32, u64)>,
     /// How long the node may wait for a change, in milliseconds; at most a minute.
     pub wait_ms: u32,
-    /// Only documents for which all of these hold. They need client protocol 4, which encodes them separately.
+    /// Only documents for which all of these hold. A frame has them separately.
     #[serde(skip)]
     pub conditions: Vec<Condition>,
-    /// These need client protocol 5, which encodes them separately.
+    /// A frame has these separately.
     #[serde(skip)]
     pub options: StateOptions,
     /// The position of an incomplete copy, which replaces `after`. Client protocols before 6 omit it.
@@ -61,15 +61,6 @@ pub struct StateOptions {
 }
 
 impl StateRequest {
-    /// The first client protocol that has all of it.
-    pub(super) fn since(&self) -> u8 {
-        match &self.conditions[..] {
-            _ if self.options != StateOptions::default() => 5,
-            [] => 3,
-            conditions => super::query::since(conditions),
-        }
-    }
-
     /// Makes this the request for the page after `page`.
     pub fn advance(&mut self, page: &StatePage) {
         self.previous = Some(page.id);
@@ -82,7 +73,7 @@ impl StateRequest {
         }
     }
 
-    /// Continues the copy at a position. If no cursor describes that copy, an older node lists all keys again.
+    /// Continues the copy at a position.
     pub fn resume_at(&mut self, position: StatePosition) {
         let is_cursor = position.pass.is_none() && position.known_at_ms == position.cursor.clock_ms;
         self.after = is_cursor.then(|| position.cursor.clone());
@@ -113,7 +104,7 @@ pub struct StatePage {
     /// With a limit: all keys of the copy in their order, if that has changed. It is encoded separately.
     #[serde(skip)]
     pub order: Option<Vec<Bytes>>,
-    /// The position of the copy after this page, if the copy is incomplete. Client protocol 6 encodes it separately.
+    /// The position of the copy after this page, if the copy is incomplete. A frame has it separately.
     #[serde(skip)]
     pub position: Option<StatePosition>,
 }
@@ -301,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_part_an_older_node_receives_no_cursor() {
+    fn after_a_part_the_request_has_no_cursor() {
         let position = StatePosition { pass: Some(PassPosition::default()), ..cursor().into() };
         assert_eq!(StateCursor::from_bytes(&position.to_bytes()), None);
         let mut request = StateRequest { after: Some(cursor()), ..StateRequest::default() };

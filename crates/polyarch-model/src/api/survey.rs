@@ -35,7 +35,7 @@ pub enum SurveySubject {
     Unconverted,
     /// The same documents, with the writes that convert them.
     Conversions,
-    /// Those with a value that would not fit the types among these settings. Since client protocol 6.
+    /// Those with a value that would not fit the types among these settings.
     Mistyped(crate::catalog::FieldSettings),
 }
 

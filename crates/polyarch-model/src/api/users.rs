@@ -61,7 +61,7 @@ pub enum UserChange {
     SetPassword(Option<Secret>),
     /// Removes the user and its credentials.
     Remove,
-    /// Adds the user to groups, which exempt it from guards. This and `Leave` need client protocol 6.
+    /// Adds the user to groups, which exempt it from guards.
     Join(#[serde(deserialize_with = "codec::changes")] Vec<String>),
     /// Removes the user from groups, in each of which it must be.
     Leave(#[serde(deserialize_with = "codec::changes")] Vec<String>),

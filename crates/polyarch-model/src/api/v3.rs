@@ -1,8 +1,8 @@
-//! The messages of client protocol 3 and later. Unlike [`Request`] and [`Response`], they can gain variants.
+//! The messages of the client protocol. Unlike [`Request`] and [`Response`], they can gain variants.
 //!
-//! A frozen message that needs no disguise keeps its frame, and so does every error. The others have frames of their
-//! own kinds. A frame `q` has the id, the wait and the token of a `ClientRequest`, and then an `EncodedRequest`. A
-//! frame `a` has the id and an `EncodedResponse`.
+//! Most frozen messages, and all errors, have the frames `Q` and `A`. The others have frames of their own kinds. A
+//! frame `q` has the id, the wait and the token of a `ClientRequest`, and then an `EncodedRequest`. A frame `a` has the
+//! id and an `EncodedResponse`.
 
 use std::borrow::Cow;
 use std::mem::take;
@@ -37,11 +37,11 @@ use crate::limits::wire;
 use crate::model::chain::ChainHeads;
 use crate::model::sequence::Sequence;
 
-/// A request of client protocol 3 or later. [`RequestV3::class`] has the first version of each.
+/// Any request of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RequestV3 {
-    /// A request that protocol 2 has too.
+    /// A request of the frozen type.
     Frozen(Request),
     /// Lists the placements that the node knows.
     Placements,
@@ -103,7 +103,7 @@ pub enum RequestV3 {
     Sites(SiteRequest),
 }
 
-/// A response of client protocol 3 or later.
+/// Any response to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ResponseV3 {
@@ -126,8 +126,7 @@ pub enum ResponseV3 {
     Audit(AuditPage),
     /// To [`RequestV3::LogStart`].
     LogStart(Box<ChainHeads>),
-    /// To a read of one document that has remnants: a [`Response::Record`], its open conflicts and the remnants. Protocol
-    /// 3 carries it as [`ResponseV3::Documents`].
+    /// To a read of one document that has remnants: a [`Response::Record`], its open conflicts and the remnants.
     Remnants(Response, Vec<OpenConflict>, Vec<Remnant>),
     /// To [`RequestV3::Required`].
     Required(Vec<String>),
@@ -160,7 +159,7 @@ enum EncodedRequest<'a> {
     State(Box<StateRequest>),
     FindWrites(Box<LogQuery>),
     Audit(Box<AuditQuery>),
-    /// From here on, client protocol 4. The flag is `is_stale`.
+    /// The flag is `is_stale`.
     ReverseScan(Cow<'a, ScanRequest>, bool),
     AuditedCommit(Cow<'a, AuditedCommit>),
     LogStart,
@@ -171,7 +170,6 @@ enum EncodedRequest<'a> {
     Indexes(Option<String>),
     /// A `State` with conditions.
     FilteredState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>),
-    /// From here on, client protocol 5.
     Sequence(String),
     /// A `Query` with options.
     ExtendedQuery(Box<Query>, QueryOptions),
@@ -179,7 +177,7 @@ enum EncodedRequest<'a> {
     ExtendedState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>, StateOptions),
     ShortHistory,
     Logins,
-    /// From here on, client protocol 6. A `Request::NextIds` that allows random ids.
+    /// A `Request::NextIds` that allows random ids.
     IdsOrRandom(IdRequest),
     Schema(String),
     Sites(SiteRequest),
@@ -216,7 +214,6 @@ enum EncodedResponse {
     State(Box<StatePage>),
     FoundWrites(Box<LogPage>),
     Audit(AuditPage),
-    /// From here on, client protocol 4.
     LogStart(Box<ChainHeads>),
     Remnants(
         Response,
@@ -227,7 +224,6 @@ enum EncodedResponse {
     Survey(Box<SurveyPage>),
     Query(Box<QueryPage>),
     Indexes(IndexReport),
-    /// From here on, client protocol 5.
     Sequence(Sequence),
     /// Replaces a `Query` that has warnings.
     WarnedQuery(Box<QueryPage>, #[serde(deserialize_with = "codec::changes")] Vec<QueryWarning>),
@@ -235,7 +231,7 @@ enum EncodedResponse {
     OrderedState(Box<StatePage>, #[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
     ShortHistory(Option<ShortHistory>),
     Logins(LoginReport),
-    /// To [`RequestV3::Schema`]: `None` if there is no such keyspace. From here on, client protocol 6.
+    /// To [`RequestV3::Schema`]: `None` if there is no such keyspace.
     Schema(Option<Box<KeyspaceSchema>>),
     /// To [`RequestV3::Sites`].
     Sites(Box<SiteResponse>),
@@ -251,12 +247,55 @@ enum EncodedResponse {
     ),
     /// Replaces `Response::Users`, and adds the groups of each user.
     UsersWithGroups(#[serde(deserialize_with = "codec::large_items")] Vec<(UserView, Vec<String>)>),
-    /// Client protocol 7. Replaces the `Schema` of a strict keyspace.
+    /// Replaces the `Schema` of a strict keyspace.
     StrictSchema(Box<KeyspaceSchema>),
 }
 
+impl ClientRequest<RequestV3> {
+    /// Encodes the request as a frame.
+    pub fn encode_v3(&self) -> Vec<u8> {
+        encode_request(self)
+    }
+
+    /// Decodes a client's frame.
+    ///
+    /// # Errors
+    /// If the bytes are not a request.
+    pub fn decode_v3(frame: &[u8]) -> Result<Self, CodecError> {
+        decode_request(frame)
+    }
+}
+
+impl ClientResponse<ResponseV3> {
+    /// Encodes the response as a frame.
+    pub fn encode_v3(self) -> Vec<u8> {
+        match self.result {
+            Ok(page @ (ResponseV3::State(_) | ResponseV3::Frozen(Response::Changes(_)))) => {
+                encode_compressed(self.id, page)
+            }
+            Ok(response) => encode_response(self.id, response),
+            Err(refusal) => ClientResponse::<Response> { id: self.id, result: Err(refusal) }.encode(),
+        }
+    }
+
+    /// Decodes a node's frame.
+    ///
+    /// # Errors
+    /// If the bytes are not a response.
+    pub fn decode_v3(frame: &[u8]) -> Result<Self, CodecError> {
+        decode_expanding(frame, wire::FRAME_BYTES_MAX)
+    }
+}
+
+impl From<Request> for RequestV3 {
+    #[inline]
+    fn from(request: Request) -> Self {
+        Self::Frozen(request)
+    }
+}
+
 impl RequestV3 {
-    /// The request, if protocol 2 has it too.
+    /// The request, if it is of the frozen type.
     pub fn frozen(&self) -> Option<&Request> {
         if let Self::Frozen(request) = self { Some(request) } else { None }
     }
@@ -301,11 +340,20 @@ impl ResponseV3 {
         if conflicts.is_empty() { Self::Frozen(response) } else { Self::Documents(response, conflicts) }
     }
 
-    /// The part of the response that protocol 2 has too, if any.
+    /// The frozen part of the response, if any.
     pub fn frozen(&self) -> Option<&Response> {
         match self {
             Self::Frozen(response) | Self::Documents(response, _) | Self::Remnants(response, ..) => Some(response),
             _ => None,
+        }
+    }
+
+    /// The frozen part of the response. The response to a frozen request has one, and any other is [`Response::Done`].
+    #[inline]
+    pub fn into_frozen(self) -> Response {
+        match self {
+            Self::Frozen(response) | Self::Documents(response, _) | Self::Remnants(response, ..) => response,
+            _ => Response::Done,
         }
     }
 
@@ -338,7 +386,7 @@ impl ResponseV3 {
     }
 }
 
-pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
+fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
     let encoded = match &request.request {
         RequestV3::Frozen(frozen) => return encode_frozen_request(request, frozen),
         RequestV3::Placements => EncodedRequest::Placements,
@@ -396,7 +444,7 @@ fn encode_frozen_request<R>(header: &ClientRequest<R>, request: &Request) -> Vec
     }
 }
 
-pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, CodecError> {
+fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, CodecError> {
     if frame.first() != Some(&(Kind::RequestV3 as u8)) {
         return Ok(ClientRequest::decode(frame)?.map(RequestV3::from));
     }
@@ -444,7 +492,7 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
     }))
 }
 
-pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
+fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
     let encoded = match response {
         ResponseV3::Placements(views) => EncodedResponse::Placements(views),
         ResponseV3::SizeLimit(bytes) => EncodedResponse::SizeLimit(bytes),
@@ -484,6 +532,13 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
             let eviction = take(&mut view.eviction);
             EncodedResponse::Coordination(view, eviction)
         }
+        ResponseV3::Frozen(Response::Users(users)) => {
+            let with_groups = |mut user: UserView| {
+                let groups = take(&mut user.groups);
+                (user, groups)
+            };
+            EncodedResponse::UsersWithGroups(users.into_iter().map(with_groups).collect())
+        }
         ResponseV3::Documents(response, conflicts) if conflicts.iter().any(|open| !open.is_empty()) => {
             EncodedResponse::Documents(response, conflicts)
         }
@@ -494,14 +549,8 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
     codec::encode(Kind::ResponseV3, &(id, encoded))
 }
 
-/// Encodes a listing of users for client protocol 6.
-pub(super) fn encode_users(id: u64, users: &[UserView]) -> Vec<u8> {
-    let users = users.iter().map(|user| (user.clone(), user.groups.clone())).collect();
-    codec::encode(Kind::ResponseV3, &(id, EncodedResponse::UsersWithGroups(users)))
-}
-
-/// Like [`encode_response`], for client protocol 6.
-pub(super) fn encode_compressed(id: u64, response: ResponseV3) -> Vec<u8> {
+/// Like [`encode_response`], but compresses a frame if that is worthwhile.
+fn encode_compressed(id: u64, response: ResponseV3) -> Vec<u8> {
     const PLAIN_BYTES_MAX: usize = 1 << 10;
     let frame = encode_response(id, response);
     if (PLAIN_BYTES_MAX..=wire::FRAME_BYTES_MAX).contains(&frame.len())
@@ -510,10 +559,6 @@ pub(super) fn encode_compressed(id: u64, response: ResponseV3) -> Vec<u8> {
         return codec::encode(Kind::ResponseV3, &(id, EncodedResponse::Compressed(Bytes::copy_from_slice(compressed))));
     }
     frame
-}
-
-pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>, CodecError> {
-    decode_expanding(frame, wire::FRAME_BYTES_MAX)
 }
 
 fn decode_expanding(frame: &[u8], expanded_bytes_max: usize) -> Result<ClientResponse<ResponseV3>, CodecError> {

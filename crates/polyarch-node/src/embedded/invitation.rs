@@ -130,9 +130,6 @@ impl Invitation {
             client.invitation_secret(name, sealed.placement.clone(), Some(claim)).await.map_err(|error| match error
                 .refusal()
             {
-                Some(polyarch_client::Refusal::UpgradeNotFinished { .. }) => {
-                    StartError::NoMemberAnswers { tried: error.to_string() }
-                }
                 Some(refusal) if refusal.retry_advice() == polyarch_client::RetryAdvice::Never => setup_error(error),
                 _ => StartError::NoMemberAnswers { tried: error.to_string() },
             })?;

@@ -32,13 +32,6 @@ impl Batch {
         }
     }
 
-    pub(crate) fn edits_mut(&mut self) -> &mut [Edit] {
-        match &mut self.content {
-            Content::Edits(edits) => edits,
-            Content::Commit(commit) => &mut commit.edits,
-        }
-    }
-
     /// The commit with the conditions, expiries, write concern and idempotency key. `None` for plain edits.
     pub(crate) fn commit(&self) -> Option<&Commit> {
         if let Content::Commit(commit) = &self.content { Some(commit) } else { None }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use polyarch_client::{EmbeddedConnection, EmbeddedResponse};
 use polyarch_protocol::RedisLimit;
 use polyarch_protocol::client::{
-    ClientCodec, ClientRequest, Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3,
+    ClientRequest, Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3,
 };
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::redis::{COMMANDS_MAX, Commands, DatabaseId, LARGE_REQUEST_BYTES_MAX, Replies};
@@ -149,14 +149,14 @@ impl LocalConnection {
         self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), request }).await
     }
 
-    /// Like [`send_after`](Self::send_after), for any request of client protocol 3. It waits for the response.
+    /// Like [`send_after`](Self::send_after), for any request. It waits for the response.
     ///
     /// # Errors
     /// As for [`call`](Self::call).
     #[doc(hidden)]
     pub async fn call_v3_after(&self, request: RequestV3, token: Bytes, wait: Duration) -> Result<ResponseV3, Refusal> {
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        let frame = ClientCodec::NEWEST.encode(&ClientRequest { id: 0, wait_ms, token: Some(token), request });
+        let frame = ClientRequest { id: 0, wait_ms, token: Some(token), request }.encode_v3();
         let (caller, response) = oneshot::channel();
         // If the node has stopped, the dropped sender reports that.
         let _ = self.requests.send((self.admit(&frame).await, caller)).await;
@@ -236,7 +236,7 @@ impl LocalConnection {
                 edge::incoming_commands(commands, self.client.reserve(bytes).await)
             }
             // The frozen encoding omits one of its options.
-            Request::NextIds(_) => self.admit(&ClientCodec::NEWEST.encode(&request.map(RequestV3::Frozen))).await,
+            Request::NextIds(_) => self.admit(&request.map(RequestV3::Frozen).encode_v3()).await,
             _ => self.admit(&request.encode()).await,
         };
         self.enqueue(received).await
@@ -290,7 +290,7 @@ impl fmt::Debug for LocalConnection {
 }
 
 impl PendingResponse {
-    /// Waits for the response in the form of client protocol 3, in which documents have their open conflicts. See
+    /// Waits for the response in the form in which documents have their open conflicts. See
     /// [`ResponseV3::into_record`] and [`ResponseV3::into_page`].
     ///
     /// # Errors

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::client::{ClientRequest, NodeCodec, Refusal};
+use polyarch_protocol::client::{ClientRequest, Refusal};
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::{IncrementFetch, SnapshotRequest, UNDO_READ_HEADER, UndoFilter};
 use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, StreamError};
@@ -64,11 +64,7 @@ impl Service {
                 self.back_up(&client, &frame, writer).await;
                 Ok(())
             }
-            first => {
-                let codec =
-                    NodeCodec::new(writer.connection().version(), self.scope.placement.is_some(), self.server_id);
-                Pipeline::new(self, client, QuicStream { first, requests, writer, codec }).run().await
-            }
+            first => Pipeline::new(self, client, QuicStream { first, requests, writer }).run().await,
         }
     }
 
@@ -121,12 +117,11 @@ struct QuicStream {
     first: Option<(Bytes, RequestPermit)>,
     requests: RequestReader,
     writer: FrameWriter,
-    codec: NodeCodec,
 }
 
 impl Transport for QuicStream {
     async fn next(&mut self) -> Result<Option<Received>, String> {
-        self.requests.next().await?.map(|frame| decode(&mut self.codec, frame)).transpose()
+        self.requests.next().await?.map(decode).transpose()
     }
 
     fn try_next(&mut self) -> Result<Option<Received>, String> {
@@ -134,11 +129,11 @@ impl Transport for QuicStream {
             None => self.requests.try_next().map_err(|error| error.to_string())?,
             first => first,
         };
-        frame.map(|frame| decode(&mut self.codec, frame)).transpose()
+        frame.map(decode).transpose()
     }
 
     fn queue(&mut self, response: Outgoing) {
-        self.writer.queue(&self.codec.encode(response));
+        self.writer.queue(&response.encode_v3());
     }
 
     fn is_full(&self) -> bool {
@@ -167,13 +162,11 @@ impl Transport for QuicStream {
 }
 
 /// Decodes a request. A malformed one gets an error response if its id is readable, and otherwise ends the connection.
-fn decode(codec: &mut NodeCodec, (frame, permit): (Bytes, RequestPermit)) -> Result<Received, String> {
-    match codec.decode(&frame) {
+fn decode((frame, permit): (Bytes, RequestPermit)) -> Result<Received, String> {
+    match ClientRequest::decode_v3(&frame) {
         Ok(request) => {
             let mut received = edge::incoming(request, permit);
-            if codec.reads_large_frames() {
-                received.allow_large();
-            }
+            received.allow_large();
             Ok(received)
         }
         Err(error) => {

@@ -1,46 +1,22 @@
-//! Whether the repetition of a write would count twice, and the directives that prevent it.
+//! Whether the repetition of a write would count twice, and the member that prevents it.
 
-use polyarch_crdt::document::{self, Basis, Directive, Draft, Operation, WritingNode, sums};
+use polyarch_crdt::document::{self, Basis, Draft, Operation, WritingNode, sums};
 use polyarch_crdt::{Dot, Origin, Record};
 use polyarch_protocol::client::Supersede;
 use polyarch_protocol::commit::Commit;
-use polyarch_protocol::conflict::ReviewAction;
 use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::{Feature, RecordKey, context_scope};
+use polyarch_protocol::{RecordKey, context_scope};
 
 use crate::reads::Reads;
 use crate::request::Write;
-use crate::view::Found;
 
-/// Removes the directives that the member which runs a write may not know, and selects that member for a saved read.
-pub(super) fn prepare_directives(reads: &Reads, write: &mut Write) {
-    if let Write::Batch(batch) = write {
-        for edit in batch.edits_mut() {
-            remove_unsupported(reads, &edit.keyspace, &mut edit.action);
-        }
-        if let Some(commit) = batch.commit_mut() {
-            route_saved_read(reads, commit);
-        }
-    } else if let Write::Review(review) = write
-        && let ReviewAction::Resolve { action, .. } = &mut review.action
+/// Selects the member that decides the save of a read.
+pub(super) fn select_deciding_member(reads: &Reads, write: &mut Write) {
+    if let Write::Batch(batch) = write
+        && let Some(commit) = batch.commit_mut()
     {
-        remove_unsupported(reads, &review.keyspace, action);
+        route_saved_read(reads, commit);
     }
-}
-
-fn remove_unsupported(reads: &Reads, keyspace: &str, action: &mut Action) {
-    if action.directives().next().is_none() {
-        return;
-    }
-    let (Ok(Found { catalog, keyspace, .. }), Action::SetFields(fields)) = (reads.view.resolve(keyspace), action)
-    else {
-        return;
-    };
-    if catalog.schema().supports(Feature::SavedReads) {
-        return;
-    }
-    let runs_here = !catalog.certification().certifies(keyspace) && catalog.ownership(keyspace).is_none();
-    fields.retain(|field| Directive::of(field).is_none_or(|one| runs_here && !matches!(one, Directive::Read(_))));
 }
 
 /// Two nodes could both accept the save of one read. If it would then count twice, the read's own member decides.

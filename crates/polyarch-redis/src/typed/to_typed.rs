@@ -1,4 +1,4 @@
-//! Forwards argument lists to an owner that may run release 0.3, and therefore understands only typed commands.
+//! The typed form of an argument list. A property test uses it to check the conversion in the other direction.
 
 use bytes::Bytes;
 

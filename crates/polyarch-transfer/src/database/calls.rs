@@ -4,20 +4,11 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use polyarch_client::redis::{DatabaseId, Invocation, Value};
-use polyarch_client::{Client, Error, Refusal};
-use polyarch_redis::to_typed;
+use polyarch_client::{Client, Error};
 
-/// Runs commands atomically. A node of release 0.3 receives their typed form.
+/// Runs commands atomically.
 pub(crate) async fn run(client: &Client, database: DatabaseId, commands: Vec<Invocation>) -> Result<Vec<Value>, Error> {
-    let refusal = match client.redis_call(database, commands.clone()).await {
-        Err(refusal @ Error::Refused(Refusal::UpgradeNotFinished { .. })) => refusal,
-        result => return Ok(result?.values),
-    };
-    // The time serves only to detect an overflow, and the node repeats that check.
-    let typed: Option<(Vec<_>, Vec<_>)> = commands.iter().map(|command| to_typed(command, 0)).collect();
-    let (commands, shapes) = typed.ok_or(refusal)?;
-    let replies = client.redis(database, commands).await?.replies;
-    Ok(shapes.iter().zip(replies).map(|(shape, reply)| shape.apply(reply)).collect())
+    Ok(client.redis_call(database, commands).await?.values)
 }
 
 /// Its arguments are commands, each after its number of words. The last command sets the deadline.

@@ -73,10 +73,7 @@ impl Unwrapper {
                 return Err(error);
             }
             let note = || {
-                format!(
-                    "key {}: {error}. The role admin imports such exported values as they are, once the upgrade is finished",
-                    quoted(&record.key)
-                )
+                format!("key {}: {error}. The role admin imports such exported values as they are", quoted(&record.key))
             };
             return Ok((!std::mem::replace(&mut self.has_noted, true)).then(note));
         }

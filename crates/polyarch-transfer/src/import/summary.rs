@@ -173,7 +173,7 @@ impl Summary {
         let yielded = if self.keeps_first { "ignored after an earlier" } else { "overwritten by a later" };
         let Findings { preview, rounded, first_rounded, unmarked, .. } = &self.findings;
         let rejection = if self.has_misfits {
-            "by a declaration; restoring a value that does not fit needs the role admin and a finished upgrade"
+            "by a declaration; restoring a value that does not fit needs the role admin"
         } else {
             "because a required field is missing"
         };

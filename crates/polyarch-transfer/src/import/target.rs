@@ -123,7 +123,7 @@ impl Target {
     pub(super) async fn commit_marked(&self, fill: &impl Fn(Batch) -> Batch) -> Result<(), Error> {
         if let Some(marks) = &self.marks {
             match fill(self.client.batch()).first_attempt(marks.issue()).commit().await {
-                Err(Error::Refused(Refusal::IdempotencyUnavailable(_) | Refusal::UpgradeNotFinished { .. })) => {}
+                Err(Error::Refused(Refusal::IdempotencyUnavailable(_))) => {}
                 written => {
                     // An unknown outcome can be a write too.
                     self.findings().marked += u64::from(!matches!(written, Err(Error::Refused(_))));
@@ -336,7 +336,7 @@ impl Target {
         // The mark of a restore takes the place of the run's.
         self.findings().unmarked += u64::from(self.replaces && self.marks.is_some());
         match fill(self.client.batch()).restoring().commit().await {
-            Err(Error::Refused(Refusal::Forbidden { .. } | Refusal::UpgradeNotFinished { .. })) => Ok(Outcome::Misfit),
+            Err(Error::Refused(Refusal::Forbidden { .. })) => Ok(Outcome::Misfit),
             written => written.map(|_| Outcome::Put),
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::config::ConfigError;
 use crate::connection::{CloseCode, CloseReason};
 use crate::identity::Identity;
-use crate::tls::{Alpn, PeerRefusal};
+use crate::tls::{Alpn, PeerRefusal, RELEASE_MIN};
 
 /// RFC 9000, section 20.1.
 const CONNECTION_REFUSED: u64 = 2;
@@ -120,6 +120,14 @@ pub enum ConnectError {
         address: SocketAddr,
         /// The requested service.
         alpn: Alpn,
+    },
+    /// The peer runs a release that is no longer supported. Upgrade the peer.
+    #[error("{identity} at {address} is too old; upgrade it to release {RELEASE_MIN} or later")]
+    TooOld {
+        /// The address that was dialled.
+        address: SocketAddr,
+        /// The peer.
+        identity: Identity,
     },
     /// The peer has too many pending handshakes, or is stopping. Retry later.
     #[error("{address} is busy or stopping")]

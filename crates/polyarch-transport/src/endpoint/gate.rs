@@ -21,7 +21,7 @@ use crate::liveness::{self, Flaps};
 use crate::placement::PlacementName;
 use crate::reloadable::ReloadableCredentials;
 use crate::revocation::{KeyFingerprint, RevokedDial};
-use crate::tls::{self, Alpn, PeerRefusal};
+use crate::tls::{self, Alpn, PeerRefusal, RELEASE_MIN};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// A client dials its next node after 300 ms.
@@ -147,6 +147,9 @@ impl Gate {
             let refusal = PeerRefusal::NotANode { found: identity };
             return Err(refuse(CloseCode::NOT_A_NODE, refusal.into()));
         }
+        if !protocol.is_supported() {
+            return Err(refuse(CloseCode::NOT_ACCEPTABLE, Refusal::TooOld { identity }));
+        }
         if protocol.alpn == Alpn::Client && !self.admits_clients.load(Ordering::Relaxed) {
             // With this code, clients of every release use another node.
             return Err(refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::NotJoined));
@@ -266,6 +269,8 @@ enum Refusal {
     Handshake(#[from] quinn::ConnectionError),
     #[error("{0}")]
     Peer(#[from] PeerRefusal),
+    #[error("{identity} is too old for this node; upgrade it to release {RELEASE_MIN} or later")]
+    TooOld { identity: Identity },
     #[error("too many connections")]
     TooManyConnections,
     #[error("{identity} has reached the limit of {max} connections per identity")]

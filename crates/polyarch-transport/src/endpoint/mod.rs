@@ -49,7 +49,7 @@ use crate::liveness;
 use crate::placement::PlacementName;
 use crate::reloadable::ReloadableCredentials;
 use crate::revocation::RevokedDial;
-use crate::tls::{self, Alpn, Expect, PeerRefusal, Protocol};
+use crate::tls::{self, Alpn, Expect, PeerRefusal, Protocol, RELEASE_MIN};
 pub use error::{BindError, ConnectError};
 use error::{CERTIFICATE_REVOKED, TLS_ALERT, connect_error};
 pub use gate::Holding;
@@ -346,6 +346,11 @@ impl Endpoint {
         let (identity, certificate, protocol) = peer_details(&quinn, &self.shared.credentials).map_err(rejected)?;
         if protocol.alpn != alpn || protocol.is_placed != is_placed {
             return Err(ConnectError::Alpn { address, alpn });
+        }
+        if !protocol.is_supported() {
+            let reason = format!("this node is too old; upgrade it to release {RELEASE_MIN} or later");
+            quinn.close(CloseCode::NOT_ACCEPTABLE.into(), reason.as_bytes());
+            return Err(ConnectError::TooOld { address, identity });
         }
         if let Some(placement) = self.placement().filter(|placement| !certificate.permits(placement)) {
             return Err(rejected(PeerRefusal::PlacementNotPermitted(placement.clone())));

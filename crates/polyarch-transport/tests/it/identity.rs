@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::support::{
-    CLIENT_1, Cluster, ExtendedKeyUsagePurpose, PEER_1, RawIdentity, SanType, alert, dns, loopback, pair, raw_client,
+    CLIENT, Cluster, ExtendedKeyUsagePurpose, PEER_1, RawIdentity, SanType, alert, dns, loopback, pair, raw_client,
     raw_client_config, raw_connect_error, raw_server, soon, uri,
 };
 use polyarch_rogue::BOTH_USES;
@@ -38,7 +38,7 @@ async fn nodes_and_clients_are_known_by_their_certificates_on_both_services() {
 async fn a_caller_without_a_certificate_is_rejected_and_the_next_one_is_served() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
-    for name in [PEER_1, CLIENT_1] {
+    for name in [PEER_1, CLIENT] {
         let error = raw_connect_error(&server, None, name).await;
         assert_eq!(alert(&error), 116, "{error}");
     }
@@ -87,7 +87,7 @@ async fn a_server_rejects_callers_whose_certificate_has_the_wrong_names() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     for (names, _) in wrong_names() {
-        let error = raw_connect_error(&server, Some(&cluster.forge_names(&names)), CLIENT_1).await;
+        let error = raw_connect_error(&server, Some(&cluster.forge_names(&names)), CLIENT).await;
         assert_eq!(alert(&error), ACCESS_DENIED, "{names:?}: {error}");
     }
     assert_eq!(server.stats().accepted, 0);
@@ -225,6 +225,36 @@ async fn the_newest_version_that_both_sides_support_is_negotiated() {
     let dialled = soon(one.connect(address, Expect::Node(3), Alpn::Peer)).await.unwrap();
     assert_eq!(dialled.version(), 1);
     drop(dialled);
+    soon(serving).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_older_client_is_rejected_with_the_release_that_it_needs() {
+    let cluster = Cluster::new("c");
+    let server = cluster.serve(1);
+    let older = cluster.forge_names(&[uri("polyarch://c/client/ada")]);
+    for name in ["polyarch-client/1", "polyarch-client/6", "polyarch-placement-client/6"] {
+        let error = raw_connect_error(&server, Some(&older), name).await.to_string();
+        assert!(error.contains("client/ada is too old for this node; upgrade it to release 0.9.0 or later"), "{error}");
+    }
+    assert_eq!(server.stats().accepted, 0);
+}
+
+#[tokio::test]
+async fn a_client_reports_the_release_that_an_older_node_needs() {
+    let cluster = Cluster::new("c");
+    let (server, _) = raw_server(&cluster.forge_names(&[uri("polyarch://c/node/3")]), "polyarch-client/6");
+    let address = server.local_addr().unwrap();
+    let serving = tokio::spawn(async move {
+        let connection = server.accept().await.unwrap().await.unwrap();
+        let mut admits = connection.open_uni().await.unwrap();
+        admits.write_all(b"\x01").await.unwrap();
+        admits.finish().unwrap();
+        connection.closed().await
+    });
+    let ada = Endpoint::client(cluster.client("ada"), TransportConfig::default()).unwrap();
+    let error = soon(ada.connect(address, Expect::AnyNode, Alpn::Client)).await.unwrap_err();
+    assert!(error.is_lasting() && error.to_string().ends_with("upgrade it to release 0.9.0 or later"), "{error}");
     soon(serving).await.unwrap();
 }
 

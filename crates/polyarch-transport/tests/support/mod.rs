@@ -19,9 +19,9 @@ use polyarch_transport::{Alpn, Connection, Credentials, Endpoint, Expect, Transp
 
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// What a node of 0.1.0 offers for a link, and what clients have offered ever since.
+/// What a node of 0.1.0 offers for a link.
 pub(crate) const PEER_1: &str = "polyarch-peer/1";
-pub(crate) const CLIENT_1: &str = "polyarch-client/1";
+pub(crate) const CLIENT: &str = "polyarch-client/7";
 
 /// Applies a timeout that only a hang reaches.
 pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {

@@ -5,9 +5,9 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
 use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientCodec, ClientRequest, ClientResponse, Cursor, NodeCodec};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor};
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
+use polyarch_protocol::peer::{FeedGroup, PeerMessage};
 use polyarch_protocol::{
     IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, WriteSet, compress_part, decompress_part,
 };
@@ -107,8 +107,7 @@ pub(super) fn frame(bytes: &[u8]) {
 }
 
 fn peer_message(bytes: &[u8]) {
-    let Some(message) = read_again(bytes, PeerMessage::decode, PeerMessage::encode) else { return };
-    assert!(message.since() <= PeerVersion::NEWEST);
+    read_again(bytes, PeerMessage::decode, PeerMessage::encode);
 }
 
 fn snapshot_request(bytes: &[u8]) {
@@ -133,16 +132,12 @@ fn request(bytes: &[u8]) {
 }
 
 fn request_v3(bytes: &[u8]) {
-    assert!(NodeCodec::new(2, false, 1).decode(bytes).is_err());
-    let decode = |bytes: &[u8]| NodeCodec::new(3, false, 1).decode(bytes);
-    let Some(request) = read_again(bytes, decode, |request| ClientCodec::new(3).encode(request)) else { return };
+    let Some(request) = read_again(bytes, ClientRequest::decode_v3, ClientRequest::encode_v3) else { return };
     assert_eq!(ClientRequest::peek_id(bytes), Some(request.id));
 }
 
 fn response_v3(bytes: &[u8]) {
-    assert!(ClientCodec::new(2).decode(bytes).is_err());
-    let node = NodeCodec::new(3, false, 1);
-    read_again(bytes, |bytes| ClientCodec::new(3).decode(bytes), |response| node.encode(response.clone()));
+    read_again(bytes, ClientResponse::decode_v3, |response| response.clone().encode_v3());
 }
 
 fn feed_group(bytes: &[u8]) {

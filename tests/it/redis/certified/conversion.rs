@@ -9,12 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use polyarch_node::api::{Refusal, Request, Supersede, WriteChange, WriteRequest};
-
 use super::connection::{Connection, Outcome};
 use super::{certified_keyspaces, cluster, is_certified};
 use crate::certified::group::{VOTERS, other_voters};
-use crate::client_protocols::call_on_protocol_2;
 use crate::coordination::ring::ALL;
 use crate::redis::{WITHIN, each};
 use crate::support::redis::Redis;
@@ -54,25 +51,6 @@ fn an_interrupted_conversion_loses_no_write() {
 fn a_conversion_loses_no_write_whatever_is_killed_at_any_step() {
     let victims = [Victim::Leader, Victim::Member, Victim::Command];
     interrupt([Step::Reach, Step::Barrier, Step::Copy].map(|step| victims.map(|victim| (step, victim))).as_flattened());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_0_3_gets_a_retryable_error_that_it_knows_during_a_conversion() {
-    let mut cluster = cluster(4, "");
-    select(&cluster, 1, 1).expect("SET k v", "OK");
-    let leader = cluster.wait_for_voters(&VOTERS);
-    let mut conversion = Conversion::run_until(&mut cluster, leader, 1, Step::Barrier);
-    let change = WriteChange {
-        keyspace: "redis-1".to_owned(),
-        key: "rejected".into(),
-        put: Some("v".into()),
-        supersede: Supersede::Held,
-    };
-    let result = call_on_protocol_2(&cluster, leader, Request::Write(WriteRequest { changes: vec![change] })).await;
-    let reason = Refusal::Converting("redis-1".to_owned()).to_string();
-    assert_eq!(result, Err(Refusal::OwnerUnavailable { owner: leader, reason }));
-    cluster.node(NON_VOTER).signal("CONT");
-    assert!(conversion.succeeds(), "{}", conversion.output());
 }
 
 #[test]

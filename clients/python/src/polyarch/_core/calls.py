@@ -74,7 +74,7 @@ encode_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 class Form(Enum):
-    """The form of records, as parameters of `Accept`. Nodes of release 0.5 ignore them, and send the full form."""
+    """The form of records, as parameters of `Accept`."""
 
     FULL = ""
     LEAN = "; form=lean"
@@ -119,7 +119,7 @@ class Call:
     """How long the call has waited for earlier writes of its keys."""
     form: Form = Form.FULL
     is_in_parts: bool = False
-    """Requests live state in parts. Nodes before release 0.8 ignore that."""
+    """Requests live state in parts."""
     _lane: Lane = field(init=False)
     _content: bytes | None = field(default=None, init=False)
     _idempotency: dict[str, str] = field(default_factory=dict, init=False)
@@ -349,7 +349,7 @@ class Call:
         try:
             return (yield from self._exchange(node, deadline, self._idempotency | {"Polyarch-First-Attempt": "true"}))
         except Rejected as error:
-            if error.code not in ("idempotency-unavailable", "upgrade-not-finished"):
+            if error.code != "idempotency-unavailable":
                 raise
         self._idempotency = {}
         self._is_key_rejected = True

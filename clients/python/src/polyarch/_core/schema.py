@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from .._errors import Rejected, SchemaWarning
+from .._errors import SchemaWarning
 from . import wire
 from .calls import Call, Scope
 from .codec import adapter, to_plain
@@ -108,13 +108,8 @@ def has_naive_default(schema: Any) -> bool:
 
 
 def ensure(scope: Scope, body: wire.Json) -> Steps[Ensured]:
-    try:
-        # It can be repeated like a read.
-        result = yield from with_concern(scope, Call(scope, "read", "POST", "/v1/schema/ensure", body).json())
-    except Rejected as error:
-        if error.code == "unknown-route":
-            raise Rejected("`ensure` needs a node of release 0.8 or later", error.code, error.status) from error
-        raise
+    # It can be repeated like a read.
+    result = yield from with_concern(scope, Call(scope, "read", "POST", "/v1/schema/ensure", body).json())
     for text in result["warnings"]:
         warnings.warn(text, SchemaWarning, stacklevel=2)
     return Ensured(tuple(result["added"]), result["unconverted"], tuple(result["warnings"]))

@@ -2,16 +2,14 @@
 
 import json
 import warnings
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
-from .._errors import QueryWarning, Rejected
+from .._errors import QueryWarning
 from .calls import Call, Scope
 from .effects import Steps
-from .wire import Json, Key, key_bytes, member, segment, unknown_name
+from .wire import Json, Key, key_bytes, member, segment
 
 PAGE_DOCUMENTS = 1000
 # Paths can come from the input of a program, so the number of warnings needs a limit.
@@ -119,36 +117,4 @@ def send(scope: Scope, keyspace: str, route: str, query: Json, cursor: str | Non
     if cursor is not None:
         body["after"] = cursor
     call = Call(scope, "read", "POST", f"/v1/keyspaces/{segment(keyspace)}/{route}", body, keyspaces=[keyspace])
-    with naming_the_release(route):
-        try:
-            return (yield from call.send()).body
-        except Rejected as error:
-            if not drop_defaults(query, error):
-                raise
-    return (yield from send(scope, keyspace, route, query, cursor))
-
-
-def drop_defaults(query: Json, error: Rejected) -> bool:
-    """Removes a model's defaults if a node of release 0.6 has rejected them."""
-    if "defaults" not in query or unknown_name(error) != "defaults":
-        return False
-    warnings.warn("this query ignores the model's defaults; upgrade the nodes to 0.7", QueryWarning, stacklevel=1)
-    del query["defaults"]
-    return True
-
-
-@contextmanager
-def naming_the_release(route: str = "") -> Iterator[None]:
-    """Explains the error of a node that does not have the routes of queries."""
-    try:
-        yield
-    except Rejected as error:
-        if error.code != "unknown-route":
-            raise
-        raise too_old(error, route) from error
-
-
-def too_old(error: Rejected, route: str = "") -> Rejected:
-    feature, release = ("reports", "0.8") if route == "report" else ("queries and indexes", "0.6")
-    message = f"{feature} need nodes of release {release} or later; upgrade the node ({error})"
-    return Rejected(message, error.code, error.status)
+    return (yield from call.send()).body

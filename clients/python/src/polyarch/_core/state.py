@@ -9,9 +9,8 @@ from .._errors import Rejected
 from .calls import Form, Scope
 from .effects import Emit, R, Steps
 from .fields import dump
-from .search import drop_defaults, too_old
 from .streams import Follower
-from .wire import Json, Key, key_bytes, key_of, unknown_name
+from .wire import Json, Key, key_bytes, key_of
 
 
 @dataclass(frozen=True)
@@ -55,7 +54,7 @@ class LiveEvent(Generic[R]):
     order: tuple[str, ...] | None = None
     """With `limit`: all keys of the copy in their order, if that has changed."""
     position: str | None = None
-    """With `parts`: resumes after keys that have no cursor. Nodes before release 0.8 send none."""
+    """With `parts`: resumes after keys that have no cursor."""
 
 
 class StateFollower(Follower):
@@ -76,7 +75,7 @@ class StateFollower(Follower):
         try:
             yield from self._connect()
         except Rejected as error:
-            # A stored cursor can be damaged, or belong to another cluster, and an older node knows no positions.
+            # A stored cursor can be damaged, or belong to another cluster.
             if error.status != 400 or not (self.cursor or self.position):
                 raise
             self.reset()
@@ -101,10 +100,6 @@ class StateFollower(Follower):
         try:
             yield from super().connect()
         except Rejected as error:
-            if drop_defaults(self.query, error):
-                return (yield from self._connect())
-            if unknown_name(error) == "where":
-                raise too_old(error) from error
             if error.status in (414, 431) and "where" in self.query:
                 message = "the conditions of the view are too long for a URL; use fewer or shorter values"
                 raise Rejected(message, "too-large", error.status) from error

@@ -10,7 +10,7 @@ from typing import Literal
 from .._errors import Rejected, SessionBehind, Unavailable
 from .calls import Call, Form, Scope, error_of, has_expired, is_final_at_node, probe_preferred_nodes
 from .effects import Emit, NetworkError, Receive, Steps, backoff, sleep_at_least
-from .wire import Json, Key, bytes_of, drop_unwanted_contexts, key_bytes, key_of, segment
+from .wire import Json, Key, bytes_of, key_bytes, key_of, segment
 
 PAGE_KEYS = 1000
 # The delay before a stream resumes grows only while streams fail sooner than this.
@@ -70,10 +70,8 @@ class Listing:
             "limit": str(PAGE_KEYS if limit is None else min(limit + 1, PAGE_KEYS)),
             "values": json.dumps(has_values),
             "stale": json.dumps(scope.stale),
+            "reverse": json.dumps(bool(reverse)),
         }
-        # Nodes of release 0.5 reject the parameter.
-        if reverse:
-            self._query["reverse"] = "true"
         self._held: list[Json] = []
 
     def next_page(self) -> Steps[list[Json]]:
@@ -92,7 +90,6 @@ class Listing:
         )
         page = yield from call.json()
         items: list[Json] = page["items"]
-        drop_unwanted_contexts(items, self._form)
         if self._held and items and key_of(items[0]) == key_of(self._held[0]):
             self._held[0].setdefault("siblings", []).extend(items.pop(0).get("siblings", ()))
         items = self._held + items
@@ -190,7 +187,6 @@ class Follower(ABC):
                 raise error
             if "token" in data:
                 self.scope.session.record(data["token"])
-            drop_unwanted_contexts(data.get("items", ()), self.form)
             yield from self.on_event(name, cursor, data)
         return bool(chunk)
 

@@ -3,13 +3,12 @@
 import base64
 import json
 import math
-import re
 import time
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 from urllib.parse import quote
 
-from .._errors import ConditionFailed, Rejected, Unavailable
+from .._errors import ConditionFailed, Unavailable
 from .calls import Call, Form, Scope
 from .effects import R, Steps, backoff
 from .queues import Name, Turn
@@ -55,13 +54,6 @@ def key_of(item: Json) -> str:
 def has_value(item: Json) -> bool:
     """Whether the key of a record exists."""
     return "document" in item or bool(item.get("siblings"))
-
-
-def drop_unwanted_contexts(items: Sequence[Json], form: Form) -> None:
-    """An older node sends them in any case, but a program must behave alike with all nodes."""
-    if form is Form.WITHOUT_CONTEXT:
-        for item in items:
-            item.pop("context", None)
 
 
 def key_text(key: Key) -> str:
@@ -175,31 +167,8 @@ def commit_reporting(
     body = {"edits": edits, "conditions": conditions, "local": local}
     keyspaces = {edit["keyspace"] for edit in (*edits, *conditions)}
     call = Call(scope, "commit", "POST", "/v1/batch", body, keyspaces=keyspaces, waited_seconds=waited_seconds)
-    try:
-        response = yield from call.send()
-    except Rejected as error:
-        older = list(map(for_older_node, edits))
-        if unknown_name(error) not in ("default", "read_id") or older == list(edits):
-            raise
-        return (yield from commit_reporting(scope, older, conditions, local))
+    response = yield from call.send()
     return b'"gtid":null' not in response.body
-
-
-def unknown_name(error: Rejected) -> str | None:
-    """The field or query parameter that a node is too old for. Released nodes name it only in the message.
-
-    The code alone is not enough: a request with an invalid value would then be repeated without that value.
-    """
-    found = re.search(r"unknown (?:field|query parameter) `(\w+)`", str(error))
-    return found[1] if found and error.code == "malformed" else None
-
-
-def for_older_node(edit: Json) -> Json:
-    """The edit without the members that release 0.6 rejects."""
-    if "fields" not in edit:
-        return edit
-    fields = [{name: value for name, value in one.items() if name != "default"} for one in edit["fields"]]
-    return {name: value for name, value in edit.items() if name != "read_id"} | {"fields": fields}
 
 
 def until_unchanged(scope: Scope, attempt: Callable[[], Steps[R]]) -> Steps[R]:

@@ -97,7 +97,6 @@ impl Revoke {
 impl Revoked {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            // A node of an older release has no revocations.
             let revoked = connection.client.certificates().await?.unwrap_or_default().revoked;
             let mut output = Output::stdout();
             for object in revoked.iter().map(RevocationObject::from) {

@@ -83,15 +83,9 @@ impl Alarms {
             let mut coverage = Coverage::default();
             let mut alarms = found(&fan_out);
             let reports = join_bounded(fan_out.answered.values().map(|answered| answered.client.alarms())).await;
-            for ((server_id, answered), reported) in fan_out.answered.iter().zip(reports) {
+            for (server_id, reported) in fan_out.answered.keys().zip(reports) {
                 let Some(reported) = coverage.keep_member(reported)? else { continue };
-                match reported {
-                    Some(reported) => alarms.extend(reported.into_iter().map(|alarm| (*server_id, alarm))),
-                    None => note(&format!(
-                        "node {server_id} runs version {}, which does not report alarms; use `polyarch status`",
-                        answered.status.version
-                    )),
-                }
+                alarms.extend(reported.into_iter().flatten().map(|alarm| (*server_id, alarm)));
             }
             let selected = connection.client.placement_name();
             let mut alarms: Vec<Found> =

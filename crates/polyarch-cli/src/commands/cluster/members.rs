@@ -407,7 +407,7 @@ fn status_of(status: &StatusView, server_id: u32) -> Option<MemberStatus> {
     peer.or(status.status.filter(|_| status.server_id == server_id))
 }
 
-/// The ranges of each keyspace, in order of names. A node that is older or has not joined rejects the requests.
+/// The ranges of each keyspace, in order of names. A node that has not joined rejects the requests.
 async fn ranges_by_keyspace(client: &Client) -> Result<Vec<(String, RangesView)>, Error> {
     let keyspaces = unless_refused(client.keyspaces().await)?.unwrap_or_default();
     let mut names: Vec<String> =

@@ -103,11 +103,7 @@ async fn list(connection: &Connection, arguments: CoverageArguments, json: bool)
 }
 
 async fn quarantined(client: &Client) -> Result<Vec<PausedView>, Failure> {
-    let Some(condition) = client.condition().await? else {
-        return Err(Failure::refused("this node's version does not report why feeds are quarantined")
-            .hint("`polyarch status` lists the quarantined feeds, and the node's log has the causes"));
-    };
-    Ok(condition.paused)
+    Ok(client.condition().await?.map(|condition| condition.paused).unwrap_or_default())
 }
 
 impl Retry {

@@ -64,8 +64,7 @@ With --json, one line per node:
 
 \"node\" is the address that responded. \"skipped\" counts write sets that were received more than once, and \
 \"returned\" those among them that the node wrote itself. \"paused\" has the format of `polyarch quarantine list`. \
-\"regained\" lists the node's own epochs from which it had lost write sets. \"conflict_rates\" covers the last minute. \
-Nodes of older releases omit the later keys.
+\"regained\" lists the node's own epochs from which it had lost write sets. \"conflict_rates\" covers the last minute.
 
 \"received\" counts the write sets that the node has applied from peers, and \"returned\" is normally 0. A feed that \
 changes its source causes a few duplicates. If \"skipped\" grows with the write rate while the links are stable, \
@@ -330,7 +329,7 @@ impl Status {
     }
 }
 
-/// The status, health and conflict rates of one node. Older nodes report only the status.
+/// The status, health and conflict rates of one node.
 struct Answer {
     status: StatusView,
     /// Whether the user is missing the role that most of the details need.
@@ -538,12 +537,9 @@ fn described_losses(regained: &[RegainedView], write_sets: u64) -> Option<String
     }
 }
 
-/// How nodes up to version 0.2 begin the message of [`Refusal::WritesStopped`].
-const RELEASED_STORAGE_FAILED: &str = "this node's storage failed";
-
 /// Whether a status reports [`Refusal::WritesStopped`]. The status carries only the message.
 fn is_storage_failure(message: &str) -> bool {
-    Refusal::is_message_of(Refusal::WritesStopped, message) || message.starts_with(RELEASED_STORAGE_FAILED)
+    Refusal::is_message_of(Refusal::WritesStopped, message)
 }
 
 /// The first lines for a node whose storage has failed.

@@ -154,14 +154,10 @@ impl Findings {
 
 /// One node's reports on its keyspaces with conflicts.
 async fn diagnose(client: &Client, status: &StatusView) -> Result<Vec<Diagnosis>, Error> {
-    let StatusView { server_id, version, .. } = status;
     let rates = client.conflict_rates().await?;
-    if rates.is_none() {
-        note(&format!("node {server_id} runs version {version}, which does not report conflict rates"));
-    }
     let mut reports = Vec::new();
     for rate in rates.into_iter().flatten().filter(|rate| rate.total.conflicts > 0) {
-        reports.push(Diagnosis::fetch(client, *server_id, rate).await);
+        reports.push(Diagnosis::fetch(client, status.server_id, rate).await);
     }
     Ok(reports)
 }

@@ -43,7 +43,7 @@ struct SuggestionObject<'a> {
 }
 
 impl MissingIndexes {
-    /// Adds the scans of one node, unless it is of an older release or the user may not see them.
+    /// Adds the scans of one node, unless the user may not see them.
     pub(super) async fn collect(&mut self, client: &Client) -> Result<(), Error> {
         for suggestion in if_available(client.index_report().await)?.suggestions {
             let placement = client.placement_name().map(ToString::to_string);

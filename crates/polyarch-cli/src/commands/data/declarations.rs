@@ -1,15 +1,14 @@
 //! The declared forms and the required fields of a keyspace, as commands read and use them.
 
-use polyarch_client::{Client, Error, FieldPath, Refusal};
+use polyarch_client::{Client, Error, FieldPath};
 use polyarch_crdt::document::{Declarations, DocumentError, elements};
 use polyarch_protocol::catalog::FieldSettings;
 
 use crate::permission::is_forbidden;
 
-/// The response, or its default if the node is too old for the request or the user is not permitted to send it.
+/// The response, or its default if the user is not permitted to send it.
 pub(crate) fn if_available<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     match result {
-        Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => Ok(T::default()),
         Err(error) if is_forbidden(&error) => Ok(T::default()),
         result => result,
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use polyarch_client::{Client, Error, HistoryEntry, HistorySetting, LargeValue, PathChange, Refusal, WriteConcern};
+use polyarch_client::{Client, HistoryEntry, HistorySetting, LargeValue, PathChange, WriteConcern};
 use polyarch_transfer::text::duration_text;
 use serde_json::json;
 
@@ -151,10 +151,6 @@ pub(super) async fn extend_entries(client: &Client, history: &HistorySetting) ->
     let progress = spinner("entries");
     let result = client.extend_history(history, |examined| progress.set_position(examined)).await;
     drop(progress);
-    if let Err(Error::Refused(Refusal::HistoryEntry(_))) = result {
-        warn("stored entries keep their deadlines, because the node is of release 0.8");
-        return Ok(());
-    }
     let extended =
         result.map_err(|error| Failure::from(error).or_hint("repeat the command, or older entries expire early"))?;
     if extended > 0 {

@@ -222,21 +222,13 @@ impl CheckRule {
         let source = source_of_file(&rule)?;
         connection.run(async |connection| {
             let client = &connection.client;
-            let suits_older_node = source.is_none() && samples.is_empty() && !json;
-            let check = match client.check_rule(rule_ref(&rule, source.as_deref()), &samples, keyspace.as_deref()).await
-            {
-                Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) if suits_older_node => {
-                    client.check_merge_rule(&rule, keyspace.as_deref()).await.map(|()| None)?
-                }
-                result => Some(result?),
-            };
+            let check = client.check_rule(rule_ref(&rule, source.as_deref()), &samples, keyspace.as_deref()).await?;
             let mut output = Output::stdout();
-            match check {
-                Some(check) if json => output.json(&RuleCheckObject::from(check))?,
-                check => {
-                    output.line(format_args!("`{rule}` passed the rule check: no counterexample was found"))?;
-                    check.map_or(Ok(()), |check| output.line(check))?;
-                }
+            if json {
+                output.json(&RuleCheckObject::from(check))?;
+            } else {
+                output.line(format_args!("`{rule}` passed the rule check: no counterexample was found"))?;
+                output.line(check)?;
             }
             output.flush()
         })

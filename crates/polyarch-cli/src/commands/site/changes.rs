@@ -2,17 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_client::{Client, Error, PlacementName, Refusal};
+use polyarch_client::{Client, PlacementName};
 
 use crate::failure::Failure;
 use crate::terminal::{note, printable_line, shell_word, warn};
 
-/// Prints a warning for each change in the client's placement, or in the root. A node of release 0.8 lists none.
+/// Prints a warning for each change in the client's placement, or in the root.
 pub(super) async fn warn_of(client: &Client, site: &PlacementName, server_id: u32) -> Result<(), Failure> {
-    let keys = match client.changes_of(server_id).await {
-        Err(Error::Refused(Refusal::UpgradeNotFinished { .. })) => return Ok(()),
-        result => result?,
-    };
+    let keys = client.changes_of(server_id).await?;
     let placement = client.placement_name();
     let place = placement.map_or("the root".to_owned(), |name| format!("placement `{name}`"));
     let changes: BTreeSet<(String, String)> = keys.iter().map(|key| described(key)).collect();

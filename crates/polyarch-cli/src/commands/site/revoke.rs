@@ -200,7 +200,7 @@ async fn reclaim(
                     }
                     names.insert(name.clone());
                 }
-                Err(Error::Refused(Refusal::UpgradeNotFinished { .. } | Refusal::NotJoined)) => {}
+                Err(Error::Refused(Refusal::NotJoined)) => {}
                 Err(error) => {
                     return Err(Failure::from(error).after("the key is revoked").or_hint("repeat the command"));
                 }

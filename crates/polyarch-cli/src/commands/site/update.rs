@@ -65,7 +65,7 @@ impl Update {
             }
             Ok(false) | Err(_) => {
                 return Err(Failure::incomplete(format_args!("`{name}` does not use the new certificate yet"))
-                    .hint("check its alarms with `polyarch site list`; it needs release 0.9"));
+                    .hint("check its alarms with `polyarch site list`"));
             }
         }
         print_written(&written, self.json)
@@ -107,6 +107,6 @@ async fn latest_hosts(client: &Client, site: &SiteView, own: &CertificateDetails
     if !site.is_reachable {
         return Ok(Vec::new());
     }
-    // Restored hubs can have lost a delivery. A site of release 0.8 does not respond.
+    // Restored hubs can have lost a delivery.
     Ok(client.reporting_on(site.server_id).gateway_hosts().await.unwrap_or_default())
 }

@@ -20,18 +20,6 @@ pub(crate) use text::{listed, unconfirmed};
 
 /// The reason that a node rejected a request. Nothing was written, unless [`Refusal::outcome`] states otherwise.
 /// Variants are appended only.
-///
-/// Each row has the first variant that a client protocol added. An older client receives a substitute.
-///
-/// | from | variant number | client protocol |
-/// |---|---|---|
-/// | `UnknownKeyspace` | 0 | 1 |
-/// | `UpgradeNotFinished` | 37 | 2 |
-/// | `ScriptStopped` | 82 | 3, and release 0.4.0, although it speaks protocol 2 |
-/// | `Outdated` | 91 | 4 |
-/// | `AlreadySaved` | 93 | 5 |
-/// | `Report` | 94 | 6 |
-/// | `ClockBehind` | 98 | 7 |
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -604,7 +592,7 @@ pub enum Refusal {
     #[error("placement `{0}` is not open on this node; `polyarch placement list` shows why")]
     PlacementClosed(String),
     /// A write changes a part of an object that this node no longer has as the writer read it. Its code is that of
-    /// [`Refusal::Changed`], which older clients receive instead.
+    /// [`Refusal::Changed`].
     #[error("{}", text::outdated(keyspace, key, path))]
     Outdated {
         /// The keyspace.
@@ -633,14 +621,14 @@ pub enum Refusal {
     /// A report is invalid, or exceeds a limit. Its code is that of [`Refusal::Malformed`], as for other queries.
     #[error(transparent)]
     Report(#[from] ReportError),
-    /// A guard rejects the write. Its code is that of [`Refusal::Forbidden`], which older clients receive instead.
+    /// A guard rejects the write. Its code is that of [`Refusal::Forbidden`].
     #[error("{0}")]
     Guarded(Box<crate::api::controls::GuardViolation>),
     /// A client writes to the history keyspace with this name. Its code is that of [`Refusal::Forbidden`] too.
     #[error("`{0}` is a history: only nodes write its entries, and only an administrator deletes them")]
     HistoryEntry(String),
-    /// A node rejects a query. Older clients and callers of the client library receive [`QueryFault::because`] instead,
-    /// which has the same code and text.
+    /// A node rejects a query. Callers of the client library receive [`QueryFault::because`] instead, which has
+    /// the same code and text.
     #[error("{}", fault.because(cause))]
     Query {
         /// The kind of error.
@@ -648,8 +636,7 @@ pub enum Refusal {
         /// The explanation.
         cause: String,
     },
-    /// A node does not know the time, so it rejects lifetimes and other requests that depend on it. Retryable. Before
-    /// upgrade level 9, the node sends `Malformed` instead.
+    /// A node does not know the time, so it rejects lifetimes and other requests that depend on it. Retryable.
     #[error(
         "the clock of member {server_id} is {} s behind its own last write, so it cannot set a deadline; nothing was \
          written. Set the clock. If it is correct, run `polyarch node reset-timestamps {server_id} --force`",

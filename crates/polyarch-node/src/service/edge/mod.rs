@@ -1,7 +1,6 @@
-//! The conversion between the released messages of all client protocols and the node's [`Request`] and [`Reply`].
+//! The conversion between the messages of the client protocol and the node's [`Request`] and [`Reply`].
 //!
-//! **Architecture Invariant:** protocol versions end here. Only this module and the two transports name `RequestV3` and
-//! `ResponseV3`.
+//! **Architecture Invariant:** only this module and the two transports name `RequestV3` and `ResponseV3`.
 
 mod relay;
 #[cfg(test)]
@@ -82,7 +81,7 @@ pub(super) fn outgoing_plain(response: ClientResponse) -> Outgoing {
     response.map(ResponseV3::Frozen)
 }
 
-/// The response of the newest protocol. A stream's codec reduces it for an older client.
+/// Converts a reply.
 pub(super) fn response(reply: Reply) -> ResponseV3 {
     match reply {
         Reply::Record(read, token) => ResponseV3::of_record(read, token),

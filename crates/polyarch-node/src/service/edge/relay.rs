@@ -10,8 +10,7 @@ use polyarch_crdt::SessionToken;
 use polyarch_protocol::Topology;
 use polyarch_protocol::call::CallBody;
 use polyarch_protocol::client::{
-    AlarmView, ClientCodec, ClientRequest, ClientResponse, NodeCodec, Refusal, Request, RequestV3, Response,
-    ResponseV3, Verb,
+    AlarmView, ClientRequest, ClientResponse, Refusal, Request, RequestV3, Response, ResponseV3, Verb,
 };
 use polyarch_protocol::sites::{SiteReport, SiteRequest, SiteResponse};
 use tokio::runtime::Handle;
@@ -24,8 +23,6 @@ use crate::service::Service;
 use crate::service::local::LocalConnection;
 use crate::service::principal::Principal;
 
-/// The client protocol of the frames.
-const VERSION: u8 = 6;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWERING_MAX: usize = 8;
 
@@ -90,7 +87,7 @@ impl Service {
             let service = self.clone();
             answering.spawn(async move {
                 let Ok(result) = tokio::time::timeout(TIMEOUT, service.answer(member, &frame)).await else { return };
-                let frame = NodeCodec::new(VERSION, true, service.server_id).encode(ClientResponse { id: 0, result });
+                let frame = ClientResponse { id: 0, result: result.map_err(for_inquiry) }.encode_v3();
                 service.sites.router.notify(member, CallBody::Inquired(number, frame.into()));
             });
         }
@@ -111,16 +108,29 @@ impl Service {
     }
 
     async fn inquire(&self, member: u32, request: RequestV3, timeout: Duration) -> Option<Bytes> {
-        let frame = ClientCodec::new(VERSION).encode(&ClientRequest { id: 0, wait_ms: 0, token: None, request });
+        let frame = ClientRequest { id: 0, wait_ms: 0, token: None, request }.encode_v3();
         self.sites.router.inquire(member, frame.into(), timeout).await
     }
 }
 
 pub(super) fn decode(frame: &[u8]) -> Result<ResponseV3, Refusal> {
-    ClientCodec::new(VERSION).decode(frame).map_err(|error| Refusal::Malformed(error.to_string()))?.result
+    ClientResponse::decode_v3(frame).map_err(|error| Refusal::Malformed(error.to_string()))?.result
+}
+
+/// An inquiry carries frames of client protocol 6, which is protocol 7 without these errors. Each substitute has the text,
+/// the outcome and the retry advice of its original.
+pub(super) fn for_inquiry(refusal: Refusal) -> Refusal {
+    match refusal {
+        Refusal::ClockBehind { .. } => {
+            Refusal::Behind { missing: format!("no write, but it rejected the request ({refusal})") }
+        }
+        Refusal::Stuck => Refusal::WritesStopped(refusal.to_string()),
+        Refusal::Restricted => Refusal::Topology(refusal.to_string()),
+        refusal => refusal,
+    }
 }
 
 fn relayable(frame: &[u8]) -> Result<RequestV3, Refusal> {
-    let decoded = NodeCodec::new(VERSION, true, 0).decode(frame).ok();
+    let decoded = ClientRequest::decode_v3(frame).ok();
     decoded.map(|decoded| decoded.request).filter(RequestV3::can_be_relayed).ok_or_else(unsupported)
 }

@@ -1,6 +1,5 @@
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;
-use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{
     OpenConflict, RecordRead, RecordView, Response, Supersede, Verb, WriteChange, WriteRequest,
 };
@@ -55,13 +54,17 @@ fn a_stale_read_is_an_ordinary_read_with_a_stale_class() {
 }
 
 #[test]
-fn a_report_that_protocol_2_sends_as_a_command_is_a_read() {
-    let envelope = envelope_of(Frozen::Administer { command: Command::ListPlacements, timeout_ms: 0 });
-    assert!(matches!(envelope.request, Request::Read(Read::Report(Report::Placements))));
+fn an_inquiry_replaces_three_errors_and_keeps_their_meaning() {
+    for refusal in [Refusal::ClockBehind { server_id: 2, behind_ms: 3 }, Refusal::Stuck, Refusal::Restricted] {
+        let substitute = relay::for_inquiry(refusal.clone());
+        assert_ne!(substitute, refusal);
+        assert_eq!((substitute.outcome(), substitute.retry_advice()), (refusal.outcome(), refusal.retry_advice()));
+        assert!(substitute.to_string().contains(&refusal.to_string()), "{substitute}");
+    }
 }
 
 #[test]
-fn a_record_has_its_open_conflicts_only_in_the_newer_response() {
+fn a_record_has_its_open_conflicts_only_outside_the_frozen_response() {
     let token = Bytes::from("t");
     let conflicts = vec![OpenConflict::new(FieldPath::opaque(), Vec::new())];
     for read in [RecordRead::default(), RecordRead::document(RecordView::default(), conflicts)] {

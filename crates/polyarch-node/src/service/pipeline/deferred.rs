@@ -245,7 +245,7 @@ impl<T: Transport> Pipeline<T> {
                 self.call_driver(Input::Administer(tag, Command::TryWrite { login, commit }, timeout_ms).into()).await
             }
             Command::CreatePlacement(_) | Command::ErasePlacement { .. } => service.placements.change(command).await,
-            // These are requests of their own, or go to the driver immediately.
+            // These go to the driver immediately.
             Command::ListPlacements
             | Command::GetSizeLimit { .. }
             | Command::UndefineRule { .. }

@@ -29,7 +29,7 @@ use super::Service;
 use super::edge::{outgoing, outgoing_plain};
 use super::principal::Principal;
 use super::redis::is_script_kill;
-use super::repetition::prepare_directives;
+use super::repetition::select_deciding_member;
 use crate::access::admission::{Client, PERMIT_UNIT_BYTES, RequestPermit};
 use crate::access::credential::CachedPermissions;
 use crate::channels::answers::Answer;
@@ -212,7 +212,7 @@ impl<T: Transport> Pipeline<T> {
             return self.reject(id, refusal);
         }
         if let Request::Write(write) = &mut envelope.request {
-            prepare_directives(&self.service.reads, write);
+            select_deciding_member(&self.service.reads, write);
         }
         let routes_writes = self.service.view.routes_writes();
         let start = match &envelope.request {

@@ -183,7 +183,6 @@ fn invalid(path: &Path, cause: &dyn std::fmt::Display) -> Failure {
     ))
 }
 
-/// It also works with the nodes of older releases.
 async fn of_cluster(client: &Client, is_wanted: impl Fn(&String) -> bool) -> Result<Schema, Error> {
     let certified = client.certification().await?.keyspaces;
     let mut schema = Schema::default();

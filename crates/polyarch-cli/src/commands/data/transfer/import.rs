@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use futures_util::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Error, KeyspaceKind, Refusal, Session};
+use polyarch_client::{Error, KeyspaceKind, Refusal, Session, Supersede};
 use polyarch_crdt::document::unescaped;
 use polyarch_crdt::query::Expression;
 use polyarch_transfer::TransferError;
@@ -395,7 +395,7 @@ impl Import {
         }
         let mut target = Target::new(session, keyspace, kind);
         if kind == KeyspaceKind::Mv && self.replace {
-            target.replaced = if_available(session.replacing(keyspace).await)?;
+            target.replaced = Supersede::all();
         }
         if kind == KeyspaceKind::Doc {
             if self.dry_run {

@@ -1,14 +1,13 @@
-//! Redis argument lists and their values, disguised as typed commands and replies. Members forward them in this form too.
+//! The encoding of Redis commands and replies in the frozen messages, between members and in receipts.
 //!
 //! A client's request has at most 65,535 commands, each with the number of its database (1 byte). A request is encoded
 //! in one of three forms:
 //!
 //! - **Typed:** a mode from 0 to 4, and a sequence of typed commands.
-//! - **Argument lists,** on client protocol 2 and between members: the number 5, a mode, and a sequence of invocations.
-//!   Each reply is then `Reply::Value(Some(bytes))`, and the bytes are an encoded `Value`. Release 0.3 rejects this
-//!   form as malformed, so members forward it only from upgrade level 4 on.
-//! - **Large argument lists,** between members from level 5 on: the same with the number 6. Such a request can have
-//!   1,048,576 commands, and replies of 256 MiB instead of 15 MiB.
+//! - **Argument lists:** the number 5, a mode, and a sequence of invocations. Each reply is then
+//!   `Reply::Value(Some(bytes))`, and the bytes are an encoded `Value`. A client sends them in a frame `q` instead.
+//! - **Large argument lists,** between members: the same with the number 6. Such a request can have 1,048,576 commands,
+//!   and replies of 256 MiB instead of 15 MiB.
 
 use std::borrow::Cow;
 
@@ -16,12 +15,11 @@ use polyarch_redis::{Command, Invocation, Reply};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value, malformed_value};
-use crate::api::{Request, Response};
 use crate::codec;
 
 /// The first five variants have the numbers of their modes.
 #[derive(Deserialize)]
-pub(in crate::api) enum EncodedCommands<L> {
+pub(super) enum EncodedCommands<L> {
     Single(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
     Transaction(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
     Watched(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
@@ -38,7 +36,7 @@ struct FromMembers(#[serde(deserialize_with = "codec::many_changes")] Vec<(Datab
 
 /// No bytes decode to it.
 #[derive(Deserialize)]
-pub(in crate::api) enum NotFromClients {}
+pub(super) enum NotFromClients {}
 
 impl From<FromMembers> for Vec<(DatabaseId, Invocation)> {
     fn from(FromMembers(invocations): FromMembers) -> Self {
@@ -124,17 +122,5 @@ impl Replies {
 impl Serialize for Replies {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         (self.encoded(), self.is_aborted, &self.written).serialize(serializer)
-    }
-}
-
-impl Response {
-    /// Restores [`Replies::values`] in the response of protocol 2, if the request has argument lists.
-    pub(in crate::api) fn with_values_of(self, request: &Request) -> Self {
-        match (request, self) {
-            (Request::Commands(commands), Self::Replies(replies)) if commands.typed().is_none() => {
-                Self::Replies(replies.with_decoded_values())
-            }
-            (_, response) => response,
-        }
     }
 }
