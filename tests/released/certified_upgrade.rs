@@ -52,7 +52,7 @@ pub(crate) fn await_voters(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 async fn no_certified_write_is_lost_during_an_upgrade() {
-    let mut cluster = Cluster::start_of(&OldBinary::at_least((0, 3)).path, 3, "");
+    let mut cluster = Cluster::start_of(&OldBinary::previous().path, 3, "");
     cluster.at(1, "certify voters 1,2,3 --timeout 60s").ok();
     cluster.at(1, "keyspace create accounts --kind lww --certified --timeout 60s").ok();
     let progress = Arc::new(Progress::default());
@@ -69,7 +69,7 @@ async fn no_certified_write_is_lost_during_an_upgrade() {
     cluster.wait_for_links(EQUAL_MAX);
     await_commits(&progress);
 
-    // The finished upgrade lets a voter restart with a majority.
+    // A voter restarts with a majority.
     cluster.node(3).kill();
     await_commits(&progress);
     cluster.node(2).kill();

@@ -36,7 +36,7 @@ fn write_and_compare(cluster: &Cluster, round: u32) {
 #[test]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
 fn a_certified_database_and_a_placement_work_during_an_upgrade() {
-    let mut cluster = Cluster::prepare_of(&OldBinary::at_least((0, 4)).path, 3);
+    let mut cluster = Cluster::prepare_of(&OldBinary::previous().path, 3);
     NODES.into_iter().for_each(|id| cluster.permit(id, "eu"));
     cluster.begin(&open_gateway());
     cluster.at(1, "certify voters 1,2,3 --timeout 60s").ok();

@@ -11,8 +11,8 @@ const NODES: [u32; 2] = [1, 2];
 
 #[test]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
-fn a_node_from_0_8_0_and_an_upgraded_one_store_and_count_the_same_orders() {
-    let old = OldBinary::at_least((0, 8));
+fn a_node_of_the_previous_release_and_an_upgraded_one_store_and_count_the_same_orders() {
+    let old = OldBinary::previous();
     let mut cluster = Cluster::start_of(&old.path, 2, "");
     let schema = cluster.node(1).config().with_file_name("schema.toml");
     let text = r#"

@@ -75,7 +75,7 @@ fn the_types_and_the_blocked_login_of_0_7_0_still_apply() {
 }
 
 #[test]
-fn a_rule_follows_its_type_and_an_import_restores_misfits_only_after_the_upgrade_from_0_7_0() {
+fn a_rule_follows_its_type_and_an_import_restores_misfits_in_the_data_of_0_7_0() {
     let cluster = start(&Fixture::unpack("0.7.0", "sled"));
     cluster.at(1, "keyspace create bids --kind doc").ok();
     for write in [r#"1 {"bid":"120.00"}"#, r#"1 {"bid":"99.50"}"#, r#"old {"bid":""}"#] {
@@ -85,9 +85,6 @@ fn a_rule_follows_its_type_and_an_import_restores_misfits_only_after_the_upgrade
     let export = cluster.at(1, "export bids").ok().text();
     cluster.at(1, "delete bids old").ok();
     let import = || cluster.at_with_input(1, "import bids -", export.as_bytes());
-    import().exits(6).says("a finished upgrade");
-    assert_eq!(cluster.at(1, "get bids 1").ok().json()["bid"], "99.50");
-    cluster.at(1, "upgrade finish").ok();
     import().ok().says("1 put");
     assert_eq!(cluster.at(1, "get bids 1").ok().json()["bid"], "120.00");
 }
@@ -155,7 +152,7 @@ fn check_index_cache(version: &str) {
     eventually("the index", EQUAL_MAX, || (find("--explain --json").json()["index"] == json!(["/n"])).then_some(()));
     assert_eq!(find("--sort /n --keys-only").text(), "9\n2\n");
     // A count reads only the index.
-    assert_eq!(find("--count").text(), "2\n");
+    assert_eq!(cluster.at(1, "report readings /n<3").ok().text(), "count\n2\n");
 }
 
 #[test]

@@ -1,15 +1,48 @@
-//! The upgrade to the newest level, with nodes and clients of the releases since 0.4.0.
+//! Rolling upgrades from the previous release, also of a cluster that has a lower level.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use crate::old_binary::{OldBinary, upgrade};
-use crate::support::{BINARY, Cluster, EQUAL_MAX, eventually, finish};
+use crate::support::archives::unpack_released;
+use crate::support::writers::{Rng, Writers};
+use crate::support::{Cluster, EQUAL_MAX, eventually};
 
-/// The `format` in a holder's `identity.toml` of a placement.
-fn format_of(cluster: &Cluster, placement: &str, server_id: u32) -> i64 {
-    let text = std::fs::read_to_string(cluster.directory_of(placement, server_id).join("identity.toml")).unwrap();
-    text.parse::<toml::Table>().unwrap()["format"].as_integer().unwrap()
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+async fn the_first_upgraded_node_raises_a_ring_that_never_finished_an_upgrade() {
+    // Node 1 has the data of 0.2.0, whose member 2 was removed.
+    const MEMBERS: [u32; 4] = [1, 3, 4, 5];
+    let mut cluster = Cluster::prepare_of(&OldBinary::previous().path, 5);
+    let data = cluster.node(1).data_dir();
+    std::fs::create_dir_all(&data).unwrap();
+    std::fs::rename(unpack_released("0.2.0", "sled").path().join("data"), &data).unwrap();
+    cluster.node(1).serve();
+    for id in &MEMBERS[1..] {
+        cluster.node(*id).found();
+        cluster.node(*id).serve();
+    }
+    cluster.at(1, "topology set ring").ok();
+    cluster.at(1, "keyspace create k --kind mv").ok();
+    for id in MEMBERS {
+        eventually("the node to join", EQUAL_MAX, || cluster.status(id).filter(|status| status["status"] == "active"));
+    }
+    cluster.wait_until_equal(&MEMBERS, EQUAL_MAX);
+
+    let clients = MEMBERS.map(|id| cluster.client_of(id));
+    let writers = Writers::start(&clients, 1, "k", Rng::from_environment().0);
+    for upgraded in MEMBERS {
+        upgrade(&mut cluster, upgraded);
+        cluster.at(upgraded, "put lww a v --write-concern all --timeout 60s").ok();
+        for id in MEMBERS {
+            // A lifetime needs a level that the data did not have.
+            cluster.at(id, &format!("put lww {id} v --ttl 1h")).ok();
+        }
+    }
+    let history = writers.finish().await;
+    cluster.wait_until_equal(&MEMBERS, EQUAL_MAX);
+    assert!(history.acked_len() > 0);
+    assert_eq!(history.violations(&clients[2], "k").await, [""; 0]);
+    assert_eq!(cluster.at(4, "upgrade status --json").ok().json()["finished"], true);
 }
 
 fn restart_holding(cluster: &mut Cluster, server_id: u32, binary: &Path) {
@@ -20,174 +53,10 @@ fn restart_holding(cluster: &mut Cluster, server_id: u32, binary: &Path) {
     cluster.wait_until_linked(EQUAL_MAX);
 }
 
-/// Sends node 1 the requests that client protocol 2 disguises, and one that ends with an error of 0.4.0.
-fn use_old_client(cluster: &Cluster, binary: &Path) {
-    let run = |arguments: &str| {
-        let mut command = Command::new(binary);
-        command.env("POLYARCH_PROFILE", cluster.profile());
-        command.args(arguments.split(' ')).args(["--node", &cluster.address(1)]);
-        finish(command, b"")
-    };
-    assert_eq!(run("placement list --json").ok().json_lines().len(), 2);
-    assert_eq!(run("keyspace limit redis-0 --json").ok().json()["limit_bytes"], 1 << 20);
-    assert_eq!(run("get k key-1 --placement us").ok().text(), "value");
-    let rejected = run("placement create asia").exits(3).says("does not permit placement `asia`");
-    assert!(!rejected.stderr.contains("behind"), "{}", rejected.stderr);
-}
-
 #[test]
-#[ignore = "needs release 0.4.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
-fn placements_work_during_an_upgrade_from_0_4_0_and_follow_the_level_of_the_root() {
-    let older =
-        PathBuf::from(std::env::var_os("POLYARCH_OLD_BINARY").expect("POLYARCH_OLD_BINARY names release 0.4.0"));
-    let mut cluster = Cluster::start_of(&older, 2, "");
-    restart_holding(&mut cluster, 1, &older);
-    restart_holding(&mut cluster, 2, &older);
-    cluster.create_placement("eu", &[1, 2]);
-    cluster.at(2, "keyspace limit redis-0 1MiB").ok();
-
-    restart_holding(&mut cluster, 1, Path::new(BINARY));
-    cluster.create_placement("us", &[1, 2]);
-    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-    for id in [1, 2] {
-        for placement in ["eu", "us"] {
-            cluster.at(id, &format!("put k key-{id} value --placement {placement} --write-concern all")).ok();
-            assert_eq!(format_of(&cluster, placement, id), 3, "0.4.0 can open the data");
-            assert!(cluster.listed(placement, id).is_some());
-        }
-        assert_eq!(cluster.at(id, "keyspace limit redis-0 --json").ok().json()["limit_bytes"], 1 << 20);
-    }
-    use_old_client(&cluster, &older);
-    cluster.at(1, "upgrade finish --timeout 2s").exits(4).says("older release");
-
-    restart_holding(&mut cluster, 2, Path::new(BINARY));
-    cluster.at(1, "upgrade finish --placement eu").exits(3).says("send it to the root");
-    cluster.at(1, "upgrade finish").ok();
-    cluster.at(1, "upgrade finish --placement eu").ok();
-    for placement in ["eu", "us"] {
-        let is_raised = |id: &u32| format_of(&cluster, placement, *id) == 8;
-        eventually("the level of the placement", EQUAL_MAX, || [1, 2].iter().all(is_raised).then_some(()));
-        assert_eq!(cluster.wait_until_equal_in(placement, &[1, 2])[0]["upgrade_finished"], true);
-    }
-    use_old_client(&cluster, &older);
-}
-
-#[test]
-#[ignore = "needs release 0.5.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
-fn clients_and_nodes_of_both_releases_work_during_an_upgrade_from_0_5_0() {
-    let older = OldBinary::at_least((0, 5)).path;
-    let mut cluster = Cluster::start_of(&older, 2, "");
-    cluster.at(1, "keyspace create k --kind lww").ok();
-    upgrade(&mut cluster, 1);
-    cluster.wait_until_linked(EQUAL_MAX);
-    for key in ["a", "b"] {
-        cluster.at(2, &format!("put k {key} value --write-concern all")).ok();
-    }
-    cluster.at(2, "scan k --reverse").exits(3).says("older release");
-    assert_eq!(cluster.at(1, "scan k --reverse --keys-only").ok().text(), "b\na\n");
-    cluster.at(1, "upgrade finish --timeout 2s").exits(4).says("older release");
-
-    upgrade(&mut cluster, 2);
-    cluster.wait_until_linked(EQUAL_MAX);
-    cluster.at(1, "upgrade finish").ok();
-    let mut old_client = Command::new(&older);
-    old_client.env("POLYARCH_PROFILE", cluster.profile()).args(["log", "find", "k", "--json"]);
-    assert!(finish(old_client, b"").ok().json_lines().len() >= 2);
-    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-    cluster.node(2).stop();
-    cluster.node(2).set_binary(&older);
-    assert!(!cluster.node(2).try_serve(), "0.5.0 must not open a data directory of format 8");
-}
-
-#[test]
-#[ignore = "needs release 0.5.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
-fn merge_rules_give_equal_documents_during_an_upgrade_from_0_5_0() {
-    let lines = "
-        local count = 0
-        for _, one in ipairs(candidates) do
-          local text, own = tostring(one.value), 0
-          for _ in text:gmatch('[^;]+') do own = own + 1 end
-          count = math.max(count, own)
-        end
-        return count";
-    let older = OldBinary::at_least((0, 5)).path;
-    let mut cluster = Cluster::start_of(&older, 2, "");
-    cluster.at(1, "keyspace create d --kind doc").ok();
-    let definition =
-        b"local best = 0 for _, one in ipairs(candidates) do best = math.max(best, one.value) end return best";
-    cluster.at_with_input(1, "merge define first -", definition).ok();
-    upgrade(&mut cluster, 1);
-    cluster.wait_until_linked(EQUAL_MAX);
-    cluster.at_with_input(1, "merge define lines -", lines.as_bytes()).ok();
-    cluster.at(1, "merge set d /own=first /n=max /text=lines").ok();
-    cluster.at(1, "merge add d /site=prefer:1").exits(3).says("upgrade finish");
-    cluster.at(2, "merge add d /site=prefer:1").exits(3).says("no merge rule");
-    let text = "a line;".repeat(15_000);
-    let first = format!(r#"{{"own":2,"n":20.0,"site":1,"text":"{text}"}}"#);
-    cluster.at_with_input(1, "put d k - --write-concern all", first.as_bytes()).ok();
-    cluster.at(2, r#"put d k {"own":1,"n":20,"site":2,"text":"x"} --nothing-seen --write-concern all"#).ok();
-    let expect = |cluster: &Cluster, document: &str| {
-        cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-        for server_id in [1, 2] {
-            assert_eq!(cluster.at(server_id, "get d k").ok().text().trim_end(), document);
-        }
-    };
-    expect(&cluster, r#"{"n":20.0,"own":2,"site":2,"text":"x"}"#);
-
-    upgrade(&mut cluster, 2);
-    cluster.wait_until_linked(EQUAL_MAX);
-    cluster.at(1, "upgrade finish").ok();
-    cluster.at(1, "merge add d /site=prefer:1").ok();
-    expect(&cluster, r#"{"n":20,"own":2,"site":1,"text":15000}"#);
-}
-
-#[test]
-#[ignore = "needs release 0.5.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
-fn declarations_wait_for_an_upgrade_from_0_5_0_and_then_serve_its_clients() {
-    let older = OldBinary::at_least((0, 5)).path;
-    let mut cluster = Cluster::start_of(&older, 2, "");
-    cluster.at(1, "keyspace create d --kind doc").ok();
-    cluster.at(1, r#"put d k {"name":"tea","stock":10,"tags":["a"]} --write-concern all"#).ok();
-    for server_id in [1, 2] {
-        upgrade(&mut cluster, server_id);
-        cluster.wait_until_linked(EQUAL_MAX);
-        cluster.at(1, "merge add d /stock=@sum").exits(3).says("upgrade finish");
-        cluster.at(1, "keyspace require d /name").exits(3).says("upgrade finish");
-        cluster.at(1, "increment d k 1 --field /stock").exits(3);
-        let context = cluster.at(1, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
-        let document = format!(r#"{{"name":"tea","seen":{server_id},"stock":10,"tags":["a"]}}"#);
-        cluster.at(2, &format!("put d k {document} --context {context} --write-concern all")).ok();
-    }
-    cluster.at(1, "upgrade finish").ok();
-    for line in ["merge set d /stock=@sum /tags=@set", "keyspace require d /name", "merge convert d"] {
-        cluster.at(1, line).ok();
-    }
-    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-
-    let old_client = |server_id, line: &str| {
-        let mut command = Command::new(&older);
-        command.env("POLYARCH_PROFILE", cluster.profile());
-        command.args(line.split(' ')).args(["--node", &cluster.address(server_id)]);
-        finish(command, b"")
-    };
-    let context = old_client(1, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
-    let put = |server_id, tags: &str| {
-        let document = format!(r#"{{"name":"tea","stock":9,"tags":{tags}}}"#);
-        old_client(server_id, &format!("put d k {document} --context {context} --write-concern all"))
-    };
-    put(1, "[]").ok();
-    put(2, r#"["a","b"]"#).ok();
-    assert_eq!(old_client(1, "get d k").ok().text().trim_end(), r#"{"name":"tea","stock":8,"tags":["b"]}"#);
-    old_client(1, "put d k {}").exits(3).says("/name");
-    old_client(1, "delete d k").ok();
-    assert_ne!(put(1, "[]").code, Some(0));
-    old_client(1, "get d k").exits(1);
-}
-
-#[test]
-#[ignore = "needs release 0.6.0 or later in POLYARCH_OLD_BINARY; .ci/long runs it"]
-fn declared_forms_merge_alike_during_an_upgrade_from_0_6_0() {
-    let older = OldBinary::at_least((0, 6));
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+fn declared_forms_merge_alike_during_an_upgrade() {
+    let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 2, "");
     cluster.at(1, "keyspace create d --kind doc --require /name").ok();
     cluster.at(1, "merge set d /stock=@sum /tags=@set").ok();
@@ -206,13 +75,8 @@ fn declared_forms_merge_alike_during_an_upgrade_from_0_6_0() {
         assert_eq!(cluster.at(server_id, "get d k").ok().text().trim_end(), r#"{"name":"tea","stock":8,"tags":["b"]}"#);
     }
 
-    if older.is_before((0, 7)) {
-        return;
-    }
-    if !older.is_before((0, 8)) {
-        use_guard_and_history(&cluster);
-    }
-    // A cluster of 0.7.0 has types without `upgrade finish`, and a node can return to that release.
+    use_guard_and_history(&cluster);
+    // A node can return to the previous release.
     cluster.at(1, "keyspace type d /name=text --write-concern all").ok();
     restart_holding(&mut cluster, 1, &older.path);
     for server_id in [1, 2] {
@@ -220,7 +84,7 @@ fn declared_forms_merge_alike_during_an_upgrade_from_0_6_0() {
     }
 }
 
-/// A cluster of 0.8.0 has both without `upgrade finish`. Each node applies the settings and reads the entries of the other.
+/// Each node applies the settings and reads the entries of the other.
 fn use_guard_and_history(cluster: &Cluster) {
     let schema = "[keyspaces.g]\nkind = 'doc'\nhistory.into = 'h'\nguards.final.when = ['/stage=paid']";
     cluster.at_with_input(1, "schema apply -", schema.as_bytes()).ok();
@@ -234,11 +98,11 @@ fn use_guard_and_history(cluster: &Cluster) {
     }
 }
 
-/// Twelve members are enough for the messages of large clusters, which 0.6.0 must never receive.
+/// Twelve members are enough for the messages of large clusters.
 #[test]
-#[ignore = "needs release 0.6.0 or later in POLYARCH_OLD_BINARY; .ci/long runs it"]
-fn a_star_replicates_through_an_old_and_a_new_hub_during_an_upgrade_from_0_6_0() {
-    let mut cluster = Cluster::prepare_of(&OldBinary::at_least((0, 6)).path, 12);
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+fn a_star_replicates_through_an_old_and_a_new_hub_during_an_upgrade() {
+    let mut cluster = Cluster::prepare_of(&OldBinary::previous().path, 12);
     cluster.begin_star();
     cluster.wait_until_equal(&cluster.server_ids(), EQUAL_MAX);
     (1..=12).step_by(2).for_each(|id| upgrade(&mut cluster, id));

@@ -98,15 +98,11 @@ fn a_backup_of_0_3_0_is_restored_into_fjall() {
 }
 
 #[test]
-fn the_features_of_0_3_0_work_before_and_after_the_upgrade_is_finished() {
+fn the_features_of_0_3_0_work_with_its_data() {
     let mut cluster = check_data_directory("0.3.0", "sled");
     cluster.node(1).serve();
     cluster.wait_for_links(EQUAL_MAX);
-    assert_eq!(cluster.polyarch(["upgrade", "status", "--json"]).ok().json()["finished"], false);
-    use_gated_features(&cluster, "before");
-    assert_eq!(formats(&mut cluster, "before"), (2, 2), "0.3.0 can still open the data");
-
-    cluster.polyarch(["upgrade", "finish"]).ok();
+    assert_eq!(cluster.polyarch(["upgrade", "status", "--json"]).ok().json()["finished"], true);
     use_gated_features(&cluster, "after");
     assert_eq!(formats(&mut cluster, "after"), (8, 8));
 }
@@ -132,14 +128,10 @@ fn a_backup_of_0_4_0_is_restored_into_fjall() {
 }
 
 #[test]
-fn the_features_of_0_4_0_work_before_and_after_the_upgrade_is_finished() {
+fn the_features_of_0_4_0_work_with_its_data() {
     let fixture = Fixture::unpack("0.4.0", "sled");
     let mut cluster = install(&fixture, "sled");
     serve(&mut cluster, &fixture);
-    use_features_of_0_4_0(&cluster, "before");
-    assert_eq!(formats(&mut cluster, "before"), (3, 3), "0.4.0 can still open the data");
-
-    cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_4_0(&cluster, "after");
     assert_eq!(formats(&mut cluster, "after"), (8, 8));
 }
@@ -262,14 +254,10 @@ fn check_chain(version: &str) {
 }
 
 #[test]
-fn the_features_of_0_5_0_work_before_and_after_the_upgrade_is_finished() {
+fn the_features_of_0_5_0_work_with_its_data() {
     let fixture = Fixture::unpack("0.5.0", "sled");
     let mut cluster = install(&fixture, "sled");
     serve(&mut cluster, &fixture);
-    use_features_of_0_5_0(&cluster, "before");
-    assert_eq!(formats(&mut cluster, "before"), (4, 4), "0.5.0 can still open the data");
-
-    cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_5_0(&cluster, "after");
     assert_eq!(formats(&mut cluster, "after"), (8, 8));
 }
@@ -572,10 +560,23 @@ impl Fixture {
 impl RecordedRead {
     fn parse(line: &str) -> Self {
         let mut read: Value = serde_json::from_str(line).expect("each line is JSON");
-        Self {
+        let recorded = Self {
             arguments: serde_json::from_value(read["arguments"].take()).expect("the arguments are strings"),
             output: serde_json::from_value(read["output"].take()).expect("the output is a list"),
+        };
+        let is_of_totals = recorded.arguments[0] == "find" && recorded.arguments.iter().any(|word| word == "--by");
+        if is_of_totals { recorded.into_report() } else { recorded }
+    }
+
+    /// `report` succeeds `find --sum --by`, and prints the group and the sum as lists.
+    fn into_report(mut self) -> Self {
+        self.arguments[0] = "report".to_owned();
+        for row in &mut self.output {
+            for name in ["group", "sum"] {
+                row[name] = Value::Array(vec![row[name].take()]);
+            }
         }
+        self
     }
 }
 

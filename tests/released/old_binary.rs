@@ -17,6 +17,11 @@ pub(crate) struct OldBinary {
 }
 
 impl OldBinary {
+    /// The start of a rolling upgrade.
+    pub(crate) fn previous() -> Self {
+        Self::at_least((0, 9))
+    }
+
     /// Fails the test unless the variable names a binary of this release or a later one.
     pub(crate) fn at_least(oldest: Release) -> Self {
         let Some(path) = std::env::var_os(VARIABLE).map(PathBuf::from) else {
@@ -45,9 +50,5 @@ fn release_of(binary: &Path) -> Release {
     command.arg("--version");
     let text = finish(command, b"").ok().text();
     let mut numbers = text.trim_start_matches("polyarch ").split('.').map(|number| number.parse().expect(&text));
-    match numbers.next().zip(numbers.next()).expect(&text) {
-        // Release 0.2.0 reports the version 0.1.0.
-        (0, 1) => (0, 2),
-        release => release,
-    }
+    numbers.next().zip(numbers.next()).expect(&text)
 }

@@ -8,8 +8,7 @@ use crate::support::{BINARY, Cluster, EQUAL_MAX};
 #[test]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 fn an_older_node_never_serves_its_root_to_a_client_of_a_placement() {
-    // Release 0.2.0 rejects a certificate that lists placements.
-    let older = OldBinary::at_least((0, 3));
+    let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 2, "");
     cluster.at(1, "keyspace create k --kind mv").ok();
     cluster.node(1).stop();
@@ -17,9 +16,6 @@ fn an_older_node_never_serves_its_root_to_a_client_of_a_placement() {
     cluster.node(1).set_binary(Path::new(BINARY));
     cluster.node(1).serve();
     cluster.wait_until_linked(EQUAL_MAX);
-    if older.is_before((0, 4)) {
-        cluster.at(1, "placement create eu").exits(3).says("upgrade finish");
-    }
     let root = cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert_ne!(cluster.at(2, "put k key value --placement eu --timeout 2s").code, Some(0));
     assert_eq!(cluster.wait_until_equal(&[1, 2], EQUAL_MAX)[0]["applied"], root[0]["applied"]);

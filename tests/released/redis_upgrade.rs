@@ -33,14 +33,10 @@ fn write_and_compare(cluster: &Cluster, round: u32) {
 #[test]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 fn all_releases_return_the_same_redis_data_during_an_upgrade() {
-    let older = OldBinary::at_least((0, 3));
+    let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 3, &open_gateway());
     write_and_compare(&cluster, 1);
     for id in NODES {
-        if id > 1 && older.is_before((0, 7)) {
-            cluster.at(3, "upgrade finish --timeout 10s").exits(4).says("older release");
-            cluster.at(1, "upgrade finish --timeout 2s").exits(4).says("older release");
-        }
         upgrade(&mut cluster, id);
         write_and_compare(&cluster, id + 1);
     }
@@ -50,8 +46,8 @@ fn all_releases_return_the_same_redis_data_during_an_upgrade() {
 
 #[test]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
-fn a_large_transaction_waits_for_the_end_of_the_upgrade() {
-    let older = OldBinary::at_least((0, 4));
+fn a_large_transaction_reaches_a_member_of_the_previous_release() {
+    let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 2, &open_gateway());
     cluster.at(1, "keyspace create redis-1 --kind redis").ok();
     cluster.at(1, "keyspace pin redis-1 2").ok();
@@ -60,20 +56,6 @@ fn a_large_transaction_waits_for_the_end_of_the_upgrade() {
     let large = format!("MSET a {0} b {0}", "v".repeat(9 << 20));
     let many = format!("SADD s {}", (0..70_000).map(|member| member.to_string()).collect::<Vec<_>>().join(" "));
     let mut redis = cluster.redis(1);
-    if older.is_before((0, 5)) {
-        redis.rejects(&large, "the limit is 8388608");
-        redis.rejects(&many, "the limit is 65534");
-        redis.expect(&format!("SET c {}", "v".repeat(7 << 20)), "OK");
-        // Otherwise the owner must apply that value within the timeout of a forwarded write.
-        cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-        redis.expect("SELECT 1; SET k 1", "OK; OK");
-        redis.rejects(&large, "the limit is 15728640");
-        redis.rejects(&format!("MULTI; {}EXEC", "INCR k; ".repeat(70_000)), "the limit is 65535");
-        cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-    }
-    upgrade(&mut cluster, 2);
-    cluster.at(1, "upgrade finish").ok();
-    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     redis.expect(&format!("SELECT 0; {large}; {many}; SELECT 1; {large}"), "OK; OK; 70000; OK; OK");
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
 }
@@ -99,7 +81,7 @@ fn forward_both_ways(cluster: &Cluster) {
 #[test]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 fn redis_commands_reach_an_owner_of_either_release() {
-    let older = OldBinary::at_least((0, 3));
+    let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 2, &open_gateway());
     cluster.wait_for_links(EQUAL_MAX);
     for id in [1, 2] {
@@ -111,21 +93,12 @@ fn redis_commands_reach_an_owner_of_either_release() {
         upgrade(&mut cluster, id);
         forward_both_ways(&cluster);
     }
-    // A command that 0.3.0 does not have is forwarded only when the upgrade is finished.
-    cluster.redis(2).expect("SELECT 2; SETRANGE new 0 a", "OK; 1");
-    if older.is_before((0, 4)) {
-        cluster.redis(1).rejects("SELECT 2; SETRANGE new 1 b", "upgrade finish");
-    }
-    cluster.at(1, "upgrade finish").ok();
-    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-    cluster.redis(1).expect("SELECT 2; SETRANGE new 2 c", "OK; 3");
-    forward_both_ways(&cluster);
 }
 
 #[test]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 fn messages_pass_between_upgraded_nodes_and_the_older_node_keeps_its_links() {
-    let mut cluster = Cluster::start_of(&OldBinary::at_least((0, 3)).path, 3, &open_gateway());
+    let mut cluster = Cluster::start_of(&OldBinary::previous().path, 3, &open_gateway());
     [1, 2].into_iter().for_each(|id| upgrade(&mut cluster, id));
     cluster.wait_until_linked(EQUAL_MAX);
     let log = cluster.node(3).log();
@@ -135,6 +108,5 @@ fn messages_pass_between_upgraded_nodes_and_the_older_node_keeps_its_links() {
     redis.expect("PUBLISH c 1; MULTI; SET k v; PUBLISH c 2; EXEC; WAIT 2 0", "0; OK; QUEUED; QUEUED; [OK 0]; 2");
     assert_eq!([subscriber.receive(), subscriber.receive()], ["[message c 1]", "[message c 2]"]);
     let since = &std::fs::read_to_string(&log).unwrap()[logged..];
-    // A node of 0.3.0 would take the stream of messages for a snapshot request.
     assert!(!since.contains("link closed") && !since.contains("snapshot"), "{since}");
 }

@@ -27,7 +27,7 @@ const NOW: Now = Now { wall_ms: 1_764_950_400_000, mono_ms: 1_000 };
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
     let (seed, _) = Rng::from_environment();
-    let older = OldBinary::at_least((0, 2)).path;
+    let older = OldBinary::previous().path;
     let mut cluster = Cluster::start_of(&older, 3, "");
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], UPGRADED_WITHIN);
@@ -135,10 +135,10 @@ fn handle(replica: &mut Replica<DiskStore>, input: Input) -> Vec<PeerMessage> {
     said
 }
 
-/// Links a member of version 0.1.0, which sends its hello.
+/// Links a member, which sends its hello.
 fn meet(replica: &mut Replica<DiskStore>, link: u64, server_id: u32) -> Vec<PeerMessage> {
     let (link, address) = (LinkId(link), format!("node-{server_id}:7400"));
-    let up = Input::LinkUp { link, server_id, dialed: false, version: PeerVersion::V1, address };
+    let up = Input::LinkUp { link, server_id, dialed: false, version: PeerVersion::NEWEST, address };
     let hello = Hello { cluster_id: Some(CLUSTER), server_id, boot_id: u128::from(server_id) };
     let mut said = handle(replica, up);
     said.extend(handle(replica, Input::Message(link, PeerMessage::Hello(hello))));
@@ -177,24 +177,4 @@ fn a_frozen_write_set_is_received_logged_and_recovered() {
     let record = replica.storage_mut().record(&change.record_key()).expect("it is read");
     let values = record.fields().iter().flat_map(|field| field.siblings()).map(|sibling| Some(&sibling.value));
     assert_eq!(values.collect::<Vec<_>>(), [change.effect.value()]);
-}
-
-#[test]
-fn a_member_of_version_1_is_sent_only_messages_that_it_knows() {
-    let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
-    let mut replica = open(directory.path());
-    let mut said = Vec::new();
-    for (link, (name, bytes)) in (1..).zip(frozen("peer_message")) {
-        let message = PeerMessage::decode(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
-        if message.since() > PeerVersion::V1 {
-            continue;
-        }
-        said.extend(meet(&mut replica, link, 2));
-        said.extend(handle(&mut replica, Input::Message(LinkId(link), message)));
-        said.extend(handle(&mut replica, Input::LinkDown(LinkId(link))));
-    }
-    assert!(said.iter().any(|message| matches!(message, PeerMessage::Heartbeat(_))));
-    for message in said {
-        assert_eq!(message.since(), PeerVersion::V1, "{message:?}");
-    }
 }

@@ -132,11 +132,11 @@ impl Leader {
 fn batches(id: u64, commands: impl Iterator<Item = ToVoter>) -> Vec<Batch> {
     let (mut batches, mut bytes) = (Vec::<Batch>::new(), 0);
     for command in commands {
-        if let ToVoter::Propose { leadership, after, write_set, may_split } = command
+        if let ToVoter::Propose { leadership, after, write_set } = command
             && leadership == id
         {
             bytes += write_set.len();
-            if may_split && write_set.len() > WHOLE_BYTES_MAX {
+            if write_set.len() > WHOLE_BYTES_MAX {
                 batches.extend(parts::split(after, &write_set));
                 continue;
             }

@@ -161,7 +161,6 @@ mod tests {
             excused,
             unreachable: BTreeSet::new(),
             can_lead: true,
-            keeps_evidence: true,
             restore_witness: None,
         }
     }

@@ -286,8 +286,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "No stored data. Documents may be merged differently than intended.",
         action: "Check `polyarch merge list KEYSPACE`. Repeating the intended `polyarch merge add` clears the \
             alarm, and so does `polyarch merge set`, even unchanged.",
-        notes: "Until the upgrade to 0.8 is finished, any two concurrent changes of a keyspace's list raise it, \
-            and only the later list applies.",
+        notes: "",
     },
     AlarmGuide {
         name: "fork",

@@ -154,8 +154,7 @@ of each peer. Meanwhile it rejects clients, which use their next node. It also l
 node before you restore a backup.
 
 An empty node does not join while its peer reaches a running member with the same server id. In case that member has \
-just failed, the node waits for `gossip.idle_timeout_ms` and 10 s more, and then exits with status 78. Peers of \
-release 0.8.0 and earlier do not report such a member.
+just failed, the node waits for `gossip.idle_timeout_ms` and 10 s more, and then exits with status 78.
 
 The status is also 78 if a setting or a certificate is invalid, or if the data directory has contents that the node \
 cannot use. If a new node's certificate has expired or its peers reject it, the cause can be a wrong clock. The node \

@@ -51,7 +51,7 @@ pub use cluster::bases::{BasedSet, Bases};
 pub use cluster::certification;
 pub use cluster::directory::Directory as PlacementDirectory;
 pub use cluster::enrolment;
-pub use cluster::level::{Feature, Level};
+pub use cluster::level::Level;
 pub use cluster::ownership;
 pub use cluster::schema;
 pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
@@ -93,7 +93,6 @@ pub mod client {
     //! Responses come in the order of the requests, and a read waits for the writes before it.
 
     pub use crate::api::causes;
-    pub use crate::api::codecs::{ClientCodec, NodeCodec};
     pub use crate::api::documents::{OpenConflict, PageRead, RecordRead};
     pub use crate::api::state::{
         PassPosition, StateCursor, StateOptions, StatePage, StatePosition, StateProgress, StateRequest,

@@ -82,9 +82,6 @@ impl RedisLimits {
     /// The greatest limits. A write set has space for 256 MiB of keys and values, and for the overhead of a million changes.
     pub const MAX: Self =
         Self { value_bytes_max: 16 << 20, changes_max: polyarch_redis::RECORDS_MAX, write_set_bytes_max: 320 << 20 };
-    /// The greatest limits until upgrade level 5. One change is left for a receipt.
-    pub const OF_0_4: Self =
-        Self { value_bytes_max: 8 << 20, changes_max: wire::CHANGES_MAX - 1, write_set_bytes_max: 8 << 20 };
 
     /// The greatest limits, except for those that `limits` sets below their defaults.
     pub fn following(limits: &Limits) -> Self {

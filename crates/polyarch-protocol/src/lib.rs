@@ -27,7 +27,7 @@ pub use cluster::progress::{MemberProgress, Progress, ProgressUpdate};
 pub use polyarch_model::{
     ApplySummary, BUCKETS_COMPARED_MAX, BasedSet, Bases, BucketKeys, BucketReader, BucketsWanted, ChainHash, ChainHead,
     ChainHeads, Change, ContestedField, DIGEST_BUCKETS, Dependencies, DifferingKey, Digest, Edge, Effect, Event,
-    Feature, FilteredLog, ForkedOrigin, Frontier, FrontierOutline, FrontierV1, HeldBy, IncrementError, IncrementFetch,
+    FilteredLog, ForkedOrigin, Frontier, FrontierOutline, FrontierV1, HeldBy, IncrementError, IncrementFetch,
     IncrementSource, KeyHash, KeyStep, KeysHeld, KeyspaceId, LedgerNotes, LedgerScope, Level, Limits, LogBatch,
     LogMark, LogPosition, LogReadError, LogSearch, LogSource, LostEpoch, OpenEntry, ParseTopologyError, PeerDigest,
     PlacementDirectory, RecordKey, Records, RedisLimit, ReserveUse, Resume, Review, ScanBudget, ScanPage, Settled,

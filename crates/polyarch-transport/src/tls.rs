@@ -105,7 +105,7 @@ impl Protocol {
 }
 
 impl Alpn {
-    /// The version that [`RELEASE_MIN`] has.
+    /// The oldest version whose connections are handed over. The replica rejects older members itself, with an alarm.
     const fn version_min(self) -> u8 {
         match self {
             Self::Peer => 1,

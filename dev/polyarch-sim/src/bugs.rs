@@ -30,7 +30,6 @@ impl Bug {
             "reach-answered-early" => invariants::concern_is_durable::NAME,
             "barrier-one-way" => invariants::barrier_reaches_every_member::NAME,
             "confirmed-without-barrier" => invariants::confirmed_has_everything::NAME,
-            "gate-open" => invariants::gate_waits_for_every_member::NAME,
             "keyspace-id-of-creation" | "dropped-id-reused" => invariants::one_name_is_one_keyspace::NAME,
             "late-writes-unswept" => invariants::garbage_is_swept::NAME,
             "quiesced-takes-writes" => invariants::quiesce_stops_writes::NAME,
@@ -120,7 +119,7 @@ impl Bug {
 }
 
 /// All seeded bugs.
-pub const BUGS: [Bug; 89] = [
+pub const BUGS: [Bug; 88] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -201,7 +200,6 @@ pub const BUGS: [Bug; 89] = [
     Bug { name: "reach-answered-early", what: "a member responds to a call before it has the caller's write sets" },
     Bug { name: "barrier-one-way", what: "a barrier ends before the caller has applied what the members reported" },
     Bug { name: "confirmed-without-barrier", what: "a process trusts its disk and confirms itself" },
-    Bug { name: "gate-open", what: "gated features work before the upgrade is finished" },
     Bug { name: "keyspace-id-of-creation", what: "a keyspace's id is the GTID of its creation" },
     Bug { name: "dropped-id-reused", what: "a new keyspace gets the id of a dropped one" },
     Bug { name: "late-writes-unswept", what: "a write that arrives after its keyspace was swept is kept" },

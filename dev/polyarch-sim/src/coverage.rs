@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 
 use polyarch_protocol::Durability;
-use polyarch_protocol::peer::PeerVersion;
 
 use crate::coordination::{self, Outcome};
 use crate::formation::Formation;
@@ -63,7 +62,7 @@ impl Default for Coverage {
         let removals = removals.iter().map(|removal| Kind::new("logs", removal));
         let formations = Formation::ALL.iter().map(|formation| Kind::new("machines", formation));
         let workloads = WORKLOADS.iter().map(|(workload, _)| Kind::new("clients", workload));
-        let worlds = [INTERVAL, VERSION_1, VERSION_2, LATE_JOIN, PAIRS, SLOW_LINKS].into_iter().map(of_world);
+        let worlds = [INTERVAL, LATE_JOIN, PAIRS, SLOW_LINKS].into_iter().map(of_world);
         let disks = [TORN, REORDERED, RECORDS_KEPT, RECORDS_LOST, SALVAGED].into_iter().map(of_disk);
         let kinds = faults.chain(acts).chain(shapes).chain(removals).chain(formations).chain(worlds).chain(disks);
         let kinds = kinds.chain(workloads);
@@ -72,8 +71,6 @@ impl Default for Coverage {
 }
 
 const INTERVAL: &str = "a node that acknowledges first";
-const VERSION_1: &str = "a node of peer protocol 1";
-const VERSION_2: &str = "a node of peer protocol 2";
 const SLOW_LINKS: &str = "slow links";
 const LATE_JOIN: &str = "a node that joins late";
 const PAIRS: &str = "pairs that cannot talk";
@@ -142,11 +139,6 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
     add(Kind::new("logs", scenario.log_removal), 1);
     if scenario.durability.contains(&Durability::Interval) {
         add(of_world(INTERVAL), 1);
-    }
-    for (version, name) in [(PeerVersion::V1, VERSION_1), (PeerVersion::V2, VERSION_2)] {
-        if scenario.versions.contains(&version) {
-            add(of_world(name), 1);
-        }
     }
     if scenario.slow_links.is_some() {
         add(of_world(SLOW_LINKS), 1);

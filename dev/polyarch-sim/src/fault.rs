@@ -112,7 +112,7 @@ impl Fault {
         is_of_disk || self == Self::StateDamaged || self.may_need_snapshots()
     }
 
-    /// Whether recovery may need a snapshot, because a repair starts a new log. Members of version 1 send no snapshots.
+    /// Whether recovery may need a snapshot, because a repair starts a new log.
     pub(crate) fn may_need_snapshots(self) -> bool {
         matches!(self, Self::DamageLog | Self::DamageMarks | Self::DamageSnapshot | Self::DamageSalvage)
     }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record};
 use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::peer::PeerVersion;
 use polyarch_protocol::{
     Bases, BucketKeys, BucketReader, BucketsWanted, ChainHeads, Feed, Input, KeyspaceId, LedgerNotes, LinkId,
     LogPosition, Now, RecordKey, Records, Replica, ReplicaConfig, RequestTag, ScanPage, Storage, StorageError,
@@ -142,8 +141,6 @@ pub struct LinkEnd {
     pub side: usize,
     /// The node at the other end.
     pub peer: usize,
-    /// The negotiated protocol version.
-    pub version: PeerVersion,
     /// The feed that is served on the link.
     pub serving: Option<Serving>,
     /// How many streams were opened on it.

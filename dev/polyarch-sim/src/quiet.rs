@@ -1,7 +1,6 @@
 //! The generated properties of a scenario that shrinking can disable one by one.
 
 use polyarch_protocol::Durability;
-use polyarch_protocol::peer::PeerVersion;
 use serde::{Deserialize, Serialize};
 
 use crate::formation::Formation;
@@ -18,8 +17,6 @@ pub enum Quiet {
     Topology,
     /// Every node syncs before it acknowledges.
     Interval,
-    /// All nodes use the newest protocol version.
-    Versions,
     /// No request and no response is lost.
     Loss,
     /// No message is slow.
@@ -48,11 +45,10 @@ pub enum Quiet {
 
 impl Quiet {
     /// All properties that can be disabled.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 15] = [
         Self::LateJoin,
         Self::Topology,
         Self::Interval,
-        Self::Versions,
         Self::Loss,
         Self::SlowMessages,
         Self::Delays,
@@ -76,7 +72,6 @@ impl Quiet {
                 (scenario.formation, scenario.shape, scenario.reach) = (Formation::Drawn, Shape::Mesh, None);
             }
             Self::Interval => scenario.durability = vec![Durability::Sync; nodes],
-            Self::Versions => scenario.versions = vec![PeerVersion::NEWEST; nodes],
             Self::SlowLinks => scenario.slow_links = None,
             Self::Loss => scenario.lost_permille = 0,
             Self::SlowMessages => scenario.slow_permille = 0,
@@ -102,5 +97,4 @@ pub(crate) fn leave_nodes(scenario: &mut Scenario, nodes: usize) {
     scenario.nodes = scenario.nodes.min(nodes);
     scenario.seeds_max = scenario.seeds_max.min(scenario.nodes);
     scenario.durability.truncate(scenario.nodes);
-    scenario.versions.truncate(scenario.nodes);
 }

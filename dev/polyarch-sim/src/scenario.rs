@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_protocol::peer::PeerVersion;
 use polyarch_protocol::{Durability, Limits};
 
 use crate::coordination;
@@ -27,8 +26,6 @@ const CLONES_PERMILLE: u64 = 150;
 const LONG_WALKS_PERMILLE: u64 = 300;
 /// The share of scenarios in which some links have limited bandwidth, per mille.
 const SLOW_LINKS_PERMILLE: u64 = 150;
-/// The share of scenarios in which nodes may use peer protocol 2, per mille.
-const VERSION_2_PERMILLE: u64 = 250;
 
 /// The part of their logs that nodes remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,8 +154,6 @@ pub struct Scenario {
     pub slow_links: Option<SlowLinks>,
     /// When each node acknowledges.
     pub durability: Vec<Durability>,
-    /// The highest protocol version of each node. They differ during a rolling upgrade.
-    pub versions: Vec<PeerVersion>,
     /// How often a node with [`Durability::Interval`] syncs.
     pub sync_interval_us: u64,
     /// When the last node first starts, counted from the start of the clients. It joins the running cluster with an
@@ -242,13 +237,8 @@ impl Scenario {
             rng.weighted(&[(LogRemoval::Nothing, 45), (LogRemoval::WhatAllHave, 25), (LogRemoval::Cuts, 30)]);
         let is_cut = log_removal == LogRemoval::Cuts;
         let mut fault_kinds = swarm(rng, &FAULTS, 250);
-        let versions = if is_cut || has_clones { vec![PeerVersion::NEWEST; nodes] } else { draw_versions(rng, nodes) };
-        let is_mixed = versions.iter().any(|version| *version != PeerVersion::NEWEST);
         fault_kinds.retain(|(kind, _)| {
-            let has_what_it_takes = match kind {
-                Fault::Clone => has_clones && reach.is_none(),
-                kind => !is_mixed || !kind.may_need_snapshots(),
-            };
+            let has_what_it_takes = *kind != Fault::Clone || (has_clones && reach.is_none());
             has_what_it_takes && kind.happens_with(log_removal)
         });
         // Snapshot scans that outlast partitions, while the keys and the log change.
@@ -259,7 +249,7 @@ impl Scenario {
             true => (3_000, [((50_000, 300_000), 5), ((200_000, 1_000_000), 4)]),
             false => (16_384, [((50_000, 500_000), 5), ((500_000, 4_000_000), 4)]),
         };
-        let mut scenario = Self {
+        Self {
             nodes,
             clients: rng.between((3, 8)) as usize,
             operations: rng.between((500, 600)) as usize,
@@ -316,7 +306,6 @@ impl Scenario {
             switch_permille: rng.weighted(&[(0, 1), (100, 3), (500, 3)]),
             token_permille: rng.weighted(&[(0, 1), (300, 2), (1_000, 2)]),
             lost_permille: rng.weighted(&[(0, 3), (20, 3)]),
-            versions,
             progress_interval_ms: rng.weighted(&[(200, 2), (1_000, 4), (5_000, 2)]),
             part_bytes: match walks_are_long {
                 true => 1,
@@ -334,25 +323,14 @@ impl Scenario {
             redis: None,
             rules: None,
             has_documents: false,
-        };
-        if is_mixed && scenario.reach.is_some() {
-            // Links of version 1 do not report that a removed member was readmitted. A member that reaches only such
-            // nodes stays cut off until it is upgraded.
-            scenario.acts.retain(|(act, _)| *act != Act::Remove);
         }
-        scenario
     }
 }
 
 impl Scenario {
-    /// Generates the slow links and the nodes of peer protocol 2. Both combine with every fault and operator action.
+    /// Generates the slow links, which combine with every fault and operator action.
     pub(crate) fn draw_links(&mut self, rng: &mut Rng) {
         self.slow_links = rng.chance(SLOW_LINKS_PERMILLE).then(|| SlowLinks::draw(rng, self.nodes));
-        if rng.chance(VERSION_2_PERMILLE) {
-            for version in self.versions.iter_mut().filter(|_| rng.chance(500)) {
-                *version = PeerVersion::V2.min(*version);
-            }
-        }
     }
 
     /// Whether it is not a coordination, ownership, Redis or rule scenario.
@@ -399,7 +377,6 @@ impl Scenario {
             slow_permille: 0,
             slow_links: None,
             durability: vec![Durability::Sync; nodes],
-            versions: vec![PeerVersion::NEWEST; nodes],
             sync_interval_us: 0,
             joins_late_us: None,
             formation: Formation::Drawn,
@@ -453,16 +430,6 @@ fn draw_durability(rng: &mut Rng, nodes: usize) -> Vec<Durability> {
     let drawn = (0..nodes).map(|_| match rng.chance(permille) {
         true => Durability::Interval,
         false => Durability::Sync,
-    });
-    drawn.collect()
-}
-
-/// In three of four scenarios, every node has the newest version. In the others, some or none do.
-fn draw_versions(rng: &mut Rng, nodes: usize) -> Vec<PeerVersion> {
-    let permille = rng.weighted(&[(0, 15), (400, 4), (1_000, 1)]);
-    let drawn = (0..nodes).map(|_| match rng.chance(permille) {
-        true => PeerVersion::V1,
-        false => PeerVersion::NEWEST,
     });
     drawn.collect()
 }

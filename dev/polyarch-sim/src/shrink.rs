@@ -229,10 +229,7 @@ pub fn narrate(case: &Case, run: &Run) -> String {
 }
 
 fn describe_scenario(scenario: &Scenario) -> String {
-    let nodes = (0..scenario.nodes).map(|at| {
-        let (durability, version) = (scenario.durability[at], scenario.versions[at]);
-        format!("{} ({durability:?}, {version:?})", at + 1)
-    });
+    let nodes = (0..scenario.nodes).map(|at| format!("{} ({:?})", at + 1, scenario.durability[at]));
     let nodes: Vec<String> = nodes.collect();
     let late = if scenario.joins_late_us.is_some() { ", the last one joins late" } else { "" };
     format!(

@@ -6,7 +6,6 @@
 use std::fmt;
 use std::ops::Range;
 
-use polyarch_protocol::peer::PeerVersion;
 use serde::Serialize;
 
 use crate::formation::{Formation, draw_order};
@@ -71,8 +70,6 @@ impl Scenario {
         self.seeds_max = self.nodes;
         self.events_max *= 10;
         self.durability = self.durability.iter().copied().cycle().take(self.nodes).collect();
-        let versions = self.versions.iter().map(|version| PeerVersion::V6.max(*version));
-        self.versions = versions.cycle().take(self.nodes).collect();
     }
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Usage: upgrade.sh BINARY BINARY_OF_0_8_0
+# Usage: upgrade.sh BINARY PREVIOUS_BINARY
 # Upgrades a chain one node at a time, and restricts its shops while they sell. .ci/chain runs it.
 set -euo pipefail
 # shellcheck source=tests/deployment/chain/machines.sh
@@ -51,7 +51,6 @@ for node in hub-1 shop-1 hub-2 shop-2 shop-3; do
     sell "${shops[@]}"
     eventually has_takings
 done
-expect 3 'upgrade finish' at_desk 'Restrict a shop that has full trust' 1 shop-1
 eventually polyarch upgrade finish
 
 for shop in "${shops[@]}"; do

@@ -21,9 +21,6 @@ CONTAINERS = Path("/run/containers")
 LOGS = Path("/run/logs")
 HOSTS = Path("/run/hosts")
 BRIDGE_ADDRESS = "10.88.0.1"
-# The files of release 0.4.0. Laid over the image, the layer makes it that release's.
-RELEASE = Path("/run/release")
-RELEASE_LAYER = RELEASE / "layer"
 
 network_lock = threading.Lock()
 network_numbers = itertools.count(2)

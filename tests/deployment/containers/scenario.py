@@ -26,14 +26,14 @@ import redis
 import sandbox
 from control_plane import ControlPlane
 from kubelet import Kubelet
-from sandbox import RELEASE_LAYER, eventually
+from sandbox import eventually
 
 from page import read_blocks
 
 CLONE = Path("/run/clone")
 VERSION = tomllib.loads((CLONE / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-# A heading selects commands from any of these pages. Release 0.4.0 has only the first.
-PAGES = ("docs/deployment/kubernetes.md", "deploy/helm/README.md", "deploy/helm/UPGRADE.md")
+# A heading selects commands from any of these pages.
+PAGES = ("docs/deployment/kubernetes.md", "deploy/helm/README.md")
 # The origin that the manual allows, and another one.
 ALLOWED_PORT, FOREIGN_PORT = 5173, 5174
 PAGE = """<body><script>
@@ -100,9 +100,8 @@ class Scenario(unittest.TestCase):
         self.assertEqual(ended.returncode, 0, f"{script}\n{ended.stdout}{ended.stderr}")
         return ended.stdout
 
-    def commands(self, heading: str, root: Path = CLONE) -> str:
-        pages = PAGES if root == CLONE else PAGES[:1]
-        blocks = [block for page in pages for block in read_blocks(root / page)]
+    def commands(self, heading: str) -> str:
+        blocks = [block for page in PAGES for block in read_blocks(CLONE / page)]
         commands = "".join(block.text for block in blocks if block.section == heading and block.language == "sh")
         self.assertTrue(commands, heading)
         return commands
@@ -114,8 +113,8 @@ class Scenario(unittest.TestCase):
         print(f"{heading} {variables}: {time.monotonic() - started:.0f} s")
         return output
 
-    def add_users(self, root: Path = CLONE) -> None:
-        self.shell(self.commands("Add users", root))
+    def add_users(self) -> None:
+        self.shell(self.commands("Add users"))
         self.token = self.shell("echo $TOKEN").strip()
 
     def fill_databases(self, size: int = 200_000) -> None:
@@ -368,6 +367,5 @@ def images() -> dict[str, list[str]]:
     shutil.copy(shutil.which("rclone"), programs)
     return {
         f"registry.example.com/polyarch:{VERSION}": [],
-        "registry.example.com/polyarch:0.4.0": [str(RELEASE_LAYER)],
         "docker.io/rclone/rclone:1": ["/run/rclone"],
     }

@@ -5,5 +5,4 @@ mod expiry;
 mod quiesce;
 pub(crate) mod ring;
 mod schema;
-mod upgrade;
 mod watch;

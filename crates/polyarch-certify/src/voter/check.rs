@@ -36,7 +36,7 @@ impl<H: Host> Voter<H> {
             if (is_verified && rule == RestartRule::TrustDisk) || seeded_bug("voter-restart-unchecked") {
                 return self.start(journal, None, None, None).await;
             }
-            if is_verified && rule == RestartRule::Majority && self.group.keeps_evidence {
+            if is_verified && rule == RestartRule::Majority {
                 let position = journal.contents().position();
                 self.network.evidence().claim(Some(position));
             }
@@ -57,7 +57,7 @@ impl<H: Host> Voter<H> {
             return;
         }
         let is_checking = matches!(self.phase, Phase::Checking(_));
-        let needs_evidence = !self.network.evidence().admits(member) || (is_checking && self.group.keeps_evidence);
+        let needs_evidence = !self.network.evidence().admits(member) || is_checking;
         let request = if needs_evidence { Request::Evidence } else { Request::Report };
         let network = self.network.clone();
         self.tasks.push(async move { Some((member, network.call(member, request).await)) }.boxed());
@@ -83,7 +83,7 @@ impl<H: Host> Voter<H> {
 
     /// Writes changed evidence without waiting for the sync.
     pub(super) fn store_evidence(&mut self) {
-        let Some(journal) = self.journal.as_ref().filter(|_| self.group.keeps_evidence) else { return };
+        let Some(journal) = self.journal.as_ref() else { return };
         let seen = self.network.evidence().seen().clone();
         if journal.contents().evidence != seen && !seeded_bug("evidence-not-stored") {
             // The next write that is awaited reports an error.

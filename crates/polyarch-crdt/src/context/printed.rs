@@ -19,14 +19,12 @@ pub struct ContextSource<'a> {
     pub split: &'a Split<'a>,
     /// The write sets of its deadlines, for [`CausalContext::with_expiries`].
     pub expiry_dots: &'a [Dot],
-    /// Whether the hashes are those of [normalized](document::normalized) values.
-    pub is_normalized: bool,
 }
 
 impl<'a> ContextSource<'a> {
     /// The context for a document that was [assembled](document::show) from the split.
     pub fn context(&self, mut shown: Option<document::ShownDocument>) -> CausalContext {
-        if let Some(shown) = shown.as_mut().filter(|_| self.is_normalized) {
+        if let Some(shown) = shown.as_mut() {
             shown.value = document::normalized(shown.value.take());
         }
         let context = CausalContext::of(self.record).with_expiries(self.expiry_dots);
@@ -35,7 +33,7 @@ impl<'a> ContextSource<'a> {
 
     /// The same context, [sealed](CausalContext::seal), for a document that was printed from the split.
     pub fn seal(&self, printed: &Printed<'_>, key: &ClusterKey, scope: &[&[u8]]) -> SealedContext {
-        let (hashes, parts) = hashes_and_parts(printed, self.declarations, self.is_normalized, self.split);
+        let (hashes, parts) = hashes_and_parts(printed, self.declarations, self.split);
         let fields = self.record.fields();
         if !parts.is_empty() && self.split.remnants.is_empty() && self.expiry_dots.is_empty() {
             return seal_structure(fields.iter().filter_map(|field| self.at_field(field)), hashes, parts, key, scope);
@@ -76,13 +74,12 @@ impl InPlace<'_> {
         &self,
         printed: &Printed<'_>,
         declarations: &Declarations,
-        is_normalized: bool,
         key: &ClusterKey,
         scope: &[&[u8]],
     ) -> Option<SealedContext> {
         // Only the changes of a sum can make its exact value differ from the printed one.
         let empty = Record::default();
-        let (hashes, parts) = hashes_and_parts(printed, declarations, is_normalized, &Split::of_leaves(&empty));
+        let (hashes, parts) = hashes_and_parts(printed, declarations, &Split::of_leaves(&empty));
         if parts.is_empty() {
             // An option has the encoding of a list with one item.
             let dots = hashes.iter().zip(self.record.stamps()).map(|((path, _), (dot, _))| (*path, Some(dot)));
@@ -105,19 +102,18 @@ type Parts<'a> = Vec<(&'a str, Part)>;
 fn hashes_and_parts<'a>(
     printed: &Printed<'a>,
     declarations: &Declarations,
-    is_normalized: bool,
     split: &Split<'_>,
 ) -> (Hashes<'a>, Parts<'a>) {
     let mut hashes = Vec::with_capacity(printed.leaves.len());
     let mut parts = Vec::new();
     for leaf in &printed.leaves {
-        let text = printed.text_of(leaf, is_normalized);
+        let text = printed.text_of(leaf);
         hashes.push((leaf.path, shown_hash(&text)));
         let part = match (&leaf.form, &*text) {
             (Some(form), _) => Some(Part::Array(form.clone())),
             (None, [b'{', b'"', ..]) => Some(Part::Whole),
             (None, [b'"' | b'-' | b'0'..=b'9', ..]) if declarations.is_sum(leaf.path) => {
-                split.exact_sum(declarations, leaf.path, &document::read(&text)).map(Part::Number)
+                split.exact_sum(leaf.path, &document::read(&text)).map(Part::Number)
             }
             _ => None,
         };

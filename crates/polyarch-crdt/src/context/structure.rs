@@ -88,7 +88,7 @@ impl CausalContext {
                 (Some(StoredForm::Whole), _) => Some(Part::Whole),
                 (Some(StoredForm::Elements(form, _)), _) => Some(Part::Array(form.clone())),
                 (None, Value::Number(_) | Value::String(_)) if declarations.is_sum(path.as_str()) => {
-                    split.exact_sum(declarations, path.as_str(), value).map(Part::Number)
+                    split.exact_sum(path.as_str(), value).map(Part::Number)
                 }
                 _ => None,
             };

@@ -19,12 +19,6 @@ struct Stored {
 }
 
 impl Guard {
-    /// Whether release 0.8 would reject or misread it.
-    pub fn is_extended(&self) -> bool {
-        let has_expression = self.when.iter().chain(&self.becomes).any(|text| is_expression(text));
-        has_expression || !self.allow.is_empty() || !self.on.is_empty() || self.each.is_some()
-    }
-
     /// The guard that release 0.8 has stored for the same text. It took an expression for one path and one value.
     #[must_use]
     pub fn as_stored_by_0_8(&self) -> Self {
@@ -104,7 +98,6 @@ mod tests {
         let when = vec!["/items has (/sku=a)".to_owned(), r#"/a=x or /b="y""#.to_owned()];
         let old = Stored { when: when.clone(), protect: Vec::new(), becomes: Vec::new(), except: Vec::new() };
         let guard: Guard = postcard::from_bytes(&postcard::to_vec(&old).unwrap()).unwrap();
-        assert!(!guard.is_extended());
         assert_eq!(guard.parse().unwrap().read_paths(), ["/a", "/items has (/sku"]);
         assert_eq!(Guard { when, ..Guard::default() }.as_stored_by_0_8(), guard);
     }

@@ -75,19 +75,13 @@ pub struct Declarations {
     pub required: Required,
     /// The declared forms. The first pattern that matches a path applies.
     pub forms: Vec<(PathPattern, Form)>,
-    /// Whether writes store [defaults](super::defaults), and add to numbers in strings. Release 0.6 reads neither.
-    pub has_defaults: bool,
     /// The declared types.
     pub types: Types,
 }
 
 impl Declarations {
     /// Those of a keyspace that declares nothing.
-    pub const NONE: Self =
-        Self { required: Required::NONE, forms: Vec::new(), has_defaults: false, types: Types::NONE };
-    /// The same in a cluster whose members all read defaults.
-    pub const NONE_WITH_DEFAULTS: Self =
-        Self { required: Required::NONE, forms: Vec::new(), has_defaults: true, types: Types::NONE };
+    pub const NONE: Self = Self { required: Required::NONE, forms: Vec::new(), types: Types::NONE };
 
     /// Whether nothing is declared that affects how documents are stored or read. Types do not.
     pub fn is_empty(&self) -> bool {

@@ -60,13 +60,9 @@ impl Printed<'_> {
             || (!self.mixed.is_empty() && outer_paths(path).chain([path]).any(|outer| self.mixed.contains(outer)))
     }
 
-    pub(crate) fn text_of(&self, leaf: &Leaf<'_>, is_normalized: bool) -> Cow<'_, [u8]> {
+    pub(crate) fn text_of(&self, leaf: &Leaf<'_>) -> Cow<'_, [u8]> {
         let printed = leaf.range.clone().map_or(&b"true"[..], |range| &self.text[range]);
-        if is_normalized && !leaf.is_normal {
-            Cow::Owned(text(&normalized(read(printed))).into())
-        } else {
-            Cow::Borrowed(printed)
-        }
+        if leaf.is_normal { Cow::Borrowed(printed) } else { Cow::Owned(text(&normalized(read(printed))).into()) }
     }
 }
 

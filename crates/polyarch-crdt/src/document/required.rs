@@ -12,9 +12,7 @@ use serde_json::{Map, Value};
 
 use super::elements::{self, ArrayForm, unused_positions};
 use super::pointer::{member_at, member_path, parts, unescaped};
-use super::{
-    Declarations, EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, read, show, sums, tombstones, value_of,
-};
+use super::{EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, read, show, sums, tombstones, value_of};
 use crate::decimal::Decimal;
 use crate::encoded::EncodedRecord;
 use crate::{FieldPath, Record, Sibling, seeded_bug};
@@ -236,8 +234,8 @@ impl<'a> Split<'a> {
     }
 
     /// The exact value of a sum, given the value that a read returns.
-    pub(crate) fn exact_sum(&self, declarations: &Declarations, path: &str, returned: &Value) -> Option<Decimal> {
-        let returned = sums::amount_of(returned).filter(|_| returned.is_number() || declarations.has_defaults)?;
+    pub(crate) fn exact_sum(&self, path: &str, returned: &Value) -> Option<Decimal> {
+        let returned = sums::amount_of(returned)?;
         let mut unrounded = self.unrounded.get(path).into_iter().flatten();
         let exact = unrounded.find(|exact| Decimal::of_json(&exact.to_json()) == returned);
         Some(exact.cloned().unwrap_or(returned))

@@ -77,15 +77,6 @@ impl Expiry {
     }
 }
 
-/// The format in which expiries are written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
-    /// That of 0.3, in which the latest of concurrent deadlines always applies.
-    DeadlineOnly,
-    /// With the history that shows whether an extension was in time.
-    WithHistory,
-}
-
 /// What a write does to a record's deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Update {
@@ -221,14 +212,8 @@ fn garbage_with(record: &Record, now_ms: u64, objects: Objects) -> Vec<FieldWrit
 /// Completes the writes that an edit makes to `record.visible(now_ms)`: applies `update`, and removes the record's
 /// [`garbage`]. A delete thus also removes values that have expired only by this node's clock. Setting the deadline of
 /// an absent key writes nothing, and neither does a patch that changes nothing.
-pub fn complete(
-    record: &Record,
-    now_ms: u64,
-    writes: Vec<FieldWrite>,
-    update: Update,
-    format: Format,
-) -> Vec<FieldWrite> {
-    complete_with(record, now_ms, writes, update, format, None, &[])
+pub fn complete(record: &Record, now_ms: u64, writes: Vec<FieldWrite>, update: Update) -> Vec<FieldWrite> {
+    complete_with(record, now_ms, writes, update, None, &[])
 }
 
 /// Like [`complete`], but leaves the expired values of the lifetimes that are kept. If a renewal arrives,
@@ -242,7 +227,7 @@ pub fn complete_keeping(
     origin: Origin,
     objects: &[String],
 ) -> Vec<FieldWrite> {
-    complete_with(record, now_ms, writes, update, Format::WithHistory, Some(origin), objects)
+    complete_with(record, now_ms, writes, update, Some(origin), objects)
 }
 
 fn complete_with(
@@ -250,7 +235,6 @@ fn complete_with(
     now_ms: u64,
     writes: Vec<FieldWrite>,
     update: Update,
-    format: Format,
     keeping_origin: Option<Origin>,
     objects: &[String],
 ) -> Vec<FieldWrite> {
@@ -304,27 +288,25 @@ fn complete_with(
     let is_only_witness = expiry.is_none() && puts && !kept.is_empty() && !deadlines.have_ended(&kept, &replaced);
     if let Some((deadline_ms, covered)) = expiry.or_else(|| is_only_witness.then(|| (NEVER, Survivors::default()))) {
         let mut bytes = Expiry { deadline_ms, dots: covered.dots.into_iter().collect() }.encode().to_vec();
-        if format == Format::WithHistory {
-            // A patch states nothing, so it must keep every statement that extends a concurrent deadline.
-            let at_ms = (update != Update::Renew && !is_only_witness).then_some(now_ms);
-            let details = Details {
-                at_ms,
-                earlier: deadlines.history(&replaced, now_ms).until(at_ms.unwrap_or(NEVER)),
-                is_sole: replaced.len() + kept.len() == deadlines.stored.len(),
-                is_rewrite,
-            };
-            append_encoded(&details, &mut bytes);
-            let listed = if is_only_witness { Vec::new() } else { writes.listed_totals(&covered.totals) };
-            let objects = if deadline_ms == NEVER { Vec::new() } else { writes.present_objects(record, objects) };
-            if !listed.is_empty() || !kept.is_empty() || !objects.is_empty() {
-                append_encoded(&listed, &mut bytes);
-            }
-            if !kept.is_empty() || !objects.is_empty() {
-                append_encoded(&kept, &mut bytes);
-            }
-            if !objects.is_empty() {
-                append_encoded(&objects, &mut bytes);
-            }
+        // A patch states nothing, so it must keep every statement that extends a concurrent deadline.
+        let at_ms = (update != Update::Renew && !is_only_witness).then_some(now_ms);
+        let details = Details {
+            at_ms,
+            earlier: deadlines.history(&replaced, now_ms).until(at_ms.unwrap_or(NEVER)),
+            is_sole: replaced.len() + kept.len() == deadlines.stored.len(),
+            is_rewrite,
+        };
+        append_encoded(&details, &mut bytes);
+        let listed = if is_only_witness { Vec::new() } else { writes.listed_totals(&covered.totals) };
+        let objects = if deadline_ms == NEVER { Vec::new() } else { writes.present_objects(record, objects) };
+        if !listed.is_empty() || !kept.is_empty() || !objects.is_empty() {
+            append_encoded(&listed, &mut bytes);
+        }
+        if !kept.is_empty() || !objects.is_empty() {
+            append_encoded(&kept, &mut bytes);
+        }
+        if !objects.is_empty() {
+            append_encoded(&objects, &mut bytes);
         }
         writes.at(&FIELD.into()).put = Some(bytes.into());
     }

@@ -1,7 +1,7 @@
 //! Expiry: convergence, the outcome of each concurrent write, and garbage.
 
 use polyarch_crdt::document::{self, FieldEdit, FieldWrite};
-use polyarch_crdt::expiry::{self, Expiry, Format, NEVER, Update};
+use polyarch_crdt::expiry::{self, Expiry, NEVER, Update};
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, FieldChange, FieldPath, Hlc, Origin, Record};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -37,8 +37,15 @@ struct Site {
     record: Record,
     applied: AppliedSet,
     log: Vec<Write>,
-    /// `None` for the current format.
-    format: Option<Format>,
+    /// Whether deadlines are stored as release 0.3 stored them, without a history.
+    is_of_0_3: bool,
+}
+
+fn without_histories(mut writes: Vec<FieldWrite>) -> Vec<FieldWrite> {
+    for write in writes.iter_mut().filter(|write| write.path.as_str() == expiry::FIELD) {
+        write.put = write.put.as_deref().map(|bytes| Expiry::decode(bytes).unwrap().encode());
+    }
+    writes
 }
 
 impl Site {
@@ -48,11 +55,10 @@ impl Site {
             let edit = FieldEdit { path: path.into(), put: put.map(Into::into) };
             document::field_writes(vec![edit], CausalContext::of(&visible).fields())
         };
-        let complete = |writes, update| match self.format {
-            None if !matches!(op, Op::Delete) => {
-                expiry::complete_keeping(&self.record, now_ms, writes, update, Origin::new(server_id, 1), &[])
-            }
-            format => expiry::complete(&self.record, now_ms, writes, update, format.unwrap_or(Format::WithHistory)),
+        let complete = |writes, update| match op {
+            _ if self.is_of_0_3 => without_histories(expiry::complete(&self.record, now_ms, writes, update)),
+            Op::Delete => expiry::complete(&self.record, now_ms, writes, update),
+            _ => expiry::complete_keeping(&self.record, now_ms, writes, update, Origin::new(server_id, 1), &[]),
         };
         let fields = match op {
             Op::Put(value, NEVER) => complete(edit("", Some(value)), Update::None),
@@ -163,7 +169,7 @@ fn a_renewal_in_time_extends_a_concurrent_put_also_after_further_renewals_and_a_
 
 #[test]
 fn of_deadlines_in_the_format_of_0_3_the_latest_applies() {
-    let mut one = Site { format: Some(Format::DeadlineOnly), ..Site::default() };
+    let mut one = Site { is_of_0_3: true, ..Site::default() };
     one.run(1, 0, Op::Put("v", 60));
     let mut other = one.clone();
     one.run(1, 1, Op::Expire(5));

@@ -111,11 +111,11 @@ impl History {
 
     fn context(&self) -> CausalContext {
         let split = self.declarations.required.split(&self.record);
-        self.read(&split, true).context(document::show(&split.kept, merge))
+        self.read(&split).context(document::show(&split.kept, merge))
     }
 
-    fn read<'a>(&'a self, split: &'a document::Split<'a>, is_normalized: bool) -> ContextSource<'a> {
-        ContextSource { declarations: &self.declarations, record: &self.record, split, expiry_dots: &[], is_normalized }
+    fn read<'a>(&'a self, split: &'a document::Split<'a>) -> ContextSource<'a> {
+        ContextSource { declarations: &self.declarations, record: &self.record, split, expiry_dots: &[] }
     }
 }
 
@@ -131,7 +131,6 @@ fn writes(draft: &Draft<'_>, operation: Operation<'_>) -> Result<Vec<FieldWrite>
 /// Declarations in which `/b` is a list.
 fn lists() -> impl Strategy<Value = Declarations> {
     declarations().prop_map(|mut declarations| {
-        declarations.has_defaults = true;
         declarations
             .forms
             .extend(FORMS[1..3].iter().map(|(path, form)| (path.parse().unwrap(), form.parse().unwrap())));
@@ -151,7 +150,7 @@ fn with_list() -> impl Strategy<Value = Value> {
 }
 
 fn cart_declarations() -> Declarations {
-    let mut declarations = Declarations::NONE_WITH_DEFAULTS;
+    let mut declarations = Declarations::NONE;
     let forms = FORMS.iter().chain(&[("/b/*/c", "@set")]);
     declarations.forms = forms.map(|(path, form)| (path.parse().unwrap(), form.parse().unwrap())).collect();
     declarations
@@ -252,7 +251,6 @@ proptest! {
     #[test]
     fn a_printed_document_has_the_text_context_and_conflicts_of_the_assembled_one(
         history in prop_oneof![3 => damaged_history(), 1 => history_of(lists().boxed(), with_list().boxed())],
-        is_normalized in any::<bool>(),
     ) {
         let split = history.declarations.required.split(&history.record);
         let Some(printed) = document::print(&split.kept, merge) else { return Ok(()) };
@@ -260,7 +258,7 @@ proptest! {
         prop_assert_eq!((Bytes::from(printed.text.clone()), printed.last), (document::text(&shown.value), shown.last));
 
         let key = ClusterKey { id: 1, secret: [7; 32] };
-        let read = history.read(&split, is_normalized);
+        let read = history.read(&split);
         prop_assert_eq!(read.seal(&printed, &key, &[b"k"]), read.context(Some(shown)).seal(&key, &[b"k"]));
         prop_assert!(document::conflicting(&split.kept).all(|field| printed.may_conflict(field)));
     }
@@ -319,7 +317,6 @@ proptest! {
         ],
         paths in vec(vec(select(&["a", "b", "c", "a-b", "*", "0", "id", ""][..]), 0..4), 8),
         defaults in subsequence(&["/a", "/b/a", "/b/*/c", "/c/a/b"][..], 0..3),
-        is_normalized in any::<bool>(),
     ) {
         let History { declarations, record, .. } = &history;
         let bytes = postcard::to_vec(record).unwrap();
@@ -342,8 +339,8 @@ proptest! {
         prop_assert_eq!((Bytes::from(printed.text.clone()), printed.last), (document::text(&shown.value), last));
         prop_assert_eq!(document::conflicting(&split.kept).count(), 0);
         let key = ClusterKey { id: 1, secret: [7; 32] };
-        let expected = history.read(&split, is_normalized).context(Some(shown)).seal(&key, &[b"k"]);
-        prop_assert_eq!(stored.seal(&printed, declarations, is_normalized, &key, &[b"k"]), Some(expected));
+        let expected = history.read(&split).context(Some(shown)).seal(&key, &[b"k"]);
+        prop_assert_eq!(stored.seal(&printed, declarations, &key, &[b"k"]), Some(expected));
     }
 
     #[test]

@@ -7,8 +7,6 @@
 
 use std::cell::Cell;
 
-use super::Accounting;
-
 thread_local! {
     static ROUNDS_CORRECTLY: Cell<bool> = const { Cell::new(false) };
 }
@@ -21,8 +19,8 @@ pub(super) struct Isolation {
 }
 
 impl Isolation {
-    pub(super) fn enter(accounting: Accounting) -> Self {
-        ROUNDS_CORRECTLY.set(accounting == Accounting::StringWork);
+    pub(super) fn enter() -> Self {
+        ROUNDS_CORRECTLY.set(true);
         // SAFETY: the name is a C string, and the locale is freed only after the thread has left it.
         unsafe {
             let own = libc::newlocale(libc::LC_ALL_MASK, c"C".as_ptr(), std::ptr::null_mut());

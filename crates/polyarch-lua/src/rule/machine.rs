@@ -1,6 +1,5 @@
 //! One Lua state for merge rules, with the rules that it has compiled.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::rc::Rc;
@@ -14,12 +13,12 @@ use serde_json::Value;
 use super::host::Isolation;
 use super::numbers::Numbers;
 use super::values::Converter;
-use super::{Accounting, RuleFailure, RuleResult, keys, traceback};
+use super::{RuleFailure, RuleResult, keys, traceback};
 use crate::libraries;
 use crate::meter::Meter;
 
 /// The instructions between two calls of the hook. Each instruction is a step.
-pub(super) const SAMPLE_INSTRUCTIONS: usize = 100;
+const SAMPLE_INSTRUCTIONS: usize = 100;
 /// The bytes of a string that count as one step.
 pub(super) const STEP_BYTES: usize = 8;
 /// The work of `string_work.h` that counts as one step. It takes about as long as a call of a native function.
@@ -40,8 +39,6 @@ const CALL_REFERENCES_MAX: usize = 64;
 thread_local! {
     /// The hook has no argument through which it could reach the meter of its state.
     static METER: Rc<Meter> = Rc::default();
-    /// That of the running rule.
-    static ACCOUNTING: Cell<Accounting> = const { Cell::new(Accounting::StringWork) };
 }
 
 #[expect(unsafe_code, reason = "the function is in `string_work.h`")]
@@ -55,7 +52,6 @@ pub(super) struct Limits {
     pub(super) steps: usize,
     /// Garbage counts too: its collection could change the layout of a table, so none is collected during a call.
     pub(super) bytes: usize,
-    pub(super) accounting: Accounting,
 }
 
 pub(super) struct Machine {
@@ -92,14 +88,13 @@ impl Machine {
     }
 
     pub(super) fn check_syntax(&self, source: &str) -> std::result::Result<(), String> {
-        let _isolation = Isolation::enter(Accounting::StringWork);
+        let _isolation = Isolation::enter();
         self.load(without_bom(source).as_bytes()).map(drop).map_err(|error| self.reason(&error, source))
     }
 
     pub(super) fn run(&mut self, source: &str, path: &str, candidates: &[Candidate], limits: Limits) -> RuleResult {
         self.meter.start_counting(limits.steps);
-        ACCOUNTING.set(limits.accounting);
-        let _isolation = Isolation::enter(limits.accounting);
+        let _isolation = Isolation::enter();
         let result = self.compile(source).and_then(|rule| self.call(&rule, path, candidates, limits));
         result.map_err(|error| {
             let reason = self.reason(&error, source);
@@ -184,19 +179,12 @@ impl Machine {
 }
 
 /// Makes the state count its instructions. One instruction can copy or compare a long string, so strings count too.
-#[expect(unsafe_code, reason = "a hook of the safe interface cannot see the values of the running function")]
+#[expect(unsafe_code, reason = "the hook is a C function")]
 fn install_hook(lua: &Lua) -> Result<()> {
     unsafe extern "C-unwind" fn hook(state: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
-        // SAFETY: a hook has the stack of the running function, and can push 20 values. The error unwinds no destructor.
+        // SAFETY: a hook can push 20 values. The error unwinds no destructor.
         unsafe {
-            let string_steps = match ACCOUNTING.get() {
-                Accounting::StringWork | Accounting::HostPowers => polyarch_take_string_work() / STEP_WORK_BYTES,
-                Accounting::LongestString => {
-                    let is_string = |index: &c_int| ffi::lua_type(state, *index) == ffi::LUA_TSTRING;
-                    let strings = (1..=ffi::lua_gettop(state)).filter(is_string);
-                    strings.map(|index| ffi::lua_objlen(state, index)).max().unwrap_or(0) / STEP_BYTES
-                }
-            };
+            let string_steps = polyarch_take_string_work() / STEP_WORK_BYTES;
             if METER.with(|meter| meter.count(SAMPLE_INSTRUCTIONS + string_steps).is_err()) {
                 ffi::lua_pushnil(state);
                 ffi::lua_error(state);

@@ -22,38 +22,15 @@ mod values;
 
 use std::cell::Cell;
 
-use machine::{Limits, Machine, SAMPLE_INSTRUCTIONS, STEP_BYTES};
+use machine::{Limits, Machine};
 use polyarch_crdt::merge::Candidate;
 use serde_json::Value;
 
-const SHORT: Limits = Limits { steps: 20_000, bytes: 128 << 10, accounting: Accounting::StringWork };
-const LONG: Limits = Limits { steps: 5_000_000, bytes: 32 << 20, ..SHORT };
-
-// No string of a short run costs more than its steps, however often a long run samples that string.
-const _: () = assert!(SHORT.bytes / STEP_BYTES <= SHORT.steps);
-const _: () = assert!((SHORT.steps / SAMPLE_INSTRUCTIONS + 3) * SHORT.steps < LONG.steps);
+const SHORT: Limits = Limits { steps: 20_000, bytes: 128 << 10 };
+const LONG: Limits = Limits { steps: 5_000_000, bytes: 32 << 20 };
 
 thread_local! {
     static MACHINE: Cell<Option<Machine>> = const { Cell::new(None) };
-}
-
-/// How strings count towards the step limit, and how powers are rounded. All members must use the same method.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Accounting {
-    /// That of release 0.5: the longest string of the running function counts again every 100 instructions.
-    LongestString,
-    /// The bytes that the rule copies, compares and converts to numbers. Powers are correctly rounded.
-    StringWork,
-    /// That of release 0.6: the same bytes, but the powers of the C library, as in 0.5.
-    HostPowers,
-}
-
-impl Accounting {
-    /// Whether [`run_short`] has the results of this method for a rule.
-    pub fn allows_short_run(self, source: &str) -> bool {
-        self == SHORT.accounting || !source.contains('^')
-    }
 }
 
 /// The merged value, or `None` if the rule returned nothing.
@@ -84,18 +61,16 @@ pub fn check_syntax(source: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// If the rule raises an error, reaches a limit, or returns something that is not JSON.
-pub fn run(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> RuleResult {
-    run_counting(source, path, candidates, accounting).0
+pub fn run(source: &str, path: &str, candidates: &[Candidate]) -> RuleResult {
+    run_counting(source, path, candidates).0
 }
 
 /// The result of [`run`], and about how many steps it took.
-pub fn run_counting(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> (RuleResult, usize) {
-    if accounting.allows_short_run(source)
-        && let Some(ended) = short(source, path, candidates)
-    {
+pub fn run_counting(source: &str, path: &str, candidates: &[Candidate]) -> (RuleResult, usize) {
+    if let Some(ended) = short(source, path, candidates) {
         return ended;
     }
-    let (result, steps) = long(source, path, candidates, accounting);
+    let (result, steps) = long(source, path, candidates);
     // A long run creates a sandbox, so it is expensive even if the rule takes few steps.
     (result, SHORT.steps + steps)
 }
@@ -109,8 +84,8 @@ pub fn run_short(source: &str, path: &str, candidates: &[Candidate]) -> Option<R
 ///
 /// # Errors
 /// As for [`run`].
-pub fn run_long(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> RuleResult {
-    long(source, path, candidates, accounting).0
+pub fn run_long(source: &str, path: &str, candidates: &[Candidate]) -> RuleResult {
+    long(source, path, candidates).0
 }
 
 fn short(source: &str, path: &str, candidates: &[Candidate]) -> Option<(RuleResult, usize)> {
@@ -124,8 +99,8 @@ fn short(source: &str, path: &str, candidates: &[Candidate]) -> Option<(RuleResu
     has_ended.then_some((result, steps))
 }
 
-fn long(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> (RuleResult, usize) {
+fn long(source: &str, path: &str, candidates: &[Candidate]) -> (RuleResult, usize) {
     let mut machine = Machine::new();
-    let result = machine.run(source, path, candidates, Limits { accounting, ..LONG });
+    let result = machine.run(source, path, candidates, LONG);
     (result, LONG.steps - machine.steps_left())
 }

@@ -1,6 +1,6 @@
 //! Rules have the same results on every host. `.ci/long hosts` also runs these tests on arm64.
 
-use super::{Accounting, long, run};
+use super::{long, run};
 
 const NUMBERS: &str = "0 -1/math.huge 1 -1 2 3 10 0.05 -2.5 1e-320 2147483648 -2147483649 4294967298 9223372036854775808 \
     -9223372036854777856 1e19 18446744073709551616 1e308 math.huge -math.huge 0/0 -(0/0)";
@@ -44,7 +44,7 @@ fn results(expression: &str, x: &str, y: &str) -> String {
          end
          return table.concat(texts, ' ')"
     );
-    match run(&source, "/a", &[], Accounting::StringWork) {
+    match run(&source, "/a", &[]) {
         Ok(text) => text.unwrap().as_str().unwrap().to_owned(),
         Err(failure) => failure.reason,
     }
@@ -84,13 +84,7 @@ fn powers_are_correctly_rounded() {
 }
 
 #[test]
-fn powers_stay_those_of_the_host_until_the_upgrade_is_finished() {
-    let power = run("return 10 ^ 23", "/a", &[], Accounting::HostPowers).unwrap().unwrap();
-    assert_eq!(power, std::hint::black_box(10_f64).powf(std::hint::black_box(23.0)));
-}
-
-#[test]
 fn steps_do_not_depend_on_the_buffer_size_of_the_c_library() {
     let source = "local text = ('a'):rep(50000) for _ = 1, 100 do text = text:upper() end";
-    assert_eq!(long(source, "/a", &[], Accounting::StringWork), (Ok(None), 29_275));
+    assert_eq!(long(source, "/a", &[]), (Ok(None), 29_275));
 }

@@ -36,7 +36,7 @@ fn candidates(values: &str) -> Vec<Candidate> {
 fn outcome(source: &str, values: &str) -> RuleResult {
     assert_eq!(check_syntax(source), Ok(()));
     let candidates = candidates(values);
-    let expected = run_long(source, "/a", &candidates, Accounting::StringWork);
+    let expected = run_long(source, "/a", &candidates);
     for _ in 0..2 {
         let short = run_short(source, "/a", &candidates);
         assert!(short.as_ref().is_none_or(|short| *short == expected), "{source}: {short:?} and {expected:?}");
@@ -179,10 +179,9 @@ fn a_long_string_costs_steps_only_when_it_is_processed() {
     let text = |range: std::ops::Range<u32>| range.map(|n| format!("{n:039}")).collect::<Vec<_>>().join("\n");
     // Each text has 300 KB.
     let candidates = candidates(&json!([text(0..7_500), text(100..7_600)]).to_string());
-    let (result, steps) = run_counting(lines, "/a", &candidates, Accounting::StringWork);
+    let (result, steps) = run_counting(lines, "/a", &candidates);
     assert!(result == Ok(Some(json!(text(0..7_600)))), "{:?}", result.err());
-    assert!(run(lines, "/a", &candidates, Accounting::LongestString).is_err_and(|failure| failure.is_limit));
-    assert_eq!(run_counting(lines, "/a", &candidates, Accounting::StringWork).1, steps, "earlier runs change nothing");
+    assert_eq!(run_counting(lines, "/a", &candidates).1, steps, "earlier runs change nothing");
 }
 
 #[test]
@@ -190,7 +189,7 @@ fn every_operation_on_a_long_string_is_charged() {
     let candidates = candidates(&json!(["0".repeat(400_000), 1]).to_string());
     let steps = |expression: &str| {
         let source = format!("local text = candidates[1].value for _ = 1, 200 do local _ = {expression} end");
-        let (result, steps) = run_counting(&source, "/a", &candidates, Accounting::StringWork);
+        let (result, steps) = run_counting(&source, "/a", &candidates);
         assert_eq!(result, Ok(None), "{expression}");
         steps
     };
@@ -214,7 +213,7 @@ fn large_values_get_a_long_run() {
     let numbers = |range: std::ops::Range<u32>| Value::from_iter(range);
     let candidates = candidates(&json!([numbers(0..2_000), numbers(1_000..3_000)]).to_string());
     assert_eq!(run_short(UNION, "/a", &candidates), None);
-    assert_eq!(run(UNION, "/a", &candidates, Accounting::StringWork), Ok(Some(numbers(0..3_000))));
+    assert_eq!(run(UNION, "/a", &candidates), Ok(Some(numbers(0..3_000))));
 }
 
 #[test]

@@ -28,8 +28,6 @@ pub struct Group {
     pub unreachable: BTreeSet<u32>,
     /// Whether the replica accepts writes and is not about to stop, and so could lead.
     pub can_lead: bool,
-    /// Whether all members remember how far the voters were, which the default restart check needs.
-    pub keeps_evidence: bool,
     /// A member that had write sets of this server which its disk was missing.
     pub restore_witness: Option<u32>,
 }
@@ -60,8 +58,6 @@ pub enum ToVoter {
         after: Option<Dot>,
         /// The encoded write set.
         write_set: Bytes,
-        /// Whether all voters can join a write set from several entries.
-        may_split: bool,
     },
     /// Checks with a majority that this node still leads.
     Confirm {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::Dot;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::level::{Feature, Level};
+use crate::cluster::level::Level;
 use crate::cluster::revocation::Revocation;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
@@ -42,13 +42,7 @@ impl Schema {
         self.level
     }
 
-    /// Whether every member supports a feature.
-    #[inline]
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.level >= feature.level()
-    }
-
-    /// Whether `upgrade finish` has nothing left to enable. To gate a feature, use [`Schema::supports`].
+    /// Whether `upgrade finish` has nothing left to enable.
     pub fn is_upgrade_finished(&self) -> bool {
         self.level >= Level::NEWEST
     }

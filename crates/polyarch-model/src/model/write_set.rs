@@ -168,7 +168,12 @@ impl WriteSet {
         }
     }
 
-    /// The bytes in the layout that every release reads.
+    /// The bytes that are sent and stored: in layout 2 if changes share a key, and otherwise in layout 1.
+    pub fn encode_compactly(&self) -> Bytes {
+        (self.changes.len() > 1).then(|| by_record::encode(self)).flatten().unwrap_or_else(|| self.encode())
+    }
+
+    /// The bytes in layout 1, in which each change has its key.
     pub fn encode(&self) -> Bytes {
         let values = self.changes.iter().map(|change| change.key.len() + change.effect.value().map_or(0, Bytes::len));
         let mut bytes = Vec::with_capacity(HEAD_BYTES + values.map(|value| value + CHANGE_BYTES).sum::<usize>());

@@ -158,7 +158,7 @@ impl CallRouter {
             self.deliver(&state, &call);
             return None;
         }
-        if !state.routes.carries(link, &call) {
+        if !state.routes.has_link(link) {
             return Some(call);
         }
         if state.routes.ends_here(&call) {

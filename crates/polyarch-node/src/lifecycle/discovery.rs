@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage, PeerVersion};
+use polyarch_protocol::peer::{ClusterId, Hello, OUTDATED_PEER, PeerMessage, PeerVersion};
 use polyarch_transport::{
     Alpn, CloseCode, Connection, Credentials, DialError, Endpoint, Expect, FrameReader, Obstacle, StreamError,
     TransportConfig, nobody_listens,
@@ -204,11 +204,7 @@ async fn exchange(endpoint: &Endpoint, address: &str) -> Result<Report, Problem>
     }
 }
 
-/// A member of an earlier release cannot be asked.
 async fn is_id_in_use(connection: &Connection, address: &str) -> Result<bool, Problem> {
-    if PeerVersion::of(connection.version()) < Some(PeerVersion::V9) {
-        return Ok(false);
-    }
     let failed = |error: StreamError| Problem::new(address, error);
     let (mut writer, mut reader) = connection.open_bi().await.map_err(|error| Problem::new(address, error))?;
     writer.queue(&SERVER_ID_QUERY);
@@ -220,6 +216,10 @@ async fn is_id_in_use(connection: &Connection, address: &str) -> Result<bool, Pr
 async fn connect(endpoint: &Endpoint, address: &str) -> Result<Connection, Problem> {
     loop {
         match endpoint.connect_host(address, Expect::AnyNode, Alpn::Peer).await {
+            Ok(connection) if PeerVersion::of(connection.version()) == Some(PeerVersion::Outdated) => {
+                connection.close(CloseCode::NONE, OUTDATED_PEER);
+                return Err(Problem::new(address, OUTDATED_PEER));
+            }
             Ok(connection) => return Ok(connection),
             // An outage may have ended the handshake.
             Err(error @ DialError::Failed(_)) if error.obstacle() == Obstacle::NoAnswer && !error.is_lasting() => {

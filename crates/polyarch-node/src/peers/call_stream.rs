@@ -9,7 +9,7 @@ use polyarch_protocol::call::CALL_STREAM_HEADER;
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::parts::{Assembly, is_part, next_part};
-use polyarch_protocol::peer::{PeerMessage, PeerVersion};
+use polyarch_protocol::peer::PeerMessage;
 use polyarch_transport::{Connection, FrameReader};
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
@@ -50,15 +50,14 @@ pub(super) async fn write_calls(
     writer.set_priority(1);
     writer.queue(&CALL_STREAM_HEADER);
     let mut large = VecDeque::new();
-    let reads_parts = PeerVersion::of(connection.version()) >= Some(PeerVersion::V5);
     loop {
         let mut shares = Vec::new();
         while writer.queued_bytes() < FLUSH_BYTES
             && let Some((frame, share)) = waiting.take().or_else(|| queue.try_recv().ok())
         {
-            if reads_parts && frame.len() > WHOLE_BYTES_MAX {
+            if frame.len() > WHOLE_BYTES_MAX {
                 large.push_back((Bytes::from(frame), share));
-            } else if frame.len() <= wire::FRAME_BYTES_MAX {
+            } else {
                 writer.queue(&frame);
                 shares.push(share);
             }

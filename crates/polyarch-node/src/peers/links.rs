@@ -482,21 +482,7 @@ mod tests {
     #[test]
     fn every_version_that_the_transport_negotiates_is_known_to_the_replica() {
         let versions: Vec<_> = Alpn::Peer.versions().map(PeerVersion::of).collect();
-        assert_eq!(
-            versions,
-            [
-                PeerVersion::V9,
-                PeerVersion::V8,
-                PeerVersion::V7,
-                PeerVersion::V6,
-                PeerVersion::V5,
-                PeerVersion::V4,
-                PeerVersion::V3,
-                PeerVersion::V2,
-                PeerVersion::V1
-            ]
-            .map(Some)
-        );
+        assert!(versions.iter().all(Option::is_some));
         assert_eq!(versions[0], Some(PeerVersion::NEWEST));
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use polyarch_protocol::Feature;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::causes::RequestError;
@@ -33,9 +32,6 @@ impl Supervisor {
     /// Responds with the write of this node's record, or with `Done` if the placement exists.
     async fn create(&mut self, placement: &PlacementName) -> Result<Response, Refusal> {
         let catalog = self.catalog();
-        if !catalog.schema().supports(Feature::Placements) {
-            return Err(Refusal::UpgradeNotFinished { feature: Feature::Placements.name().to_owned() });
-        }
         let facts = self.facts(placement);
         if !facts.is_permitted {
             return Err(Refusal::PlacementNotPermitted(placement.to_string()));

@@ -18,7 +18,7 @@ use polyarch_protocol::client::{OpenConflict, RecordRead, RecordView, SiblingVie
 use polyarch_protocol::conflict::REMNANT_RULE;
 use polyarch_protocol::edit::{CHANGES_RULE, ExplainedField, FieldOutcome};
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{Feature, KeyspaceId, RecordKey, context_scope, plural};
+use polyarch_protocol::{KeyspaceId, RecordKey, context_scope, plural};
 use polyarch_store::state::StoredRecord;
 use serde_json::Value;
 
@@ -55,14 +55,9 @@ impl Renderer<'_> {
             KeyspaceKind::Doc => return self.document(record_key, record, Some(expiry_dots)).view,
             KeyspaceKind::Counter => return counted(record),
         };
-        let context = CausalContext::of(record).with_expiries(self.renewable(expiry_dots));
+        let context = CausalContext::of(record).with_expiries(expiry_dots);
         let context = self.sealed(record_key, |key, scope| context.seal(key, scope));
         RecordView { siblings: shown.into_iter().map(view).collect(), context }
-    }
-
-    /// An older release cannot open a context with renewals.
-    fn renewable<'d>(&self, expiry_dots: &'d [Dot]) -> &'d [Dot] {
-        if self.catalog.schema().supports(Feature::LifetimeConditions) { expiry_dots } else { &[] }
     }
 
     fn sealed<T>(&self, record_key: &RecordKey, seal: impl FnOnce(&ClusterKey, &[&[u8]]) -> T) -> Option<T> {
@@ -93,8 +88,7 @@ impl Renderer<'_> {
             declarations: self.catalog.declarations(self.keyspace),
             record,
             split: &split,
-            expiry_dots: self.renewable(expiry_dots),
-            is_normalized: self.catalog.schema().supports(Feature::NumbersByValue),
+            expiry_dots,
         });
         let sibling = |text: Bytes, last: (Hlc, Dot)| {
             // A change of a sum or of an order is a write too.
@@ -133,8 +127,7 @@ impl Renderer<'_> {
         let printed = document.print()?;
         let mut context = None;
         if has_context {
-            let is_normalized = self.catalog.schema().supports(Feature::NumbersByValue);
-            let seal = |key: &_, scope: &[&[u8]]| document.seal(&printed, declarations, is_normalized, key, scope);
+            let seal = |key: &_, scope: &[&[u8]]| document.seal(&printed, declarations, key, scope);
             context = Some(self.sealed(record_key, seal)??);
         }
         let (hlc, dot) = printed.last;

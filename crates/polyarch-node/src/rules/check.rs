@@ -11,7 +11,6 @@ use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{self, value_of};
 use polyarch_crdt::merge::law::{self, SAMPLES_MAX};
 use polyarch_crdt::merge::{Candidate, PathPattern, is_built_in};
-use polyarch_lua::rule::Accounting;
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{Catalog, FieldRule, FieldRules, RuleDefinition};
@@ -21,7 +20,6 @@ use polyarch_protocol::rules::RuleCheck;
 use polyarch_store::state::{ScanBudget, ScanRange};
 use serde_json::Value;
 
-use super::lua::accounting;
 use super::merge::Merging;
 use crate::view::View;
 
@@ -109,14 +107,14 @@ impl RuleChecks<'_> {
         for (id, _) in catalog.assignments(rule) {
             self.add_samples(&mut samples, id, &|path| has_rule(&catalog, id, path, rule))?;
         }
-        check_lua(rule, &definition.source, &samples.values, accounting(&catalog))
+        check_lua(rule, &definition.source, &samples.values)
     }
 
     fn check_on(&self, rule: &str, Samples { path, values }: Samples) -> Result<RuleCheck, Refusal> {
         let catalog = self.view.published().catalog;
         if let Some(stored) = catalog.stored_rule(rule) {
             let samples = [field_values(&stored.definition.samples)?, values].concat();
-            return check_lua(rule, &stored.definition.source, &samples, accounting(&catalog));
+            return check_lua(rule, &stored.definition.source, &samples);
         }
         let checked = self.merging.check(&catalog, rule, path, values).map_err(Refusal::FieldRules)?;
         checked.map_err(|counterexample| unlawful(rule, &counterexample.to_string()))
@@ -204,7 +202,7 @@ fn has_rule(catalog: &Catalog, keyspace: KeyspaceId, path: &FieldPath, rule: &st
 }
 
 /// Checks a rule in Lua. It must also stay within its limits, and merge something: otherwise nothing was checked.
-fn check_lua(rule: &str, source: &str, samples: &[Value], accounting: Accounting) -> Result<RuleCheck, Refusal> {
+fn check_lua(rule: &str, source: &str, samples: &[Value]) -> Result<RuleCheck, Refusal> {
     let report = Mutex::new(RuleCheck::default());
     let steps = AtomicUsize::new(0);
     let limit = OnceLock::new();
@@ -214,7 +212,7 @@ fn check_lua(rule: &str, source: &str, samples: &[Value], accounting: Accounting
             is_cut_short.get_or_init(|| ());
             return None;
         }
-        let (result, taken) = polyarch_lua::rule::run_counting(source, path, candidates, accounting);
+        let (result, taken) = polyarch_lua::rule::run_counting(source, path, candidates);
         steps.fetch_add(taken, Ordering::Relaxed);
         let mut report = report.lock();
         report.cases += 1;
@@ -265,7 +263,7 @@ mod tests {
         return best";
 
     fn checked(source: &str, samples: &[Value]) -> Result<RuleCheck, Refusal> {
-        check_lua("r", source, samples, Accounting::StringWork)
+        check_lua("r", source, samples)
     }
 
     fn rejection(source: &str, samples: &[Value]) -> String {
@@ -311,15 +309,6 @@ mod tests {
                 return best"
             );
             assert_eq!(checked(&source, &[json!("x"), json!("")]).err(), None, "{is_better}");
-        }
-    }
-
-    #[test]
-    fn a_rule_that_needs_a_sandbox_for_each_case_is_checked_with_fewer_cases() {
-        let source = format!("local power = 2 ^ 3 {STAGE}");
-        for accounting in [Accounting::LongestString, Accounting::HostPowers] {
-            let report = check_lua("r", &source, &[json!("new"), json!("repaired")], accounting).unwrap();
-            assert!((100..1_000).contains(&report.cases), "{report:?}");
         }
     }
 

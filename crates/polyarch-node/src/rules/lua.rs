@@ -16,9 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::Candidate;
-use polyarch_lua::rule::{self, Accounting, RuleFailure, RuleResult};
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::{Feature, Level};
+use polyarch_lua::rule::{self, RuleFailure, RuleResult};
 
 use crate::tasks::long_work::wait_in_place;
 
@@ -61,18 +59,17 @@ pub(super) struct LuaRules {
 }
 
 impl LuaRules {
-    pub(super) fn run(&self, source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> RuleResult {
+    pub(super) fn run(&self, source: &str, path: &str, candidates: &[Candidate]) -> RuleResult {
         let started = Instant::now();
-        let short = accounting.allows_short_run(source).then(|| rule::run_short(source, path, candidates));
-        short.flatten().unwrap_or_else(|| {
-            let result = wait_in_place(|| self.run_long(source, path, candidates, accounting));
+        rule::run_short(source, path, candidates).unwrap_or_else(|| {
+            let result = wait_in_place(|| self.run_long(source, path, candidates));
             SLOW_TIME.set(SLOW_TIME.get() + started.elapsed());
             result
         })
     }
 
-    fn run_long(&self, source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> RuleResult {
-        let input = hash_of(source, path, candidates, accounting);
+    fn run_long(&self, source: &str, path: &str, candidates: &[Candidate]) -> RuleResult {
+        let input = hash_of(source, path, candidates);
         let recall = || self.failures.lock().get(&input).cloned().map_or(Ok(()), Err);
         recall()?;
         SCAN_PERMIT.set(None);
@@ -80,7 +77,7 @@ impl LuaRules {
         let _turn = turn.lock();
         // The run before may have had the same input.
         recall()?;
-        rule::run_long(source, path, candidates, accounting).inspect_err(|failure| {
+        rule::run_long(source, path, candidates).inspect_err(|failure| {
             let mut failures = self.failures.lock();
             if failures.len() >= FAILURES_MAX {
                 failures.clear();
@@ -114,21 +111,9 @@ impl RuleBudget {
     }
 }
 
-/// The accounting that all members of a cluster have.
-pub(super) fn accounting(catalog: &Catalog) -> Accounting {
-    if catalog.schema().level() >= Level::V7 {
-        Accounting::StringWork
-    } else if catalog.schema().supports(Feature::RuleStringWork) {
-        Accounting::HostPowers
-    } else {
-        Accounting::LongestString
-    }
-}
-
-fn hash_of(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> blake3::Hash {
+fn hash_of(source: &str, path: &str, candidates: &[Candidate]) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     let mut add = |part: &[u8]| _ = hasher.update(&part.len().to_le_bytes()).update(part);
-    add(&[accounting as u8]);
     add(source.as_bytes());
     add(path.as_bytes());
     for Candidate { value, dot, hlc } in candidates {
@@ -151,9 +136,7 @@ mod tests {
     #[test]
     fn a_long_run_delays_no_short_run_no_other_rule_and_no_known_failure() {
         let rules = LuaRules::default();
-        let run = |source: &str, loops: u64| {
-            rules.run(source, "/a", &candidates([&json!(0), &json!(loops)]), Accounting::StringWork)
-        };
+        let run = |source: &str, loops: u64| rules.run(source, "/a", &candidates([&json!(0), &json!(loops)]));
         let failure = run(COUNTING, 1 << 40).unwrap_err();
         assert!(failure.is_limit, "{failure:?}");
 
@@ -167,8 +150,7 @@ mod tests {
     #[test]
     fn a_scan_releases_its_permit_for_a_long_run() {
         let rules = LuaRules::default();
-        let run =
-            |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]), Accounting::StringWork);
+        let run = |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]));
         let permits = Arc::new(tokio::sync::Semaphore::new(1));
         let hold = || ScanPermit::hold(permits.clone().try_acquire_owned().unwrap());
         drop(hold());
@@ -180,8 +162,7 @@ mod tests {
     #[test]
     fn a_failure_is_remembered_only_for_its_own_input() {
         let rules = LuaRules::default();
-        let run =
-            |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]), Accounting::StringWork);
+        let run = |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]));
         assert!(run(1 << 40).is_err());
         assert_eq!(run(100_000), Ok(Some(json!(100_000))));
     }
@@ -189,8 +170,7 @@ mod tests {
     #[test]
     fn only_long_runs_spend_the_budget_of_a_page() {
         let rules = LuaRules::default();
-        let run =
-            |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]), Accounting::StringWork);
+        let run = |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]));
         let budget = RuleBudget::start();
         assert!((0..1_000).all(|loops| run(loops + 1).is_ok() && !budget.is_spent()));
         assert!((0..1_000).any(|more| run((1 << 40) + more).is_err() && budget.is_spent()));

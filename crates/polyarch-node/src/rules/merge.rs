@@ -21,10 +21,10 @@ use polyarch_crdt::merge::{
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::rules::RuleCheck;
-use polyarch_protocol::{Event, Feature, FieldMerger, Input, KeyspaceId};
+use polyarch_protocol::{Event, FieldMerger, Input, KeyspaceId};
 use serde_json::Value;
 
-use super::lua::{LuaRules, accounting};
+use super::lua::LuaRules;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::tasks::long_work::wait_in_place;
 use crate::view::scans_max;
@@ -101,7 +101,7 @@ impl Merging {
         let siblings = &*contenders(siblings);
         let unmerged = Merged::of(path, siblings, None);
         // Most fields have one value, and need no rule.
-        let is_contested = matches!(unmerged, Merged::Kept(_)) || older_member_runs_rule(catalog, siblings);
+        let is_contested = matches!(unmerged, Merged::Kept(_));
         let Some(rule) = is_contested.then(|| catalog.field_rule(keyspace, path)).flatten() else {
             return FieldMerged { merged: unmerged, obstacle: None };
         };
@@ -139,12 +139,10 @@ impl Merging {
         candidates: Vec<Candidate>,
     ) -> Applied {
         if let Some(stored) = catalog.stored_rule(name) {
-            let result = self.lua.run(&stored.definition.source, path.as_str(), &candidates, accounting(catalog));
+            let result = self.lua.run(&stored.definition.source, path.as_str(), &candidates);
             return result.map_err(|failure| self.report(name, Some(stored.version), failure.reason));
         }
-        if catalog.schema().supports(Feature::TypedRules)
-            && let Some(result) = merge_by_type(name, catalog.declarations(keyspace), path.as_str(), &candidates)
-        {
+        if let Some(result) = merge_by_type(name, catalog.declarations(keyspace), path.as_str(), &candidates) {
             return result.map(Some);
         }
         let rule = self.rule(catalog, name)?;
@@ -248,14 +246,6 @@ impl Merging {
             merged
         })
     }
-}
-
-/// Whether the cluster can have a member of release 0.5, and that member passes these siblings to their rule. It does
-/// for `20` and `20.0`, and all members must return the same value.
-fn older_member_runs_rule(catalog: &Catalog, siblings: &[Sibling]) -> bool {
-    siblings.len() > 1
-        && !catalog.schema().supports(Feature::AgreeingNumbers)
-        && candidates(siblings).windows(2).any(|pair| pair[0].value != pair[1].value)
 }
 
 fn timed_out() -> String {

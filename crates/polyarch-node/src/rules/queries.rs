@@ -9,7 +9,6 @@ use polyarch_protocol::client::causes::RequestError;
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial, StoredRuleView};
 
 use super::check::{RuleChecks, check_source, field_values};
-use super::lua::accounting;
 
 impl RuleChecks<'_> {
     pub(crate) fn query_rules(&self, query: RuleQuery) -> Result<RuleReport, Refusal> {
@@ -44,9 +43,7 @@ impl RuleChecks<'_> {
         source.map_or(Ok(()), |source| check_source(rule, &RuleDefinition::new(source, Vec::new())))?;
         let candidates = law::candidates(&values);
         let result = match source.or(catalog.stored_rule(rule).map(|stored| stored.definition.source.as_str())) {
-            Some(source) => {
-                polyarch_lua::rule::run(source, "", &candidates, accounting(catalog)).map_err(|failure| failure.reason)
-            }
+            Some(source) => polyarch_lua::rule::run(source, "", &candidates).map_err(|failure| failure.reason),
             None => self.merging.try_rule(catalog, rule, candidates.clone()).map_err(Refusal::FieldRules)?,
         };
         Ok(match result {

@@ -31,6 +31,7 @@ mod followers;
 mod introduction;
 mod io;
 mod members;
+mod migrate;
 mod outputs;
 mod peers;
 mod redis;
@@ -53,6 +54,7 @@ use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
 use crate::replication::digest_diff::PeerDigest;
+use crate::replication::peer::PeerVersion;
 use crate::storage::{Storage, StorageError};
 use commit::Durable;
 pub use config::{CoordinationConfig, Durability, ReplicaConfig, Timings};
@@ -167,11 +169,12 @@ impl<S: Storage> Replica<S> {
 
     /// Handles one input. [`Replica::poll_output`] returns the resulting outputs.
     pub fn handle(&mut self, input: Input, now: Now) {
-        self.ticks.note_pause(now);
+        self.ticks.note_input(now);
         self.writes.note_time(now);
         if input.is_activity() {
             self.ticks.note_activity();
         }
+        self.reach_floor(now);
         let is_sync = matches!(input, Input::Durable(_));
         if matches!(input, Input::Tick | Input::LinkUp { .. }) {
             self.finish_correction(now);
@@ -248,8 +251,11 @@ impl<S: Storage> Replica<S> {
                 let result = self.change_member(server_id, change, now);
                 self.answer(tag, result.map(Response::Written));
             }
-            Input::LinkUp { link, server_id, dialed, version, address } => {
-                self.link_up(link, PeerSession::new(server_id, dialed, version, address), now);
+            Input::LinkUp { link, server_id, version: PeerVersion::Outdated, .. } => {
+                self.reject_outdated(link, server_id, now);
+            }
+            Input::LinkUp { link, server_id, dialed, version: PeerVersion::V9, address } => {
+                self.link_up(link, PeerSession::new(server_id, dialed, address), now);
             }
             Input::LinkDown(link) if self.followers.has_link(link) => self.end_follower(link),
             Input::Message(link, message) if self.followers.has_link(link) => self.follower_message(link, message, now),

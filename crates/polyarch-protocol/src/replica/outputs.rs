@@ -96,14 +96,9 @@ impl<S: Storage> Replica<S> {
 
     /// Sends a message once everything that is staged is durable, in both durability modes.
     pub(super) fn send_when_durable(&mut self, link: LinkId, message: PeerMessage) {
-        if self.can_carry(link, &message) {
+        if self.peers.session(link).is_some() {
             self.output_when_durable(Output::Send(link, message));
         }
-    }
-
-    /// Whether the link exists and its protocol version has the message.
-    fn can_carry(&self, link: LinkId, message: &PeerMessage) -> bool {
-        self.peers.session(link).is_some_and(|session| session.can_carry(message))
     }
 
     fn output_when_durable(&mut self, output: Output) {
@@ -120,10 +115,9 @@ impl<S: Storage> Replica<S> {
         self.outputs.is_sync_requested
     }
 
-    /// Sends a message if the link's protocol version has it, so callers need not check the version. A peer with an
-    /// older version has to work without the message.
+    /// Sends a message if the link exists.
     pub(super) fn send(&mut self, link: LinkId, message: PeerMessage) {
-        if self.can_carry(link, &message) {
+        if self.peers.session(link).is_some() {
             self.output(Output::Send(link, message));
         }
     }

@@ -1,4 +1,4 @@
-//! The tick schedule, and detection of process pauses.
+//! The tick schedule.
 //!
 //! Wakeups are most of an idle node's CPU time, so the replica schedules its own ticks (`tick_due_ms`). It ticks every
 //! 100 ms during activity and for 2 s afterwards, and then at least every 400 ms.
@@ -6,8 +6,6 @@
 use super::{Now, Replica};
 use crate::storage::Storage;
 
-/// A process that handled no input for this long, not even a tick, was paused.
-const PAUSE_MS: u64 = 500;
 /// The time between ticks during activity, and for [`IDLE_AFTER_MS`] after it.
 const TICK_MS: u64 = 100;
 /// The time between ticks when idle. Wakeups are most of an idle node's cost.
@@ -15,8 +13,6 @@ const TICK_IDLE_MS: u64 = 400;
 /// Longer than the defaults of the timers that must be punctual: `feed_stall_ms` and `gossip_coalesce_ms`. Longer
 /// timers may fire up to [`TICK_IDLE_MS`] late.
 const IDLE_AFTER_MS: u64 = 2_000;
-// Otherwise an idle process would be mistaken for a paused one.
-const _: () = assert!(TICK_IDLE_MS < PAUSE_MS);
 
 /// The times, in [`Now::mono_ms`], that decide when the next tick is due.
 #[derive(Debug)]
@@ -27,8 +23,6 @@ pub(super) struct Ticks {
     ticked_ms: u64,
     /// The time of the last activity that a tick may have to handle.
     active_ms: u64,
-    /// After a pause of this process, clocks are not compared until this time.
-    paused_until_ms: u64,
     has_ticked_since_activity: bool,
 }
 
@@ -38,32 +32,17 @@ impl Ticks {
             handled_ms: now.mono_ms,
             ticked_ms: now.mono_ms,
             active_ms: now.mono_ms,
-            paused_until_ms: 0,
             has_ticked_since_activity: false,
         }
     }
 
-    /// After a pause, a process reads old heartbeats, which show nothing about their senders' clocks.
-    pub(super) fn note_pause(&mut self, now: Now) {
-        if now.mono_ms.saturating_sub(self.handled_ms) > PAUSE_MS {
-            self.paused_until_ms = now.mono_ms.saturating_add(2 * PAUSE_MS);
-        }
+    pub(super) fn note_input(&mut self, now: Now) {
         self.handled_ms = now.mono_ms;
-    }
-
-    /// Whether the process was paused so recently that heartbeats may be old.
-    pub(super) fn was_paused(&self, now: Now) -> bool {
-        now.mono_ms < self.paused_until_ms
     }
 
     pub(super) fn note_tick(&mut self, now: Now) {
         self.has_ticked_since_activity = self.ticked_ms > self.active_ms;
         self.ticked_ms = now.mono_ms;
-    }
-
-    /// The time of the input that is being handled.
-    pub(super) fn handled_ms(&self) -> u64 {
-        self.handled_ms
     }
 
     fn is_idle(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Routed calls: messages between any two members, relayed over the links that are up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
@@ -10,7 +10,6 @@ pub use crate::api::admin::MemberReport;
 use crate::codec::Kind;
 use crate::model::keyspace::KeyspaceId;
 use crate::replication::LinkId;
-use crate::replication::peer::PeerVersion;
 
 /// The first frame of the stream that carries a link's calls in one direction. Each further frame is a
 /// [`PeerMessage::Call`](crate::peer::PeerMessage::Call).
@@ -151,25 +150,6 @@ impl Call {
         }
     }
 
-    /// The first peer protocol that has the call.
-    pub(crate) fn since(&self) -> PeerVersion {
-        match self.body {
-            CallBody::Reach { report: Report::NodeOfLevel9, .. } => PeerVersion::V9,
-            CallBody::Reach { report: Report::NodeOfLevel8, .. } | CallBody::Inquiry(..) | CallBody::Inquired(..) => {
-                PeerVersion::V8
-            }
-            CallBody::Reach { report: Report::NodeOfLevel7, .. } => PeerVersion::V7,
-            CallBody::Reach { report: Report::NodeOfLevel6, .. } | CallBody::Sentinel(_) | CallBody::Script(_) => {
-                PeerVersion::V6
-            }
-            CallBody::Reach { report: Report::NodeOfLevel5, .. } | CallBody::Stalled(_) | CallBody::ScriptMissing => {
-                PeerVersion::V5
-            }
-            CallBody::Reach { report: Report::NodeOfLevel4, .. } => PeerVersion::V4,
-            _ => PeerVersion::V3,
-        }
-    }
-
     pub(crate) fn is_raft(&self) -> bool {
         matches!(self.body, CallBody::Raft { .. })
     }
@@ -186,8 +166,8 @@ pub struct CallRoutes {
     pub(crate) group: Option<Dot>,
     /// The version of the link states from which the routes were computed.
     pub(crate) version: u64,
-    /// The established links that carry calls.
-    pub(crate) links: BTreeMap<LinkId, PeerVersion>,
+    /// The established links.
+    pub(crate) links: BTreeSet<LinkId>,
     /// For each other reachable member, the best links in order.
     pub(crate) next_hops: BTreeMap<u32, Vec<LinkId>>,
     /// The links of restricted sites, each with its site. They carry only inquiries and their responses.
@@ -202,7 +182,7 @@ impl CallRoutes {
 
     /// Whether a link is established.
     pub fn has_link(&self, link: LinkId) -> bool {
-        self.links.contains_key(&link)
+        self.links.contains(&link)
     }
 
     /// Whether this node is the recipient of a call.
@@ -215,12 +195,7 @@ impl CallRoutes {
         self.group == Some(group)
     }
 
-    /// Whether a link is established, and its protocol version has the call.
-    pub fn carries(&self, link: LinkId, call: &Call) -> bool {
-        self.links.get(&link).is_some_and(|version| call.since() <= *version)
-    }
-
-    /// The best link for a call among those that are `usable`, if that link carries it.
+    /// The best link for a call among those that are `usable`.
     pub fn next_hop(&self, call: &Call, is_usable: impl Fn(LinkId) -> bool) -> Option<LinkId> {
         if matches!(call.body, CallBody::Inquiry(..)) && call.from == self.server_id {
             let mut links = self.sites.iter().filter(|(_, site)| **site == call.to).map(|(link, _)| *link);
@@ -228,8 +203,7 @@ impl CallRoutes {
                 return Some(link);
             }
         }
-        let best = self.next_hops.get(&call.to)?.iter().copied().find(|link| is_usable(*link));
-        best.filter(|link| self.carries(*link, call))
+        self.next_hops.get(&call.to)?.iter().copied().find(|link| is_usable(*link))
     }
 
     /// Whether a call has arrived from a restricted site that may make it.

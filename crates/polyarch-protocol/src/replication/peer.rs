@@ -21,27 +21,17 @@ pub use crate::model::cluster_id::ClusterId;
 use crate::replication::call::Call;
 use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
+/// Why a link with [`PeerVersion::Outdated`] is closed.
+pub const OUTDATED_PEER: &str =
+    "polyarch 0.10 links only to members that run 0.9 or later: upgrade the member that runs an older release";
+
 /// The protocol version of a link: the newest that both ends support, negotiated when it connects (ALPN
-/// `polyarch-peer/1` to `polyarch-peer/9`).
+/// `polyarch-peer/N`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
-    /// The protocol of 0.1.0. Its messages are frozen, and any other message closes such a link.
-    V1,
-    /// Version 1, and the messages that [`PeerMessage::since`] assigns to version 2.
-    V2,
-    /// Version 2, clock probes, routed calls, and [`SnapshotFetch`](crate::SnapshotFetch).
-    V3,
-    /// Version 3, the barrier of level 4, pub/sub, and [`HeartbeatDelta`].
-    V4,
-    /// Version 4, and the barrier of level 5.
-    V5,
-    /// Version 5, and the barrier of level 6.
-    V6,
-    /// Version 6, the barrier of level 7, and the messages of large clusters.
-    V7,
-    /// Version 7, and the barrier of level 8.
-    V8,
-    /// Version 8, and the barrier of level 9.
+    /// The protocol of a release before 0.9.0. It is negotiated only so that the link can be closed with a reason.
+    Outdated,
+    /// The protocol of 0.9.0.
     V9,
 }
 
@@ -52,22 +42,14 @@ impl PeerVersion {
     /// The version with this number in the ALPN; `None` for an unknown number.
     pub fn of(number: u8) -> Option<Self> {
         match number {
-            1 => Some(Self::V1),
-            2 => Some(Self::V2),
-            3 => Some(Self::V3),
-            4 => Some(Self::V4),
-            5 => Some(Self::V5),
-            6 => Some(Self::V6),
-            7 => Some(Self::V7),
-            8 => Some(Self::V8),
+            1..9 => Some(Self::Outdated),
             9 => Some(Self::V9),
             _ => None,
         }
     }
 }
 
-/// A message on a link's control stream. Variants are appended only, and [`PeerMessage::since`] gives the first
-/// protocol version of each.
+/// A message on a link's control stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerMessage {
     /// The first message, both ways.
@@ -265,29 +247,6 @@ pub enum RefuseReason {
 }
 
 impl PeerMessage {
-    /// The first protocol version that has this message. The message is never sent on a link of an earlier version.
-    pub fn since(&self) -> PeerVersion {
-        match self {
-            Self::Hello(_)
-            | Self::Heartbeat(_)
-            | Self::Subscribe(_)
-            | Self::Refuse(_)
-            | Self::LinkStates(_)
-            | Self::Twin(_)
-            | Self::Removed(_) => PeerVersion::V1,
-            Self::Progress(_)
-            | Self::Digest(_)
-            | Self::BucketKeys(_)
-            | Self::Base(_)
-            | Self::BasedHeartbeat(_)
-            | Self::Returned(_) => PeerVersion::V2,
-            Self::ClockProbe(_) | Self::ClockReply(_) => PeerVersion::V3,
-            Self::Call(call) => call.since(),
-            Self::HeartbeatDelta(_) => PeerVersion::V4,
-            Self::SubscribeMore(_) | Self::PackedProgress(_) => PeerVersion::V7,
-        }
-    }
-
     /// Whether idle nodes exchange it too.
     pub(crate) fn is_periodic(&self) -> bool {
         matches!(self, Self::Heartbeat(_) | Self::BasedHeartbeat(_) | Self::HeartbeatDelta(_))

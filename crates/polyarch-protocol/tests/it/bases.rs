@@ -8,7 +8,7 @@ use polyarch_crdt::{AppliedSet, Base, ClosedEpoch, Dot, FieldPath, Origin, Sessi
 use polyarch_protocol::catalog::{BaseDefinition, SystemRecord, base_key};
 use polyarch_protocol::client::Supersede;
 use polyarch_protocol::condition::{PauseCause, PausedView};
-use polyarch_protocol::peer::{BasedHeartbeat, PeerMessage, PeerVersion};
+use polyarch_protocol::peer::{BasedHeartbeat, PeerMessage};
 use polyarch_protocol::{
     BasedSet, ChainHash, ChainHead, ChainHeads, Change, Dependencies, Effect, Input, KeyspaceId, LinkId,
     MemberProgress, WriteSet,
@@ -349,16 +349,9 @@ fn a_base_is_named_only_to_peers_that_have_it() {
         let messages: Vec<PeerMessage> = node.sent.iter().filter(to).map(|(_, message)| message.clone()).collect();
         messages
     };
-    // A peer of version 1 is never sent a base's name, although it has the base.
-    node.link_up_of(1, 2, true, PeerVersion::V1);
-    node.hello(1, 2, 1);
     let all: Vec<Dot> = node.applied().iter().collect();
-    node.receive_applied(1, &all);
-    node.run_ms(1_000);
-    assert!(node.heartbeats_sent(1).iter().all(|beat| beat.applied == node.applied()), "all of it is spelled out");
-    assert!(based(&node, 1).iter().all(|message| message.since() == PeerVersion::V1));
     // A peer that has not announced the base is sent the full set, until its heartbeat shows that it has the base.
-    node.link_up_of(2, 3, true, PeerVersion::V3);
+    node.link_up(2, 3, true);
     node.hello(2, 3, 1);
     assert!(matches!(based(&node, 2).first(), Some(PeerMessage::Base(own)) if *own == name));
     assert_eq!(node.heartbeats_sent(2).len(), 1);

@@ -1,7 +1,7 @@
 //! Wrong wall clocks: which nodes raise alarms, and that no HLC timestamp is issued twice.
 
 use polyarch_crdt::{Dot, Hlc, Origin};
-use polyarch_protocol::peer::{ClockReply, PeerMessage, PeerVersion};
+use polyarch_protocol::peer::{ClockReply, PeerMessage};
 use polyarch_protocol::{Event, Input, LinkId};
 use proptest::prelude::*;
 
@@ -21,10 +21,10 @@ fn receive_clock(node: &mut Node, server_id: u32, behind_ms: u64) {
     node.receive_clock(u64::from(server_id) + 900, node.now.wall_ms - behind_ms);
 }
 
-/// A node with link 2 of this version, whose round trip the transport estimates at 200 ms.
-fn linked(version: PeerVersion) -> Node {
+/// A node with link 2, whose round trip the transport estimates at 200 ms.
+fn linked() -> Node {
     let mut node = Node::founded(1);
-    node.link_up_of(2, 2, true, version);
+    node.link_up(2, 2, true);
     node.hello(2, 2, 2);
     node.replica.set_round_trip(LinkId(2), 200);
     node
@@ -54,41 +54,35 @@ fn exchange(node: &mut Node, offset_ms: i64, delay_ms: u64) -> bool {
 
 #[test]
 fn delayed_heartbeats_and_replies_raise_no_clock_alarm() {
-    // Without probes the delay must be within 20 round trips.
-    for (version, delay_ms_max) in [(PeerVersion::V3, 60_000), (PeerVersion::V2, 4_000)] {
-        let mut node = linked(version);
-        for delay_ms in [delay_ms_max, 100, 900, 0, delay_ms_max, 2_000, 100] {
-            exchange(&mut node, 0, delay_ms);
-        }
-        assert_eq!(node.count(|e| matches!(e, Event::ClockOffset { .. })), 0, "{version:?}");
+    let mut node = linked();
+    for delay_ms in [60_000, 100, 900, 0, 60_000, 2_000, 100] {
+        exchange(&mut node, 0, delay_ms);
     }
+    assert_eq!(node.count(|e| matches!(e, Event::ClockOffset { .. })), 0);
 }
 
 #[test]
 fn a_real_offset_is_an_alarm_until_the_clock_is_set_right() {
-    let cases = [(PeerVersion::V3, 700), (PeerVersion::V3, -700), (PeerVersion::V2, 700), (PeerVersion::V2, -5_000)];
-    for (version, offset_ms) in cases {
-        let mut node = linked(version);
+    for offset_ms in [700, -700] {
+        let mut node = linked();
         for (offset_ms, alarms) in [(0, &[][..]), (offset_ms, &["clock-offset"]), (0, &[])] {
             exchange(&mut node, offset_ms, 100);
-            assert_eq!(node.alarms(), alarms, "{version:?} at {offset_ms} ms");
+            assert_eq!(node.alarms(), alarms, "at {offset_ms} ms");
         }
         let raised: Vec<_> = node.events.iter().filter(|e| matches!(e, Event::ClockOffset { .. })).collect();
-        assert_eq!(raised, [&Event::ClockOffset { server_id: 2, offset_ms }], "{version:?}");
+        assert_eq!(raised, [&Event::ClockOffset { server_id: 2, offset_ms }]);
     }
 }
 
 #[test]
-fn a_steady_clock_is_probed_rarely_and_only_since_protocol_3() {
-    for (version, probes) in [(PeerVersion::V3, 2), (PeerVersion::V2, 0)] {
-        let mut node = linked(version);
-        assert_eq!((0..40).filter(|_| exchange(&mut node, 0, 100)).count(), probes, "{version:?}");
-    }
+fn a_steady_clock_is_probed_rarely() {
+    let mut node = linked();
+    assert_eq!((0..40).filter(|_| exchange(&mut node, 0, 100)).count(), 2);
 }
 
 #[test]
 fn a_probe_is_answered_with_its_number_and_the_wall_clock() {
-    let mut node = linked(PeerVersion::V3);
+    let mut node = linked();
     node.receive(2, PeerMessage::ClockProbe(7));
     let reply = PeerMessage::ClockReply(ClockReply { probe: 7, clock_ms: node.now.wall_ms });
     assert!(node.sent.contains(&(LinkId(2), reply)));

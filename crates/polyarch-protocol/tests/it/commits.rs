@@ -10,7 +10,7 @@ use crate::support::{Cluster, Node, commit_of, put_of, split, with_ttl};
 
 /// A node with a keyspace of each kind, named by its first letter.
 fn node() -> Node {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     for (name, kind) in [("d", KeyspaceKind::Doc), ("s", KeyspaceKind::Set), ("c", KeyspaceKind::Counter)] {
         node.create_keyspace(name, kind).expect("the name is free");
     }
@@ -146,7 +146,7 @@ fn a_delete_removes_a_value_that_has_expired_by_this_clock() {
 
 #[test]
 fn a_keyspace_is_not_scanned_between_its_deadlines() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     for _ in 0..2 {
         node.commit(with_ttl(put_of("l/k", "v"), "l/k", Some(60_000))).expect("it is writable");
         node.run_ms(20_000);
@@ -164,7 +164,7 @@ fn a_keyspace_is_not_scanned_between_its_deadlines() {
 
 #[test]
 fn the_sweep_waits_for_the_slowest_clock() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.nodes[1].commit(with_ttl(put_of("l/k", "v"), "l/k", Some(40_000))).expect("it is writable");
     cluster.nodes[0].now.wall_ms += 1_800_000;
     cluster.live_ms(30_000);
@@ -177,7 +177,7 @@ fn the_sweep_waits_for_the_slowest_clock() {
 
 #[test]
 fn the_sweep_waits_for_an_absent_member_during_the_grace_period() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.nodes[0].commit(with_ttl(put_of("l/k", "v"), "l/k", Some(5_000))).expect("it is writable");
     cluster.live_ms(1_000);
     cluster.part(&[0]);

@@ -1,17 +1,13 @@
 //! Routed calls and what is built on them: barriers, write concern, confirmation and the upgrade gate.
 
-use polyarch_protocol::admin::{Command, Release};
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::call::{Call, CallBody};
-use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, WriteConcern};
+use polyarch_protocol::commit::{Check, Commit, Condition, WriteConcern};
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::peer::PeerVersion;
-use polyarch_protocol::range::RoutingPolicy;
-use polyarch_protocol::sequence::Sequence;
-use polyarch_protocol::{Durability, Event, Input, Level};
+use polyarch_protocol::{Durability, Event, Input};
 
-use crate::support::{Cluster, Node, TIMEOUT_MS, move_of, pin, put_of, with_ttl};
+use crate::support::{Cluster, Node, TIMEOUT_MS, put_of};
 
 const BARRIER: Command = Command::Barrier { keyspace: None };
 
@@ -27,7 +23,7 @@ fn confirm(without: &[u32]) -> Command {
 
 #[test]
 fn a_barrier_crosses_a_ring_of_six_also_with_one_link_lost() {
-    let mut cluster = Cluster::upgraded(6);
+    let mut cluster = Cluster::connected(6);
     cluster.nodes[0].set_topology("ring").expect("it is writable");
     cluster.live_ms(20_000);
     assert_eq!(cluster.links_up(), 6);
@@ -47,7 +43,7 @@ fn a_barrier_crosses_a_ring_of_six_also_with_one_link_lost() {
 
 #[test]
 fn a_call_without_hops_left_is_dropped() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.unlink_between(0, 1);
     let link = cluster.link(0, 1);
     for (hops_left, expected) in [(0, (0, 1)), (1, (1, 0))] {
@@ -61,7 +57,7 @@ fn a_call_without_hops_left_is_dropped() {
 
 #[test]
 fn a_concern_that_is_not_met_names_the_holders_and_the_write_stands() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.part(&[2]);
     let node = &mut cluster.nodes[0];
     let applied = node.applied();
@@ -87,7 +83,7 @@ fn a_concern_that_is_not_met_names_the_holders_and_the_write_stands() {
 #[test]
 fn a_stop_or_a_storage_failure_responds_to_every_waiting_request() {
     for stops in [true, false] {
-        let mut cluster = Cluster::upgraded(2);
+        let mut cluster = Cluster::connected(2);
         cluster.part(&[0]);
         let node = &mut cluster.nodes[0];
         let write = node.ask_commit(concerned(WriteConcern::All));
@@ -111,7 +107,7 @@ fn a_stop_or_a_storage_failure_responds_to_every_waiting_request() {
 
 #[test]
 fn concerns_and_conditions_wait_for_the_disk_with_interval_durability() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     for at in 0..2 {
         cluster.nodes[at].config.durability = Durability::Interval;
         cluster.crash(at);
@@ -142,7 +138,7 @@ fn concerns_and_conditions_wait_for_the_disk_with_interval_durability() {
 
 #[test]
 fn confirmation_waits_for_every_member_and_its_alarm_ends_by_itself() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.part(&[2]);
     assert_eq!(cluster.command(0, confirm(&[])), Err(Refusal::Unconfirmed { server_id: 1, missing: vec![3] }));
     assert!(cluster.nodes[0].alarms().contains(&"unconfirmed"));
@@ -155,7 +151,7 @@ fn confirmation_waits_for_every_member_and_its_alarm_ends_by_itself() {
 
 #[test]
 fn a_member_is_excused_for_one_process() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.part(&[2]);
     for id in [1, 9] {
         assert_eq!(cluster.command(0, confirm(&[id])), Err(Refusal::UnknownMember(id)));
@@ -173,7 +169,7 @@ fn a_member_is_excused_for_one_process() {
 
 #[test]
 fn a_node_with_configured_peers_and_no_other_member_is_not_confirmed() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.config.coordination.has_peers = true;
     node.restart();
     let request = node.ask_command(confirm(&[]));
@@ -193,104 +189,10 @@ fn revoke(key: u8, holder: &str) -> Command {
 #[test]
 fn a_key_is_revoked_once_and_its_holder_is_printable() {
     let mut node = Node::founded(1);
-    node.command(Command::FinishUpgrade).expect("it is the only member");
     let is_written = [revoke(1, "polyarch://c/client/a"), revoke(1, ""), revoke(2, "")]
         .map(|command| node.command(command).expect("it is valid").dot.is_some());
     assert_eq!(is_written, [true, false, true]);
     for holder in ["a\x1b[2J", &"a".repeat(161)] {
         assert!(matches!(node.command(revoke(3, holder)), Err(Refusal::Malformed(_))));
     }
-}
-
-#[test]
-fn gated_features_are_rejected_until_the_upgrade_is_finished() {
-    let (mut node, keyspace) = (Node::founded(1), || "l".to_owned());
-    let commands = [
-        Command::Drop { keyspace: keyspace() },
-        Command::Truncate { keyspace: keyspace() },
-        Command::Alter { keyspace: keyspace(), kind: KeyspaceKind::Mv, is_dry_run: false },
-        Command::Quiesce { keyspace: None, for_ms: 1 },
-        Command::Release(Release::All),
-        BARRIER,
-        confirm(&[]),
-        pin("l", 1),
-        Command::Pin { keyspace: keyspace(), to: None },
-        move_of("l", "a-m", 1, false),
-        move_of("l", "a-m", 1, true),
-        Command::SetRanges { keyspace: keyspace(), ranges: Vec::new() },
-        Command::SetPolicy { keyspace: keyspace(), policy: RoutingPolicy::Refuse },
-        Command::SkipIds { keyspace: keyspace(), count: 1 },
-        revoke(1, ""),
-        Command::Create { name: "s".into(), kind: KeyspaceKind::Lww, sequence: Sequence { increment: 1, span: 9 } },
-    ];
-    let mut keyed = put_of("l/k", "v");
-    keyed.idempotency = Some(Idempotency { key: u128::from(node.now.wall_ms) << 80, home: Some(1), is_retry: false });
-    for is_snowflake in [false, true] {
-        assert!(matches!(node.ids("l", is_snowflake, 1), Err(Refusal::UpgradeNotFinished { .. })));
-    }
-    let commits = [keyed, concerned(WriteConcern::All), with_ttl(put_of("l/k", "v"), "l/k", Some(1))];
-    let (commands, commits) = (commands.map(|one| node.command(one)), commits.map(|one| node.commit(one)));
-    for result in commands.into_iter().chain(commits) {
-        assert!(result.expect_err("it is gated").to_string().contains("`polyarch upgrade finish`"));
-    }
-    node.command(Command::Rename { keyspace: keyspace(), name: "n".into() }).expect("older releases follow a rename");
-    assert!(node.command(Command::FinishUpgrade).expect("it is the only member").dot.is_some());
-    assert_eq!(node.command(Command::FinishUpgrade).map(|written| written.dot), Ok(None));
-}
-
-#[test]
-fn an_older_member_prevents_the_upgrade_and_gets_no_link_after_it() {
-    [
-        PeerVersion::V1,
-        PeerVersion::V2,
-        PeerVersion::V3,
-        PeerVersion::V4,
-        PeerVersion::V5,
-        PeerVersion::V6,
-        PeerVersion::V7,
-        PeerVersion::V8,
-    ]
-    .into_iter()
-    .for_each(check_older_member);
-}
-
-#[test]
-fn a_cluster_of_level_4_keeps_its_features_and_its_members_of_0_4_until_the_upgrade_is_finished() {
-    let mut cluster = Cluster::of(3);
-    cluster.older_version = PeerVersion::V4;
-    cluster.older.insert(2);
-    cluster.heal();
-    cluster.nodes[0].handle(Input::RaiseLevel(Level::V4));
-    cluster.heal();
-    let limit = Command::SetSizeLimit { keyspace: "redis-0".into(), bytes: Some(1 << 20) };
-    cluster.command(1, limit).expect("level 4 has size limits");
-    assert_eq!(cluster.command(0, Command::FinishUpgrade), Err(Refusal::MembersMissing { missing: vec![3] }));
-    assert_eq!(cluster.links_up(), 3);
-
-    cluster.older.clear();
-    cluster.crash(2);
-    cluster.heal();
-    cluster.command(0, Command::FinishUpgrade).expect("all members are current");
-    cluster.nodes[0].handle(Input::RaiseLevel(Level::V4));
-    cluster.heal();
-    for node in &cluster.nodes {
-        assert_eq!(node.replica.catalog().schema().level(), Level::NEWEST, "a level only rises");
-    }
-}
-
-fn check_older_member(version: PeerVersion) {
-    let mut cluster = Cluster::of(3);
-    cluster.older_version = version;
-    cluster.older.insert(2);
-    cluster.heal();
-    assert_eq!(cluster.command(0, Command::FinishUpgrade), Err(Refusal::MembersMissing { missing: vec![3] }));
-    assert_eq!(cluster.links_up(), 3, "no call was sent on an older link");
-    cluster.older.clear();
-    cluster.crash(2);
-    cluster.heal();
-    cluster.command(0, Command::FinishUpgrade).expect("all members are current");
-    cluster.older.insert(2);
-    cluster.crash(2);
-    cluster.heal();
-    assert_eq!(cluster.links_up(), 1);
 }

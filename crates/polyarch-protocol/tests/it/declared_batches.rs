@@ -8,7 +8,7 @@ use polyarch_protocol::edit::{Action, Edit};
 use crate::support::{Node, commit_of};
 
 fn node() -> Node {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.create_keyspace("d", KeyspaceKind::Doc).unwrap();
     for (fields, rule) in [("/items", "@list:id"), ("/tags", "@set"), ("/n", "@integer")] {
         node.command(Command::AssignRule { keyspace: "d".into(), assignment: FieldRule::new(fields, rule) }).unwrap();

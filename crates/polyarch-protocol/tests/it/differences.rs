@@ -1,10 +1,10 @@
 //! Two members with equal applied-sets and different records find the differing keys and log them.
 
 use polyarch_crdt::FieldPath;
-use polyarch_protocol::peer::{PeerMessage, PeerVersion};
+use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{Digest, Event, HeldBy, Records, Storage};
 
-use crate::support::{Cluster, Node, heartbeat};
+use crate::support::{Cluster, Node};
 
 /// The differences that a node has logged.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -173,17 +173,4 @@ fn of_many_keys_a_few_are_named_and_all_are_counted() {
     cluster.run_ms(3_000);
     let [(named, count)] = &reported(&cluster.nodes[1]).keys[..] else { panic!("one key is reported") };
     assert_eq!((named.len(), *count), (8, 10));
-}
-
-#[test]
-fn a_member_of_version_1_is_sent_nothing_that_it_cannot_read() {
-    let mut node = Node::founded(1);
-    node.link_up_of(1, 2, true, PeerVersion::V1);
-    node.hello(1, 2, 2);
-    let applied: Vec<_> = node.applied().iter().collect();
-    let mut beat = heartbeat(&applied, node.now.wall_ms);
-    beat.digest = Some(node.replica.frontier().digest.total() ^ 1);
-    node.receive(1, PeerMessage::Heartbeat(beat));
-    assert_eq!(reported(&node).mismatches, 1);
-    assert!(node.sent.iter().all(|(_, message)| message.since() == PeerVersion::V1), "{:?}", node.sent);
 }

@@ -1,7 +1,7 @@
 //! Size limits in the replica: writes between the steps of an eviction, large collections, and the alarm.
 
 use polyarch_protocol::admin::{Command, Release};
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::client::Response;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_protocol::{Input, Work};
 use polyarch_redis::Value::Integer;
@@ -31,13 +31,8 @@ fn step(node: &mut Node) {
 }
 
 #[test]
-fn a_limit_needs_a_finished_upgrade() {
-    assert!(matches!(Node::founded(1).command(limit(1_000)), Err(Refusal::UpgradeNotFinished { .. })));
-}
-
-#[test]
 fn a_key_that_is_written_after_it_was_chosen_stays() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let before = ["SET a 1", "INCR b", "HSET c f 1", "RPUSH d 1", "ZADD e 1 m", "XADD f * f 1", "SET g 1", "SADD h m"];
     for line in before.into_iter().chain(["SET unwritten 1", "SET  empty", "XADD stream * f 1", "INCR counter"]) {
         run(&mut node, line);
@@ -59,7 +54,6 @@ fn expired_keys_that_are_not_swept_yet_are_evicted_before_older_live_ones() {
     config.coordination.sweep_interval_ms = 3_600_000;
     let mut node = Node::with(config);
     node.found();
-    node.command(Command::FinishUpgrade).unwrap();
     (0..10).for_each(|key| _ = run(&mut node, &format!("SET live{key} {key:0100}")));
     node.run_ms(5_000);
     (0..100).for_each(|key| _ = run(&mut node, &format!("SET brief{key} {key:0100} PX 100")));
@@ -72,7 +66,7 @@ fn expired_keys_that_are_not_swept_yet_are_evicted_before_older_live_ones() {
 
 #[test]
 fn a_collection_is_as_recent_as_its_last_write_and_the_keys_of_one_write_are_evicted_singly() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let pairs = |prefix: &str| (0..100).map(|at| format!(" {prefix}{at} {at:0100}")).collect::<String>();
     run(&mut node, &format!("HSET hash{}", pairs("f")));
     run(&mut node, &format!("MSET{}", pairs("k")));
@@ -92,7 +86,6 @@ fn a_large_collection_is_evicted_in_batches_and_keeps_only_what_is_written_meanw
         config.limits.write_set_bytes_max = 4_096;
         let mut node = Node::with(config);
         node.found();
-        node.command(Command::FinishUpgrade).unwrap();
         (0..200).for_each(|field| _ = run(&mut node, &format!("HSET hash {field} old")));
         node.command(limit(1_000)).unwrap();
         (0..3).for_each(|_| step(&mut node));
@@ -109,7 +102,7 @@ fn a_large_collection_is_evicted_in_batches_and_keeps_only_what_is_written_meanw
 
 #[test]
 fn a_quiesced_database_evicts_nothing_and_raises_the_alarm_until_it_is_released() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     run(&mut node, "SET k v");
     node.command(Command::Quiesce { keyspace: Some("redis-0".into()), for_ms: 600_000 }).unwrap();
     node.command(limit(1)).unwrap();

@@ -13,7 +13,7 @@ use polyarch_protocol::catalog::{KeyspaceKind, SystemRecord};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor, Response};
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::Idempotency;
-use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage, PeerVersion};
+use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage};
 use polyarch_protocol::{
     ChainHash, ChainHead, Digest, IncrementFetch, KeysHeld, KeyspaceId, PeerDigest, RecordKey, Resume, Review,
     SnapshotFetch, SnapshotId, SnapshotPart, SnapshotRequest, Submission, Work, WriteSet, compress_part,
@@ -225,22 +225,20 @@ fn a_wrong_version_and_a_wrong_kind_are_different_errors() {
 fn calls_since_peer_protocol_3() {
     let calls = coordination_samples::calls();
     check(include_str!("../fixtures/call.v3.hex"), &calls, PeerMessage::encode, PeerMessage::decode);
-    assert!(calls.iter().all(|(_, call)| call.since() == PeerVersion::V3));
     assert_eq!(CALL_STREAM_HEADER, *b"C\x01");
 }
 
 #[test]
-fn only_links_of_protocol_6_carry_the_notice_of_a_sentinel() {
+fn the_notice_of_a_sentinel_keeps_its_bytes() {
     let frozen = "50010f0102030405070264620708010009";
     let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
     let fields = r#"host: "db", data_port: 7, sentinel_port: 8, serves_active_active: true, serves_certified: false"#;
     assert!(format!("{call:?}").contains(&format!("{fields}, started_ms: 9")));
-    assert_eq!(call.since(), PeerVersion::V6);
     assert_eq!(hex(&call.encode()), frozen);
 }
 
 #[test]
-fn only_links_of_protocol_6_carry_the_calls_about_scripts() {
+fn the_calls_about_scripts_keep_their_bytes() {
     for (body, shown) in [
         ("0007010175", r#"Kill { id: 7, user: Some("u") }"#),
         ("010702", "Killed(7, Killed)"),
@@ -250,43 +248,33 @@ fn only_links_of_protocol_6_carry_the_calls_about_scripts() {
         let frozen = format!("50010f010203040508{body}");
         let call = PeerMessage::decode(&unhex(&frozen)).expect("it reads");
         assert!(format!("{call:?}").contains(shown), "{call:?}");
-        assert_eq!((call.since(), hex(&call.encode())), (PeerVersion::V6, frozen));
+        assert_eq!(hex(&call.encode()), frozen);
     }
 }
 
 #[test]
-fn only_links_of_protocol_5_carry_the_notice_of_a_stall() {
+fn the_notice_of_a_stall_keeps_its_bytes() {
     let frozen = "50010f010203040505f403";
     let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
     assert!(format!("{call:?}").contains("Stalled(500)"));
-    assert_eq!(call.since(), PeerVersion::V5);
     assert_eq!(hex(&call.encode()), frozen);
 }
 
 #[test]
-fn only_links_of_protocol_5_carry_the_report_of_a_missing_script() {
+fn the_report_of_a_missing_script_keeps_its_bytes() {
     let frozen = "50010f010203040506";
     let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
     assert!(format!("{call:?}").contains("ScriptMissing"));
-    assert_eq!(call.since(), PeerVersion::V5);
     assert_eq!(hex(&call.encode()), frozen);
 }
 
 #[test]
-fn only_links_of_its_level_carry_the_barrier_of_an_upgrade() {
+fn the_barrier_of_an_upgrade_keeps_its_bytes() {
     // A call from member 1 to member 2, whose body is `Reach` with an empty set. The last byte is the report.
-    for (frozen, version) in [
-        ("50010f0102030405000003", PeerVersion::V4),
-        ("50010f0102030405000004", PeerVersion::V5),
-        ("50010f0102030405000005", PeerVersion::V6),
-        ("50010f0102030405000006", PeerVersion::V7),
-        ("50010f0102030405000007", PeerVersion::V8),
-        ("50010f0102030405000008", PeerVersion::V9),
-    ] {
-        let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
-        assert_eq!(call.since(), version);
-        assert_eq!(hex(&call.encode()), frozen);
-    }
+    let frozen = "50010f0102030405000008";
+    let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
+    assert!(format!("{call:?}").contains("NodeOfLevel9"));
+    assert_eq!(hex(&call.encode()), frozen);
 }
 
 #[test]
@@ -306,22 +294,20 @@ fn system_records_since_peer_protocol_3() {
 }
 
 #[test]
-fn requests_since_client_protocol_2() {
+fn coordination_requests() {
     let requests = coordination_samples::requests();
     check(include_str!("../fixtures/client_request.v2.hex"), &requests, ClientRequest::encode, ClientRequest::decode);
-    assert!(requests.iter().all(|(_, new)| new.request.since() == 2));
-    assert!(request_samples().iter().all(|(_, old)| old.request.since() == 1));
 }
 
 #[test]
-fn responses_since_client_protocol_2() {
+fn coordination_responses() {
     let fixture = include_str!("../fixtures/client_response.v2.hex");
     check(fixture, &coordination_samples::responses(), ClientResponse::encode, ClientResponse::decode);
 }
 
 #[test]
 fn id_marks_and_receipts() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.create_keyspace("orders", KeyspaceKind::Lww).expect("the name is free");
     let last_change = |node: &Node| {
         let change = node.last_own().changes.pop().expect("it has a change");

@@ -17,7 +17,7 @@ use crate::support::{Cluster, TIMEOUT_MS, commit_of, move_of, pin, put_of, split
 
 /// Three members. Server 2 owns keyspace `m`.
 fn pinned(policy: RoutingPolicy) -> Cluster {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.command(0, pin("m", 2)).expect("it is a member");
     cluster.command(0, Command::SetPolicy { keyspace: "m".into(), policy }).expect("it is writable");
     cluster
@@ -43,7 +43,7 @@ fn waiting(commit: Commit, wait_ms: u32) -> Submission {
 
 #[test]
 fn writes_through_every_node_of_a_ring_are_the_owners_and_do_not_conflict() {
-    let mut cluster = Cluster::upgraded(4);
+    let mut cluster = Cluster::connected(4);
     cluster.nodes[0].set_topology("ring").expect("it is writable");
     cluster.live_ms(20_000);
     assert_eq!(cluster.links_up(), 4);

@@ -43,7 +43,7 @@ proptest! {
 
 #[test]
 fn servers_take_turns_within_a_span() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.command(0, create(2, 1_000_000)).expect("the name is free");
     for (at, expected) in [(0, [1, 3]), (1, [2, 4]), (2, [1_000_001, 1_000_003]), (0, [5, 7])] {
         assert_eq!(draw(&mut cluster, at, "s", 2), Ok(expected.to_vec()));
@@ -52,7 +52,7 @@ fn servers_take_turns_within_a_span() {
 
 #[test]
 fn limits_are_errors_and_use_no_ids() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     for invalid in [create(0, 10), create(11, 10)] {
         assert!(matches!(node.command(invalid), Err(Refusal::InvalidRange(_))));
     }
@@ -69,14 +69,13 @@ fn limits_are_errors_and_use_no_ids() {
     assert_eq!(node.ids("s", false, 2), Ok(vec![1, 2]), "a truncate keeps the settings and restarts the sequence");
 
     let mut node = Node::founded(1_024);
-    node.command(Command::FinishUpgrade).expect("it is the only member");
     assert!(matches!(node.ids("l", true, 1), Err(Refusal::IdsExhausted { is_snowflake: true, .. })));
 }
 
 #[test]
 fn ids_rise_across_blocks_crashes_skips_and_a_clock_that_is_set_back() {
     for is_snowflake in [false, true] {
-        let (mut node, mut ids) = (Node::upgraded(), Vec::new());
+        let (mut node, mut ids) = (Node::founded(1), Vec::new());
         for step in 0..8 {
             match step {
                 2 | 5 => node.crash(),
@@ -92,7 +91,7 @@ fn ids_rise_across_blocks_crashes_skips_and_a_clock_that_is_set_back() {
 
 #[test]
 fn a_snowflake_id_holds_time_server_and_counter_and_waits_for_nobody() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.isolate(&[1]);
     let node = &mut cluster.nodes[1];
     let first = (node.now.wall_ms - SNOWFLAKE_EPOCH_MS) << 22 | 2 << 12;
@@ -102,7 +101,7 @@ fn a_snowflake_id_holds_time_server_and_counter_and_waits_for_nobody() {
 
 #[test]
 fn ids_are_returned_only_after_their_reservation_is_on_disk() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.config.durability = polyarch_protocol::Durability::Interval;
     node.restart();
     node.syncs = false;
@@ -114,7 +113,7 @@ fn ids_are_returned_only_after_their_reservation_is_on_disk() {
 
 #[test]
 fn an_isolated_node_issues_sequence_ids_until_it_restarts() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     draw(&mut cluster, 0, "l", 1).expect("all members are reachable");
     cluster.isolate(&[0]);
     for _ in 0..2 {
@@ -126,7 +125,7 @@ fn an_isolated_node_issues_sequence_ids_until_it_restarts() {
 
 #[test]
 fn an_image_that_is_restored_twice_repeats_no_id_with_a_write_concern() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     let images = [0, 1].map(|_| cluster.nodes[0].replica.storage().crash());
     let mut request = IdRequest::new("l".into(), 3);
     (request.concern, request.timeout_ms) = (Some(WriteConcern::Members(2)), 10 * TIMEOUT_MS);
@@ -148,7 +147,7 @@ fn an_image_that_is_restored_twice_repeats_no_id_with_a_write_concern() {
 
 #[test]
 fn a_skip_raises_the_mark_of_every_member() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.command(0, Command::SkipIds { keyspace: "l".into(), count: 10 }).expect("there are more");
     assert_eq!([0, 1].map(|at| draw(&mut cluster, at, "l", 1)), [Ok(vec![161]), Ok(vec![162])]);
 }
@@ -162,7 +161,7 @@ fn an_insert_gets_unique_ids_after_restarts_in_a_cut_and_small_ones_after_it() {
         let request = cluster.nodes[2].submit(Work::Ids(request).into());
         ids_in(cluster.response(2, request).unwrap())
     };
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     assert_eq!(for_insert(&mut cluster), [3, 19]);
     cluster.isolate(&[2]);
     let image = cluster.nodes[2].applied();
@@ -195,7 +194,7 @@ fn move_range(cluster: &mut Cluster, keyspace: &str, text: &str, to: u32) {
 
 #[test]
 fn ids_follow_the_integer_ranges_of_their_owner() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-1,000,000", 1), ("1,000,001-2,000,000", 2)]).unwrap();
     let drawn = [0, 1, 2].map(|at| draw(&mut cluster, at, "l", 2).unwrap());
     assert_eq!(drawn, [[1, 2], [1_000_001, 1_000_002], [3, 4]]);
@@ -208,7 +207,7 @@ fn ids_follow_the_integer_ranges_of_their_owner() {
 #[test]
 fn no_id_is_issued_twice_while_ranges_are_set_split_and_removed() {
     for (increment, span) in [(1, 3_000), (3, 9_000), (16, 1 << 20)] {
-        let mut cluster = Cluster::upgraded(3);
+        let mut cluster = Cluster::connected(3);
         cluster.command(0, create(increment, span)).unwrap();
         cluster.settle();
         let mut issued = BTreeSet::new();
@@ -231,7 +230,7 @@ fn no_id_is_issued_twice_while_ranges_are_set_split_and_removed() {
 
 #[test]
 fn an_owner_uses_up_its_ranges_one_after_the_other() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-3", 1), ("4-6", 2), ("7-8", 1)]).unwrap();
     assert_eq!([3, 2].map(|count| draw(&mut cluster, 0, "l", count)), [Ok(vec![1, 2, 3]), Ok(vec![7, 8])]);
     assert!(matches!(draw(&mut cluster, 0, "l", 1), Err(Refusal::IdsExhausted { server_id: 1, .. })));
@@ -239,7 +238,7 @@ fn an_owner_uses_up_its_ranges_one_after_the_other() {
 
 #[test]
 fn the_ids_after_an_unpin_wait_for_the_earlier_owner() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     set_ranges(&mut cluster, "l", KeyOrder::Integer, &[("1-1000", 1), ("1001-", 2)]).unwrap();
     cluster.command(0, Command::SkipIds { keyspace: "l".into(), count: 5_000 }).unwrap();
     cluster.settle();
@@ -251,7 +250,7 @@ fn the_ids_after_an_unpin_wait_for_the_earlier_owner() {
 
 #[test]
 fn only_an_empty_keyspace_changes_from_byte_ranges_to_integers() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     set_ranges(&mut cluster, "m", KeyOrder::Bytes, &[("a-z", 1)]).unwrap();
     cluster.commit(0, put_of("m/p", "v")).unwrap();
     assert!(set_ranges(&mut cluster, "m", KeyOrder::Integer, &[("1-100", 1)]).is_err());

@@ -55,7 +55,7 @@ pub(crate) fn set_field(path: &str, value: Option<&Value>) -> Commit {
 }
 
 fn with_documents() -> Node {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.create_keyspace("d", KeyspaceKind::Doc).unwrap();
     node
 }
@@ -90,7 +90,7 @@ fn long_remnants_share_the_marker_of_their_parent() {
 
 #[test]
 fn a_long_redis_key_is_rejected_even_if_only_its_deadline_would_remain() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let key = "k".repeat(wire::KEY_BYTES_MAX);
     let lines = [vec!["SET", &key, "1", "EX", "100"], vec!["DEL", &key]];
     let invocation = |line: Vec<&str>| Invocation::new(line.into_iter().map(str::to_owned)).unwrap();
@@ -101,7 +101,7 @@ fn a_long_redis_key_is_rejected_even_if_only_its_deadline_would_remain() {
 
 #[test]
 fn the_receipts_of_a_read_that_two_nodes_saved_are_swept() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.nodes[0].create_keyspace("d", KeyspaceKind::Doc).unwrap();
     cluster.settle();
     let edits = vec![FieldEdit { path: "/a".into(), put: Some("1".into()) }, Directive::Read(ReadId::new(1, 7)).into()];
@@ -203,7 +203,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn start(route: Route, has_forms: bool, has_history: bool) -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     if route == Route::Certified {
         cluster.command(1, Command::SetVoters { voters: vec![2], is_new_group: false }).unwrap();
     }

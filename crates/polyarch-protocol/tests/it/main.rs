@@ -4,8 +4,6 @@
 mod coordination_samples;
 #[path = "../support/messages.rs"]
 mod messages;
-#[path = "../support/released_decoder.rs"]
-mod released_decoder;
 #[path = "../support/samples.rs"]
 mod samples;
 #[path = "../support/mod.rs"]
@@ -26,6 +24,7 @@ mod differences;
 mod disk_full;
 mod eviction;
 mod feeds;
+mod floor;
 mod formats;
 mod forwarding;
 mod hostile_bytes;

@@ -32,7 +32,7 @@ fn losses(node: &Node) -> usize {
 }
 
 fn after(earlier: &str, later: &str) -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.nodes[0].create_keyspace("d", KeyspaceKind::Doc).unwrap();
     merge(&mut cluster.nodes[0], "set /a=max");
     cluster.heal();
@@ -113,7 +113,7 @@ fn two_versions_of_a_program_require_only_what_both_write() {
     for (first, second, is_cut) in
         [(old, new_program as fn(&mut Node), true), (new_program, old, true), (old, new_program, false)]
     {
-        let mut cluster = Cluster::upgraded(2);
+        let mut cluster = Cluster::connected(2);
         cluster.part(&[0]);
         first(&mut cluster.nodes[0]);
         cluster.run_ms(100);
@@ -132,7 +132,7 @@ fn two_versions_of_a_program_require_only_what_both_write() {
 
 #[test]
 fn nothing_is_required_of_a_program_without_a_model_that_created_the_keyspace_too() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.part(&[0]);
     cluster.nodes[0].create_keyspace("d", KeyspaceKind::Doc).unwrap();
     new_program(&mut cluster.nodes[1]);
@@ -143,7 +143,7 @@ fn nothing_is_required_of_a_program_without_a_model_that_created_the_keyspace_to
 
 #[test]
 fn a_field_that_an_operator_has_released_stays_optional_also_after_a_truncation() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     new_program(&mut node);
     node.command(Command::Require { keyspace: "d".to_owned(), members: vec!["/name".to_owned()] }).unwrap();
     let before = schema(&node);
@@ -155,7 +155,7 @@ fn a_field_that_an_operator_has_released_stays_optional_also_after_a_truncation(
 
 #[test]
 fn a_truncation_does_not_make_the_fields_of_a_model_binding_for_another() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.part(&[0]);
     old_program(&mut cluster.nodes[0]);
     new_program(&mut cluster.nodes[1]);
@@ -168,7 +168,7 @@ fn a_truncation_does_not_make_the_fields_of_a_model_binding_for_another() {
 
 #[test]
 fn an_added_pattern_does_not_hide_a_wanted_rule() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     ensure(&mut node, &[], &[], "**=lww");
     ensure(&mut node, &[], &[], "/a/x=lww /a/*=max");
     assert_eq!(FieldRules::from(schema(&node).fields), rules("/a/x=lww /a/*=max **=lww"));

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 use polyarch_protocol::catalog::MemberChange;
-use polyarch_protocol::peer::{PeerMessage, PeerVersion};
-use polyarch_protocol::{BasedSet, Event, MemberProgress};
+use polyarch_protocol::peer::PeerMessage;
+use polyarch_protocol::{BasedSet, MemberProgress};
 
 use crate::support::{Cluster, Node};
 
@@ -169,42 +169,6 @@ fn the_progress_of_a_linked_member_comes_from_its_heartbeat() {
 }
 
 #[test]
-fn messages_on_links_of_version_1_are_unchanged() {
-    let mut cluster = line(3);
-    cluster.unlink_all();
-    cluster.older.insert(1);
-    cluster.nodes.iter_mut().for_each(Node::forget);
-    cluster.link(0, 1);
-    cluster.link(1, 2);
-    cluster.nodes[2].put("k", "1").expect("it is writable");
-    cluster.run_ms(20_000);
-    cluster.assert_equal();
-    assert_eq!(cluster.nodes.iter().map(progress_sent).sum::<usize>(), 0);
-    assert!(!cluster.nodes[0].replica.all_members_have(&cluster.nodes[0].applied()), "nobody told it of node 3");
-    assert!(cluster.nodes[1].replica.all_members_have(&cluster.nodes[1].applied()), "it has links to all");
-    // It is upgraded.
-    cluster.unlink_all();
-    cluster.older.clear();
-    cluster.link(0, 1);
-    cluster.link(1, 2);
-    cluster.run_ms(11_000);
-    assert!(cluster.nodes[0].replica.all_members_have(&cluster.nodes[0].applied()));
-}
-
-#[test]
-fn a_message_that_a_link_did_not_negotiate_closes_it() {
-    let mut cluster = Cluster::of(2);
-    let node = &mut cluster.nodes[0];
-    node.link_up_of(100, 2, false, PeerVersion::V1);
-    node.hello(100, 2, 2);
-    let closed = node.closed.len();
-    node.receive(100, PeerMessage::Progress(vec![entry(2, 900, &far(9))]));
-    assert_eq!(node.closed.len(), closed + 1);
-    assert_eq!(node.count(|e| matches!(e, Event::Unreadable { server_id: 2, .. })), 1);
-    assert_ne!(applied_of(node, 2), Some(far(9)));
-}
-
-#[test]
 fn invalid_progress_closes_the_link_and_is_ignored() {
     let many: AppliedSet =
         (0..=MemberProgress::ORIGINS_MAX as u32).map(|epoch| Dot::new(Origin::new(9, epoch + 1), 1)).collect();
@@ -221,7 +185,7 @@ fn invalid_progress_closes_the_link_and_is_ignored() {
 
 #[test]
 fn a_restarted_member_knows_whether_it_has_caught_up() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     let state = |cluster: &Cluster| {
         let replica = &cluster.nodes[2].replica;
         (replica.is_missing_a_member(), replica.is_behind_a_member())

@@ -84,7 +84,7 @@ proptest! {
 
     #[test]
     fn a_move_changes_the_owner_of_exactly_its_keys(moves in vec((0..12_u64, 0..12_u64, 1..=2_u32), 1..12)) {
-        let mut node = Cluster::upgraded(2).nodes.remove(0);
+        let mut node = Cluster::connected(2).nodes.remove(0);
         let mut owners = [Owner::Anyone; 13];
         for (one, other, to) in moves {
             let (first, last) = (one.min(other), one.max(other));
@@ -102,7 +102,7 @@ proptest! {
 
 #[test]
 fn setting_ranges_replaces_the_map_and_other_keys_have_no_owner() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     let node = &mut cluster.nodes[0];
     let ranges = set(Integer, &[("21-30", 2), ("1-10", 1), ("11-20", 1)]);
     assert!(node.command(ranges.clone()).expect("it is valid").dot.is_some());
@@ -123,7 +123,7 @@ fn setting_ranges_replaces_the_map_and_other_keys_have_no_owner() {
 
 #[test]
 fn invalid_ranges_are_rejected_with_their_cause() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     assert_eq!(problem(&mut node, set(Integer, &[("10-20", 1), ("1-10", 1)])), "the ranges 1-10=1 and 10-20=1 overlap");
     assert_eq!(problem(&mut node, set(Bytes, &[("a-m", 1), ("mango-z", 1)])), "the ranges a-m=1 and mango-z=1 overlap");
     assert_eq!(problem(&mut node, set(Bytes, &[("a-", 1), ("x-y", 1)])), "the ranges a-=1 and x-y=1 overlap");
@@ -141,7 +141,7 @@ fn invalid_ranges_are_rejected_with_their_cause() {
 
 #[test]
 fn the_present_owner_writes_a_move_after_its_data() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.command(0, set(Bytes, &[("a-m", 2), ("n-z", 1)])).expect("it is valid");
     let data = cluster.nodes[1].put("l/c", "v").expect("it is the owner").dot.expect("it is a write");
     let request = cluster.nodes[0].ask_command(move_of("l", "c-d", 3, false));
@@ -158,7 +158,7 @@ fn the_present_owner_writes_a_move_after_its_data() {
 
 #[test]
 fn concurrent_moves_of_different_ranges_both_hold() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.command(0, set(Bytes, &[("-m", 1), ("n-", 2)])).expect("it is valid");
     cluster.isolate(&[0]);
     let unforced = cluster.command(0, move_of("l", "g-m", 2, false));
@@ -180,7 +180,7 @@ fn of_concurrent_settings_the_later_wins_with_an_alarm_until_it_is_set_again() {
         (set(Bytes, &[("a-m", 1)]), set(Integer, &[("1-9", 2)])),
         (policy(RoutingPolicy::Refuse), policy(RoutingPolicy::Prefer)),
     ] {
-        let mut cluster = Cluster::upgraded(2);
+        let mut cluster = Cluster::connected(2);
         cluster.isolate(&[0]);
         cluster.command(0, earlier).expect("it is valid");
         cluster.run_ms(100);
@@ -197,7 +197,7 @@ fn of_concurrent_settings_the_later_wins_with_an_alarm_until_it_is_set_again() {
 
 #[test]
 fn an_owner_is_drained_only_after_its_ranges_have_moved() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.command(0, pin("l", 2)).expect("it is a member");
     let node = &mut cluster.nodes[0];
     assert!(node.change_member(2, MemberChange::Drain).expect_err("it is an owner").to_string().contains("owns key"));
@@ -208,7 +208,7 @@ fn an_owner_is_drained_only_after_its_ranges_have_moved() {
 
 #[test]
 fn a_truncate_keeps_the_ranges_and_a_drop_removes_them() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.command(set(Integer, &[("1-9", 1)])).expect("it is valid");
     node.command(Command::SetPolicy { keyspace: "l".into(), policy: RoutingPolicy::Refuse }).expect("it is valid");
     let before = node.ranges("l");
@@ -222,7 +222,7 @@ fn a_truncate_keeps_the_ranges_and_a_drop_removes_them() {
 
 /// Two members with the map `1-2000=1`, after each has made one change without the other.
 fn changed_concurrently(one: Command, other: Command) -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.command(0, set(Integer, &[("1-2000", 1)])).expect("it is valid");
     cluster.isolate(&[0]);
     cluster.command(0, one).expect("it is valid");

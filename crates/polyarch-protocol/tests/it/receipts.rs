@@ -16,14 +16,14 @@ const SAMPLED_MS: u64 = 31_000;
 
 /// Three members with a counter keyspace `c`.
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.nodes[0].create_keyspace("c", KeyspaceKind::Counter).expect("the name is free");
     cluster.settle();
     cluster
 }
 
 fn single() -> Node {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.create_keyspace("c", KeyspaceKind::Counter).expect("the name is free");
     node
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, Written};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
-use polyarch_protocol::{Durability, Input, Level, Work, admin};
+use polyarch_protocol::{Durability, Work, admin};
 use polyarch_redis::Reply::{Done, Integer};
 use polyarch_redis::{
     Command, ExpireIf, Expiry, HASH, Invocation, KeyFilter, Operation, Part, Reply, SET, SetOperator, Value,
@@ -76,7 +76,6 @@ fn with_large_set() -> Node {
     config.limits.write_set_bytes_max = 4_096;
     let mut node = Node::with(config);
     node.found();
-    node.command(admin::Command::FinishUpgrade).expect("it is the only member");
     // The sweeper must not do the work of the commands.
     node.scans = false;
     (0..40).for_each(|at| _ = run(&mut node, [add("big", at * 20..at * 20 + 20)]));
@@ -123,7 +122,7 @@ fn a_flush_reads_deleted_counters_in_batches() {
 
 #[test]
 fn own_changes_large_values_and_patterns_count_towards_the_time_limit_of_a_transaction() {
-    let (mut node, long) = (Node::upgraded(), "a".repeat(1 << 20));
+    let (mut node, long) = (Node::founded(1), "a".repeat(1 << 20));
     run(&mut node, [set("k", &long), set(&long[..4_000], "v")]);
     // Each reading of the clock takes a millisecond.
     let readings = AtomicU64::new(0);
@@ -142,7 +141,7 @@ fn own_changes_large_values_and_patterns_count_towards_the_time_limit_of_a_trans
 #[test]
 fn repeated_and_absent_sets_do_not_multiply_the_work() {
     use SetOperator::{Difference, Intersection, Union};
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     run(&mut node, [add("s", 0..500)]);
     for (other, sizes) in [("s", [500, 500, 0]), ("absent", [500, 0, 500])] {
         let keys = [vec![Bytes::from("s")], vec![other.into(); 1_000]].concat();
@@ -153,7 +152,7 @@ fn repeated_and_absent_sets_do_not_multiply_the_work() {
 
 #[test]
 fn a_watch_is_aborted_by_writes_of_peers_and_by_expiry() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     let mut is_aborted_by = |of_peer: &[Command], wait_ms| {
         call(&mut cluster.nodes[0], Mode::Watch, [on("k", Operation::Type)]).expect("it has no owner");
         of_peer.iter().for_each(|command| _ = run(&mut cluster.nodes[1], [command.clone()]));
@@ -174,7 +173,7 @@ fn a_watch_is_aborted_by_writes_of_peers_and_by_expiry() {
 
 #[test]
 fn a_watch_is_aborted_if_a_delete_uncovers_a_key_that_a_deadline_hid() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     let exists = |node: &mut Node| run(node, [Command::Exists(vec!["k".into()])]) == [Integer(1)];
     cluster.isolate(&[0]);
     run(&mut cluster.nodes[0], [add("k", 0..1)]);
@@ -194,7 +193,7 @@ fn a_watch_is_aborted_if_a_delete_uncovers_a_key_that_a_deadline_hid() {
 
 #[test]
 fn forwarded_commands_get_their_own_replies() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");
     cluster.command(0, pin("redis-0", 2)).expect("it is a member");
     let lock = || Command::SetManyIfAbsent(vec![("lock".into(), "v".into())]);
@@ -225,7 +224,7 @@ fn argument_lists(mode: Mode, lines: &[&'static str]) -> Commands {
 
 /// Three members. Server 2 owns database 0, and is confirmed.
 fn with_owner() -> Cluster {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");
     cluster.command(0, pin("redis-0", 2)).expect("it is a member");
     cluster.command(1, admin::Command::Confirm { without: Vec::new() }).expect("all members are reachable");
@@ -292,19 +291,16 @@ fn an_owner_syncs_before_a_reply_that_depends_on_data() {
 }
 
 #[test]
-fn an_abbreviated_member_needs_level_5_and_is_limited_like_a_value() {
+fn an_abbreviated_member_is_limited_like_a_value() {
     let mut config = config(1, 1);
     config.limits.value_bytes_max = 40_000;
     let mut node = Node::with(config);
     node.found();
-    node.handle(Input::RaiseLevel(Level::V4));
     let add = |node: &mut Node, len| {
         let command = on("k", Operation::AddMembers(vec![vec![b'm'; len].into()]));
         call(node, Mode::Single, [command]).map(|result| result.replies)
     };
     assert_eq!(add(&mut node, 32_765), Ok(vec![Integer(1)]));
-    assert!(matches!(add(&mut node, 32_766), Err(Refusal::UpgradeNotFinished { .. })));
-    node.command(admin::Command::FinishUpgrade).expect("it is the only member");
     assert_eq!(add(&mut node, 32_765), Ok(vec![Integer(0)]));
     assert_eq!(add(&mut node, 32_766), Ok(vec![Integer(1)]));
     assert_eq!(add(&mut node, 40_000), Ok(vec![Integer(1)]));
@@ -313,7 +309,7 @@ fn an_abbreviated_member_needs_level_5_and_is_limited_like_a_value() {
 
 #[test]
 fn forwarded_argument_lists_get_their_values() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");
     cluster.command(0, pin("redis-0", 2)).expect("it is a member");
     let commands = argument_lists(Mode::Transaction, &["SET k v", "MGET k absent", "SET k v NO", "SCAN 0"]);
@@ -327,11 +323,8 @@ fn forwarded_argument_lists_get_their_values() {
 }
 
 #[test]
-fn object_is_forwarded_only_when_every_member_can_decode_it() {
-    let mut cluster = Cluster::of(2);
-    cluster.heal();
-    cluster.nodes[0].handle(Input::RaiseLevel(Level::V4));
-    cluster.heal();
+fn object_is_forwarded() {
+    let mut cluster = Cluster::connected(2);
     cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");
     cluster.command(0, pin("redis-0", 2)).expect("it is a member");
     let send = |cluster: &mut Cluster| {
@@ -340,8 +333,6 @@ fn object_is_forwarded_only_when_every_member_can_decode_it() {
         cluster.run_ms(2_000);
         result(&mut cluster.nodes[0], request).map(|result| result.values)
     };
-    assert!(matches!(send(&mut cluster), Err(Refusal::UpgradeNotFinished { feature }) if feature.contains("OBJECT")));
-    cluster.command(0, admin::Command::FinishUpgrade).expect("all members are current");
     assert_eq!(send(&mut cluster), Ok(vec![Value::OK, Value::bulk("int")]));
 }
 
@@ -368,17 +359,8 @@ fn argument_lists_and_their_values_have_frozen_bytes() {
 }
 
 #[test]
-fn only_reads_work_before_the_upgrade_is_finished() {
-    let mut node = Node::founded(1);
-    assert!(matches!(call(&mut node, Mode::Single, [set("k", "v")]), Err(Refusal::UpgradeNotFinished { .. })));
-    let creation = node.command(admin::Command::CreateDatabase(DatabaseId::default()));
-    assert!(matches!(creation, Err(Refusal::UpgradeNotFinished { .. })));
-    assert_eq!(run(&mut node, [on("k", Operation::Get)]), [Reply::Value(None)]);
-}
-
-#[test]
 fn the_sweeper_keeps_what_an_unreachable_member_may_extend_or_increment() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     run(&mut cluster.nodes[1], [add("session", 0..2), expire("session", 5_000), increment("n")]);
     cluster.run_ms(1_000);
     cluster.isolate(&[1]);
@@ -401,7 +383,7 @@ fn pages_scanned(cluster: &mut Cluster) -> usize {
 
 #[test]
 fn a_database_is_scanned_only_if_it_can_have_garbage() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     run(&mut cluster.nodes[1], [set("a", "v"), add("set", 0..2)]);
     assert_eq!(pages_scanned(&mut cluster), 1);
     run(&mut cluster.nodes[1], [set("a", "w"), set("b", "v"), add("set", 2..4)]);
@@ -419,7 +401,7 @@ fn a_database_is_scanned_only_if_it_can_have_garbage() {
 
 #[test]
 fn a_deadline_that_arrives_in_a_snapshot_is_swept() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     run(&mut cluster.nodes[1], [set("expiring", "v"), set("other", "v")]);
     assert_eq!(pages_scanned(&mut cluster), 1);
     cluster.isolate(&[1]);
@@ -433,7 +415,7 @@ fn a_deadline_that_arrives_in_a_snapshot_is_swept() {
 
 #[test]
 fn only_different_values_and_types_reach_the_ledger() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.isolate(&[1]);
     for (node, (own, mixed)) in cluster.nodes.iter_mut().zip([("a", set("mixed", "v")), ("b", add("mixed", 0..1))]) {
         let field = on("hash", Operation::SetFields(vec![(own.into(), "v".into())]));
@@ -449,7 +431,7 @@ fn only_different_values_and_types_reach_the_ledger() {
 
 /// One of each kind of stored value, after its record key and its path.
 pub(crate) fn stored_samples() -> Vec<(&'static str, Vec<u8>)> {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let field = || vec![on("h\0", Operation::SetFields(vec![("f".into(), "v".into())]))];
     let steps = [
         ("string", Part::Value, vec![set("k", "v")]),

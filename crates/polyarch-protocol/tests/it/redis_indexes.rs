@@ -2,7 +2,7 @@
 
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
-use polyarch_protocol::{INDEX_BYTES_DEFAULT, Input, RequestTag, Work, admin};
+use polyarch_protocol::{INDEX_BYTES_DEFAULT, Input, RequestTag, Work};
 use polyarch_redis::Value::Integer;
 use polyarch_redis::{Invocation, Value};
 
@@ -46,7 +46,6 @@ fn with_large_list() -> Node {
     config.limits.write_set_bytes_max = 4_096;
     let mut node = Node::with(config);
     node.found();
-    node.command(admin::Command::FinishUpgrade).unwrap();
     node.scans = false;
     (0..200).for_each(|number| _ = run(&mut node, &format!("RPUSH big {number}")).unwrap());
     node
@@ -82,7 +81,7 @@ fn a_move_into_a_large_expired_list_moves_one_element() {
 
 #[test]
 fn a_watched_transaction_waits_for_a_large_index_and_runs_once() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.scans = false;
     (0..10).for_each(|_| _ = run(&mut node, &format!("RPUSH big{}", " v".repeat(4_000))).unwrap());
     node.replica.limit_indexes(INDEX_BYTES_DEFAULT);
@@ -92,7 +91,7 @@ fn a_watched_transaction_waits_for_a_large_index_and_runs_once() {
 
 #[test]
 fn staged_records_are_not_read_after_the_storage_has_failed() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     send(&mut node, Mode::Single, "RPUSH k v");
     node.replica.handle(Input::StorageFailed("the disk is gone".to_owned()), node.now);
     assert!(matches!(run(&mut node, "LLEN k"), Err(Refusal::WritesStopped(_))));

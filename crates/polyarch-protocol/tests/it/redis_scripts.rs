@@ -60,7 +60,7 @@ fn run(node: &mut Node, invocation: Invocation) -> Result<Vec<Value>, Refusal> {
 
 /// Runs a script on a list that has no index yet.
 fn after_slow_runs(count: u32) -> Result<Vec<Value>, Refusal> {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.scans = false;
     let push = ["rpush", "big"].into_iter().chain(["v"; 2_000]);
     run(&mut node, Invocation::new(push).unwrap()).unwrap();

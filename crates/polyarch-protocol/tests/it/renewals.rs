@@ -14,7 +14,7 @@ use crate::support::{Cluster, Node, commit_of, put_of, with_ttl};
 use crate::watch::{present, watch};
 
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.nodes[0].create_keyspace("d", KeyspaceKind::Doc).unwrap();
     redis(&mut cluster.nodes[0], "SET first 1");
     cluster.settle();

@@ -22,7 +22,7 @@ fn restriction(is_pending: bool) -> Command {
 
 /// Two hubs, and a shop that was converted.
 fn chain() -> Cluster {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.command(0, restriction(false)).unwrap();
     cluster.live_ms(3_000);
     cluster
@@ -36,7 +36,7 @@ proptest! {
         messages in vec(peer_message(), 1..20),
         write_sets in vec(write_set(), 1..3),
     ) {
-        let mut hub = Node::upgraded();
+        let mut hub = Node::founded(1);
         hub.meet(2, 2);
         hub.replica.note_restricted(SHOP, vec!["shop".into()]);
         hub.meet(3, SHOP);
@@ -58,7 +58,7 @@ proptest! {
 
 #[test]
 fn a_converted_site_sends_its_earlier_writes_and_then_only_follows() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.stalled.insert(2);
     cluster.nodes[2].put("sale", "sold").unwrap();
     cluster.command(0, restriction(true)).unwrap();
@@ -100,7 +100,7 @@ fn a_removed_site_loses_its_links_until_it_rejoins() {
 
 #[test]
 fn a_hub_and_an_owner_cannot_be_restricted() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.nodes[0].set_topology("star:1,3").unwrap();
     assert!(cluster.command(0, restriction(false)).unwrap_err().to_string().contains("it is a hub"));
     cluster.nodes[0].set_topology("star:1").unwrap();

@@ -99,7 +99,7 @@ fn a_write_to_an_lww_key_during_a_review_is_not_replaced_by_the_resolution() {
 #[test]
 fn the_resolution_of_a_field_expires_only_if_all_its_values_did() {
     for (ttl_ms, remaining) in [(None, 1), (Some(MINUTE_MS), 0)] {
-        let mut cluster = Cluster::upgraded(2);
+        let mut cluster = Cluster::connected(2);
         cluster.nodes[0].create_keyspace("d", KeyspaceKind::Doc).unwrap();
         cluster.settle();
         cluster.isolate(&[1]);

@@ -39,7 +39,7 @@ fn records(node: &Node, id: KeyspaceId) -> usize {
 
 /// Two members that cannot reach each other.
 fn parted() -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.part(&[0]);
     cluster
 }
@@ -54,7 +54,7 @@ fn rename_alone(cluster: &mut Cluster, at: usize, keyspace: &str, name: &str) {
 
 #[test]
 fn an_invalid_schema_change_is_rejected_and_writes_nothing() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let before = node.applied();
     for command in [drop_of("x"), truncate("x"), rename("x", "y"), alter("x", Mv, true), quiesce(Some("x"))] {
         assert_eq!(node.command(command), Err(Refusal::UnknownKeyspace("x".into())));
@@ -83,7 +83,7 @@ fn no_reserved_keyspace_parses_as_an_id() {
 
 #[test]
 fn a_derived_id_is_frozen() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     for generation in 0..2 {
         node.create_keyspace("orders", Mv).expect("the name is free");
         let hash = blake3::hash(format!("orders/mv/{generation}").as_bytes());
@@ -95,7 +95,7 @@ fn a_derived_id_is_frozen() {
 
 #[test]
 fn a_quiesce_ends_at_its_release_or_its_time_limit() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.command(quiesce(Some("l"))).expect("it exists");
     node.run_ms(1_000);
     node.restart();
@@ -120,7 +120,7 @@ fn a_quiesce_ends_at_its_release_or_its_time_limit() {
 
 #[test]
 fn a_truncate_keeps_the_merge_rules_and_its_sweep_outlasts_a_restart_and_a_failed_scan() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.create_keyspace("d", Doc).expect("the name is free");
     let rules = vec![FieldRule { pattern: "/n".into(), rule: "max".into(), is_unlawful: false }];
     let request = node.ask(|tag| Input::SetFieldRules(tag, "d".into(), FieldRules { rules: rules.clone() }));
@@ -272,7 +272,7 @@ fn a_rename_is_rejected_while_a_member_is_unreachable_and_writes_nothing() {
 fn a_rename_fails_if_a_member_drops_the_keyspace_before_or_during_it() {
     for removal in [drop_of("m"), truncate("m")] {
         for is_during in [false, true] {
-            let mut cluster = Cluster::upgraded(2);
+            let mut cluster = Cluster::connected(2);
             cluster.heal();
             let request = cluster.nodes[0].ask_command(rename("m", "new"));
             if is_during {
@@ -290,7 +290,7 @@ fn a_rename_fails_if_a_member_drops_the_keyspace_before_or_during_it() {
 
 #[test]
 fn a_rename_that_does_not_reach_every_member_in_time_reports_that_it_stands() {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.heal();
     cluster.stalled.insert(0);
     let result = cluster.command(0, rename("m", "new"));
@@ -300,7 +300,7 @@ fn a_rename_that_does_not_reach_every_member_in_time_reports_that_it_stands() {
 #[test]
 fn a_rename_and_a_concurrent_change_of_kind_both_hold() {
     for is_alter_later in [false, true] {
-        let mut cluster = Cluster::upgraded(2);
+        let mut cluster = Cluster::connected(2);
         cluster.heal();
         cluster.command(0, quiesce(Some("l"))).expect("it exists");
         cluster.settle();

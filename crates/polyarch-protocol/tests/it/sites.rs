@@ -13,7 +13,7 @@ const EXPIRY_MS: u64 = 1_000;
 
 /// Two hubs, and a shop that is away. Its first machine has the key 1.
 fn chain() -> Cluster {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.stop(2);
     cluster.live_ms(5_000);
     invite(&mut cluster, 1);
@@ -94,7 +94,7 @@ fn an_abandoned_machine_raises_no_alarm_even_if_another_hub_records_it_later() {
 #[test]
 fn a_removed_site_has_an_alarm_only_for_a_machine_that_was_not_drained() {
     for (status, expected) in [(MemberStatus::Down, vec![1]), (MemberStatus::Active, vec![1, 2])] {
-        let mut cluster = Cluster::upgraded(3);
+        let mut cluster = Cluster::connected(3);
         cluster.command(2, Command::Advertise { placement: "shop".into(), status: Some(status) }).unwrap();
         cluster.live_ms(1_000);
         invite(&mut cluster, 2);
@@ -122,7 +122,7 @@ fn the_state_of_a_site_follows_its_last_key() {
 
 #[test]
 fn a_site_that_ran_twice_stays_recorded_until_it_is_abandoned() {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     cluster.stop(2);
     cluster.live_ms(5_000);
     claim(&mut cluster, 1, 1);

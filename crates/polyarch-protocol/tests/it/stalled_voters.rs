@@ -13,7 +13,7 @@ const COMMITTED: Dot = Dot::new(Origin::new(0, 9), 1);
 
 /// A sole voter with the certified keyspace `c`.
 fn voter() -> Node {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let kind = KeyspaceKind::Lww;
     node.ask_command(Command::SetVoters { voters: vec![1], is_new_group: false });
     node.run_ms(1_000);

@@ -35,7 +35,7 @@ fn source(node: &Node) -> Option<&str> {
 
 /// Two members with the keyspace `d` and the rule `r`, which cannot reach each other.
 fn parted() -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     cluster.nodes[0].create_keyspace("d", KeyspaceKind::Doc).expect("it is new");
     cluster.command(0, define("r", "return 0")).expect("it is valid");
     cluster.heal();
@@ -45,7 +45,7 @@ fn parted() -> Cluster {
 
 #[test]
 fn an_added_assignment_keeps_the_others_and_is_not_hidden_by_them() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.create_keyspace("d", KeyspaceKind::Doc).expect("it is new");
     for (pattern, rule) in [("/a", "max"), ("**", "lww"), ("/b/*", "min"), ("/b/c", "union"), ("/a", "longest")] {
         node.command(assign(pattern, rule)).expect("it is valid");
@@ -62,8 +62,6 @@ fn an_invalid_change_of_rules_is_rejected_and_writes_nothing() {
     let mut node = Node::with(polyarch_protocol::ReplicaConfig { merge_rules, ..config(1, 1) });
     node.found();
     node.run_ms(3_000);
-    assert!(matches!(node.command(define("r", "return 0")), Err(Refusal::UpgradeNotFinished { .. })));
-    node.command(Command::FinishUpgrade).expect("it is the only member");
     node.create_keyspace("d", KeyspaceKind::Doc).expect("it is new");
     node.command(define("r", "return 0")).expect("it is valid");
     node.command(assign("/a", "r")).expect("it is defined");

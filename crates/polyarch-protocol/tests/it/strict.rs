@@ -13,7 +13,7 @@ fn set_strict(cluster: &mut Cluster, keyspace: &str, is_strict: bool) {
 }
 
 fn with_two_siblings() -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     set_strict(&mut cluster, "m", true);
     for (at, value) in ["a", "b"].into_iter().enumerate() {
         cluster.nodes[at].put("m/k", value).unwrap();

@@ -37,7 +37,7 @@ fn read(node: &mut Node) -> Value {
 }
 
 fn after_cut(paris: &str, rome: &str) -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     let mut wanted = Box::new(KeyspaceSchema::new(Some(KeyspaceKind::Doc)));
     wanted.model.objects = ["", "/pay", "/cart", "/cart/*"].map(str::to_owned).into();
     wanted.model.required = ["/title".to_owned()].into();

@@ -21,7 +21,7 @@ fn long_name() -> String {
 
 /// A node that has received these changes of the document, and then restarted.
 fn having(changes: &[(&str, Effect)]) -> Node {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.create_keyspace("d", KeyspaceKind::Doc).unwrap();
     let place = node.place(KEY).unwrap();
     let change = |(field, effect): &(&str, Effect)| Change {

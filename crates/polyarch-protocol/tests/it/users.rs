@@ -28,7 +28,7 @@ fn password(n: u8) -> PasswordHash {
 /// The user after each side of a partition has changed it. The result must not depend on which side was later.
 fn merged(one: &[UserUpdate], other: &[UserUpdate]) -> Option<User> {
     let [first, second] = [[one, other], [other, one]].map(|sides| {
-        let mut cluster = Cluster::upgraded(2);
+        let mut cluster = Cluster::connected(2);
         for initial in [set(None, &[Grant::new(Write, "a", "")]), UserUpdate::Token(token(1)), Password(password(1))] {
             update(&mut cluster.nodes[0], "u", initial).unwrap();
         }
@@ -118,8 +118,7 @@ fn a_removal_holds_and_a_new_user_of_the_name_inherits_nothing() {
 
 #[test]
 fn invalid_changes_are_rejected() {
-    assert!(matches!(update(&mut Node::founded(1), "u", set(None, &[])), Err(Refusal::UpgradeNotFinished { .. })));
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let mut is_invalid =
         |name: &str, change| matches!(update(&mut node, name, change), Err(Refusal::InvalidUserChange(_)));
     for name in ["", "anonymous", "a/password", "*", &"a".repeat(64)] {

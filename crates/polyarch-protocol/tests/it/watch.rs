@@ -41,7 +41,7 @@ fn keys(page: Result<WatchPage, Refusal>) -> Vec<String> {
 
 #[test]
 fn each_kind_reports_its_operations_and_no_expiry() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let put = |value: &'static str| Operation::Put(value.into());
     let kinds = [
         (KeyspaceKind::Lww, "1", [("", put("1")), ("", Operation::Delete)]),
@@ -71,7 +71,7 @@ fn each_kind_reports_its_operations_and_no_expiry() {
 
 #[test]
 fn the_keys_of_a_write_set_include_those_whose_deadline_alone_changes() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     node.put("m/k", "v").expect("it is writable");
     let cursor = present(&node, "m");
     node.put("m/other", "v").expect("it is writable");
@@ -124,7 +124,7 @@ fn a_removed_log_and_a_snapshot_are_gaps() {
 
 #[test]
 fn a_cursor_follows_a_rename_and_fits_no_other_keyspace_or_cluster() {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     let cursor = present(&node, "m");
     assert_eq!(watch(&node, "x", None), Err(Refusal::UnknownKeyspace("x".into())));
     assert_eq!(watch(&node, "l", Some(&cursor)), Err(Refusal::ForeignCursor));

@@ -3,7 +3,7 @@
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::{Change, Effect, Level, WriteSet, WriteSetError};
+use polyarch_protocol::{Change, Effect, WriteSet, WriteSetError};
 use proptest::prelude::*;
 
 use crate::messages::{mutated, write_set};
@@ -29,13 +29,13 @@ fn layout_2_is_frozen() {
     two_records.changes[1].supersedes.push(Dot::new(Origin::new(1, 7), 3));
     two_records.changes[2].key = "other".into();
     let fixture = include_str!("../fixtures/write_set.v2.hex");
-    let encode = |write_set: &WriteSet| write_set.encode_at(Level::V8).to_vec();
+    let encode = |write_set: &WriteSet| write_set.encode_compactly().to_vec();
     crate::formats::check(fixture, &[("two_records", two_records)], encode, WriteSet::decode);
 }
 
 #[test]
 fn a_node_writes_layout_2_only_after_the_upgrade_is_finished() {
-    for (mut node, version) in [(Node::founded(1), 1), (Node::upgraded(), 2)] {
+    for (mut node, version) in [(Node::founded(1), 1), (Node::founded(1), 2)] {
         node.create_keyspace("doc", KeyspaceKind::Doc).unwrap();
         node.put("doc/k", r#"{"a":1,"b":2}"#).unwrap();
         assert_eq!(node.replica.storage().log_bytes().last().unwrap()[1], version);
@@ -50,7 +50,7 @@ fn a_few_bytes_cannot_stand_for_many_long_keys() {
     let mut write_set = sample(wire::WRITE_SET_BYTES_MAX / wire::KEY_BYTES_MAX + 1);
     let mut with_key = |key: Vec<u8>| {
         write_set.changes.iter_mut().for_each(|change| change.key = key.clone().into());
-        write_set.encode_at(Level::V8).to_vec()
+        write_set.encode_compactly().to_vec()
     };
     assert_eq!(with_key(vec![0; wire::KEY_BYTES_MAX])[1], 1);
     let short = with_key(b"KEY".to_vec());
@@ -64,8 +64,7 @@ proptest! {
     #[test]
     fn both_layouts_have_the_same_write_set(write_set in write_set(), fields in 2..5_usize) {
         let write_set = with_fields(write_set, fields);
-        prop_assert_eq!(write_set.encode_at(Level::V7), write_set.encode());
-        let bytes = write_set.encode_at(Level::V8);
+        let bytes = write_set.encode_compactly();
         prop_assert!(bytes.len() < write_set.encode().len() && WriteSet::applied_bytes(&bytes) > bytes.len());
         prop_assert_eq!(WriteSet::peek_dot(&bytes), Ok(write_set.dot));
         prop_assert_eq!(WriteSet::decode(&bytes), Ok(write_set));
@@ -73,7 +72,7 @@ proptest! {
 
     #[test]
     fn mutated_bytes_are_rejected_or_valid_in_both_layouts(
-        bytes in mutated(write_set().prop_map(|one| with_fields(one, 2).encode_at(Level::V8).to_vec())),
+        bytes in mutated(write_set().prop_map(|one| with_fields(one, 2).encode_compactly().to_vec())),
     ) {
         prop_assert!(WriteSet::applied_bytes(&bytes) >= bytes.len());
         if let Ok(write_set) = WriteSet::decode(&bytes) {

@@ -18,7 +18,7 @@ const SHOP: usize = 2;
 const RESET: Command = Command::ResetTimestamps { force: false };
 
 fn chain() -> Cluster {
-    let mut cluster = Cluster::upgraded(3);
+    let mut cluster = Cluster::connected(3);
     for at in 0..3 {
         cluster.nodes[at].config.coordination.corrects_time = true;
         cluster.crash(at);

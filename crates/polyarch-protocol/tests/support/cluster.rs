@@ -22,10 +22,6 @@ pub(crate) struct Cluster {
     /// Groups that a node may still be sent on a link.
     credits: BTreeMap<(LinkId, usize), usize>,
     pub(crate) feed_group_bytes: usize,
-    /// Nodes that use an older peer protocol.
-    pub(crate) older: BTreeSet<usize>,
-    /// The peer protocol of those nodes.
-    pub(crate) older_version: PeerVersion,
     /// Nodes that are not running.
     pub(crate) stopped: BTreeSet<usize>,
     /// Nodes whose write sets are not sent now. Their heartbeats and calls are.
@@ -91,8 +87,6 @@ impl Cluster {
             wires: BTreeMap::new(),
             credits: BTreeMap::new(),
             feed_group_bytes: 1_000,
-            older: BTreeSet::new(),
-            older_version: PeerVersion::V1,
             stopped: BTreeSet::new(),
             stalled: BTreeSet::new(),
             broken: BTreeSet::new(),
@@ -115,15 +109,11 @@ impl Cluster {
             self.credits.insert((link, node), GROUPS_MAX);
             let server_id = self.nodes[other].config.server_id;
             let dialed = node == dials;
-            let version = match self.older.contains(&node) || self.older.contains(&other) {
-                true => self.older_version,
-                false => PeerVersion::NEWEST,
-            };
             self.nodes[node].handle(Input::LinkUp {
                 link,
                 server_id,
                 dialed,
-                version,
+                version: PeerVersion::NEWEST,
                 address: format!("node-{server_id}:7400"),
             });
         }

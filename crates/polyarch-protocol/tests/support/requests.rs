@@ -52,13 +52,6 @@ pub(crate) fn ids_in(response: Response) -> Vec<u64> {
 }
 
 impl Node {
-    /// A single node whose upgrade is finished, with keyspaces `m` and `l`.
-    pub(crate) fn upgraded() -> Self {
-        let mut node = Self::founded(1);
-        node.command(Command::FinishUpgrade).expect("it is the only member");
-        node
-    }
-
     pub(crate) fn ask_commit(&mut self, mut commit: Commit) -> u64 {
         commit.timeout_ms = TIMEOUT_MS;
         self.ask(|tag| Input::Commit(tag, Box::new(commit)))
@@ -113,11 +106,10 @@ impl Node {
 }
 
 impl Cluster {
-    /// `n` linked members whose upgrade is finished, with keyspaces `m` and `l`.
-    pub(crate) fn upgraded(n: u32) -> Self {
+    /// `n` linked members, with keyspaces `m` and `l`.
+    pub(crate) fn connected(n: u32) -> Self {
         let mut cluster = Self::of(n);
         cluster.heal();
-        cluster.command(0, Command::FinishUpgrade).expect("all members are linked");
         cluster.settle();
         cluster
     }

@@ -33,7 +33,7 @@ pub(super) struct Documents {
 
 impl Documents {
     pub(super) fn new() -> Self {
-        let mut node = Node::upgraded();
+        let mut node = Node::founded(1);
         node.create_keyspace("doc", KeyspaceKind::Doc).unwrap();
         Self {
             node: node.into(),

@@ -33,7 +33,7 @@ impl Database<'_> {
     /// Deletes a key whose visible collection has no more elements.
     pub(super) fn delete_emptied(&mut self, mut head: Head) -> Result<(), Aborted> {
         let has_others = head.draft.collections().any(|of| head.of != Some(KeyType::Collection(of)));
-        if !(has_others && self.transaction.is_level_5) {
+        if !(has_others && self.transaction.timestamp.is_some()) {
             return self.vacate(head);
         }
         let hidden = self.stored_collections(&head)?;

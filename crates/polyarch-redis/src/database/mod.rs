@@ -46,8 +46,6 @@ pub struct Transaction {
     now_ms: u64,
     /// See [`Transaction::with_histories`].
     timestamp: Option<Hlc>,
-    /// See [`Transaction::at_level_5`].
-    is_level_5: bool,
     /// See [`Transaction::after_reset`].
     is_after_reset: bool,
     /// See [`Transaction::keeping_expired`].
@@ -92,7 +90,6 @@ impl Transaction {
             dot,
             now_ms,
             timestamp: None,
-            is_level_5: false,
             is_after_reset: false,
             keeps_expired: false,
             has_twin: false,
@@ -115,17 +112,10 @@ impl Transaction {
         }
     }
 
-    /// Writes deadlines with their histories, which 0.3 does not know. `timestamp` is at most that of the commit.
+    /// Writes deadlines with their histories. `timestamp` is at most that of the commit.
     #[must_use]
     pub fn with_histories(self, timestamp: Hlc) -> Self {
         Self { timestamp: Some(timestamp), ..self }
-    }
-
-    /// Keeps what 0.4 would misread: a hidden collection when the visible one is emptied, and a passed deadline whose
-    /// writer's timestamps are ahead.
-    #[must_use]
-    pub fn at_level_5(self) -> Self {
-        Self { is_level_5: true, ..self }
     }
 
     /// For a server that has reset its timestamps, and has not reached the earlier ones again.
@@ -153,12 +143,7 @@ impl Transaction {
     }
 
     fn clock(&self) -> Clock {
-        Clock {
-            now_ms: self.now_ms,
-            timestamp: self.timestamp,
-            is_level_5: self.is_level_5,
-            is_after_reset: self.is_after_reset,
-        }
+        Clock { now_ms: self.now_ms, timestamp: self.timestamp, is_after_reset: self.is_after_reset }
     }
 
     /// A transaction that will not be committed.

@@ -32,10 +32,8 @@ const UNDATED_MARKERS_MAX: usize = 4;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     pub(crate) now_ms: u64,
-    /// At most the timestamp of the commit. `None` if deadlines are written in the format of 0.3.
+    /// At most the timestamp of the commit. `None` if deadlines are written without histories.
     pub(crate) timestamp: Option<Hlc>,
-    /// Whether no member runs 0.4.
-    pub(crate) is_level_5: bool,
     /// Whether earlier writes of this server can have later timestamps.
     pub(crate) is_after_reset: bool,
 }
@@ -43,7 +41,7 @@ pub(crate) struct Clock {
 impl Clock {
     /// The time of a transaction that writes no histories.
     pub(crate) fn at(now_ms: u64) -> Self {
-        Self { now_ms, timestamp: None, is_level_5: false, is_after_reset: false }
+        Self { now_ms, timestamp: None, is_after_reset: false }
     }
 
     /// Whether the node does not know the time, so that `now_ms` must not be recorded.
@@ -198,11 +196,11 @@ impl Head {
     /// Removes the values and the lifetime. The caller has deleted the elements. Without a timestamp, no deadline stays.
     pub(crate) fn clear(&mut self) {
         self.clear_values();
-        let Clock { now_ms, timestamp, is_level_5, .. } = self.clock;
+        let Clock { now_ms, timestamp, .. } = self.clock;
         if self.keeps_expired {
             self.timeline.replace(&mut self.draft);
         } else {
-            self.timeline.end(&mut self.draft, now_ms, timestamp.unwrap_or_default(), is_level_5);
+            self.timeline.end(&mut self.draft, now_ms, timestamp);
         }
         if seeded_bug("passed-deadline-copied") {
             self.timeline.copy_passed(&mut self.draft, now_ms);

@@ -93,16 +93,6 @@ impl Part {
         }
     }
 
-    /// Whether release 0.3 does not know this part.
-    pub fn needs_level_4(self) -> bool {
-        match self {
-            Self::Marker(of) => of != HASH && of != SET,
-            Self::State | Self::FloatMarks | Self::Floats | Self::Registers | Self::Name | Self::Ended => true,
-            // No transaction adds passed deadlines.
-            Self::Value | Self::Ttl | Self::Passed | Self::Kept | Self::Marks | Self::Totals => false,
-        }
-    }
-
     /// The part with this path.
     pub fn of(path: &FieldPath) -> Option<Self> {
         match path.as_str() {

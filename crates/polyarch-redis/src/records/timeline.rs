@@ -410,14 +410,15 @@ impl Timeline {
 
     /// Removes the deadlines of a key whose values are all deleted. Those that have passed stay, unless a member would
     /// apply them to a new value with this `timestamp`.
-    pub(crate) fn end(&self, draft: &mut Draft, now_ms: u64, timestamp: Hlc, is_level_5: bool) {
+    pub(crate) fn end(&self, draft: &mut Draft, now_ms: u64, timestamp: Option<Hlc>) {
+        let Some(timestamp) = timestamp else { return self.retain_last(draft, PASSED_MAX, |_| false) };
         let origin = draft.own.origin;
         let undated = timestamp.is_undated().then_some((origin, timestamp));
         self.retain_last(draft, PASSED_MAX, |entry| {
             let deadline_ms = entry.lifetime.deadline_ms;
             entry.state != State::Extended
                 && deadline_ms <= now_ms
-                && entry.cutoff.is_some_and(|cutoff| is_level_5 || cutoff < timestamp)
+                && entry.cutoff.is_some()
                 && !Horizon::new(deadline_ms, &self.stated, undated.as_slice()).covers_write(origin, timestamp)
         });
     }

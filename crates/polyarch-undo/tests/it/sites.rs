@@ -86,7 +86,7 @@ impl Data {
 
 impl Sites {
     pub(crate) fn new(data: Data) -> Self {
-        let mut cluster = Cluster::upgraded(3);
+        let mut cluster = Cluster::connected(3);
         for name in data.keyspaces() {
             data.create(&mut cluster.nodes[0], name);
         }
@@ -191,7 +191,7 @@ pub(crate) fn context(node: &mut Node, key: &str) -> SealedContext {
     }
     let declarations = catalog.declarations(id);
     let split = &declarations.required.split(record);
-    let source = ContextSource { declarations, record, split, expiry_dots, is_normalized: true };
+    let source = ContextSource { declarations, record, split, expiry_dots };
     node.seal(key, &source.context(document::show(&split.kept, |_, siblings| document::latest(siblings))))
 }
 

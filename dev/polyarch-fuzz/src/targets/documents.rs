@@ -12,13 +12,13 @@ const CHANGES_MAX: usize = 64;
 /// reads back equal, whatever other writers left. A patch follows RFC 7396. Every built-in rule gives a result for
 /// concurrent writes.
 pub fn documents(data: &[u8]) {
-    run(data, Declarations::NONE_WITH_DEFAULTS);
+    run(data, Declarations::NONE);
 }
 
 /// The same operations with every declared form. Each printed document equals the assembled one, has its required
 /// fields, and can be written back without a change.
 pub fn declared_forms(data: &[u8]) {
-    let mut declarations = Declarations::NONE_WITH_DEFAULTS;
+    let mut declarations = Declarations::NONE;
     let forms = [("/n", "@sum"), ("/s", "@set"), ("/l", "@list:i"), ("/*/*/n", "@sum"), ("/w", "@whole")];
     declarations.forms = forms.iter().filter_map(|(path, form)| path.parse().ok().zip(form.parse().ok())).collect();
     declarations.required = std::iter::once("/r/i".to_owned()).collect();

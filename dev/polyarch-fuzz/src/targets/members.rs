@@ -8,7 +8,6 @@ use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::call::{Call, CallBody, Report};
 use polyarch_protocol::catalog::{KeyspaceKind, MemberChange, SystemRecord, base_key, member_key, topology_key};
 use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response, Supersede, WriteChange, WriteRequest};
-use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, WriteConcern};
 use polyarch_protocol::edit::{Action, Edit};
 use polyarch_protocol::ownership::{order_key, routing_key, sequence_key};
@@ -38,11 +37,10 @@ const SENT_MAX: usize = 3_000;
 /// How long a request waits for other members. It ends before the node is checked.
 const TIMEOUT_MS: u32 = 1_000;
 
-/// An input is a script of links that open and close, raw messages on them, feeds and client requests, on links of
-/// either version.
+/// An input is a script of links that open and close, raw messages on them, feeds and client requests.
 ///
 /// The node must survive it. Its log is in causal order and matches its state, and it responds to each request once. It
-/// sends only messages of a link's negotiated version, still accepts writes unless a command disabled them, and reopens
+/// still accepts writes unless a command disabled them, and reopens
 /// with the same state.
 pub fn hostile_members(data: &[u8]) {
     let mut script = Script::new(data);
@@ -91,7 +89,6 @@ struct Node {
 /// The other end of a link, as this node knows it.
 struct Link {
     server_id: u32,
-    version: PeerVersion,
     /// The newest subscription that was sent on it.
     subscription: u64,
     feed: Option<Feed>,
@@ -209,7 +206,6 @@ impl Node {
     fn sends(&mut self, link: LinkId, message: &PeerMessage) {
         self.sent += 1;
         let Some(link) = self.links.get_mut(&link) else { return };
-        assert!(message.since() <= link.version, "{message:?} was not agreed for {:?}", link.version);
         assert_eq!(PeerMessage::decode(&message.encode()).as_ref(), Ok(message), "what is sent can be read");
         if let PeerMessage::Subscribe(subscribe) = message {
             link.subscription = subscribe.subscription;
@@ -234,8 +230,8 @@ impl Node {
     fn link_up(&mut self, script: &mut Script<'_>) {
         self.links_made += 1;
         let (link, server_id) = (LinkId(self.links_made), 1 + script.below(5) as u32);
-        let version = if script.coin() { PeerVersion::V1 } else { PeerVersion::NEWEST };
-        self.links.insert(link, Link { server_id, version, subscription: 0, feed: None });
+        let version = if script.one_in(8) { PeerVersion::Outdated } else { PeerVersion::NEWEST };
+        self.links.insert(link, Link { server_id, subscription: 0, feed: None });
         let address = format!("node-{server_id}:{}", link.0);
         self.handle(Input::LinkUp { link, server_id, dialed: script.coin(), version, address });
         if !script.one_in(4) {
@@ -258,10 +254,11 @@ impl Node {
 
     /// Passes a frame of the control stream to the replica, as the stream's reader does.
     fn said(&mut self, link: LinkId, frame: &[u8]) {
-        let Some(known) = self.links.get(&link) else { return };
+        if !self.links.contains_key(&link) {
+            return;
+        }
         match PeerMessage::decode(frame) {
-            Ok(message) if message.since() <= known.version => self.handle(Input::Message(link, message)),
-            Ok(_) => self.handle(Input::Unreadable(link, CodecError::Malformed)),
+            Ok(message) => self.handle(Input::Message(link, message)),
             Err(error) => self.handle(Input::Unreadable(link, error)),
         }
     }

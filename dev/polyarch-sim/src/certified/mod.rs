@@ -240,7 +240,6 @@ impl Cluster {
         })?;
         let topology: Topology = topology.parse().expect("it is a topology");
         self.request("the topology is set", |tag| Input::SetTopology(tag, topology.clone()))?;
-        self.command(&Command::FinishUpgrade)?;
         (0..nodes).for_each(|at| self.take_image(at));
         let set_voters = faults::set_voters(&self.draw_machines(voters));
         self.command(&set_voters)?;

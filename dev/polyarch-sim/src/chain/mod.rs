@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin};
-use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Response, Supersede};
 use polyarch_protocol::commit::{Commit, KeyExpiry};
@@ -99,12 +98,9 @@ impl History {
         HUBS.into_iter().chain(SHOPS).for_each(|server_id| self.machines.start(server_id));
         for founder in instances_of(HUBS[0]) {
             self.machines.handle(founder, Input::Found(ClusterKey { id: 1, secret: [7; 32] }));
-            let finished = self.machines.ask(founder, |tag| Input::Administer(tag, Command::FinishUpgrade, 1_000));
             let created =
                 self.machines.ask(founder, |tag| Input::CreateKeyspace(tag, KEYSPACE.to_owned(), KeyspaceKind::Lww));
-            require("script", matches!((&finished, &created), (Some(Ok(_)), Some(Ok(_)))), || {
-                format!("{finished:?}, {created:?}")
-            })?;
+            require("script", matches!(created, Some(Ok(_))), || format!("{created:?}"))?;
         }
         self.machines.pass(8_000);
         Ok(())

@@ -1,4 +1,4 @@
-//! The coordination scenarios: barriers, the upgrade gate, schema changes, quiesce, write concern, conditions, expiry
+//! The coordination scenarios: barriers, schema changes, quiesce, write concern, conditions, expiry
 //! and watch.
 //!
 //! They use the nodes, network and faults of the replication scenarios, and every invariant about replicated write
@@ -72,10 +72,6 @@ impl Scenario {
 /// An event that shows that a mechanism was exercised. A long run fails if one never occurs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// A member of an older release was restarted with the current one.
-    MemberUpgraded,
-    /// A feature was rejected before the upgrade was finished.
-    GateClosed,
     /// A barrier returned every member's report.
     BarrierPassed,
     /// A barrier timed out.
@@ -116,9 +112,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// All outcomes.
-    pub const ALL: [Self; 20] = [
-        Self::MemberUpgraded,
-        Self::GateClosed,
+    pub const ALL: [Self; 18] = [
         Self::BarrierPassed,
         Self::BarrierFailed,
         Self::ConfirmedAfterRestore,

@@ -10,7 +10,7 @@ use polyarch_crdt::expiry::{FIELD, deadline_of_value};
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record, Sibling};
 use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
 use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::schema::{Quiesce, dropped_key, level_key, quiesce_key};
+use polyarch_protocol::schema::{Quiesce, dropped_key, quiesce_key};
 use polyarch_protocol::{KeyspaceId, RecordKey};
 
 use super::workload::{Read, Request};
@@ -111,8 +111,6 @@ pub struct Handled {
     pub seen: Seen,
     /// What each member had on disk. A member whose disk was replaced since is left out.
     pub on_disk: BTreeMap<u32, Seen>,
-    /// Whether the node had applied the end of the upgrade.
-    pub is_upgraded: bool,
     /// The keyspace that had the requested name.
     pub keyspace: Option<(KeyspaceId, KeyspaceKind)>,
     /// Whether that keyspace was quiesced.
@@ -216,11 +214,6 @@ impl Stored {
         dots.sort_unstable();
         dots
     }
-}
-
-/// Whether the registers have the end of the upgrade.
-pub fn is_upgraded(registers: &Registers) -> bool {
-    !registers.live_dots(&FieldKey::system(&level_key())).is_empty()
 }
 
 /// Whether the registers have the drop of a keyspace.

@@ -16,7 +16,7 @@ use super::model::Value;
 use crate::client_history::{DOC, LWW, MV};
 use crate::rng::Rng;
 
-/// Keyspace names, each with its usual kind. The first three are created before the upgrade is finished.
+/// Keyspace names, each with its usual kind.
 pub const NAMES: [(&str, KeyspaceKind); 5] = [
     (LWW, KeyspaceKind::Lww),
     (MV, KeyspaceKind::Mv),
@@ -61,8 +61,6 @@ pub enum Operation {
     Barrier,
     /// Waits for the confirmation of a process.
     Confirm,
-    /// Restarts a member of an older release with the current one, or else finishes the upgrade.
-    Upgrade,
 }
 
 /// The operations that a seed selects from, with weights.
@@ -158,7 +156,6 @@ impl Turn<'_> {
                 let member = self.rng.index(self.nodes) as u32 + 1;
                 Command::Confirm { without: self.rng.chance(100).then_some(member).into_iter().collect() }
             }
-            Operation::Upgrade => Command::FinishUpgrade,
         };
         Some(Request::Administer(command))
     }

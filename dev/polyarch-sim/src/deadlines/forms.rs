@@ -6,7 +6,6 @@ use std::fmt;
 use bytes::Bytes;
 use polyarch_crdt::document::{self, FieldEdit, sums};
 use polyarch_crdt::{Dot, FieldPath, Sibling, counter, expiry};
-use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
 use polyarch_protocol::client::{Response, Supersede};
 use polyarch_protocol::commit::{Commit, KeyExpiry};
@@ -90,8 +89,7 @@ pub(super) type Setup = Box<dyn FnOnce(RequestTag) -> Input>;
 pub(super) fn setup() -> Vec<Setup> {
     let kinds = [KeyspaceKind::Lww, KeyspaceKind::Mv, KeyspaceKind::Doc, KeyspaceKind::Set, KeyspaceKind::Counter];
     let create = |kind: KeyspaceKind| Box::new(move |tag| Input::CreateKeyspace(tag, kind.as_str().to_owned(), kind));
-    let mut setup: Vec<Setup> = vec![Box::new(|tag| Input::Administer(tag, Command::FinishUpgrade, 1_000))];
-    setup.extend(kinds.into_iter().map(|kind| create(kind) as Setup));
+    let mut setup: Vec<Setup> = kinds.into_iter().map(|kind| create(kind) as Setup).collect();
     let rules = FieldRules { rules: vec![FieldRule::new("/n", "@sum")] };
     setup.push(Box::new(|tag| Input::SetFieldRules(tag, "doc".to_owned(), rules)));
     setup.push(Box::new(|tag| Form::Redis("SET K A").input(tag, "first", Request::Add { atom: 0, ttl_ms: None })));

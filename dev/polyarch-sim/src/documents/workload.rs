@@ -39,12 +39,10 @@ pub(super) fn record_of(registers: &Registers, key: &RecordKey) -> Record {
     record
 }
 
-/// Declarations need a finished upgrade.
-pub(crate) fn command(tag: RequestTag, is_upgraded: bool, rng: &mut Rng) -> Input {
+pub(crate) fn command(tag: RequestTag, rng: &mut Rng) -> Input {
     let keyspace = DOC.to_owned();
     let (pattern, form) = FORMS[rng.index(FORMS.len())];
     let command = match rng.below(10) {
-        _ if !is_upgraded => Command::FinishUpgrade,
         0 => Command::UnassignRule { keyspace, pattern: pattern.to_owned() },
         1 => Command::Require { keyspace, members: vec!["/items/*/id".to_owned()] },
         _ => Command::AssignRule { keyspace, assignment: FieldRule::new(pattern.to_owned(), form.to_owned()) },

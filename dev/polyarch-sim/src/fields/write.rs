@@ -7,7 +7,7 @@ use polyarch_crdt::document::elements::{self, clash};
 use polyarch_crdt::document::{
     self, Basis, DocumentError, Draft, FieldEdit, FieldWrite, Operation, WritingNode, is_within, member_at,
 };
-use polyarch_crdt::expiry::{self, Format, Update};
+use polyarch_crdt::expiry::{self, Update};
 use polyarch_crdt::{Dot, FieldPath};
 use serde_json::{Map, Value, json};
 
@@ -126,7 +126,7 @@ impl Write<'_> {
 
     fn expire(&self) -> Option<Event> {
         let Site { record, now_ms, .. } = self.site;
-        let writes = expiry::complete(record, *now_ms, Vec::new(), Update::All(DEADLINE_MS), Format::WithHistory);
+        let writes = expiry::complete(record, *now_ms, Vec::new(), Update::All(DEADLINE_MS));
         let meaning = Meaning {
             expiring: self.history.facts_at(self.site).0.into_keys().collect(),
             cleared: vec![String::new()],
@@ -292,7 +292,7 @@ impl Write<'_> {
         let Site { record, now_ms, origin, .. } = self.site;
         let writes = match edit {
             Some(_) => expiry::complete_keeping(record, *now_ms, writes, update, *origin, &[]),
-            None => expiry::complete(record, *now_ms, writes, update, Format::WithHistory),
+            None => expiry::complete(record, *now_ms, writes, update),
         };
         let event = new_event(self.site, writes, meaning);
         if let Some((_, after)) = edit {

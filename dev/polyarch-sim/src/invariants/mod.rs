@@ -28,7 +28,6 @@ pub mod no_lost_sibling;
 pub mod no_resurrection;
 pub mod node_always_starts;
 pub mod nothing_leaves_before_durable;
-pub mod older_links_stay_as_they_were;
 pub mod own_stamps_rise;
 pub mod pinned_log_stays;
 pub mod register_shows_unsuperseded;

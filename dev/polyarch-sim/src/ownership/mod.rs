@@ -11,7 +11,6 @@ pub mod workload;
 use std::ops::Range;
 
 use polyarch_protocol::CoordinationConfig;
-use polyarch_protocol::peer::PeerVersion;
 
 use crate::fault::Fault;
 use crate::rng::Rng;
@@ -46,8 +45,6 @@ impl Scenario {
         }
         let config = CoordinationConfig { has_peers: true, sweep_interval_ms: 500, ..CoordinationConfig::default() };
         let restored = rng.index(self.nodes);
-        // The coordination scenarios cover the upgrade.
-        self.versions.fill(PeerVersion::NEWEST);
         self.has_clones = false;
         let is_covered = |fault: Fault| !fault.may_destroy() || matches!(fault, Fault::SetBack | Fault::LoseDisk);
         self.fault_kinds.retain(|(fault, _)| is_covered(*fault));

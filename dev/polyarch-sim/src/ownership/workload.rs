@@ -60,8 +60,6 @@ pub enum Operation {
     Pin,
     /// Sets the policy `prefer`.
     Prefer,
-    /// Finishes the upgrade.
-    Upgrade,
 }
 
 /// The operations that a seed selects from, with weights.
@@ -171,7 +169,6 @@ impl Turn<'_> {
                 Command::SetRanges { keyspace, ranges: RANGES.map(|bounds| (range(bounds), self.member())).into() }
             }
             Operation::Pin => Command::Pin { keyspace, to: self.rng.chance(700).then(|| self.member()) },
-            Operation::Upgrade => Command::FinishUpgrade,
         })
     }
 

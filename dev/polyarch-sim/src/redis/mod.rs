@@ -12,7 +12,6 @@ pub(crate) mod workload;
 use std::ops::Range;
 
 use polyarch_protocol::CoordinationConfig;
-use polyarch_protocol::peer::PeerVersion;
 
 use crate::fault::Fault;
 use crate::rng::Rng;
@@ -38,7 +37,6 @@ impl Scenario {
     pub(crate) fn draw_redis(&mut self, rng: &mut Rng) {
         let config = CoordinationConfig { has_peers: true, sweep_interval_ms: 200, ..CoordinationConfig::default() };
         let steps = swarm(rng, &STEPS, 150);
-        self.versions.fill(PeerVersion::NEWEST);
         // The sweeper's barrier covers neither destroyed data nor members that have left.
         self.has_clones = false;
         self.fault_kinds.retain(|(fault, _)| !fault.may_destroy());

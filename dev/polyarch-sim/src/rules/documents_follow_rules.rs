@@ -7,7 +7,6 @@
 use polyarch_crdt::Dot;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::{Candidate, PathPattern};
-use polyarch_lua::rule::Accounting;
 use polyarch_protocol::catalog::{Aspect, Catalog, FieldChange, SystemRecord, field_rules_key, stored_rule_key};
 use polyarch_protocol::{Event, KeyspaceId, RecordKey};
 use serde_json::Value;
@@ -39,8 +38,7 @@ pub(crate) fn check(
             continue;
         }
         let stored = catalog.field_rule(keyspace, &place.field).and_then(|one| catalog.stored_rule(&one.rule));
-        let result = stored
-            .map(|rule| polyarch_lua::rule::run(&rule.definition.source, field, &candidates, Accounting::StringWork));
+        let result = stored.map(|rule| polyarch_lua::rule::run(&rule.definition.source, field, &candidates));
         outcomes.extend(stored.filter(|rule| !rule.losers.is_empty()).map(|_| Outcome::DefinedTwice));
         outcomes.extend(result.as_ref().map(|result| match result {
             Ok(_) => Outcome::Merged,

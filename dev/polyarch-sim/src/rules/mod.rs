@@ -9,7 +9,6 @@ pub(crate) mod workload;
 use std::ops::Range;
 
 use polyarch_protocol::CoordinationConfig;
-use polyarch_protocol::peer::PeerVersion;
 
 use crate::fault::Fault;
 use crate::rng::Rng;
@@ -21,8 +20,6 @@ pub const SEEDS: Range<u64> = 6_000_000_000..7_000_000_000;
 impl Scenario {
     /// Turns a replication scenario into a rule scenario.
     pub(crate) fn draw_rules(&mut self, rng: &mut Rng) {
-        self.versions.fill(PeerVersion::NEWEST);
-        // Stored rules need a finished upgrade, whose barrier needs every member and pauses between the faults.
         self.has_clones = false;
         self.fault_kinds.retain(|(fault, _)| !fault.may_destroy() && *fault != Fault::Isolate);
         self.acts.retain(|(act, _)| !matches!(act, Act::Remove | Act::Drain));

@@ -50,13 +50,12 @@ pub(super) const RULES: [Rule; 6] = [
     },
 ];
 
-/// The request of one step. Stored rules need a finished upgrade.
-pub(crate) fn request(tag: RequestTag, key: &'static str, is_upgraded: bool, rng: &mut Rng) -> Input {
+/// The request of one step.
+pub(crate) fn request(tag: RequestTag, key: &'static str, rng: &mut Rng) -> Input {
     let rule = NAMES[rng.index(NAMES.len())].to_owned();
     let keyspace = DOC.to_owned();
     let pattern = [FIELDS[0], FIELDS[1], ALL_FIELDS][rng.index(3)].to_owned();
     let command = match rng.below(100) {
-        0..20 if !is_upgraded => Command::FinishUpgrade,
         0..20 => {
             let definition = RuleDefinition::new(RULES[rng.index(RULES.len())].source, Vec::new());
             Command::DefineRule { rule, definition }

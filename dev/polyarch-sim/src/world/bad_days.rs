@@ -1,7 +1,7 @@
 //! Faults that last: relays with a full or hanging disk, and sites that restart in a cut with any clock.
 
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{BLOCKED_MS, Input, Level, Topology};
+use polyarch_protocol::{BLOCKED_MS, Input, Topology};
 
 use super::network::Parcel;
 use super::{Phase, Replace, World};
@@ -40,7 +40,6 @@ impl World {
         let mut world = Self { has_bad_days: true, clocks_were_far_off: true, ..Self::of(scenario, seed, sink) };
         world.begin();
         world.settle("the founding", |world| world.phase == Phase::Scripted)?;
-        world.push_input(0, Input::RaiseLevel(Level::NEWEST), None);
         world.settle("the mesh", |world| world.check_order().is_ok())?;
         world.order_topology(0, topologies[seed as usize % topologies.len()].clone())?;
         world.await_planned_links()?;

@@ -5,7 +5,6 @@ use std::ops::Range;
 use polyarch_store::state::Rollback;
 
 use super::World;
-use polyarch_protocol::peer::PeerVersion;
 
 use super::faults::End;
 use crate::disk::{Part, segment_number};
@@ -118,9 +117,7 @@ impl World {
 
     /// Makes a node's state store fail to open, even if the log is truncated.
     pub(super) fn damage_state(&mut self, at: usize) -> Result<bool, Violation> {
-        // Links of version 1 carry no snapshots.
-        let is_mixed = self.report.versions_are_mixed && self.scenario.versions.contains(&PeerVersion::V1);
-        if self.evidence[at].is_cut_off && (is_mixed || !self.is_known_outside(&[at])) {
+        if self.evidence[at].is_cut_off && !self.is_known_outside(&[at]) {
             return Ok(false);
         }
         self.stop(at, End::PowerCut)?;

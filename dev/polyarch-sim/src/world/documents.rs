@@ -29,7 +29,7 @@ impl World {
     pub(super) fn document_request(&mut self, at: usize, tag: RequestTag) -> Option<Input> {
         let catalog = &self.nodes[at].process.as_ref()?.catalog;
         if self.rng.chance(150) {
-            return Some(workload::command(tag, catalog.schema().is_upgrade_finished(), &mut self.rng));
+            return Some(workload::command(tag, &mut self.rng));
         }
         let key = KEYS[self.rng.index(KEYS.len())];
         let reads = &mut self.document_reads;

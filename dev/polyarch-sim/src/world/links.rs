@@ -11,9 +11,7 @@ use super::network::Parcel;
 use super::{Event, World};
 use crate::bugs::is_odd_run;
 use crate::fault::Fault;
-use crate::invariants::{
-    Checked, Violation, link_carries_once, nothing_leaves_before_durable, older_links_stay_as_they_were,
-};
+use crate::invariants::{Checked, Violation, link_carries_once, nothing_leaves_before_durable};
 use crate::node::{LinkEnd, Process};
 
 /// The maximum number of groups in flight on a stream.
@@ -49,9 +47,6 @@ impl World {
         let Some((at, boot)) = self.network.deliver(link, side, &parcel) else { return Ok(()) };
         if self.nodes[at].process_of(boot).is_none() || self.end(at, link).is_none() {
             return Ok(());
-        }
-        if let Parcel::Control(frame) | Parcel::AskSnapshot { frame, .. } | Parcel::Snapshot { frame, .. } = &parcel {
-            older_links_stay_as_they_were::check(self.nodes[at].server_id, self.version_of(at, link), frame)?;
         }
         match parcel {
             Parcel::Control(frame) => {
@@ -93,10 +88,6 @@ impl World {
             Parcel::SnapshotProgress { fetch } => self.snapshot_progress(at, fetch),
         }
         Ok(())
-    }
-
-    pub(super) fn version_of(&mut self, at: usize, link: u64) -> PeerVersion {
-        self.end(at, link).map_or(PeerVersion::NEWEST, |end| end.version)
     }
 
     /// Whether a node reads a feed stream on which bytes have arrived. A newer stream discards the rest of older ones.
@@ -229,8 +220,8 @@ impl World {
             meter.links += 1;
         }
         let (one, two) = (self.nodes[from.0].server_id, self.nodes[to.0].server_id);
-        let version = self.scenario.versions[from.0].min(self.scenario.versions[to.0]);
-        self.note(format_args!("link {id} connects node {one} to node {two}, {version:?}"));
+        let version = PeerVersion::NEWEST;
+        self.note(format_args!("link {id} connects node {one} to node {two}"));
         for (side, (at, boot)) in [from, to].into_iter().enumerate() {
             let peer = [to, from][side].0;
             let Some(process) = self.nodes[at].process_of(boot) else { continue };
@@ -238,7 +229,6 @@ impl World {
                 network_id: id,
                 side,
                 peer,
-                version,
                 serving: None,
                 streams: 0,
                 reads_stream: 0,

@@ -37,7 +37,7 @@ use std::fmt;
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Origin, Record};
 use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::peer::{ClusterId, PeerVersion};
+use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{Durability, KeyspaceId, RecordKey, Settled, SnapshotId};
 use polyarch_store::state::{ScanBudget, ScanRange};
 
@@ -99,8 +99,6 @@ pub struct Report {
     pub formation: Option<Formation>,
     /// Whether the network was not fully connected.
     pub is_reach_limited: bool,
-    /// Whether some links used an older protocol version.
-    pub versions_are_mixed: bool,
     /// Faults that happened, by kind.
     pub faults: BTreeMap<Fault, usize>,
     /// Operator actions, by kind.
@@ -371,7 +369,6 @@ impl World {
     pub fn of(mut scenario: Scenario, seed: u64, sink: Sink) -> Self {
         if scenario.has_clones {
             scenario.durability.push(Durability::Sync);
-            scenario.versions.push(PeerVersion::NEWEST);
         }
         let mut rng = Rng::stream(seed, "machines", &[]);
         let nodes = (0..scenario.machines()).map(|at| Node {
@@ -420,7 +417,6 @@ impl World {
             report: Report {
                 formation: Some(scenario.formation),
                 is_reach_limited: scenario.reach.is_some(),
-                versions_are_mixed: scenario.versions.iter().any(|version| *version != scenario.versions[0]),
                 ..Report::default()
             },
             nodes,
@@ -597,7 +593,7 @@ impl World {
                 if self.is_safety_over() {
                     self.healed_at_us = Some(self.now_us);
                     self.heal()?;
-                    self.begin_closing()?;
+                    self.begin_closing();
                     self.begin_ownership_closing();
                     let until_us = self.now_us + self.convergence_bound_ms() * 1_000;
                     self.phase = Phase::Liveness { until_us, rest_since_us: None };

@@ -6,7 +6,7 @@ use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
 use polyarch_protocol::call::CallBody;
 use polyarch_protocol::catalog::{MemberStatus, topology_key};
 use polyarch_protocol::client::ClientResponse;
-use polyarch_protocol::peer::{PeerMessage, PeerVersion};
+use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{
     BasedSet, ChainHeads, CoordinationConfig, Durability, Input, KeyspaceId, Limits, LinkId, LogPosition, LogSource,
     Output, ReplicaConfig, Storage, Timings,
@@ -651,15 +651,12 @@ impl World {
         Ok(())
     }
 
-    /// Whether clocks may differ by more than the limit, or a link is too old for clock probes. Without probes a
-    /// heartbeat that was held up for many round trips cannot be distinguished from a clock that is behind.
+    /// Whether clocks may differ by more than the limit.
     fn clocks_may_seem_off(&self) -> bool {
         let faults = [Fault::ClockAhead, Fault::ClockBack, Fault::ClockStrobe, Fault::ClockFreeze];
         2 * self.scenario.clock_offset_ms + self.scenario.clock_step_ms > Timings::default().clock_offset_max_ms
             || self.has_bad_days
             || faults.iter().any(|fault| self.report.faults.contains_key(fault))
-            || self.scenario.versions.iter().any(|version| *version < PeerVersion::V3)
-            || self.report.outcomes.contains_key(&Outcome::MemberUpgraded)
     }
 
     /// An operator reacts to the alarm by restarting the node, sometimes with a power cut.

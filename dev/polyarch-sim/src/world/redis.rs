@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::Record;
 use polyarch_protocol::client::Response;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
-use polyarch_protocol::{Input, KeyspaceId, RecordKey, RequestTag, Work, admin};
+use polyarch_protocol::{Input, KeyspaceId, RecordKey, RequestTag, Work};
 use polyarch_redis::{Command, Invocation, Part, Source, SourcePage, Transaction};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError};
 
@@ -20,7 +20,6 @@ use crate::registers::FieldKey;
 
 /// The connection of all requests of a Redis scenario.
 pub(super) const CONNECTION: u64 = u64::MAX - 2;
-const UPGRADE_TIMEOUT_MS: u32 = 2_000;
 
 /// The state of a node before its replica handles an input.
 pub(super) struct Before {
@@ -39,9 +38,8 @@ impl World {
             self.clients[client].home = self.rng.index(self.members());
         }
         let (at, step) = (self.clients[client].home, Drawn::Step(self.step_of(client)));
-        let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.redis) else { return Ok(()) };
-        let is_upgraded = process.catalog.schema().is_upgrade_finished();
-        if is_upgraded && (settings.has_wrong_clocks || self.rng.chance(300)) {
+        let (Some(_), Some(settings)) = (&self.nodes[at].process, &self.scenario.redis) else { return Ok(()) };
+        if settings.has_wrong_clocks || self.rng.chance(300) {
             let commands = if settings.has_wrong_clocks {
                 self.lifetimes.request(self.requests_made + 1, self.nodes[at].clock.read(self.now_us), &mut self.rng)
             } else {
@@ -50,16 +48,13 @@ impl World {
             self.has_happened(step, format!("client {client}, node {}: {commands:?}", at + 1));
             let work = Work::Commands(Commands::in_database(DatabaseId::default(), commands).expect("they are few"));
             self.send_redis_input(at, |tag| Input::Submit(tag, Box::new(work.into())));
-        } else if is_upgraded {
+        } else {
             let steps = 0..self.rng.weighted(&[(1, 4), (3, 1)]);
             let commands =
                 steps.flat_map(|_| workload::commands(self.rng.weighted(&settings.steps), self.now_us, &mut self.rng));
             let commands: Vec<Command> = commands.collect();
             self.has_happened(step, format!("client {client}, node {}: {commands:?}", at + 1));
             self.send_commands(at, commands);
-        } else if self.rng.chance(200) {
-            self.has_happened(step, format!("client {client}, node {}: finish the upgrade", at + 1));
-            self.send_redis_input(at, |tag| Input::Administer(tag, admin::Command::FinishUpgrade, UPGRADE_TIMEOUT_MS));
         }
         self.check_redis(at)
     }

@@ -18,8 +18,9 @@ impl World {
             self.clients[client].home = self.rng.index(self.members());
         }
         let at = self.clients[client].home;
-        let Some(process) = &self.nodes[at].process else { return Ok(()) };
-        let is_upgraded = process.catalog.schema().is_upgrade_finished();
+        if self.nodes[at].process.is_none() {
+            return Ok(());
+        }
         self.requests_made += 1;
         self.report.operations += 1;
         let key = KEYS[self.rng.index(KEYS.len())];
@@ -27,7 +28,7 @@ impl World {
         let input = if self.scenario.has_documents {
             self.document_request(at, tag)
         } else {
-            Some(workload::request(tag, key, is_upgraded, &mut self.rng))
+            Some(workload::request(tag, key, &mut self.rng))
         };
         let Some(input) = input else { return Ok(()) };
         self.has_happened(Drawn::Step(self.step_of(client)), format!("client {client}, node {}: {input:?}", at + 1));

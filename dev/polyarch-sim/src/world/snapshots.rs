@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::peer::{PeerMessage, PeerVersion, Refuse};
+use polyarch_protocol::peer::{PeerMessage, Refuse};
 use polyarch_protocol::{
-    Durability, Input, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotRequest, SnapshotSource,
-    SnapshotStep, Storage, WriteSet, compress_part, decompress_part,
+    Durability, Input, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep,
+    Storage, WriteSet, compress_part, decompress_part,
 };
 use polyarch_store::{DonorRecords, Pin};
 
@@ -190,7 +190,7 @@ impl World {
         match step {
             SnapshotStep::Part(frame) => {
                 self.unless_history_only(self.check_leaving_part(at, &frame))?;
-                let frame = if self.version_of(at, link) >= PeerVersion::V3 { compress_part(frame) } else { frame };
+                let frame = compress_part(frame);
                 self.send(at, link, Parcel::Snapshot { fetch, frame: frame.into() });
                 let delay_us = self.between(self.scenario.walk_gap_us);
                 self.after(delay_us, again);
@@ -364,10 +364,7 @@ impl World {
         let (fetch, received_us) = (self.fetches_made, self.now_us);
         process.snapshots.fetching =
             Some(Fetching { link: link.0, fetch, donor, held, receiver: None, begun_at: None, received_us });
-        let frame = match self.version_of(at, link.0) >= PeerVersion::V3 {
-            true => rest.encode(),
-            false => SnapshotRequest { resume: rest.resume }.encode(),
-        };
+        let frame = rest.encode();
         self.send(at, link.0, Parcel::AskSnapshot { fetch, frame: frame.into() });
         self.after(SILENT_MAX_US, Event::SnapshotSilence { at, boot, fetch });
     }

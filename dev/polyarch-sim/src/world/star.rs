@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use polyarch_protocol::{Input, Level, Topology};
+use polyarch_protocol::{Input, Topology};
 
 use super::faults::End;
 use super::meter::Meter;
@@ -121,7 +121,6 @@ impl World {
         self.after(0, Event::Start { at: 0 });
         self.after(100_000, Event::Review);
         self.settle("the founding", |world| world.phase == Phase::Scripted)?;
-        self.push_input(0, Input::RaiseLevel(Level::NEWEST), None);
         self.after(0, Event::Start { at: 1 });
         self.settle("the second hub", |world| world.history.node(0).member_status(2).is_some())?;
         self.order_topology(0, Topology::Star { hubs: vec![1, 2] })?;

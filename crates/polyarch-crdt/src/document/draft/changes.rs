@@ -101,14 +101,10 @@ impl Comparison<'_> {
         if let Some(number) = self.read.number(path) {
             return Some(number.clone());
         }
-        let declarations = self.node.declarations;
-        if !declarations.is_sum(path) {
+        if !self.node.declarations.is_sum(path) {
             return None;
         }
         if let Some(number) = self.stored_read(path).filter(Value::is_string).as_ref().and_then(sums::amount_of) {
-            if !declarations.has_defaults {
-                self.put(path, text(&number.to_json().into()));
-            }
             return Some(number);
         }
         let is_absent = !self.read.shows(path);
@@ -120,7 +116,7 @@ impl Comparison<'_> {
         if !seeded_bug("no-first-zero") {
             // Concurrent first changes then agree on their base, and the number counts as a required field.
             let stored = text(&base.clone().into());
-            self.put(path, if declarations.has_defaults { defaults::marked(&stored) } else { stored });
+            self.put(path, defaults::marked(&stored));
         }
         Some(Decimal::of_json(&base))
     }
@@ -196,7 +192,7 @@ fn changed_sum(declarations: &Declarations, path: &str, old: &Value, new: &Value
 impl Draft<'_> {
     /// Stores as defaults the new values that the writer has only assumed.
     pub(super) fn mark_defaults(&self, edits: &mut Edits, assumed: &Assumed) {
-        if assumed.0.is_empty() || !self.node.declarations.has_defaults {
+        if assumed.0.is_empty() {
             return;
         }
         for (path, stored) in &mut edits.puts {

@@ -177,8 +177,7 @@ impl Draft<'_> {
                 }
                 writes.supersede(&field, own.dot);
             }
-            writes.at(&field).put =
-                Some(sums::encode_total(total.start, total.sum, self.node.declarations.has_defaults));
+            writes.at(&field).put = Some(sums::encode_total(total.start, total.sum, true));
         }
     }
 

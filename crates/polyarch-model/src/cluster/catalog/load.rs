@@ -14,7 +14,6 @@ use crate::cluster::bases::BasesReader;
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
 use crate::cluster::enrolment::InvitationName;
-use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Boundary, Ownership};
 use crate::cluster::schema::level_key;
 use crate::cluster::topology::Topology;
@@ -223,11 +222,10 @@ impl Catalog {
         catalog.merge_fields();
         catalog.link_histories();
         catalog.separate_restricted_sites();
-        for (id, model) in catalog.models.iter().filter(|_| catalog.schema.supports(Feature::Tombstones)) {
+        for (id, model) in &catalog.models {
             catalog.declarations.entry(*id).or_default().required.use_tombstones(model.with_named_fields());
         }
-        for (id, declarations) in &mut catalog.declarations {
-            declarations.has_defaults = catalog.schema.supports(Feature::Defaults);
+        for (id, declarations) in &catalog.declarations {
             if !declarations.is_empty() || !declarations.types.is_empty() {
                 catalog.layouts.extend(Layout::of(declarations).map(|layout| (*id, layout.into())));
             }

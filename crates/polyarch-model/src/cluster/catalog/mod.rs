@@ -27,7 +27,6 @@ use crate::cluster::certification::Certification;
 use crate::cluster::clocks::Clocks;
 use crate::cluster::directory::Directory;
 use crate::cluster::enrolment::Enrolment;
-use crate::cluster::level::Feature;
 use crate::cluster::ownership::Ownership;
 pub use crate::cluster::restores::{RESTORE_KEY, RestoreMarks};
 use crate::cluster::schema::Schema;
@@ -197,8 +196,7 @@ impl Catalog {
     /// The servers that issue the sequence ids of a keyspace from their integer ranges. If it is empty, every server
     /// issues its own.
     pub fn id_owners(&self, id: KeyspaceId) -> BTreeSet<u32> {
-        let ownership = self.ownership(id).filter(|_| self.schema.supports(crate::cluster::level::Feature::RangeIds));
-        let segments = ownership.map(Ownership::integer_segments).unwrap_or_default().into_iter();
+        let segments = self.ownership(id).map(Ownership::integer_segments).unwrap_or_default().into_iter();
         segments.filter_map(|(_, owner)| if let Owner::Server(id) = owner { Some(id) } else { None }).collect()
     }
 
@@ -267,9 +265,7 @@ impl Catalog {
     /// The declared forms and the required fields of a keyspace.
     pub fn declarations(&self, keyspace: KeyspaceId) -> &Declarations {
         static NONE: Declarations = Declarations::NONE;
-        static NONE_WITH_DEFAULTS: Declarations = Declarations::NONE_WITH_DEFAULTS;
-        let none = if self.schema.supports(Feature::Defaults) { &NONE_WITH_DEFAULTS } else { &NONE };
-        self.declarations.get(&keyspace).unwrap_or(none)
+        self.declarations.get(&keyspace).unwrap_or(&NONE)
     }
 
     /// Parses a put that will probably create its document.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::peer::{ClusterId, PeerVersion};
-use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
+use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::{SnapshotFetch, SnapshotPart, decompress_part};
 use polyarch_store::files::Directory;
 use polyarch_transport::Connection;
 use tokio::sync::mpsc;
@@ -57,10 +57,7 @@ impl Fetch {
         }
         let rest = held.as_ref().map_or_else(SnapshotFetch::default, Incoming::fetch_rest);
         let (mut writer, mut reader) = connection.open_bi().await.map_err(|reason| reason.to_string())?;
-        writer.queue(&match PeerVersion::of(connection.version()) >= Some(PeerVersion::V3) {
-            true => rest.encode(),
-            false => SnapshotRequest { resume: rest.resume.clone() }.encode(),
-        });
+        writer.queue(&rest.encode());
         writer.flush().await.map_err(|error| error.to_string())?;
 
         let (frames, incoming) = mpsc::channel(FRAMES_AHEAD);

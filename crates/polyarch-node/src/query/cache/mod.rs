@@ -32,7 +32,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use polyarch_crdt::merge::MergeRules;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::{ChainHeads, KeyspaceId, Level, LogPosition};
+use polyarch_protocol::{ChainHeads, KeyspaceId, LogPosition};
 use polyarch_query::{Index, IndexImage};
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::{INDEX_CACHE, is_index_cache_file, spare_bytes};
@@ -215,8 +215,7 @@ impl IndexCache {
     /// The indexes that should have a file.
     fn wanted(&self, indexes: &Indexes) -> BTreeMap<KeyspaceId, (Found, ReadyIndexes)> {
         let catalog = indexes.reads.view.published().catalog;
-        // Until the upgrade is finished, the node can return to a release whose purge would leave the files.
-        if catalog.schema().level() < Level::V8 || !self.has_space(self.reserve_bytes) {
+        if !self.has_space(self.reserve_bytes) {
             return BTreeMap::new();
         }
         let with_indexes = |found: Found| {

@@ -6,11 +6,8 @@ use super::barrier::Purpose;
 use crate::api::admin::Command;
 use crate::api::causes::RequestError;
 use crate::api::forward::Work;
-use crate::api::v3::ResponseV3;
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::catalog::MemberChange;
-use crate::cluster::level::Feature;
-use crate::replica::size_limit_of;
 use crate::replica::write::catalog::schema::check_creation;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
@@ -52,13 +49,11 @@ impl<S: Storage> Replica<S> {
                 Ok(None)
             }
             Command::CreateCertified { ref name, kind, sequence } => {
-                self.check_feature(Feature::Certification)?;
                 check_creation(name, kind, sequence, true)?;
                 self.send_to_leader(tag, command, deadline_ms, now);
                 Ok(None)
             }
             Command::CertifyDatabase(_) | Command::CancelConversion(_) | Command::ContinueConversion(_) => {
-                self.check_feature(Feature::CertifiedDatabases)?;
                 self.send_to_leader(tag, command, deadline_ms, now);
                 Ok(None)
             }
@@ -98,15 +93,11 @@ impl<S: Storage> Replica<S> {
             Command::SetSizeLimit { keyspace, bytes } => {
                 self.change_catalog(now, |editor| editor.set_size_limit(&keyspace, bytes)).map(Some)
             }
-            Command::GetSizeLimit { keyspace } => {
-                let limit = size_limit_of(&self.catalog, &keyspace);
-                self.answer(tag, limit.map(|bytes| ResponseV3::SizeLimit(bytes).into_frozen()));
-                Ok(None)
-            }
             Command::Advertise { placement, status } => {
                 self.change_catalog(now, |editor| editor.advertise(&placement, status)).map(Some)
             }
-            Command::CreatePlacement(_) | Command::ErasePlacement { .. } | Command::ListPlacements => {
+            Command::GetSizeLimit { .. } | Command::ListPlacements => Err(RequestError::Unsupported.into()),
+            Command::CreatePlacement(_) | Command::ErasePlacement { .. } => {
                 Err(Refusal::Malformed("the node runs this command, not its replica".to_owned()))
             }
             Command::DefineRule { rule, definition } => {
@@ -187,7 +178,6 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<(), Refusal> {
-        self.check_feature(Feature::Quiesce)?;
         let keyspace = keyspace.map(|name| self.write_view().keyspace_id(name)).transpose()?;
         self.start_client_barrier(
             Purpose::Report(tag),

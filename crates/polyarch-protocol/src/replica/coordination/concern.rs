@@ -10,7 +10,6 @@ use polyarch_crdt::{AppliedSet, Dot};
 use super::RESEND_MS;
 use crate::api::commit::WriteConcern;
 use crate::api::{Refusal, Response};
-use crate::cluster::level::Feature;
 use crate::replica::{Now, Replica, Requester};
 use crate::replication::call::{CallBody, Report};
 use crate::storage::Storage;
@@ -68,7 +67,6 @@ impl Concerns {
 impl<S: Storage> Replica<S> {
     /// Rejects a concern that cannot be met, before anything is written.
     pub(in crate::replica) fn check_concern(&self, concern: WriteConcern) -> Result<(), Refusal> {
-        self.check_feature(Feature::WriteConcern)?;
         let members = self.writing_members().len();
         match concern.copies(members) {
             copies if copies > members => {

@@ -21,7 +21,7 @@ use crate::api::event::Event;
 use crate::api::forward;
 use crate::api::{Refusal, Response};
 use crate::cluster::catalog::{Catalog, MemberStatus};
-use crate::cluster::level::Feature;
+use crate::cluster::level::Level;
 use crate::cluster::ownership::Tenure;
 use crate::model::range::Owner;
 use crate::replica::{Now, Replica, ReplicaConfig, RequestTag};
@@ -161,8 +161,8 @@ impl<S: Storage> Replica<S> {
             self.lose_confirmation();
         }
         let mut in_force = tenures_of(self.config.server_id, after);
-        if after.schema().supports(Feature::RangeIds) && !before.schema().supports(Feature::RangeIds) {
-            // The other members must have stopped issuing ids within these ranges.
+        if before.schema().level() < Level::FLOOR {
+            // Below the floor, other members issue ids within these ranges. They must have stopped.
             in_force.retain(|tenure| after.id_owners(tenure.keyspace).is_empty());
         }
         let confirmation = &mut self.coordination.confirmation;
@@ -220,7 +220,6 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<(), Refusal> {
-        self.check_feature(Feature::Confirmation)?;
         self.admission().check_administrable()?;
         let is_known = |id: u32| self.catalog.member(id).is_some() || self.may_predate_the_cluster();
         if let Some(unknown) = without.iter().find(|id| **id == self.config.server_id || !is_known(**id)) {
@@ -312,7 +311,6 @@ impl<S: Storage> Replica<S> {
 
     fn can_confirm_early(&self) -> bool {
         self.config.coordination.confirms_early
-            && self.catalog.schema().supports(Feature::Confirmation)
             && self.own_record_is(MemberStatus::Active)
             && self.faults.failure().is_none()
             && !self.is_fully_confirmed()

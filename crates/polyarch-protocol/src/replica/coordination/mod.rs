@@ -44,7 +44,6 @@ use redefinition::Redefinitions;
 use responder::Responder;
 use routing::Routing;
 use sweeper::Sweep;
-pub(super) use upgrade::check_feature;
 
 /// How often an unanswered call is repeated.
 const RESEND_MS: u64 = 500;

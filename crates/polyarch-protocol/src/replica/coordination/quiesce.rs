@@ -10,7 +10,6 @@ use crate::api::causes::RequestError;
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
-use crate::cluster::level::Feature;
 use crate::cluster::schema::{Quiesce, quiesce_key};
 use crate::model::write_set::Change;
 use crate::replica::write::catalog::system_change;
@@ -29,7 +28,6 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn quiesce(&mut self, keyspace: Option<&str>, for_ms: u64, now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Quiesce)?;
         self.admission().check_administrable()?;
         self.write_view().check_knows_time()?;
         let keyspace = keyspace.map(|name| self.write_view().keyspace_id(name)).transpose()?;
@@ -47,7 +45,6 @@ impl<S: Storage> Replica<S> {
 
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn release(&mut self, release: &Release, now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Quiesce)?;
         self.admission().check_administrable()?;
         let changes = match release {
             Release::All => self.quiesce_deletes(|_, _| true)?,

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use super::barrier::Purpose;
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceKind};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
@@ -60,10 +59,6 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<Option<Written>, Refusal> {
-        // Members of 0.2 cannot answer a barrier, and no member can drop a keyspace yet.
-        if !self.catalog.schema().supports(Feature::Drop) {
-            return self.change_catalog(now, |editor| editor.rename_keyspace(keyspace, name)).map(Some);
-        }
         let (keyspace, _) = self.plan_catalog(|editor| editor.check_rename(keyspace, &name))?;
         self.start_client_barrier(Purpose::Redefine(tag), Report::Node, deadline_ms, now)?;
         let request =

@@ -4,7 +4,6 @@ use crate::api::certificates::Revocation;
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
-use crate::cluster::level::Feature;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
@@ -15,7 +14,6 @@ const HOLDER_BYTES_MAX: usize = 160;
 
 impl<S: Storage> Replica<S> {
     pub(super) fn revoke(&mut self, revocation: Revocation, now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Revocation)?;
         self.admission().check_administrable()?;
         let revoked = self.catalog.schema().revoked();
         let holder = &revocation.holder;

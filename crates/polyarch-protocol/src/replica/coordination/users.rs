@@ -13,7 +13,6 @@ use crate::api::event::Event;
 use crate::api::users::{UserChange, UserUpdate};
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord, is_keyspace_name};
-use crate::cluster::level::Feature;
 use crate::cluster::users::{Account, Token, User, UserPart, UserRecord, Users, group_key, is_user_name};
 use crate::model::grant::{Grant, Role};
 use crate::replica::write::catalog::system_change;
@@ -35,7 +34,6 @@ impl<S: Storage> Replica<S> {
         update: UserUpdate,
         now: Now,
     ) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Users)?;
         self.admission().check_administrable()?;
         if let UserUpdate::Change(UserChange::Join(groups)) = &update {
             return self.join_groups(name, groups, now);
@@ -44,9 +42,7 @@ impl<S: Storage> Replica<S> {
         let (put, deleted) = plan(self.catalog.users(), name, update)?;
         let mut changes = self.plan_catalog(|editor| editor.system_deletes(deleted))?;
         if let Some(mut part) = put {
-            if let UserPart::Account(Some(account)) = &part
-                && self.catalog.schema().supports(Feature::AccountHistory)
-            {
+            if let UserPart::Account(Some(account)) = &part {
                 let dot = self.dot_of_next_write(now);
                 part = UserPart::History(self.catalog.users().history(name).changed(account.clone(), dot));
             }
@@ -60,7 +56,6 @@ impl<S: Storage> Replica<S> {
 
     /// A group that the user has is not written again, which would override a concurrent removal.
     fn join_groups(&mut self, name: &str, groups: &[String], now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Controls)?;
         let users = self.catalog.users();
         users.get(name).ok_or_else(|| Refusal::NoSuchUser(shortened(name)))?;
         groups.iter().try_for_each(|group| check_group(group)).or_else(invalid)?;

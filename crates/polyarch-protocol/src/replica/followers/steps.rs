@@ -9,7 +9,7 @@ use crate::replica::peers::sessions::PeerSession;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::LinkId;
 use crate::replication::feed::{Feed, FeedExtension};
-use crate::replication::peer::{ClockReply, Heartbeat, Hello, PeerMessage, PeerVersion};
+use crate::replication::peer::{ClockReply, Heartbeat, Hello, PeerMessage};
 use crate::storage::Storage;
 
 /// How long a hub that loads the root from its sites waits for further sites, which may have more.
@@ -52,10 +52,6 @@ impl<S: Storage> Replica<S> {
         }
         if !is_follower {
             return false;
-        }
-        if session.version < PeerVersion::V9 {
-            self.reject_follower(link, session.server_id, "a restricted site must run polyarch 0.9 or later", now);
-            return true;
         }
         if let Some(oldest) = self.followers.open(link, session.server_id, session.address.clone(), now) {
             self.close_follower(oldest, "the site has newer links");

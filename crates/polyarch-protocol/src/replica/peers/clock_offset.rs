@@ -8,7 +8,7 @@ use super::Gossiper;
 use crate::api::event::Event;
 use crate::replica::Now;
 use crate::replication::LinkId;
-use crate::replication::peer::{ClockReply, PeerMessage, PeerVersion};
+use crate::replication::peer::{ClockReply, PeerMessage};
 
 /// Time between probes while heartbeats agree with the estimate.
 const PROBE_INTERVAL_MS: u64 = 30_000;
@@ -119,19 +119,12 @@ fn difference(clock_ms: u64, now: Now) -> i64 {
 }
 
 impl Gossiper<'_> {
-    /// Handles the clock reading in a peer's heartbeat. `was_paused`: whether the heartbeat may be old because this
-    /// process was paused.
-    pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, was_paused: bool, now: Now) {
+    /// Handles the clock reading in a peer's heartbeat.
+    pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
         let Some(session) = self.state.sessions.get_mut(&link) else { return };
-        if session.version >= PeerVersion::V3 {
-            let is_overloaded = session.pace.is_overloaded(self.config.timings.feeds.feed_stall_ms);
-            if session.clock.take_probe(clock_ms, is_overloaded, now) {
-                self.outbox.send(&self.state.sessions, link, PeerMessage::ClockProbe(now.mono_ms));
-            }
-        } else if !was_paused {
-            // An older peer answers no probes, so the heartbeat's age can only be bounded by the link's pace.
-            let estimate = Estimate::new(clock_ms, session.pace.round_trip_ms / 2, session.pace.delay_ms_max(), now);
-            self.update_clock(link, |clock| clock.estimate = Some(estimate));
+        let is_overloaded = session.pace.is_overloaded(self.config.timings.feeds.feed_stall_ms);
+        if session.clock.take_probe(clock_ms, is_overloaded, now) {
+            self.outbox.send(&self.state.sessions, link, PeerMessage::ClockProbe(now.mono_ms));
         }
     }
 

@@ -13,7 +13,7 @@ use crate::replica::{Now, Output};
 use crate::replication::LinkId;
 use crate::replication::causal_buffer::CausalBuffer;
 use crate::replication::feed::Feed;
-use crate::replication::peer::{Heartbeat, PeerMessage, PeerVersion, Refuse, RefuseReason, Subscribe};
+use crate::replication::peer::{Heartbeat, PeerMessage, Refuse, RefuseReason, Subscribe};
 use crate::replication::plan::{FeedActions, FeedPlanInput, Peer};
 
 /// A refusal expires after this many [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms) at the latest,
@@ -232,7 +232,7 @@ impl Feeder<'_> {
     fn subscribe(&mut self, link: LinkId, wanted: BTreeSet<Origin>, now: Now) {
         let Some(session) = self.state.sessions.get_mut(&link) else { return };
         session.subscription += 1;
-        session.is_extensible = session.version >= PeerVersion::V7;
+        session.is_extensible = true;
         session.pace.subscribed(now.mono_ms);
         // The new stream begins at the applied-set, so it repeats the waiting write sets.
         session.waiting = CausalBuffer::default();

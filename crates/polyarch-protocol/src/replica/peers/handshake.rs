@@ -8,7 +8,7 @@ use super::sessions::PeerSession;
 use crate::api::event::Event;
 use crate::replica::{Now, Output};
 use crate::replication::LinkId;
-use crate::replication::peer::{Hello, PeerMessage, PeerVersion, Twin};
+use crate::replication::peer::{Hello, PeerMessage, Twin};
 
 impl Linker<'_> {
     /// Closes a new link to a member that an operator has cut off. Returns whether it did.
@@ -26,8 +26,7 @@ impl Linker<'_> {
         if self.state.is_unreadable(session.server_id, now) {
             return self.close(link, "the peer recently sent a message that this version does not support");
         }
-        let returned =
-            self.membership.outdated_removal(session.server_id).filter(|_| session.version >= PeerVersion::V2).cloned();
+        let returned = self.membership.outdated_removal(session.server_id).cloned();
         self.state.sessions.insert(link, session);
         if let Some(because) = returned {
             self.outbox.send(&self.state.sessions, link, PeerMessage::Returned(because));

@@ -16,7 +16,7 @@ use super::sessions::PeerSession;
 use super::{Gossiper, Peers};
 use crate::replica::Now;
 use crate::replication::LinkId;
-use crate::replication::peer::{Heartbeat, HeartbeatDelta, PeerMessage, PeerVersion};
+use crate::replication::peer::{Heartbeat, HeartbeatDelta, PeerMessage};
 use crate::storage::LogPosition;
 
 /// When heartbeats are due.
@@ -175,7 +175,7 @@ impl Gossiper<'_> {
 
     fn send_heartbeat(&mut self, link: LinkId, heartbeat: &Arc<Heartbeat>, last_delta: &mut Option<LastDelta>) {
         let Some(session) = self.state.sessions.get_mut(&link) else { return };
-        let previous = session.sent_heartbeat.replace(heartbeat.clone()).filter(|_| session.version >= PeerVersion::V4);
+        let previous = session.sent_heartbeat.replace(heartbeat.clone());
         let delta = previous.and_then(|previous| {
             last_delta.take_if(|last| !Arc::ptr_eq(&last.previous, &previous));
             let last = last_delta.get_or_insert_with(|| LastDelta { delta: heartbeat.delta_from(&previous), previous });
@@ -200,7 +200,7 @@ impl Gossiper<'_> {
     /// A peer knows every base whose write set is in its durable applied-set.
     pub(super) fn note_base_in_heartbeat(&mut self, link: LinkId, applied: &AppliedSet) {
         let own = self.durable.applied.base().filter(|base| applied.includes(base.name())).cloned();
-        if let Some(session) = self.state.sessions.get_mut(&link).filter(|session| session.version >= PeerVersion::V2) {
+        if let Some(session) = self.state.sessions.get_mut(&link) {
             session.base = own.or(session.base.take());
         }
     }

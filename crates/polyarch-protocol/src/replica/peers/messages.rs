@@ -1,7 +1,4 @@
-//! The first look at a peer's message: whether the link may carry it, and which part handles it.
-//!
-//! **Architecture Invariant:** a link carries only messages of its negotiated protocol version. Every message declares
-//! the version that introduced it, and `PeerSession::can_carry` compares that with the version of the link.
+//! The first look at a peer's message, which decides the part that handles it.
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 
@@ -31,8 +28,6 @@ pub(super) struct Unreadable {
 /// What remains to be done about a message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Received {
-    /// The link was closed, and its feeds need another one.
-    Unreadable,
     /// A valid hello of this process. The link is admitted unless its member was removed.
     Hello {
         boot_id: u128,
@@ -81,14 +76,6 @@ impl Linker<'_> {
     /// Handles the messages that concern links, and returns what the others ask for.
     pub(super) fn receive(&mut self, link: LinkId, message: PeerMessage, now: Now) -> Option<Received> {
         let session = self.state.sessions.get_mut(&link)?;
-        if !session.can_carry(&message) {
-            self.close_unreadable(
-                link,
-                "the peer sent a message of a later protocol version than the link negotiated",
-                now,
-            );
-            return Some(Received::Unreadable);
-        }
         let from = session.server_id;
         match message {
             PeerMessage::Hello(hello) => {
@@ -132,8 +119,8 @@ impl Linker<'_> {
         None
     }
 
-    /// Closes a link that delivered an unknown message. The sender uses a version that was not negotiated, or has a
-    /// bug. If it were redialled immediately, the error would repeat endlessly.
+    /// Closes a link that delivered an unknown message. The sender has a bug.
+    /// If it were redialled immediately, the error would repeat endlessly.
     pub(super) fn close_unreadable(&mut self, link: LinkId, reason: &str, now: Now) {
         let Some(session) = self.state.sessions.get(&link) else { return };
         let (server_id, boot_id) = (session.server_id, session.established);

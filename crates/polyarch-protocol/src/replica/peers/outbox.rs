@@ -21,9 +21,9 @@ impl Outbox {
         self.push(Output::Event(event));
     }
 
-    /// Sends a message if the link can carry it now. The next decision may close the link.
+    /// Sends a message if the link exists now. The next decision may close the link.
     pub(super) fn send(&mut self, sessions: &Sessions, link: LinkId, message: PeerMessage) {
-        if sessions.get(&link).is_some_and(|session| session.can_carry(&message)) {
+        if sessions.contains_key(&link) {
             self.push(Output::Send(link, message));
         }
     }

@@ -12,7 +12,7 @@ use crate::cluster::packed_progress::PackedProgress;
 use crate::cluster::progress::{MemberProgress, ProgressUpdate};
 use crate::replica::Now;
 use crate::replication::LinkId;
-use crate::replication::peer::{PeerMessage, PeerVersion};
+use crate::replication::peer::PeerMessage;
 
 /// If all members receive this member's heartbeats, its progress interval is multiplied by this: the entry matters only
 /// once a link is lost. That is the case in a mesh, where floods are the most expensive.
@@ -89,8 +89,7 @@ impl Linker<'_> {
             let packs = self.state.is_large_cluster() && origins <= MemberProgress::ORIGINS_MAX;
             let packed = LazyCell::new(|| PackedProgress::new(&entries));
             for link in links {
-                let can_pack = self.state.session(*link).is_some_and(|session| session.version >= PeerVersion::V7);
-                let message = if packs && can_pack {
+                let message = if packs {
                     PeerMessage::PackedProgress(PackedProgress::clone(&packed))
                 } else {
                     PeerMessage::Progress(entries.clone())

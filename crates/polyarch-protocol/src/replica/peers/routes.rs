@@ -3,17 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Peers;
-use super::sessions::PeerSession;
 use crate::replication::LinkId;
 use crate::replication::call::CallRoutes;
-use crate::replication::peer::PeerVersion;
 use crate::replication::pubsub::PacketRoutes;
 
 /// A call may have come on the best link to its recipient, and the next may have closed since the routes were computed.
 const NEXT_HOPS_MAX: usize = 3;
 
 impl Peers {
-    /// The link on the shortest known path to a member, among those that carry calls. A call never returns on the link
+    /// The link on the shortest known path to a member. A call never returns on the link
     /// that it came `from`.
     pub(in crate::replica) fn next_hop(&self, to: u32, from: Option<LinkId>) -> Option<LinkId> {
         self.paths_to(to).filter(|(_, link)| Some(*link) != from).min().map(|(_, link)| link)
@@ -21,42 +19,38 @@ impl Peers {
 
     /// The links that lead to a member, each after the number of further hops.
     fn paths_to(&self, to: u32) -> impl Iterator<Item = (u32, LinkId)> {
-        self.call_links().filter_map(move |(link, session)| Some((self.distances.hops(session.server_id, to)?, link)))
-    }
-
-    fn call_links(&self) -> impl Iterator<Item = (LinkId, &PeerSession)> {
-        self.established().filter(|(_, session)| session.version >= PeerVersion::V3)
+        self.established().filter_map(move |(link, session)| Some((self.distances.hops(session.server_id, to)?, link)))
     }
 
     /// Whether links or link states have changed since these routes were computed.
     pub(in crate::replica) fn has_outdated(&self, routes: &CallRoutes) -> bool {
-        routes.version != self.distances_of || !self.call_links().map(|(link, _)| link).eq(routes.links.keys().copied())
+        routes.version != self.distances_of
+            || !self.established().map(|(link, _)| link).eq(routes.links.iter().copied())
     }
 
     /// The links of the calls of the member `own`.
     pub(in crate::replica) fn call_routes(&self, own: u32) -> CallRoutes {
         let mut members = self.distances.reached(own);
-        members.extend(self.call_links().map(|(_, session)| session.server_id));
+        members.extend(self.established().map(|(_, session)| session.server_id));
         members.remove(&own);
         CallRoutes {
             server_id: own,
             version: self.distances_of,
-            links: self.call_links().map(|(link, session)| (link, session.version)).collect(),
-            next_hops: self.best_links(own, members, PeerVersion::V3, NEXT_HOPS_MAX).collect(),
+            links: self.established().map(|(link, _)| link).collect(),
+            next_hops: self.best_links(own, members, NEXT_HOPS_MAX).collect(),
             ..CallRoutes::default()
         }
     }
 
-    /// For each member, the first links of the shortest paths from `own`, among the links of at least this version.
+    /// For each member, the first links of the shortest paths from `own`.
     fn best_links(
         &self,
         own: u32,
         members: BTreeSet<u32>,
-        version: PeerVersion,
         links_max: usize,
     ) -> impl Iterator<Item = (u32, Vec<LinkId>)> {
-        let usable = self.established().filter(|(_, session)| session.version >= version);
-        let (relays, leaves): (BTreeMap<_, _>, BTreeMap<_, _>) = usable
+        let (relays, leaves): (BTreeMap<_, _>, BTreeMap<_, _>) = self
+            .established()
             .map(|(link, session)| (session.server_id, link))
             .partition(|(peer, _)| self.distances.leads_further(own, *peer));
         members.into_iter().map(move |member| {
@@ -85,21 +79,14 @@ impl Peers {
 
     /// The routes of the packets of the member `own`, or `None` if the `known` ones are still valid.
     pub(super) fn packet_routes(&self, own: u32, known: &PacketRoutes) -> Option<PacketRoutes> {
-        let sessions = || self.established().filter(|(_, session)| session.version >= PeerVersion::V4);
-        let links = || sessions().map(|(link, _)| link);
+        let links = || self.established().map(|(link, _)| link);
         if known.version == self.distances_of && links().eq(known.links.iter().copied()) {
             return None;
         }
         let mut members = self.distances.reached(own);
-        for (_, session) in self.established() {
-            if session.version >= PeerVersion::V4 {
-                members.insert(session.server_id);
-            } else {
-                members.remove(&session.server_id);
-            }
-        }
+        members.extend(self.established().map(|(_, session)| session.server_id));
         members.remove(&own);
-        let next_hops = self.best_links(own, members, PeerVersion::V4, 2).filter(|(_, best)| !best.is_empty());
+        let next_hops = self.best_links(own, members, 2).filter(|(_, best)| !best.is_empty());
         Some(PacketRoutes { version: self.distances_of, links: links().collect(), next_hops: next_hops.collect() })
     }
 }

@@ -16,7 +16,6 @@ use super::sessions::{PeerSession, Sessions, established};
 use crate::api::event::{Event, SNAPSHOT_FAILURES_ALARM};
 use crate::replica::Now;
 use crate::replication::LinkId;
-use crate::replication::peer::PeerVersion;
 
 /// The minimum delay after a failed fetch, in units of
 /// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms). It doubles with each further failure, up to
@@ -135,7 +134,7 @@ impl Snapshots {
             let cannot_feed = |origin: &Origin| {
                 (sources.is_too_full || session.is_missing_log_of(*origin)) && session.has_more_of(*origin, applied)
             };
-            session.version >= PeerVersion::V2 && unfed.iter().any(cannot_feed) && sources.shares_history(session)
+            unfed.iter().any(cannot_feed) && sources.shares_history(session)
         });
         let resumes = self.last_donor.filter(|_| now.mono_ms < self.resume_until_ms);
         let candidates = candidates.filter(|(_, session)| resumes.is_none_or(|donor| donor == session.server_id));

@@ -212,7 +212,7 @@ impl<S: Storage> Replica<S> {
             return;
         }
         let is_cut = self.with_linker(|linker| linker.refuse_cut(link, session.server_id));
-        if !is_cut && !self.reject_outdated(link, session.server_id, session.version) {
+        if !is_cut {
             self.with_linker(|linker| linker.open(link, session, now));
         }
     }
@@ -247,7 +247,6 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn message(&mut self, link: LinkId, message: PeerMessage, now: Now) {
         let Some(received) = self.with_linker(|linker| linker.receive(link, message, now)) else { return };
         match received {
-            Received::Unreadable => self.replan(now),
             Received::Hello { boot_id } => {
                 let is_refused = self.refuse_removed(link);
                 if !is_refused {
@@ -279,8 +278,7 @@ impl<S: Storage> Replica<S> {
         self.close_epoch_if_overtaken(&heartbeat.applied);
         self.note_losses(from, &heartbeat.applied, now);
         self.with_comparer(|comparer| comparer.check_digest(link, &heartbeat, now));
-        let was_paused = self.ticks.was_paused(now);
-        self.with_gossiper(|gossiper| gossiper.check_clock(link, heartbeat.clock_ms, was_paused, now));
+        self.with_gossiper(|gossiper| gossiper.check_clock(link, heartbeat.clock_ms, now));
         if !self.peers.is_large_cluster() {
             self.compare_clocks();
         }

@@ -17,8 +17,6 @@ use super::Open;
 use crate::api::Refusal;
 use crate::api::redis::{Commands, DatabaseId};
 use crate::api::redis_limit::RedisLimit;
-use crate::cluster::catalog::Catalog;
-use crate::cluster::level::Feature;
 use crate::limits::{Limits, RedisLimits};
 use crate::model::write_set::Change;
 use crate::replica::Replica;
@@ -50,15 +48,10 @@ pub(in crate::replica) struct RequestLimits {
 
 impl RequestLimits {
     /// The size limits in force.
-    pub(in crate::replica) fn in_force(&self, limits: &Limits, catalog: &Catalog) -> RedisLimits {
+    pub(in crate::replica) fn in_force(&self, limits: &Limits) -> RedisLimits {
         let configured = self.sizes.unwrap_or_else(|| RedisLimits::following(limits));
-        configured.within(readable_limits(catalog))
+        configured.within(RedisLimits::MAX)
     }
-}
-
-/// The greatest limits whose write sets all members can read.
-fn readable_limits(catalog: &Catalog) -> RedisLimits {
-    if catalog.schema().supports(Feature::LargeTransactions) { RedisLimits::MAX } else { RedisLimits::OF_0_4 }
 }
 
 /// Stops a request long before its end if no write set can hold its changes. The exact check follows its last command.
@@ -86,7 +79,7 @@ impl<S: Storage> Replica<S> {
 
     /// The size limits in force.
     pub(in crate::replica) fn redis_limits(&self) -> RedisLimits {
-        self.redis_limits.in_force(&self.config.limits, &self.catalog)
+        self.redis_limits.in_force(&self.config.limits)
     }
 
     /// Checks the changes of one request. Only values count towards the configured number, so that large keys can still be
@@ -96,7 +89,7 @@ impl<S: Storage> Replica<S> {
         let check = |len: usize, max: usize| {
             if len > max { Err(Refusal::TooManyChanges { len: len as u64, max: max as u64 }) } else { Ok(()) }
         };
-        check(changes.len(), readable_limits(&self.catalog).changes_max)?;
+        check(changes.len(), RedisLimits::MAX.changes_max)?;
         if changes.len() > limits.changes_max {
             check(changes.iter().filter(|change| is_value(change)).count(), limits.changes_max)?;
         }

@@ -23,7 +23,6 @@ use crate::api::causes::RedisWatchError;
 use crate::api::causes::RequestError;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};
-use crate::cluster::level::Feature;
 use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::Owner;
@@ -60,23 +59,8 @@ type Opened = SmallVec<[Open; 1]>;
 
 impl<S: Storage> Replica<S> {
     /// Runs new commands without routing if no key has an owner. Returns false if the request must be queued instead.
-    pub(super) fn answer_or_prepare_commands(&mut self, tag: Requester, request: &mut Commands, now: Now) -> bool {
-        if !self.catalog.schema().supports(Feature::LargeTransactions) {
-            request.allow_large(false);
-        }
-        if !self.routes_writes() && self.answer_commands(tag, request, now) {
-            return true;
-        }
-        if request.invocations().iter().any(|(_, invocation)| invocation.spec().name == "object")
-            && let Err(refusal) = self.check_feature(Feature::ObjectCommand)
-        {
-            self.answer(tag, Err(refusal));
-            return true;
-        }
-        if !self.catalog.schema().supports(Feature::RedisInvocations) {
-            request.translate(self.writes.wall_ms());
-        }
-        false
+    pub(super) fn answer_unrouted_commands(&mut self, tag: Requester, request: &mut Commands, now: Now) -> bool {
+        !self.routes_writes() && self.answer_commands(tag, request, now)
     }
 
     /// Runs commands that were routed to this node, and responds. Returns false instead if it only wrote one batch of a
@@ -163,7 +147,6 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<Option<Replies>, Refusal> {
         if request.writes() {
-            self.check_feature(Feature::RedisWrites)?;
             self.admission().check_change(request.only_deletes())?;
             // List positions and stream ids contain the origin, so the epoch must be open.
             self.dot_of_next_write(now);
@@ -246,8 +229,7 @@ impl<S: Storage> Replica<S> {
                 )
             });
             let reply = result.inspect_err(|_| *failed_key = invocation.keys().next().cloned())?;
-            let may_report = || self.catalog.schema().supports(Feature::FlushReports) || !self.catalog.routes_writes();
-            if transaction.take_script_flush() && may_report() {
+            if transaction.take_script_flush() {
                 return Ok(Value::Flushed { reply: Box::new(reply), database: database.index() });
             }
             Ok(reply)
@@ -282,10 +264,8 @@ impl<S: Storage> Replica<S> {
                 .with_audience(self.audience.clone());
         }
         let mut transaction = Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1))
+            .with_histories(self.writes.next_timestamp_min())
             .with_audience(self.audience.clone());
-        if self.catalog.schema().supports(Feature::HiddenCollections) {
-            transaction = transaction.at_level_5();
-        }
         if self.write_view().keeps_expired() {
             transaction = transaction.keeping_expired();
         }
@@ -295,11 +275,7 @@ impl<S: Storage> Replica<S> {
         if self.has_twin() {
             transaction = transaction.with_twin();
         }
-        if self.catalog.schema().supports(Feature::DeadlineHistories) {
-            transaction.with_histories(self.writes.next_timestamp_min())
-        } else {
-            transaction
-        }
+        transaction
     }
 
     /// The dot of this process's next write set, with a placeholder for an origin that is not drawn yet.
@@ -341,11 +317,7 @@ impl<S: Storage> Replica<S> {
         let before = changes.len();
         for (key, write) in transaction.writes() {
             let part = Part::of(&write.path);
-            if part.is_some_and(Part::needs_level_4) {
-                self.check_feature(Feature::RedisTypes)?;
-            }
             if let (Some(Part::Name), Some(name)) = (part, &write.put) {
-                self.check_feature(Feature::LongNames)?;
                 self.check_redis_put(key, name)?;
             }
             if let Some(value) = &write.put

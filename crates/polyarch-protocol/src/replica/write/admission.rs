@@ -115,6 +115,12 @@ impl Admission<'_> {
         self.system_writes_refused().or(loading).map_or(Ok(()), Err)
     }
 
+    /// Whether this node has the cluster's data, and may write system records.
+    pub(in crate::replica) fn check_loaded(&self) -> Result<(), Refusal> {
+        self.check_present()?;
+        if self.standing.is_loading { Err(Refusal::NotJoined) } else { Ok(()) }
+    }
+
     fn check_present(&self) -> Result<(), Refusal> {
         self.check_unrestricted()?;
         let removed = self.standing.status.filter(|status| *status == MemberStatus::Removed);

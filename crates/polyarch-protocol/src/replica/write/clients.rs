@@ -16,7 +16,6 @@ use crate::api::controls::{EntryKind, Login};
 use crate::api::edit::EditRequest;
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::catalog::KeyspaceKind;
-use crate::cluster::level::Feature;
 use crate::model::write_set::Change;
 use crate::replica::{FieldMerger, Now, Replica, Requester};
 use crate::storage::Storage;
@@ -103,9 +102,6 @@ impl<S: Storage> Replica<S> {
         self.check_conditions(&commit.conditions)?;
         let restores = commit.restores();
         let kind = if commit.is_undo() { EntryKind::Undo } else { EntryKind::Write };
-        if restores && !commit.is_undo() {
-            self.write_view().check_feature(Feature::RestoredValues)?;
-        }
         let changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer, restores)?;
         self.write_for_client(changes, receipt, Author { login, kind, is_leader }, now)
     }

@@ -10,31 +10,18 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 
-use super::sizes::check_wire_count;
 use crate::api::Refusal;
 use crate::cluster::catalog::SystemRecord;
-use crate::cluster::certification::CERTIFIED_SERVER_ID;
-use crate::cluster::level::{Feature, Level};
 use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, WriteSet, check_new_changes};
 
-/// A Raft log record of release 0.4 holds the write set and a header.
-const RAFT_HEADER_BYTES: usize = 1 << 10;
-
-/// The bytes of a write set, if every member of a cluster with this level can read them.
-pub(in crate::replica) fn encode(write_set: &WriteSet, level: Level) -> Result<Bytes, Refusal> {
+/// The bytes of a write set, if every member can read them.
+pub(in crate::replica) fn encode(write_set: &WriteSet) -> Result<Bytes, Refusal> {
     write_set.check_structure().map_err(rejection)?;
     check_changes(&write_set.changes)?;
-    let mut max = wire::LARGE_WRITE_SET_BYTES_MAX;
-    if level < Feature::LargeTransactions.level() {
-        check_wire_count(&write_set.changes)?;
-        max = wire::WRITE_SET_BYTES_MAX;
-        if write_set.dot.origin.server_id == CERTIFIED_SERVER_ID {
-            max -= RAFT_HEADER_BYTES;
-        }
-    }
-    let bytes = write_set.encode_at(level);
+    let max = wire::LARGE_WRITE_SET_BYTES_MAX;
+    let bytes = write_set.encode_compactly();
     if bytes.len() > max {
         return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: max as u64 });
     }
@@ -73,13 +60,13 @@ mod tests {
         Effect::Put(vec![0; value_bytes].into())
     }
 
-    fn encoded(changes: Vec<Change>, level: Level) -> Result<Bytes, Refusal> {
+    fn encoded(changes: Vec<Change>) -> Result<Bytes, Refusal> {
         let dependencies = Dependencies::Changed(AppliedSet::new());
-        encode(&WriteSet { dot: dot(2), hlc: Hlc::default(), dependencies, changes }, level)
+        encode(&WriteSet { dot: dot(2), hlc: Hlc::default(), dependencies, changes })
     }
 
     #[test]
-    fn a_write_set_that_some_release_cannot_read_is_rejected_with_the_cause() {
+    fn a_write_set_that_members_cannot_read_is_rejected_with_the_cause() {
         let delete = change(1, 1, Effect::Delete);
         let cases = [
             (vec![], "must have 1 to"),
@@ -92,7 +79,7 @@ mod tests {
             (vec![Change { keyspace: KeyspaceId::SYSTEM, ..change(1, 0, put(9)) }], "system record"),
         ];
         for (changes, cause) in cases {
-            let text = encoded(changes, Level::NEWEST).unwrap_err().to_string();
+            let text = encoded(changes).unwrap_err().to_string();
             assert!(text.contains(cause), "{text}");
         }
     }
@@ -102,14 +89,7 @@ mod tests {
         let removal = Change { supersedes: vec![dot(1)], ..change(1, 8_191, Effect::Delete) };
         let block = Change { keyspace: KeyspaceId::SYSTEM, ..change(1, 0, put(0)) };
         let changes = vec![removal, block, change(65_536, 4_096, put(1))];
-        let bytes = encoded(changes.clone(), Level::NEWEST).unwrap();
+        let bytes = encoded(changes.clone()).unwrap();
         assert_eq!(WriteSet::decode(&bytes).unwrap().changes, changes);
-    }
-
-    #[test]
-    fn a_large_write_set_needs_level_5() {
-        let long = vec![change(1, 0, put(wire::WRITE_SET_BYTES_MAX))];
-        assert!(matches!(encoded(long.clone(), Level::V4), Err(Refusal::WriteTooLong { .. })));
-        assert!(encoded(long, Level::V5).is_ok());
     }
 }

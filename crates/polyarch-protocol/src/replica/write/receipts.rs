@@ -31,7 +31,6 @@ use super::view::WriteView;
 use crate::api::causes::IdempotencyError;
 use crate::api::commit::{Commit, Idempotency};
 use crate::api::{Refusal, Written};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
 use crate::replica::Now;
@@ -125,7 +124,6 @@ impl<S: Storage> Receipts<'_, S> {
         for (key, mismatch) in
             key.into_iter().chain(reads.map(|read| (saved_reads::key_by_id(read), Refusal::AlreadySaved)))
         {
-            self.view.check_feature(Feature::Idempotency)?;
             // A staged receipt may never reach the disk.
             if let Some(reason) = self.faults.failure() {
                 return Err(Refusal::WritesStopped(reason.to_owned()));
@@ -176,8 +174,7 @@ impl<S: Storage> Receipts<'_, S> {
     fn is_valid_below_floor(&self, key: u128, floor_ms: u64, now: Now) -> bool {
         let linked_ms = self.peers.heartbeats().map(|heartbeat| heartbeat.clock_ms).max();
         let latest_ms = linked_ms.unwrap_or(0).max(now.wall_ms);
-        self.view.catalog.schema().supports(Feature::KeysBelowFloor)
-            && (linked_ms.is_some() || self.view.catalog.present().len() <= 1)
+        (linked_ms.is_some() || self.view.catalog.present().len() <= 1)
             && floor_ms.saturating_add(FLOOR_MARGIN_MS) > latest_ms
             && key_ms(key) + RECEIPT_MS > latest_ms
             && !seeded_bug("future-floor-rejects-keys")

@@ -19,7 +19,7 @@ const WRITE_SET_BYTES: usize = 64;
 
 impl WriteView<'_> {
     fn redis_limits(&self) -> RedisLimits {
-        self.redis_limits.in_force(&self.config.limits, self.catalog)
+        self.redis_limits.in_force(&self.config.limits)
     }
 
     pub(super) fn check_size(&self, request: &EditRequest) -> Result<(), Refusal> {

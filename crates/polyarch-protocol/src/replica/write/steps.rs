@@ -17,7 +17,6 @@ use crate::api::event::Event;
 use crate::api::ranges::IdRequest;
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::catalog::MemberStatus;
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::KeyOrder;
 use crate::model::write_set::{Change, WriteSet};
@@ -146,7 +145,6 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn check_id_request(&mut self, request: &IdRequest) -> Result<KeyspaceId, Refusal> {
-        self.check_feature(Feature::Ids)?;
         self.admission().check_change(false)?;
         request.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
         self.id_issuer().check(request)
@@ -196,7 +194,6 @@ impl<S: Storage> Replica<S> {
 
     /// Raises the sequence mark of every member by `count`.
     pub(in crate::replica) fn skip_ids(&mut self, name: &str, count: u64, now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Ids)?;
         self.admission().check_writable()?;
         let changes = self.id_issuer().skip(name, count)?;
         self.write_unless_empty(changes, now)
@@ -282,7 +279,7 @@ impl<S: Storage> Replica<S> {
     /// The bytes of a write set that this node has made. Earlier checks should leave none malformed, and the node's own
     /// writes have no client that would learn of it, so that is an alarm.
     pub(in crate::replica) fn encode_own(&mut self, write_set: &WriteSet) -> Result<Bytes, Refusal> {
-        let result = readable::encode(write_set, self.catalog.schema().level());
+        let result = readable::encode(write_set);
         if let Err(Refusal::Malformed(reason)) = &result {
             self.event(Event::WriteMalformed { reason: reason.clone() });
         }

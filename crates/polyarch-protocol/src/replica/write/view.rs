@@ -7,11 +7,9 @@ use crate::api::causes::SupersedeError;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, KeyspaceDefinition};
 use crate::cluster::certification::COPY_SUFFIX;
-use crate::cluster::level::Feature;
 use crate::frontier::Frontier;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::ReplicaConfig;
-use crate::replica::coordination::check_feature;
 use crate::replica::redis::RequestLimits;
 
 /// The scope for which a context is sealed. The context is valid for no other record.
@@ -43,27 +41,18 @@ impl<'a> WriteView<'a> {
         Self { state, config, catalog, applied: frontier.heads.applied(), applied_hlc: frontier.hlc, redis_limits }
     }
 
-    pub(super) fn check_feature(&self, feature: Feature) -> Result<(), Refusal> {
-        check_feature(self.catalog, feature)
-    }
-
     /// Rejects a request that needs the time, such as one with a lifetime, while the node has lost it.
     pub(in crate::replica) fn check_knows_time(&self) -> Result<(), Refusal> {
         if !self.state.time().is_lost() {
             return Ok(());
         }
         let behind_ms = self.state.clock.last().millis().saturating_sub(self.state.wall_ms());
-        let refusal = Refusal::ClockBehind { server_id: self.config.server_id, behind_ms };
-        if self.catalog.schema().supports(Feature::ClockErrors) {
-            Err(refusal)
-        } else {
-            Err(Refusal::Malformed(refusal.to_string()))
-        }
+        Err(Refusal::ClockBehind { server_id: self.config.server_id, behind_ms })
     }
 
     /// Whether writes leave the expired values that they find, because another member may have renewed them.
     pub(in crate::replica) fn keeps_expired(&self) -> bool {
-        self.catalog.schema().supports(Feature::KeptExpired) && self.catalog.members().nth(1).is_some()
+        self.catalog.members().nth(1).is_some()
     }
 
     pub(in crate::replica) fn keyspace_id(&self, name: &str) -> Result<KeyspaceId, Refusal> {

@@ -148,7 +148,7 @@ fn a_key_after_an_entry_is_before_the_next_timestamp() {
 #[test]
 fn an_entry_follows_those_that_its_writer_has_whatever_the_clocks() {
     const YEAR_MS: u64 = 365 * 86_400_000;
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     create(&mut cluster.nodes[0], "");
     cluster.command(0, history("h", None)).unwrap();
     cluster.isolate(&[0]);

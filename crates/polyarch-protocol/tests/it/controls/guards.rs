@@ -265,7 +265,7 @@ fn a_guard_of_elements_protects_those_that_the_node_does_not_show() {
     write(node, "admin", over(set("/notes", Some("[1,3]")), &Supersede::Nothing)).unwrap();
     assert_eq!(verdict(node, set("/notes", Some("[1,3]"))), "/notes");
 
-    let mut cluster = crate::support::Cluster::upgraded(2);
+    let mut cluster = crate::support::Cluster::connected(2);
     create(&mut cluster.nodes[0], "/notes=@list:id");
     cluster.nodes[0].command(guard("g", definition)).unwrap();
     write(&mut cluster.nodes[0], "ada", put(r#"{"notes":[{"id":1}]}"#)).unwrap();

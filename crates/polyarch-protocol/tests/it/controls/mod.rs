@@ -69,7 +69,7 @@ fn merge_by_built_in_rules(node: &mut Node) {
 }
 
 fn with_history(declarations: &str) -> Node {
-    let mut node = Node::upgraded();
+    let mut node = Node::founded(1);
     create(&mut node, declarations);
     node.command(history("h", None)).unwrap();
     node

@@ -197,7 +197,7 @@ fn assert_stores(node: &mut Node, site: &Site) {
 
 /// Returns the numbers of accepted and of rejected changes of the guarded logins.
 fn run(steps: Vec<(Step, usize, &'static str)>) -> [usize; 2] {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     create(&mut cluster.nodes[0], "/assignee=prefer:first");
     cluster.command(0, history("h", None)).unwrap();
     for (name, definition) in guards().as_object().unwrap() {

@@ -68,7 +68,7 @@ fn commits() -> Vec<Commit> {
 }
 
 fn start(route: Route, declarations: &str) -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     if route == Route::Certified {
         cluster.command(RUNNER, Command::SetVoters { voters: vec![2], is_new_group: false }).unwrap();
         for name in ["d", "h"] {

@@ -9,7 +9,7 @@ use crate::support::Cluster;
 
 /// Makes changes at two members that are cut off from each other, the second one later.
 fn apart(first: Vec<Command>, second: Vec<Command>) -> Cluster {
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     create(&mut cluster.nodes[0], "");
     cluster.nodes[0].create_keyspace("e", KeyspaceKind::Doc).unwrap();
     cluster.heal();
@@ -79,11 +79,6 @@ fn an_unsuitable_setting_is_rejected_with_its_cause() {
         let error = node.command(command).unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
     }
-    let old = &mut Node::founded(1);
-    create(old, "");
-    for command in [history("h", None), guard("g", json!({}))] {
-        assert!(matches!(old.command(command), Err(Refusal::UpgradeNotFinished { .. })));
-    }
 }
 
 #[test]
@@ -93,7 +88,7 @@ fn a_group_does_not_pass_to_a_later_user_of_the_same_name() {
         node.written(request).unwrap();
     };
     let add = || UserChange::Add { role: None, grants: Vec::new() };
-    let mut cluster = Cluster::upgraded(2);
+    let mut cluster = Cluster::connected(2);
     change(&mut cluster.nodes[0], add());
     cluster.heal();
     cluster.part(&[0]);

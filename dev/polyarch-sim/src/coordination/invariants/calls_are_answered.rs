@@ -1,4 +1,4 @@
-//! Once all faults have ended, every node can finish the upgrade, confirm itself and run a barrier, in any topology. No
+//! Once all faults have ended, every node can confirm itself and run a barrier, in any topology. No
 //! request stays without a response.
 
 use polyarch_protocol::admin::Command;

@@ -7,7 +7,6 @@ pub mod conditions_decide_writes;
 pub mod confirmed_has_everything;
 pub mod deadlines_follow_requests;
 pub mod garbage_is_swept;
-pub mod gate_waits_for_every_member;
 pub mod one_name_is_one_keyspace;
 pub mod quiesce_proof_is_true;
 pub mod quiesce_stops_writes;

@@ -32,8 +32,8 @@ struct Creation {
     dot: Dot,
     id: KeyspaceId,
     definition: (String, KeyspaceKind),
-    /// The keyspaces of this definition that the writer knew. `None` before the upgrade, when ids are not derived.
-    known: Option<BTreeSet<KeyspaceId>>,
+    /// The keyspaces of this definition that the writer knew.
+    known: BTreeSet<KeyspaceId>,
 }
 
 impl Schemas {
@@ -60,9 +60,8 @@ impl Schemas {
         let id = written.changes.iter().find_map(created_id);
         let id = id.ok_or_else(|| Violation::new(NAME, format!("`{}` creates no keyspace", handled.request)))?;
         let definition = (name.clone(), kind);
-        let alike = || self.creations.iter().filter(|other| other.definition == definition && other.known.is_some());
+        let alike = || self.creations.iter().filter(|other| other.definition == definition);
         let known = alike().filter(|other| handled.seen.includes(other.dot)).map(|other| other.id).collect();
-        let known = handled.is_upgraded.then_some(known);
         let twin = alike().find(|other| other.known == known).map(|other| (other.dot, other.id));
         require(NAME, twin.is_none_or(|(_, other)| other == id), || {
             format!("{} creates `{name}` as {id}, concurrently with {twin:?}", written.dot)

@@ -2,20 +2,15 @@
 
 use bytes::Bytes;
 use polyarch_crdt::CausalContext;
-use polyarch_protocol::peer::PeerVersion;
-use polyarch_protocol::{Feature, RecordKey, RequestTag, context_scope};
+use polyarch_protocol::{RecordKey, RequestTag, context_scope};
 
 use super::{CONNECTION, Queued};
-use crate::coordination::Outcome;
 use crate::coordination::invariants::deadlines_follow_requests;
 use crate::coordination::model::{Stored, Value};
 use crate::coordination::workload::{NAMES, Operation, Read, Request, Turn};
 use crate::invariants::{Checked, Violation};
-use crate::world::faults::End;
 use crate::world::{CLUSTER, Drawn, World};
 
-/// Of 1,000 steps on a node that has not finished the upgrade, those that advance it.
-const UPGRADE_PERMILLE: u64 = 200;
 /// Of 1,000 steps whose keyspace does not exist, those that create it.
 const CREATE_PERMILLE: u64 = 200;
 
@@ -31,13 +26,8 @@ impl World {
         let (name, usual_kind) = NAMES[self.rng.index(NAMES.len())];
         let key = Bytes::from(format!("k{}", self.rng.index(self.scenario.keys)));
         let kind = process.catalog.keyspace(name).map(|(_, definition)| definition.kind);
-        let is_old = self.scenario.versions[at] < PeerVersion::NEWEST;
         let operation = match self.rng.weighted(&settings.operations) {
-            _ if !process.catalog.schema().is_upgrade_finished() && self.rng.chance(UPGRADE_PERMILLE) => {
-                Operation::Upgrade
-            }
             _ if kind.is_none() && self.rng.chance(CREATE_PERMILLE) => Operation::Create,
-            _ if is_old => Operation::Write,
             operation => operation,
         };
         let read = self.coordination.reads.get(&(name.to_owned(), key.clone()));
@@ -56,7 +46,6 @@ impl World {
         self.has_happened(Drawn::Step(step), format!("client {client}, node {}: {words}", at + 1));
         self.report.operations += 1;
         match (operation, request) {
-            (Operation::Upgrade, _) if is_old => self.upgrade_member(at),
             (_, Some(request)) => {
                 self.submit(at, request, read);
                 Ok(())
@@ -75,14 +64,6 @@ impl World {
         self.coordination.queued.insert(id, Queued { server_id, request, read });
     }
 
-    /// Restarts a member with the current release.
-    pub(super) fn upgrade_member(&mut self, at: usize) -> Checked {
-        self.note(format_args!("node {} is upgraded", at + 1));
-        self.scenario.versions[at] = PeerVersion::NEWEST;
-        self.count_outcome(Outcome::MemberUpgraded);
-        self.stop_if(at, self.nodes[at].boot, End::Kill)
-    }
-
     fn read_visible(&mut self, at: usize, name: &str, key: Bytes) -> Checked {
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let catalog = &process.catalog;
@@ -92,8 +73,7 @@ impl World {
         let (record_key, clock_ms) = (RecordKey::new(id, &key), self.coordination.model.nodes[at].clock_ms);
         let record = process.reader.get(&record_key);
         let record = record.map_err(|error| Violation::new(deadlines_follow_requests::NAME, error.to_string()))?;
-        let has_lifetimes = catalog.schema().supports(Feature::LifetimeConditions);
-        let expiry_dots = if has_lifetimes { record.expiry_dots() } else { Vec::new() };
+        let expiry_dots = record.expiry_dots();
         let record = record.visible(clock_ms);
         let mut values = Vec::new();
         for field in record.fields() {
@@ -107,7 +87,7 @@ impl World {
         }
         let stored = Stored::of(self.history.node(at).published(), &record_key);
         let expected = stored.visible(clock_ms);
-        let renewals = if has_lifetimes { stored.renewals(clock_ms) } else { Vec::new() };
+        let renewals = stored.renewals(clock_ms);
         deadlines_follow_requests::check_read(at as u32 + 1, &values, &expected)?;
         let context = CausalContext::of(&record).with_expiries(&expiry_dots);
         let context = context.seal(secret, &context_scope(&CLUSTER.to_bytes(), &record_key));

@@ -3,7 +3,6 @@
 use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::catalog::{MemberStatus, member_key};
 use polyarch_protocol::client::Refusal;
-use polyarch_protocol::peer::PeerVersion;
 
 use crate::coordination::invariants::{calls_are_answered, garbage_is_swept};
 use crate::coordination::model::Handled;
@@ -14,17 +13,13 @@ use crate::world::faults::End;
 use crate::world::{Event, World};
 
 impl World {
-    /// Upgrades the remaining members, whose links would otherwise be rejected.
-    pub(in crate::world) fn begin_closing(&mut self) -> Checked {
+    pub(in crate::world) fn begin_closing(&mut self) {
         if !self.is_coordinating() {
-            return Ok(());
+            return;
         }
-        let commands =
-            vec![Command::FinishUpgrade, Command::Confirm { without: Vec::new() }, Command::Barrier { keyspace: None }];
+        let commands = vec![Command::Confirm { without: Vec::new() }, Command::Barrier { keyspace: None }];
         self.coordination.closing = vec![commands; self.members()];
         self.coordination.healed_ms = self.nodes[0].clock.read(self.now_us);
-        let old: Vec<_> = (0..self.members()).filter(|at| self.scenario.versions[*at] < PeerVersion::NEWEST).collect();
-        old.into_iter().try_for_each(|at| self.upgrade_member(at))
     }
 
     /// Sends each idle node its next command. A quiesce that was set by a fast clock would outlast the run.
@@ -36,10 +31,9 @@ impl World {
                 continue;
             }
             let schema = process.replica.catalog().schema();
-            let next = match schema.is_upgrade_finished() {
-                true if !schema.quiesces().is_empty() => Some(Command::Release(Release::All)),
+            let next = match schema.quiesces().is_empty() {
                 true => self.coordination.closing[at].first().cloned(),
-                false => Some(Command::FinishUpgrade),
+                false => Some(Command::Release(Release::All)),
             };
             if let Some(command) = next.filter(|_| self.coordination.waiting_at(at as u32 + 1).is_none()) {
                 self.submit(at, Request::Administer(command), None);

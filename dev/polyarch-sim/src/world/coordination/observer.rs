@@ -7,7 +7,7 @@ use polyarch_crdt::Dot;
 use polyarch_protocol::admin::{BarrierView, Command};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::commit::Commit;
-use polyarch_protocol::schema::{Quiesce, level_key};
+use polyarch_protocol::schema::Quiesce;
 use polyarch_protocol::{Input, Now, RecordKey};
 
 use super::{CONNECTION, Queued};
@@ -15,12 +15,12 @@ use crate::coordination::Outcome;
 use crate::coordination::invariants::sweeper_deletes_only_garbage::Sweep;
 use crate::coordination::invariants::{
     barrier_reaches_every_member, calls_are_answered, concern_is_durable, conditions_decide_writes,
-    confirmed_has_everything, deadlines_follow_requests, gate_waits_for_every_member, quiesce_stops_writes,
+    confirmed_has_everything, deadlines_follow_requests, quiesce_stops_writes,
 };
-use crate::coordination::model::{Answer, Handled, Since, Stored, is_accepted, is_upgraded};
+use crate::coordination::model::{Answer, Handled, Since, Stored, is_accepted};
 use crate::coordination::workload::Request;
 use crate::invariants::{Checked, Violation};
-use crate::registers::{FieldKey, Seen, Written};
+use crate::registers::{Seen, Written};
 use crate::world::{Phase, World};
 
 /// The state of a node before its replica handles an input.
@@ -79,7 +79,6 @@ impl World {
             at_us: self.now_us,
             clock_ms,
             on_disk: self.on_disk(),
-            is_upgraded: is_upgraded(staged),
             keyspace,
             is_quiesced: model.is_quiesced(&self.history, &seen, keyspace.map(|(id, _)| id), clock_ms),
             seen,
@@ -107,8 +106,7 @@ impl World {
         let clock_ms = self.coordination.model.nodes[at].clock_max_ms;
         self.coordination.model.written_by_ms.extend(own.iter().map(|written| (written.dot, clock_ms)));
         if let Some((id, mut handled)) = before.request {
-            // The end of the upgrade is written when its barrier ends.
-            if !own.is_empty() && !matches!(handled.request, Request::Administer(Command::FinishUpgrade)) {
+            if !own.is_empty() {
                 handled.written = Some(own.remove(0));
             }
             handled.after = self.stored(at, &handled);
@@ -165,10 +163,7 @@ impl World {
     }
 
     fn observe_background_write(&mut self, at: usize, written: &Written) -> Checked {
-        let (model, level) = (&self.coordination.model, FieldKey::system(&level_key()));
-        if written.changes.iter().any(|change| change.place == level) {
-            gate_waits_for_every_member::check_finish(at as u32 + 1, &model.nodes[at], &self.scenario.versions)?;
-        }
+        let model = &self.coordination.model;
         let grace_ms = self.scenario.coordination.as_ref().map_or(0, |settings| settings.config.expiry_grace_ms);
         let outcomes = Sweep { at, written, grace_ms, model, history: &self.history }.check()?;
         outcomes.into_iter().for_each(|outcome| self.count_outcome(outcome));
@@ -185,10 +180,8 @@ impl World {
             Err(refusal) => self.note(format_args!("request {id} fails: {refusal}")),
         }
         self.note_durable();
-        gate_waits_for_every_member::check(&handled, answer)?;
         quiesce_stops_writes::check(&handled, answer)?;
         match (&handled.request, answer) {
-            (_, Err(Refusal::UpgradeNotFinished { .. })) => self.count_outcome(Outcome::GateClosed),
             (_, Err(Refusal::Quiesced { .. })) => self.count_outcome(Outcome::WritePaused),
             (_, Err(Refusal::MembersMissing { .. })) => self.count_outcome(Outcome::BarrierFailed),
             (_, Ok(Response::Barrier(view))) => self.observe_barrier(at, &handled, view)?,
@@ -211,7 +204,7 @@ impl World {
 
     fn observe_rename(&mut self, at: usize, handled: &Handled, gtid: Option<Dot>) -> Checked {
         self.count_outcome(Outcome::Renamed);
-        let (Some((id, _)), Some(gtid), true) = (handled.keyspace, gtid, handled.is_upgraded) else { return Ok(()) };
+        let (Some((id, _)), Some(gtid)) = (handled.keyspace, gtid) else { return Ok(()) };
         let mut members = self.coordination.model.nodes[at].members_since(handled.at_us);
         members.retain(|member| handled.on_disk.contains_key(member));
         self.coordination.schemas.check_renamed(id, gtid, &members, &self.history)

@@ -18,14 +18,13 @@ impl World {
             self.clients[client].home = self.rng.index(self.members());
         }
         let (at, step) = (self.clients[client].home, self.step_of(client));
-        let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.ownership) else { return };
+        let (Some(_), Some(settings)) = (&self.nodes[at].process, &self.scenario.ownership) else { return };
         if settings.clock_permille > 0 && self.rng.chance(settings.clock_permille) {
             let change = self.change_all_clocks();
             return self.has_happened(Drawn::Step(step), change);
         }
         let (keyspace, key) = (self.rng.weighted(&[(ORDERS, 1), (COUNTERS, 1)]), draw_key(&mut self.rng));
         let operation = match self.rng.weighted(&settings.operations) {
-            _ if !process.catalog.schema().is_upgrade_finished() => Operation::Upgrade,
             _ if self.needs_ranges(keyspace) => Operation::SetRanges,
             // Without a present owner it would be a forced move.
             Operation::Move if !self.has_ranges(keyspace, &[self.history.node(at).published().seen()]) => {

@@ -19,8 +19,7 @@ const KEY: u64 = 1;
 impl World {
     pub(in crate::world) fn begin_ownership_closing(&mut self) {
         if self.scenario.ownership.is_some() {
-            let operations =
-                vec![Operation::Upgrade, Operation::Put, Operation::PutOnce, Operation::Swap, Operation::Ids];
+            let operations = vec![Operation::Put, Operation::PutOnce, Operation::Swap, Operation::Ids];
             self.ownership.closing = vec![operations; self.members()];
         }
     }

@@ -8,7 +8,6 @@ use crate::api::Refusal;
 use crate::api::voter::{Group, Quorum, VoterHealth, VoterRole, VoterStatus};
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::certification::{VOTERS_MAX, VoterSet};
-use crate::cluster::level::Feature;
 use crate::replica::coordination::writing_members;
 
 impl Certifier {
@@ -42,7 +41,6 @@ impl Certification<'_> {
             excused: removed.map(|member| member.server_id).chain(excused.iter().copied()).collect(),
             unreachable: self.unreachable_voters(),
             can_lead: self.can_lead(accepts_writes),
-            keeps_evidence: self.catalog.schema().supports(Feature::RestartEvidence),
             restore_witness: self.peers.lost_writes_witness(),
         })
     }

@@ -15,7 +15,6 @@ use crate::api::commit::WriteConcern;
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
 use crate::api::redis::{Commands, LARGE_REQUEST_BYTES_MAX};
 use crate::api::{Refusal, RefusalOutcome, Response, Written};
-use crate::cluster::level::Feature;
 use crate::limits::wire;
 use crate::replica::{Now, Requester, StreamId};
 use crate::replication::LinkId;
@@ -141,8 +140,7 @@ impl Router<'_> {
             }
             (work @ (Work::Commit(_) | Work::Review(_)), _)
                 if let Some(login) = &queued.submission.login
-                    && (login.is_admin || !login.groups.is_empty())
-                    && self.catalog.schema().supports(Feature::Controls) =>
+                    && (login.is_admin || !login.groups.is_empty()) =>
             {
                 encode_work(queued, work, (&login.groups, login.is_admin), now)
             }

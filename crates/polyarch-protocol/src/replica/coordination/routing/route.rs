@@ -25,12 +25,10 @@ use crate::api::causes::RedisWatchError;
 use crate::api::commit::{Commit, Idempotency};
 use crate::api::redis::Commands;
 use crate::cluster::catalog::{Catalog, MemberStatus};
-use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Ownership, Tenure};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 use crate::replica::Now;
-use crate::replica::coordination::upgrade::check_feature;
 use crate::replica::coordination::writing_members;
 use crate::replica::write::sizes::check_key_in;
 
@@ -126,7 +124,6 @@ impl Router<'_> {
         let issuer = issuers.get(&own).or(reachable).or(issuers.first());
         if let Some(ownership) = self.catalog.ownership(keyspace)
             && ownership.order() == Some(KeyOrder::Integer)
-            && self.catalog.schema().supports(Feature::RangeIds)
             && !is_snowflake
         {
             // After an unpin, the earlier owners must have stopped issuing ids from their ranges.
@@ -174,9 +171,6 @@ impl Router<'_> {
         }
         if let Some(owner) = owners.servers.keys().find(|owner| **owner != own).filter(|_| request.uses_watch()) {
             return Err(RedisWatchError::NotOwner { owner: *owner }.into());
-        }
-        if request.typed().is_none() && owners.servers.keys().any(|owner| *owner != own) {
-            check_feature(self.catalog, Feature::RedisInvocations)?;
         }
         let is_owned = !owners.servers.is_empty();
         let only_owner = is_owned && (request.uses_watch() || request.is_conditional());

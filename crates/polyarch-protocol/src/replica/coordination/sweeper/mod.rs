@@ -36,7 +36,6 @@ use crate::api::admin::CoordinationCounters;
 use crate::api::event::Event;
 use crate::background_scan::{BackgroundScan, Found, Goal};
 use crate::cluster::catalog::Catalog;
-use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, WriteSet};
 use crate::replica::peers::Peers;
@@ -163,11 +162,7 @@ impl Range {
 
 impl Sweep {
     pub(super) fn new(catalog: &Catalog) -> Self {
-        Self {
-            dirty: catalog.schema().dropped().collect(),
-            has_receipts: catalog.schema().supports(Feature::Idempotency),
-            ..Self::default()
-        }
+        Self { dirty: catalog.schema().dropped().collect(), has_receipts: true, ..Self::default() }
     }
 
     pub(super) fn awaits(&self, scan: u64) -> bool {
@@ -186,7 +181,7 @@ impl Sweep {
 
     /// A snapshot can bring receipts, deadlines, and records of any dropped keyspace.
     pub(in crate::replica) fn note_snapshot(&mut self, catalog: &Catalog) {
-        self.has_receipts = catalog.schema().supports(Feature::Idempotency);
+        self.has_receipts = true;
         self.dirty.extend(catalog.schema().dropped());
         self.forecasts.clear();
     }

@@ -53,7 +53,7 @@ fn loading_ends_with_what_a_member_had_when_it_first_sent_a_digest() {
 #[test]
 fn a_clock_raises_one_alarm_and_only_if_the_delay_cannot_explain_it() {
     let mut node = Node::linked();
-    let probed = node.gossiper(|gossiper| gossiper.check_clock(LINK, 0, false, at(1_000)));
+    let probed = node.gossiper(|gossiper| gossiper.check_clock(LINK, 0, at(1_000)));
     assert_eq!(probed.sent, [(LINK, PeerMessage::ClockProbe(1_000))]);
     let mut reply = |probe, clock_ms, now_ms| {
         node.gossiper(|gossiper| gossiper.take_clock_reply(LINK, ClockReply { probe, clock_ms }, at(now_ms))).events

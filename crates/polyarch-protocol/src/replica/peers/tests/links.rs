@@ -2,14 +2,13 @@ use super::{LINK, Node, heartbeat};
 use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::replica::fixture::at;
-use crate::replica::peers::messages::Received;
 use crate::replication::LinkId;
-use crate::replication::peer::{PeerMessage, PeerVersion, Twin};
+use crate::replication::peer::{PeerMessage, Twin};
 
 #[test]
 fn a_link_is_established_by_a_hello_and_carries_calls_until_it_ends() {
     let mut node = Node::new();
-    assert_eq!(node.open(LINK, 2, PeerVersion::NEWEST, at(0)).sent, [(LINK, node.hello(1, 1))]);
+    assert_eq!(node.open(LINK, 2, at(0)).sent, [(LINK, node.hello(1, 1))]);
     assert!(!node.fixture.peers.is_established(LINK));
     assert_eq!(node.linker(|linker| linker.admit(LINK, 7, at(0))).events, [Event::Linked { server_id: 2 }]);
     assert!(node.fixture.peers.update_distances());
@@ -26,7 +25,7 @@ fn a_link_is_established_by_a_hello_and_carries_calls_until_it_ends() {
 fn a_link_is_closed_unless_it_begins_with_the_hello_of_its_certificate() {
     let mut node = Node::new();
     for message in [node.hello(3, 7), PeerMessage::Heartbeat(heartbeat(&[], None))] {
-        node.open(LINK, 2, PeerVersion::NEWEST, at(0));
+        node.open(LINK, 2, at(0));
         let decided = node.receive(LINK, message);
         assert_eq!(decided.result, None);
         assert_eq!(decided.closed, [LINK]);
@@ -34,23 +33,13 @@ fn a_link_is_closed_unless_it_begins_with_the_hello_of_its_certificate() {
 }
 
 #[test]
-fn a_member_that_exceeds_its_protocol_version_is_suspended_for_a_while() {
+fn a_member_that_sends_an_unknown_message_is_suspended_for_a_while() {
     let mut node = Node::new();
-    node.open(LINK, 2, PeerVersion::V1, at(0));
-    let decided = node.receive(LINK, PeerMessage::ClockProbe(1));
-    assert_eq!(decided.result, Some(Received::Unreadable));
+    node.open(LINK, 2, at(0));
+    let decided = node.linker(|linker| linker.close_unreadable(LINK, "an unknown variant", at(0)));
     assert!(matches!(decided.events[..], [Event::Unreadable { server_id: 2, .. }]));
-    assert_eq!(node.open(LINK, 2, PeerVersion::V1, at(9_999)).closed, [LINK]);
-    assert_eq!(node.open(LINK, 2, PeerVersion::V1, at(10_000)).sent, [(LINK, node.hello(1, 1))]);
-}
-
-#[test]
-fn an_old_peer_is_sent_only_the_messages_of_its_version() {
-    let mut node = Node::new();
-    node.open(LINK, 2, PeerVersion::V1, at(0));
-    let sent = node.linker(|linker| linker.admit(LINK, 7, at(0))).sent;
-    assert!(!sent.is_empty());
-    assert!(sent.iter().all(|(_, message)| message.since() == PeerVersion::V1));
+    assert_eq!(node.open(LINK, 2, at(9_999)).closed, [LINK]);
+    assert_eq!(node.open(LINK, 2, at(10_000)).sent, [(LINK, node.hello(1, 1))]);
 }
 
 #[test]

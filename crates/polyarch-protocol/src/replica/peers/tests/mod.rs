@@ -19,7 +19,7 @@ use crate::replica::fixture::{Fixture, at};
 use crate::replica::members::Membership;
 use crate::replica::{Now, Output};
 use crate::replication::LinkId;
-use crate::replication::peer::{Heartbeat, Hello, PeerMessage, PeerVersion};
+use crate::replication::peer::{Heartbeat, Hello, PeerMessage};
 
 /// The link to member 2.
 const LINK: LinkId = LinkId(2);
@@ -145,8 +145,8 @@ impl Node {
         decided
     }
 
-    fn open(&mut self, link: LinkId, server_id: u32, version: PeerVersion, now: Now) -> Decided<()> {
-        let session = PeerSession::new(server_id, true, version, format!("host-{}", link.0));
+    fn open(&mut self, link: LinkId, server_id: u32, now: Now) -> Decided<()> {
+        let session = PeerSession::new(server_id, true, format!("host-{}", link.0));
         self.linker(|linker| linker.open(link, session, now))
     }
 
@@ -160,7 +160,7 @@ impl Node {
 
     /// Runs a handshake, and returns the decisions of its last step.
     fn link(&mut self, link: LinkId, server_id: u32, boot_id: u128) -> Decided<()> {
-        self.open(link, server_id, PeerVersion::NEWEST, at(0));
+        self.open(link, server_id, at(0));
         let hello = self.hello(server_id, boot_id);
         assert_eq!(self.receive(link, hello).result, Some(Received::Hello { boot_id }));
         self.linker(|linker| linker.admit(link, boot_id, at(0)))

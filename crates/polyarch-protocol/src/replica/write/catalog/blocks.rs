@@ -6,7 +6,6 @@ use polyarch_crdt::FieldPath;
 use super::{CatalogEditor, Decision};
 use crate::api::Refusal;
 use crate::api::causes::RequestError;
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Effect};
 use crate::storage::Storage;
@@ -17,7 +16,6 @@ const SUBJECT_BYTES_MAX: usize = 250;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn set_blocked(&mut self, login: &str, is_blocked: bool) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::Blocks)?;
         self.admission.check_administrable()?;
         let subject = login.strip_prefix("jwt:").unwrap_or_default();
         if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) || subject.contains(char::is_control) {

@@ -6,7 +6,6 @@ use crate::api::controls::{Guard, HistorySetting};
 use crate::api::event::Event;
 use crate::catalog::KeyspaceSchema;
 use crate::cluster::catalog::{Catalog, KeyspaceKind, SystemRecord, guard_key, history_key, history_of_key};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
@@ -25,9 +24,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
             }
             return Ok(Decision::write(self.system_deletes([guard_key(id, name)])?));
         };
-        if guard.is_extended() {
-            self.view.check_feature(Feature::ExtendedGuards)?;
-        }
         let mut target = held.clone();
         target.controls.guards.insert(name.to_owned(), guard.clone());
         target.check(keyspace, &held).map_err(|cause| KeyspaceSchema::refusal(keyspace, &cause))?;
@@ -73,7 +69,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
     }
 
     fn controlled(&self, keyspace: &str) -> Result<(KeyspaceId, KeyspaceSchema), Refusal> {
-        self.view.check_feature(Feature::Controls)?;
         self.admission.check_administrable()?;
         let id = self.view.keyspace_id(keyspace)?;
         Ok((id, KeyspaceSchema::of(self.view.catalog, keyspace).expect("the keyspace exists")))

@@ -4,7 +4,6 @@ use super::{CatalogEditor, Decision};
 use crate::api::Refusal;
 use crate::cluster::catalog::{MemberStatus, SystemRecord};
 use crate::cluster::directory::{holder_key, is_placement_name};
-use crate::cluster::level::Feature;
 use crate::storage::Storage;
 
 /// The most records of a directory. Each write to the system keyspace reads all of them.
@@ -17,7 +16,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
         placement: &str,
         status: Option<MemberStatus>,
     ) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::Placements)?;
         self.admission.check_administrable()?;
         if !is_placement_name(placement) {
             return Err(Refusal::Malformed("the name of the placement is invalid".to_owned()));

@@ -5,7 +5,6 @@ use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
 use crate::catalog::KeyspaceSchema;
 use crate::cluster::catalog::{KeyspaceDefinition, ModelFields, SystemRecord, history_of_key, index_key, model_key};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
@@ -13,7 +12,6 @@ use crate::storage::Storage;
 impl<S: Storage> CatalogEditor<'_, S> {
     /// One write set has the keyspace and its settings, so no member accepts a document without them.
     pub(in crate::replica) fn ensure(&mut self, name: &str, wanted: &KeyspaceSchema) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::MergedSchemas)?;
         if let Some(held) = KeyspaceSchema::of(self.view.catalog, name) {
             self.admission.check_administrable()?;
             let changes = self.additions(name, self.view.keyspace_id(name)?, &held, wanted)?;
@@ -31,12 +29,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
         Ok(Decision::new(false, move |_, created| {
             [creation(id, KeyspaceDefinition { name, kind, created }, sequence, false), changes].concat()
         }))
-    }
-
-    /// For a creation without a model: the record that keeps a concurrent `ensure` from hiding its documents.
-    pub(super) fn unknown_model(&self, id: KeyspaceId) -> Option<Change> {
-        let is_supported = self.view.catalog.schema().supports(Feature::MergedSchemas);
-        is_supported.then(|| system_change(model_key(id), Vec::new(), &SystemRecord::Model(ModelFields::unknown())))
     }
 
     fn additions(
@@ -67,4 +59,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
         }
         self.puts(records)
     }
+}
+
+/// For a creation without a model: the record that keeps a concurrent `ensure` from hiding its documents.
+pub(super) fn unknown_model(id: KeyspaceId) -> Change {
+    system_change(model_key(id), Vec::new(), &SystemRecord::Model(ModelFields::unknown()))
 }

@@ -4,7 +4,6 @@ use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
 use crate::api::causes::IndexError;
 use crate::cluster::catalog::{KeyspaceKind, SystemRecord, index_key};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::query::{INDEXES_MAX, index_paths};
@@ -48,11 +47,10 @@ impl<S: Storage> CatalogEditor<'_, S> {
     }
 
     fn indexed_keyspace(&self, name: &str, paths: &[String]) -> Result<KeyspaceId, Refusal> {
-        self.view.check_feature(Feature::Indexes)?;
         self.admission.check_administrable()?;
         let (id, definition) = self.view.definition(name)?;
         if definition.kind != KeyspaceKind::Doc {
-            let action = Feature::Indexes.name().to_owned();
+            let action = "an index".to_owned();
             return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind: definition.kind, action });
         }
         index_paths(paths)?;

@@ -26,6 +26,8 @@ use super::view::WriteView;
 use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::cluster::catalog::{Catalog, Member, SystemRecord, cluster_key_key, member_key};
+use crate::cluster::level::Level;
+use crate::cluster::schema::level_key;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
 use crate::storage::Storage;
@@ -112,6 +114,7 @@ pub(super) fn founding(key: ClusterKey, founder: Member) -> Vec<Change> {
     vec![
         system_change(cluster_key_key(key.id), Vec::new(), &SystemRecord::ClusterKey(key)),
         system_change(member_key(founder.server_id), Vec::new(), &SystemRecord::Member(founder)),
+        system_change(level_key(), Vec::new(), &SystemRecord::Level(Level::FLOOR.number())),
     ]
 }
 

@@ -17,7 +17,6 @@ use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::api::ranges::{RangesView, RoutingCounts};
 use crate::cluster::catalog::{Catalog, SystemRecord};
-use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Boundary, Ownership, assignment_key, order_key, routing_key};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
@@ -118,7 +117,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
     }
 
     fn keyspace_for_ranges(&self, name: &str) -> Result<KeyspaceId, Refusal> {
-        self.view.check_feature(Feature::Ownership)?;
         self.admission.check_administrable()?;
         self.view.check_not_certified(name, "key ownership")?;
         self.view.keyspace_id(name)
@@ -183,7 +181,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             }
         }
         let key = assignment_key(keyspace);
-        if self.view.catalog.schema().supports(Feature::RangeAssignments) && !is_current(&key, records.is_empty()) {
+        if !is_current(&key, records.is_empty()) {
             // A handover writes the record too, so that it becomes a sibling of a concurrent assignment.
             let hash = match transfer {
                 Transfer::Handover => ownership.assignment(),

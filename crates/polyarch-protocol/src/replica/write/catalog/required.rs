@@ -2,16 +2,16 @@
 
 use polyarch_crdt::document::Required;
 
+use super::ensure::unknown_model;
 use super::schema::{check_creation, creation};
 use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
 use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord, model_key, required_key};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
 use crate::storage::Storage;
 
-const FEATURE: &str = Feature::RequiredMembers.name();
+const FEATURE: &str = "a required field";
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn create_requiring(
@@ -20,15 +20,13 @@ impl<S: Storage> CatalogEditor<'_, S> {
         sequence: Sequence,
         members: &[String],
     ) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::RequiredMembers)?;
         let required = SystemRecord::Required(Required::parse(members)?.patterns().to_vec());
         let kind = KeyspaceKind::Doc;
         self.admission.check_writable()?;
         self.check_name_is_free(&name)?;
         check_creation(&name, kind, sequence, false)?;
         let id = self.derive_id(&name, kind, sequence, false)?;
-        let mut required = vec![system_change(required_key(id), Vec::new(), &required)];
-        required.extend(self.unknown_model(id));
+        let required = vec![system_change(required_key(id), Vec::new(), &required), unknown_model(id)];
         self.view.check_length(&required)?;
         Ok(Decision::new(false, move |_, created| {
             [creation(id, KeyspaceDefinition { name, kind, created }, sequence, false), required].concat()
@@ -36,7 +34,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
     }
 
     pub(in crate::replica) fn set_required(&mut self, name: &str, members: &[String]) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::RequiredMembers)?;
         self.admission.check_administrable()?;
         self.view.check_not_certified(name, FEATURE)?;
         let (id, definition) = self.view.definition(name)?;

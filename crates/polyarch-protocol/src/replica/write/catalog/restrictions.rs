@@ -4,7 +4,6 @@ use super::{CatalogEditor, Decision};
 use crate::api::Refusal;
 use crate::cluster::catalog::{Catalog, Member, MemberStatus, SystemRecord, member_key};
 use crate::cluster::directory::{holder_key, is_placement_name};
-use crate::cluster::level::Feature;
 use crate::cluster::ownership::Ownership;
 use crate::cluster::topology::Topology;
 use crate::enrolment::Restriction;
@@ -16,7 +15,6 @@ const RECORDS_MAX: usize = 1_000;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn restrict(&mut self, mut wanted: Restriction) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::RestrictedSites)?;
         self.admission.check_administrable()?;
         let catalog = self.view.catalog;
         let server_id = wanted.server_id;
@@ -43,7 +41,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
         if catalog.restricted_site(server_id).is_some() {
             return Ok(Decision::Nothing);
         }
-        self.view.check_feature(Feature::RestrictedSites)?;
         // A loading node may be about to receive the record.
         self.admission.check_writable()?;
         let unlisted = placements.iter().filter(|name| catalog.directory().holders(name).next().is_none());

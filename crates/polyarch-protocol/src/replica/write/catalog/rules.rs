@@ -1,7 +1,7 @@
 //! Merge rules: those that keyspaces use, and those that this member's binary provides.
 
 use bytes::Bytes;
-use polyarch_crdt::merge::{PREFER_PREFIX, PathPattern};
+use polyarch_crdt::merge::PathPattern;
 
 use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
 use super::{CatalogEditor, Decision};
@@ -13,7 +13,6 @@ use crate::cluster::catalog::{
     self, Aspect, Catalog, FieldChange, FieldRule, FieldRules, FieldSetting, FieldSettings, KeyspaceKind, MemberRules,
     SystemRecord,
 };
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::ReplicaConfig;
 use crate::replica::write::admission::Admission;
@@ -74,14 +73,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
         }
         let fields = self.view.catalog.fields(id);
         settings.check(fields.settings()).map_err(Refusal::FieldRules)?;
-        for one in settings.all() {
-            match one.rule() {
-                Some(rule) if rule.starts_with(PREFER_PREFIX) => self.view.check_feature(Feature::PreferRules)?,
-                Some(_) => {}
-                None if one.aspect() == Aspect::Type => self.view.check_feature(Feature::Types)?,
-                None => self.view.check_feature(Feature::Declarations)?,
-            }
-        }
         let changes = fields.changes_to(&settings, |place| only.is_none_or(|only| only == place));
         let ends_alarm = only.is_none() && fields.lost_lists().next().is_some();
         if changes.is_empty() && settings == *fields.settings() && !ends_alarm {
@@ -97,9 +88,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         changes: Vec<FieldChange>,
     ) -> Vec<(Bytes, SystemRecord)> {
         let mut records = vec![(catalog::field_rules_key(id), SystemRecord::FieldRules(settings.into()))];
-        if self.view.catalog.schema().supports(Feature::MergedSchemas) {
-            records.extend(changes.into_iter().map(|change| (change.key(id), SystemRecord::FieldChange(change))));
-        }
+        records.extend(changes.into_iter().map(|change| (change.key(id), SystemRecord::FieldChange(change))));
         records
     }
 

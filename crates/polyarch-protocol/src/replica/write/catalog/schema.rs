@@ -5,6 +5,7 @@
 
 use polyarch_crdt::{Hlc, seeded_bug};
 
+use super::ensure::unknown_model;
 use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
 use crate::api::event::Event;
@@ -12,7 +13,6 @@ use crate::api::redis::DatabaseId;
 use crate::cluster::catalog::{
     self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
 };
-use crate::cluster::level::Feature;
 use crate::cluster::ownership::{assignment_key, sequence_key};
 use crate::cluster::schema::{dropped_key, expiring_key};
 use crate::model::keyspace::KeyspaceId;
@@ -41,24 +41,16 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.admission.check_writable()?;
         self.check_name_is_free(&name)?;
         check_creation(&name, kind, sequence, is_certified)?;
-        if sequence != Sequence::default() {
-            self.view.check_feature(Feature::IdSettings)?;
-        }
-        let is_derived =
-            self.view.catalog.schema().supports(Feature::DerivedKeyspaceIds) && !seeded_bug("keyspace-id-of-creation");
-        let derived = is_derived.then(|| self.derive_id(&name, kind, sequence, is_certified)).transpose()?;
-        let model =
-            derived.filter(|_| kind == KeyspaceKind::Doc && !is_certified).and_then(|id| self.unknown_model(id));
+        let derived = self.derive_id(&name, kind, sequence, is_certified)?;
         Ok(Decision::new(is_certified, move |dot, created| {
-            let id = derived.unwrap_or(KeyspaceId { dot, index: 0 });
+            let id = if seeded_bug("keyspace-id-of-creation") { KeyspaceId { dot, index: 0 } } else { derived };
             let mut changes = creation(id, KeyspaceDefinition { name, kind, created }, sequence, is_certified);
-            changes.extend(model);
+            changes.extend((kind == KeyspaceKind::Doc && !is_certified).then(|| unknown_model(id)));
             changes
         }))
     }
 
     pub(in crate::replica) fn create_database(&self, database: DatabaseId) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::RedisKeyspaces)?;
         self.admission.check_writable()?;
         self.check_name_is_free(database.keyspace())?;
         let id = self.derive_redis_id(database.keyspace())?;
@@ -111,7 +103,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
     }
 
     pub(in crate::replica) fn drop_keyspace(&mut self, name: &str) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::Drop)?;
         self.admission.check_sole_process()?;
         self.admission.check_change(true)?;
         // The barrier of a rename can miss a joining member.
@@ -151,7 +142,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
 
     /// The changes that replace a keyspace with an empty one.
     pub(in crate::replica) fn truncation(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
-        self.view.check_feature(Feature::Truncate)?;
         self.admission.check_sole_process()?;
         self.admission.check_change(true)?;
         let (old, definition) = self.view.definition(name)?;
@@ -220,7 +210,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
         kind: KeyspaceKind,
         is_dry_run: bool,
     ) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::Alter)?;
         self.admission.check_writable()?;
         self.view.check_not_certified(name, "a change of kind")?;
         let (id, definition) = self.view.definition(name)?;

@@ -7,12 +7,11 @@ use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
 use crate::api::redis::DatabaseId;
 use crate::cluster::catalog::{Catalog, SystemRecord, size_limit_key};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
 
-const FEATURE: &str = Feature::SizeLimits.name();
+const FEATURE: &str = "a size limit";
 
 /// The database that a command names.
 enum Target {
@@ -23,7 +22,6 @@ enum Target {
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn set_size_limit(&mut self, name: &str, bytes: Option<u64>) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::SizeLimits)?;
         self.admission.check_writable()?;
         self.view.check_not_certified(name, FEATURE)?;
         match (limit_target(self.view.catalog, name)?, bytes) {

@@ -8,7 +8,6 @@ use crate::api::Refusal;
 use crate::api::causes::RuleError;
 use crate::api::event::Event;
 use crate::cluster::catalog::{Catalog, RuleDefinition, SystemRecord, stored_rule_key};
-use crate::cluster::level::Feature;
 use crate::storage::Storage;
 
 /// The most stored rules. One response lists them all, with their sources and samples.
@@ -20,7 +19,6 @@ impl<S: Storage> CatalogEditor<'_, S> {
         name: &str,
         definition: RuleDefinition,
     ) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::StoredRules)?;
         self.admission.check_administrable()?;
         check_name(name).map_err(|error| Refusal::FieldRules(error.to_string()))?;
         definition.check_size().map_err(Refusal::FieldRules)?;

@@ -4,7 +4,6 @@ use super::{CatalogEditor, Decision, system_change};
 use crate::api::Refusal;
 use crate::catalog::KeyspaceSchema;
 use crate::cluster::catalog::{SystemRecord, strict_key};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
@@ -12,7 +11,6 @@ use crate::storage::Storage;
 impl<S: Storage> CatalogEditor<'_, S> {
     /// Of two concurrent changes, the one that makes the keyspace strict wins.
     pub(in crate::replica) fn set_strict(&mut self, name: &str, is_strict: bool) -> Result<Decision, Refusal> {
-        self.view.check_feature(Feature::StrictKeyspaces)?;
         self.admission.check_administrable()?;
         let id = self.view.keyspace_id(name)?;
         if id.is_redis() {

@@ -10,7 +10,6 @@ use super::Editor;
 use crate::api::Refusal;
 use crate::api::commit::{Check, Condition};
 use crate::cluster::catalog::KeyspaceKind;
-use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey, elements_prefix};
 use crate::storage::Storage;
 
@@ -83,9 +82,7 @@ impl<S: Storage> Editor<'_, S> {
             (Check::Unchanged(context), KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc) => {
                 let read = self.view.open_context(context, record_key, usize::MAX)?;
                 let current = CausalContext::of(record).with_expiries(expiry_dots);
-                // Until the upgrade is finished, no context has renewals.
-                let has_lifetimes = self.view.catalog.schema().supports(Feature::LifetimeConditions);
-                read.fields() == current.fields() && (read.renewals() == current.renewals() || !has_lifetimes)
+                read.fields() == current.fields() && read.renewals() == current.renewals()
             }
             (Check::Value(value), KeyspaceKind::Lww) => lww(siblings).is_some_and(|winner| winner.value == *value),
             (Check::Value(value), KeyspaceKind::Mv) => {

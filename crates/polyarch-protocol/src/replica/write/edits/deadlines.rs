@@ -16,14 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::Record;
 use polyarch_crdt::document::{FieldWrite, elements, sums};
-use polyarch_crdt::expiry::{self, Format, NEVER, Update};
+use polyarch_crdt::expiry::{self, NEVER, Update};
 
 use super::{Editor, Writer};
 use crate::api::Refusal;
 use crate::api::commit::KeyExpiry;
 use crate::api::edit::{Action, Edit};
 use crate::cluster::catalog::{KeyspaceKind, SystemRecord};
-use crate::cluster::level::Feature;
 use crate::cluster::schema::expiring_key;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::range::Owner;
@@ -94,7 +93,6 @@ impl<S: Storage> Editor<'_, S> {
         for KeyExpiry { keyspace: name, key, ttl_ms } in
             expiries.iter().filter(|expiry| !self.view.is_redis(&expiry.keyspace))
         {
-            self.view.check_feature(Feature::Expiry)?;
             self.view.check_key(name, key)?;
             let (keyspace, definition) = self.view.definition(name)?;
             if matches!(definition.kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
@@ -159,8 +157,6 @@ impl<S: Storage> Editor<'_, S> {
             }
         }
         let mut first_expiries: BTreeSet<KeyspaceId> = BTreeSet::new();
-        let has_histories = self.view.catalog.schema().supports(Feature::DeadlineHistories);
-        let format = if has_histories { Format::WithHistory } else { Format::DeadlineOnly };
         for (key, Planned { update, keeps_expired }) in updates {
             let record = self.staged.shared_stored(&key)?;
             let writes = writes.remove(&key).unwrap_or_default();
@@ -179,7 +175,7 @@ impl<S: Storage> Editor<'_, S> {
                 let objects = self.view.catalog.declarations(key.keyspace()).required.modelled();
                 expiry::complete_keeping(&record, now_ms, writes, update, self.view.next_dot().origin, objects)
             } else {
-                expiry::complete(&record, now_ms, writes, update, format)
+                expiry::complete(&record, now_ms, writes, update)
             };
             let keyspace = key.keyspace();
             let key = key.key_bytes();

@@ -14,7 +14,6 @@ use super::{Editor, Writer, additions};
 use crate::api::edit::Action;
 use crate::api::{Refusal, Supersede};
 use crate::cluster::catalog::KeyspaceKind;
-use crate::cluster::level::Feature;
 use crate::ledger::remnants;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::Change;
@@ -165,11 +164,7 @@ impl<S: Storage> Editor<'_, S> {
         let key = target.key.clone();
         let split = self.view.catalog.declarations(target.keyspace).required.split(record);
         let dots = current_dots(&split.kept, KeyspaceKind::Doc);
-        if self.view.catalog.schema().supports(Feature::OutdatedErrors) {
-            Refusal::Outdated { keyspace, key, path, dots }
-        } else {
-            Refusal::Changed { keyspace, key, dots }
-        }
+        Refusal::Outdated { keyspace, key, path, dots }
     }
 }
 

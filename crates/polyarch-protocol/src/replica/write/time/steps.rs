@@ -6,7 +6,6 @@ use super::{CorrectedTime, PeerClock};
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::SystemRecord;
 use crate::cluster::clocks::reset_key;
-use crate::cluster::level::Feature;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
@@ -51,7 +50,6 @@ impl<S: Storage> Replica<S> {
     /// A member that has not received a write with a wrong timestamp would lose against it, and no alarm would remain.
     /// Every member must therefore be reachable, which has also checked the clock.
     pub(in crate::replica) fn reset_timestamps(&mut self, is_forced: bool, now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::ClockReset)?;
         if self.only_follows() {
             return Ok(self.nothing_written());
         }

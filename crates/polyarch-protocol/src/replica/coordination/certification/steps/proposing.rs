@@ -9,7 +9,6 @@ use crate::api::voter::ToVoter;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::SystemRecord;
 use crate::cluster::certification::{CERTIFIED_SERVER_ID, leader_key};
-use crate::cluster::level::Feature;
 use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::replica::coordination::certification::leader::Leadership;
 use crate::replica::coordination::certification::pending::{Pending, Wait};
@@ -166,8 +165,7 @@ impl<S: Storage> Replica<S> {
             leadership.databases.watches.note_changes(&write_set.changes, &self.catalog);
         }
         self.refresh_indexes(&write_set.changes);
-        let may_split = self.catalog.schema().supports(Feature::LargeTransactions);
-        self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes, may_split });
+        self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes });
         Ok(Written { dot: Some(dot), hlc: Some(hlc), token: Default::default() })
     }
 

@@ -11,7 +11,6 @@ use crate::api::forward::Work;
 use crate::api::voter::{ToVoter, VoterChange};
 use crate::cluster::catalog::SystemRecord;
 use crate::cluster::certification::certifier_key;
-use crate::cluster::level::Feature;
 use crate::replica::coordination::barrier::Purpose;
 use crate::replica::coordination::certification::pending::{Pending, Wait};
 use crate::replica::{Now, Replica, RequestTag, Requester};
@@ -45,7 +44,6 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<(), Refusal> {
-        self.check_feature(Feature::Certification)?;
         self.certification().check_voters(&voters)?;
         if !is_new_group && self.catalog.certification().leader().is_some() {
             self.send_to_leader(tag, Command::SetVoters { voters, is_new_group }, deadline_ms, now);

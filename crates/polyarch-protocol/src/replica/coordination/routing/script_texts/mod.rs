@@ -15,7 +15,6 @@ use polyarch_redis::Invocation;
 use super::Router;
 use crate::api::forward::Work;
 use crate::api::redis::Commands;
-use crate::cluster::level::Feature;
 
 /// A shorter text is always sent.
 const TEXT_BYTES_MIN: usize = 256;
@@ -114,7 +113,7 @@ impl Router<'_> {
     }
 
     fn exchanges_hashes(&self, member: u32) -> bool {
-        member != self.config.server_id && self.catalog.schema().supports(Feature::ScriptHashes)
+        member != self.config.server_id
     }
 }
 

@@ -5,9 +5,6 @@ use super::*;
 use crate::api::Refusal;
 use crate::api::forward::{self, ForwardedGroup};
 use crate::api::redis::{DatabaseId, Mode};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::level::Level;
-use crate::cluster::schema::level_key;
 use crate::replica::coordination::Ids;
 use crate::replica::coordination::calls::Caller;
 use crate::replica::coordination::routing::flight::{Departure, Group};
@@ -27,8 +24,8 @@ struct Node {
 }
 
 impl Node {
-    fn new(level: Level) -> Self {
-        let fixture = Fixture::new([(level_key(), SystemRecord::Level(level.number()))]);
+    fn new() -> Self {
+        let fixture = Fixture::new([]);
         Self { fixture, state: Routing::default(), ids: Ids::default() }
     }
 
@@ -92,8 +89,8 @@ fn stream_of(request: &Commands) -> Stream {
 #[test]
 fn each_member_gets_a_text_once_and_runs_the_same_request_afterwards() {
     for command in ["eval", "evalsha"] {
-        let mut sender = Node::new(Level::V5);
-        let mut recipient = Node::new(Level::V5);
+        let mut sender = Node::new();
+        let mut recipient = Node::new();
         // The two texts have one name.
         for request in [script(command, b'a'), script(command, b'b')] {
             let (_, first) = sender.forward(&mut stream_of(&request), 2);
@@ -108,19 +105,10 @@ fn each_member_gets_a_text_once_and_runs_the_same_request_afterwards() {
 }
 
 #[test]
-fn texts_are_sent_while_a_member_may_run_the_previous_release() {
-    let mut sender = Node::new(Level::V4);
-    for _ in 0..2 {
-        let (_, body) = sender.forward(&mut stream_of(&script("evalsha", b'a')), 2);
-        assert!(body.len() > TEXT_BYTES);
-    }
-}
-
-#[test]
 fn a_group_with_a_missing_text_is_repeated_with_its_texts() {
     let request = script("evalsha", b'a');
-    let mut sender = Node::new(Level::V5);
-    let mut restarted = Node::new(Level::V5);
+    let mut sender = Node::new();
+    let mut restarted = Node::new();
     let (_, first) = sender.forward(&mut stream_of(&request), 2);
     let mut stream = stream_of(&request);
     let (id, hashed) = sender.forward(&mut stream, 2);
@@ -147,7 +135,7 @@ fn a_group_with_a_missing_text_is_repeated_with_its_texts() {
 
 #[test]
 fn a_batch_with_a_missing_text_certainly_had_no_effect() {
-    let mut sender = Node::new(Level::V5);
+    let mut sender = Node::new();
     let request = script("evalsha", b'a');
     sender.forward(&mut stream_of(&request), 2);
     let mut router = sender.router();
@@ -158,7 +146,7 @@ fn a_batch_with_a_missing_text_certainly_had_no_effect() {
     let flight = router.flight_to_leader(2, copy.len(), 100);
     let id = flight.id;
     let body = forward::encode(&ForwardedGroup { after: AppliedSet::new(), requests: vec![copy] });
-    assert_eq!(Node::new(Level::V5).accept(&body), Err(Unaccepted::ScriptMissing));
+    assert_eq!(Node::new().accept(&body), Err(Unaccepted::ScriptMissing));
 
     sender.state.keep_stream(STREAM, Stream { flight: Some(flight), batch: Some(batch), ..Stream::default() });
     assert_eq!(sender.state.recall(2, id), Some(STREAM));

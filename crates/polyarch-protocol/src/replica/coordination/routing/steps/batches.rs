@@ -5,7 +5,6 @@ use crate::api::causes::RedisWatchError;
 use crate::api::causes::RequestError;
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
 use crate::api::redis::{Commands, DatabaseId, Mode};
-use crate::cluster::level::Feature;
 use crate::replica::coordination::calls::Caller;
 use crate::replica::coordination::routing::batches::{Arrival, commands_of};
 use crate::replica::coordination::routing::flight::check_commands;
@@ -79,8 +78,7 @@ impl<S: Storage> Replica<S> {
     /// Makes `first`, and the requests for certified databases that follow it, the stream's batch.
     pub(super) fn open_batch(&mut self, stream: &mut Stream, first: Queued, now: Now) {
         let mut batch = self.router().new_batch(now);
-        batch.records_events =
-            self.has_key_subscribers() && self.catalog.schema().supports(Feature::CertifiedKeyEvents);
+        batch.records_events = self.has_key_subscribers();
         let mut bytes = commands_of(&first).encoded_bytes();
         self.router().add_to_batch(&mut batch, first, now);
         for _ in 1..BATCH_REQUESTS_MAX {

@@ -46,7 +46,7 @@ impl<S: Storage> Replica<S> {
     /// Runs a request now if it can, and otherwise queues it.
     pub(in crate::replica) fn submit(&mut self, tag: RequestTag, mut submission: Submission, now: Now) {
         if let Work::Commands(request) = &mut submission.work
-            && self.answer_or_prepare_commands(tag.into(), request, now)
+            && self.answer_unrouted_commands(tag.into(), request, now)
         {
             return;
         }

@@ -1,0 +1,22 @@
+//! Brings the stored data of older releases to the floor.
+
+use super::{Now, Replica};
+use crate::cluster::catalog::SystemRecord;
+use crate::cluster::level::Level;
+use crate::cluster::schema::level_key;
+use crate::storage::Storage;
+
+impl<S: Storage> Replica<S> {
+    /// Writes the lowest supported level if the data has a lower one.
+    ///
+    /// **Architecture Invariant:** this precedes every other write of a node that has loaded. Those writes depend on the
+    /// record, so no member applies one at a lower level, and no barrier is needed.
+    pub(super) fn reach_floor(&mut self, now: Now) {
+        if self.catalog.schema().level() >= Level::FLOOR || self.admission().check_loaded().is_err() {
+            return;
+        }
+        // Only a storage failure prevents the write, and that stops all other writes too.
+        _ = self.write_system_at(level_key(), &SystemRecord::Level(Level::FLOOR.number()), now);
+        self.follow_catalog();
+    }
+}
