@@ -210,7 +210,9 @@ fn check_client_state(version: &str) {
     let view = Watcher::start(&cluster, &["shop", "--state", "--where", "/name=Tea", "--after", text("state_cursor")]);
     let event = view.line();
     let is_clock_behind_cursor = SystemTime::now() < fs::metadata(&path).unwrap().modified().unwrap();
-    if is_clock_behind_cursor {
+    // A higher level can change what a read returns, so the view is loaded again.
+    let has_level_risen = version != "0.9.0";
+    if is_clock_behind_cursor || has_level_risen {
         assert_eq!(event["event"], "reset");
     } else {
         assert!(extends(&event["items"], &json!([{"key": "tail/form"}])), "{event}");

@@ -37,7 +37,7 @@ pub(crate) enum Request {
         #[serde(with = "format")]
         floor: LogId,
     },
-    /// As [`Request::Report`], and also requests what the recipient has seen of the sender. Needs level 4.
+    /// As [`Request::Report`], and also requests what the recipient has seen of the sender.
     Evidence,
     /// Notifies the leader that the sender's last sync was slow. The sender ignores the response.
     SlowDisk,

@@ -16,7 +16,7 @@
 //!   vanish with a restored disk.
 //! - Removed and excused members are skipped, and a learner reports only its snapshot.
 //! - A sole voter asks all members, because its image can be older than the other voters.
-//! - With `restart_check = "all-members"`, and until the upgrade to 0.4 is finished, every start takes the three steps.
+//! - With `restart_check = "all-members"`, every start takes the three steps.
 //! - With `restart_check = "trust-disk"`, a voter whose log has once reached the entry of step 3 skips the check.
 
 use std::collections::{BTreeMap, BTreeSet};

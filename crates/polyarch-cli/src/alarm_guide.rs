@@ -354,7 +354,7 @@ pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "keyspace-name-shared",
         meaning: "Two keyspaces have the same name, because they were created concurrently with different kinds or \
-            before the upgrade was finished, or were renamed concurrently. The name resolves to a certified one, or \
+            by a release before 0.3, or were renamed concurrently. The name resolves to a certified one, or \
             else to the older.",
         risk: "No data is lost. The other keyspace can be reached only by its id.",
         action: "Run `polyarch keyspace list` for the id. Rename that keyspace with `polyarch keyspace rename ID \
@@ -517,8 +517,7 @@ pub const GUIDES: &[AlarmGuide] = &[
         meaning: "A Redis command, transaction or script was rejected at a limit. The alarm names the limit and the key. \
             It is logged at most once in 10 seconds for each limit.",
         risk: "The request had no effect. A job queue that repeats it stays stopped, and its library may drop the job.",
-        action: "If an upgrade is not finished, run `polyarch upgrade finish`, which raises the limits. Otherwise \
-            make the request or its key smaller, as the error advises. Under [redis], `script_ms_max` can be raised, and \
+        action: "Make the request or its key smaller, as the error advises. Under [redis], `script_ms_max` can be raised, and \
             so can a size limit that was lowered.",
         notes: "See [Large transactions](../redis/README.md#large-transactions).",
     },

@@ -225,7 +225,9 @@ impl Frontier {
             if outcome.is_conflict() && change.keyspace.is_of_clients() {
                 summary.contested.extend(ContestedField::of(key, change, record.siblings(&change.field)));
             }
-            if outcome.added && outcome.siblings == SIBLINGS_WARNING && can_differ(change) {
+            // Every member of a cluster can write the same system record, such as the level, without a link.
+            let is_system = change.keyspace == KeyspaceId::SYSTEM;
+            if outcome.added && outcome.siblings == SIBLINGS_WARNING && can_differ(change) && !is_system {
                 summary.many_siblings = Some(key.clone());
             }
             let meets_changes = !is_redis && sums::meets_changes(record, &change.field);
@@ -237,7 +239,7 @@ impl Frontier {
                 false => None,
             };
             summary.absorbed += usize::from(outcome.absorbed);
-            summary.system_changed |= change.keyspace == KeyspaceId::SYSTEM;
+            summary.system_changed |= is_system;
             self.digest_change(key, &field_change, &outcome, write_set);
             let applied_change = AppliedChange {
                 key,

@@ -60,7 +60,7 @@ impl Star {
 }
 
 impl Scenario {
-    /// Grows a replication scenario into a star. Its older nodes have the protocol of 0.6.0.
+    /// Grows a replication scenario into a star.
     pub(crate) fn draw_star(&mut self, rng: &mut Rng) {
         self.nodes = rng.between((10, 12)) as usize;
         self.order = draw_order(rng, self.nodes);

@@ -81,7 +81,7 @@ fn conditions_select_documents(cluster: &Cluster) {
     assert_eq!(find(cluster, &["/total=250", "--fields", "/shop"]).ok().text(), "c\t{\"shop\":\"south\"}\n");
     find(cluster, &["/zip=9"]).ok().says("had a number in a string");
     find(cluster, &["/total=9"]).ok().keeps_silent();
-    find(cluster, &["/total"]).exits(2).says("expected a condition");
+    find(cluster, &["/total"]).exits(2).says("has no operator");
     find(cluster, &["--sort", "/tags/*"]).exits(3).says("cannot have `*`");
 }
 

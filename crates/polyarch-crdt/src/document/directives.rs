@@ -6,8 +6,7 @@
 //! #convert   nothing, or `force`      the other edits are a conversion
 //! ```
 //!
-//! Directives exist because `Action` is frozen. They are never stored. Before upgrade level 7, a node removes the
-//! directives that the member which runs the write may not know.
+//! Directives exist because `Action` is frozen. They are never stored.
 //!
 //! The value of `?/stock` includes the program's defaults. If the edits name only a part of an absent object, its other
 //! members are taken from there. The member in `#read` is big-endian. A conversion may run

@@ -31,7 +31,7 @@ pub enum Operator {
     Exists,
     /// The field does not exist.
     Absent,
-    /// The field has a value that does not fit its declared type. This and all later operators need client protocol 5.
+    /// The field has a value that does not fit its declared type.
     Mistyped,
     /// The opposite of `OneOf`, so it also holds if the field is absent.
     NoneOf,

@@ -34,10 +34,10 @@ pub struct StateRequest {
     /// A frame has these separately.
     #[serde(skip)]
     pub options: StateOptions,
-    /// The position of an incomplete copy, which replaces `after`. Client protocols before 6 omit it.
+    /// The position of an incomplete copy, which replaces `after`.
     #[serde(skip)]
     pub position: Option<StatePosition>,
-    /// Whether large differences may arrive in several pages, as a listing does. Client protocols before 6 omit it.
+    /// Whether large differences may arrive in several pages, as a listing does.
     #[serde(skip)]
     pub is_in_parts: bool,
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// A keyspace's identity, which a rename does not change.
 ///
 /// It is derived from the name and kind, so that concurrent creations yield one keyspace, and is printed as
-/// `0-00000000:HASH.0`. Before a cluster's upgrade is finished it is the GTID of the creation: `3-9f2c01ab:42.0`.
+/// `0-00000000:HASH.0`. A keyspace from before 0.3 has the GTID of its creation: `3-9f2c01ab:42.0`.
 ///
 /// An id that is the GTID of the creation has the index 0. In a derived id, the server id and the epoch are 0. Its seq
 /// is the first 8 bytes, little-endian, of the BLAKE3 hash of `NAME/KIND/GENERATION`, or 1 if those bytes are 0:

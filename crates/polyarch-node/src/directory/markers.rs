@@ -17,6 +17,8 @@ use crate::error::StartError;
 const CONFIRMED_FILE: &str = "confirmed";
 /// The pause after a file could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// Differs from the version of every confirmation.
+const NO_VERSION: u64 = u64::MAX;
 
 /// What is still to be written.
 pub(crate) struct Markers {
@@ -53,7 +55,13 @@ impl Markers {
         let format = replica.catalog().schema().level().data_format();
         if self.identity.format < format {
             let identity = NodeIdentity { format, ..self.identity.clone() };
-            if self.attempt(|directory| identity.write_as(IDENTITY_FILE, directory)) {
+            // A new level can end tenures, which a restart must not find confirmed. The others are stored after the sync.
+            let is_raised = self.attempt(|directory| {
+                discard_confirmation(directory)?;
+                identity.write_as(IDENTITY_FILE, directory)
+            });
+            self.stored_version = self.stored_version.map(|_| NO_VERSION);
+            if is_raised {
                 self.identity = identity;
             }
         }

@@ -7,7 +7,7 @@ use crate::cluster::schema::level_key;
 use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
-    /// Writes the lowest supported level if the data has a lower one.
+    /// Writes the lowest supported level if the data has a lower one. Call it wherever the node may have become writable.
     ///
     /// **Architecture Invariant:** this precedes every other write of a node that has loaded. Those writes depend on the
     /// record, so no member applies one at a lower level, and no barrier is needed.
@@ -15,7 +15,7 @@ impl<S: Storage> Replica<S> {
         if self.catalog.schema().level() >= Level::FLOOR || self.admission().check_loaded().is_err() {
             return;
         }
-        // Only a storage failure prevents the write, and that stops all other writes too.
+        // Only a failed or exhausted disk prevents the write, and that stops all other writes too.
         _ = self.write_system_at(level_key(), &SystemRecord::Level(Level::FLOOR.number()), now);
         self.follow_catalog();
     }

@@ -174,8 +174,11 @@ impl<S: Storage> Replica<S> {
         if input.is_activity() {
             self.ticks.note_activity();
         }
-        self.reach_floor(now);
         let is_sync = matches!(input, Input::Durable(_));
+        // The driver relies on nothing being staged after a sync.
+        if !is_sync && !matches!(input, Input::StorageFailed(_)) {
+            self.reach_floor(now);
+        }
         if matches!(input, Input::Tick | Input::LinkUp { .. }) {
             self.finish_correction(now);
         }
@@ -282,6 +285,7 @@ impl<S: Storage> Replica<S> {
                 self.ticks.note_tick(now);
                 self.indexes.tick();
                 self.check_disk_space();
+                self.reach_floor(now);
                 self.compare_clocks();
                 self.tick_time(now);
                 self.tick_peers(now);

@@ -231,18 +231,17 @@ pub enum Report {
     Node,
     /// A [`MemberReport`] of one keyspace, which the recipient scans.
     Keyspace(KeyspaceId),
-    /// As [`Report::Node`], but only links of peer protocol 4 carry the call. A response therefore proves that the
-    /// member runs 0.4 or later.
+    /// As [`Report::Node`], in the barrier that finishes the upgrade to 0.4.
     NodeOfLevel4,
-    /// The same for peer protocol 5 and release 0.5.
+    /// The same for release 0.5.
     NodeOfLevel5,
-    /// The same for peer protocol 6 and release 0.6.
+    /// The same for release 0.6.
     NodeOfLevel6,
-    /// The same for peer protocol 7 and release 0.7.
+    /// The same for release 0.7.
     NodeOfLevel7,
-    /// The same for peer protocol 8 and release 0.8.
+    /// The same for release 0.8.
     NodeOfLevel8,
-    /// The same for peer protocol 9 and release 0.9.
+    /// The same for release 0.9.
     NodeOfLevel9,
 }
 

@@ -11,7 +11,7 @@ use crate::replication::LinkId;
 pub struct PacketRoutes {
     /// The version of the link states from which the routes were computed.
     pub(crate) version: u64,
-    /// The established links of peer protocol 4 or later.
+    /// The established links.
     pub(crate) links: Vec<LinkId>,
     /// For each reachable member, the best link and the second best.
     pub(crate) next_hops: BTreeMap<u32, Vec<LinkId>>,

@@ -350,7 +350,7 @@ fn a_base_is_named_only_to_peers_that_have_it() {
         messages
     };
     let all: Vec<Dot> = node.applied().iter().collect();
-    // A peer that has not announced the base is sent the full set, until its heartbeat shows that it has the base.
+    // A peer that has not announced the base is sent the full set once, and then its changes.
     node.link_up(2, 3, true);
     node.hello(2, 3, 1);
     assert!(matches!(based(&node, 2).first(), Some(PeerMessage::Base(own)) if *own == name));
@@ -361,7 +361,7 @@ fn a_base_is_named_only_to_peers_that_have_it() {
         PeerMessage::BasedHeartbeat(beat) => beat.applied.base == Some(name) && beat.applied.rest.len() < all.len(),
         _ => false,
     };
-    assert!(based(&node, 2).iter().any(named));
+    assert!(based(&node, 2).iter().any(|message| matches!(message, PeerMessage::HeartbeatDelta(_))));
     assert_eq!(node.heartbeats_sent(2).len(), 1, "no more is spelled out");
     // A peer that announces its base receives the first heartbeat relative to it.
     node.link_up(3, 4, true);

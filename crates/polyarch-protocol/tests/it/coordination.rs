@@ -1,4 +1,4 @@
-//! Routed calls and what is built on them: barriers, write concern, confirmation and the upgrade gate.
+//! Routed calls and what is built on them: barriers, write concern and confirmation.
 
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::call::{Call, CallBody};

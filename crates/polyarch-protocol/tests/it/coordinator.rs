@@ -254,19 +254,19 @@ fn a_batch_is_one_write_set_without_the_deletes_of_absent_keys() {
 #[test]
 fn a_name_refers_to_the_older_of_two_concurrently_created_keyspaces() {
     let mut cluster = Cluster::of(2);
-    let older = cluster.nodes[0].create_keyspace("n", KeyspaceKind::Mv).expect("it is new");
+    cluster.nodes[0].create_keyspace("n", KeyspaceKind::Mv).expect("it is new");
     cluster.nodes[1].advance(5);
-    let newer = cluster.nodes[1].create_keyspace("n", KeyspaceKind::Lww).expect("it is new here");
+    cluster.nodes[1].create_keyspace("n", KeyspaceKind::Lww).expect("it is new here");
+    let [older, newer] = [0, 1].map(|at| cluster.nodes[at].replica.catalog().keyspace("n").expect("it exists").0);
     cluster.nodes[1].put("n/k", "newer").expect("it is writable");
     cluster.link(0, 1);
     cluster.run_ms(1_500);
     cluster.assert_equal();
     for node in &mut cluster.nodes {
         let (id, definition) = node.replica.catalog().keyspace("n").expect("it exists");
-        assert_eq!((Some(id.dot), definition.kind), (older.dot, KeyspaceKind::Mv));
+        assert_eq!((id, definition.kind), (older, KeyspaceKind::Mv));
         assert_eq!(node.shown("n/k"), [""; 0]);
-        let by_id = format!("{}.0", newer.dot.expect("it wrote"));
-        assert_eq!(node.shown(&format!("{by_id}/k")), ["newer"], "the other answers to its id");
+        assert_eq!(node.shown(&format!("{newer}/k")), ["newer"], "the other answers to its id");
         let by_name: Vec<bool> =
             node.replica.catalog().keyspaces().filter(|(_, d, _)| d.name == "n").map(|k| k.2).collect();
         assert_eq!(by_name.iter().filter(|by_name| **by_name).count(), 1);

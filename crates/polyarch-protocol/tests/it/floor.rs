@@ -1,9 +1,8 @@
 //! Data and members of releases before the previous one.
 
 use polyarch_model::cluster::schema::level_key;
-use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::peer::{OUTDATED_PEER, PeerVersion};
-use polyarch_protocol::{Input, Level, LinkId};
+use polyarch_protocol::{Input, Level, LinkId, WriteSet};
 
 use crate::support::Node;
 
@@ -28,10 +27,13 @@ fn a_node_that_loads_a_lower_level_writes_the_floor_once_and_before_its_first_wr
     node.meet(1, 1);
     node.receive_applied(1, &[founding.dot]);
     assert!(node.applied().is_empty(), "an empty node writes nothing");
+    let founded = founding.dot;
     node.feed(1, &[founding]);
-    node.create_keyspace("l", KeyspaceKind::Lww).expect("it has loaded");
+    node.receive_applied(1, &[founded]);
     assert_eq!(level(&node), Level::FLOOR);
-    assert!(node.last_own().changes.iter().all(|change| change.key != level_key()));
+    let log = node.replica.storage().log_bytes();
+    let first_own = WriteSet::decode(&log[1]).expect("it was just written");
+    assert_eq!(first_own.changes.iter().map(|change| change.key.clone()).collect::<Vec<_>>(), [level_key()]);
 
     node.run_ms(2_000);
     let before = node.applied();

@@ -432,6 +432,8 @@ fn only_different_values_and_types_reach_the_ledger() {
 /// One of each kind of stored value, after its record key and its path.
 pub(crate) fn stored_samples() -> Vec<(&'static str, Vec<u8>)> {
     let mut node = Node::founded(1);
+    // The frozen samples name GTIDs that follow four write sets.
+    node.put("k", "v").expect("it is writable");
     let field = || vec![on("h\0", Operation::SetFields(vec![("f".into(), "v".into())]))];
     let steps = [
         ("string", Part::Value, vec![set("k", "v")]),

@@ -34,15 +34,14 @@ fn layout_2_is_frozen() {
 }
 
 #[test]
-fn a_node_writes_layout_2_only_after_the_upgrade_is_finished() {
-    for (mut node, version) in [(Node::founded(1), 1), (Node::founded(1), 2)] {
-        node.create_keyspace("doc", KeyspaceKind::Doc).unwrap();
-        node.put("doc/k", r#"{"a":1,"b":2}"#).unwrap();
-        assert_eq!(node.replica.storage().log_bytes().last().unwrap()[1], version);
-        let written = node.record("doc/k");
-        node.crash();
-        assert_eq!(node.record("doc/k"), written);
-    }
+fn a_node_writes_a_document_in_layout_2() {
+    let mut node = Node::founded(1);
+    node.create_keyspace("doc", KeyspaceKind::Doc).unwrap();
+    node.put("doc/k", r#"{"a":1,"b":2}"#).unwrap();
+    assert_eq!(node.replica.storage().log_bytes().last().unwrap()[1], 2);
+    let written = node.record("doc/k");
+    node.crash();
+    assert_eq!(node.record("doc/k"), written);
 }
 
 #[test]

@@ -24,7 +24,7 @@
 //!    key's deadline into the field `kept`. If a write replaces a value that has a later deadline, and no statement has
 //!    seen that value, the write keeps the later deadline instead.
 //!
-//! Until the cluster has level 4, deadlines are written without a `History`. If all deadlines of a head have that form,
+//! Release 0.3 wrote deadlines without a `History`. If all deadlines of a head have that form,
 //! the rules of 0.3 apply, which `head.rs` describes.
 
 use polyarch_crdt::expiry::{EARLY_MS_MAX, NEVER};

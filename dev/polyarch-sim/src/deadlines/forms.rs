@@ -85,7 +85,7 @@ impl fmt::Display for Contents {
 
 pub(super) type Setup = Box<dyn FnOnce(RequestTag) -> Input>;
 
-/// The requests that finish the upgrade and create the keyspaces.
+/// The requests that create the keyspaces.
 pub(super) fn setup() -> Vec<Setup> {
     let kinds = [KeyspaceKind::Lww, KeyspaceKind::Mv, KeyspaceKind::Doc, KeyspaceKind::Set, KeyspaceKind::Counter];
     let create = |kind: KeyspaceKind| Box::new(move |tag| Input::CreateKeyspace(tag, kind.as_str().to_owned(), kind));

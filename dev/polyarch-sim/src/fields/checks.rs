@@ -18,7 +18,7 @@ type Candidates = BTreeMap<String, BTreeSet<String>>;
 /// Compares a site with the specification.
 pub(super) fn site(history: &History, site: &Site) -> Checked {
     let read = site.read();
-    let (facts, _) = history.facts_at(site);
+    let facts = history.without_yielded(&history.facts_at(site).0);
     let omitted = facts::omitted(&facts, site.schema());
     let expected = facts::candidates(facts.iter().filter(|(fact, _)| !omitted.contains_key(fact)));
     let kept = candidates([&read.kept]);

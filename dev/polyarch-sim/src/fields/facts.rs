@@ -40,6 +40,8 @@ pub(super) struct Meaning {
     /// The number of the node's schema, if a client changed the document.
     pub(super) schema: Option<usize>,
     pub(super) facts: Facts,
+    /// Its facts that are the 0 from which a sum starts.
+    pub(super) bases: BTreeSet<Fact>,
     pub(super) kills: BTreeSet<Fact>,
     pub(super) expiring: BTreeSet<Fact>,
     /// The paths at which it removed something.
@@ -84,6 +86,23 @@ impl History {
         let all = self.applied_at(site).flat_map(|event| &event.meaning.facts);
         let live = all.filter(|(fact, _)| !killed.contains(fact)).map(|(fact, value)| (fact.clone(), value.clone()));
         live.partition(|(fact, _)| site.now_ms < DEADLINE_MS || !expiring.contains(fact))
+    }
+
+    /// The facts without the bases that yield to a chosen value. The changes of a sum keep their base, unless that value
+    /// is a number.
+    pub(super) fn without_yielded(&self, facts: &Facts) -> Facts {
+        let is_base = |fact: &Fact| self.events.iter().any(|event| event.meaning.bases.contains(fact));
+        let yields = |base: &Fact| {
+            let has_changes = facts.keys().any(|fact| fact.is_change && fact.path == base.path);
+            let mut values = facts.iter().filter(|(fact, _)| !fact.is_change && is_within(&fact.path, &base.path));
+            values.any(|(fact, value)| match fact.path == base.path {
+                true => !is_base(fact) && (!has_changes || value.is_number()),
+                false => !has_changes,
+            })
+        };
+        let mut counting = facts.clone();
+        counting.retain(|fact, _| !(is_base(fact) && yields(fact)));
+        counting
     }
 }
 

@@ -14,6 +14,8 @@ use super::workload::decimal;
 pub(super) enum Intent {
     /// Replaces what was read at the path.
     Value(Value),
+    /// Like `Value`, with the 0 from which a sum starts. It yields to a concurrent value.
+    Base,
     /// Adds to a sum.
     Change(Value),
     /// Removes what was read at the path.
@@ -93,7 +95,7 @@ impl Intents<'_> {
             return self.push(path, Intent::Value(new.clone()));
         }
         if old.is_none() {
-            self.push(path, Intent::Value(json!(0)));
+            self.push(path, Intent::Base);
         }
         let amount = decimal(Some(new)).minus(&decimal(old));
         if amount != Decimal::default() {

@@ -317,7 +317,7 @@ impl Write<'_> {
             let is_killed = |fact: &&Fact| match intent {
                 Intent::Change(_) => false,
                 Intent::Keep => fact.path == *path && is_superseded(fact),
-                Intent::Value(_) if clash(&fact.path, path) && !is_within(&fact.path, path) => {
+                Intent::Value(_) | Intent::Base if clash(&fact.path, path) && !is_within(&fact.path, path) => {
                     fact.is_change || is_superseded(fact)
                 }
                 _ => is_within(&fact.path, path),
@@ -328,6 +328,10 @@ impl Write<'_> {
             let fact = |is_change| Fact { path: path.clone(), is_change, dot };
             match intent {
                 Intent::Value(value) => _ = meaning.facts.insert(fact(false), value.clone()),
+                Intent::Base => {
+                    meaning.facts.insert(fact(false), json!(0));
+                    meaning.bases.insert(fact(false));
+                }
                 Intent::Change(amount) => _ = meaning.facts.insert(fact(true), amount.clone()),
                 Intent::Keep => _ = meaning.facts.insert(fact(false), json!({})),
                 Intent::Remove | Intent::Create => {}

@@ -13,8 +13,7 @@
 //! - The state store was set aside as damaged, which removes the files.
 //!
 //! Writing a file leaves free the space for a copy of the state stores, and twice `disk_reserve_mib`. Below that space
-//! and one reserve, the node removes the files. A disk that the retained log fills therefore has no cache. No file is
-//! written before the upgrade to 0.8 is finished, because the purge of an earlier release would leave it.
+//! and one reserve, the node removes the files. A disk that the retained log fills therefore has no cache.
 
 mod file;
 mod load;

@@ -289,6 +289,8 @@ impl<S: Storage> Replica<S> {
         if heard.needs_feed {
             self.replan_soon(now);
         }
+        // The heartbeat may have ended the loading.
+        self.reach_floor(now);
         self.announce_member(heard.is_caught_up, now);
     }
 
