@@ -495,3 +495,18 @@ fn a_screen_excludes_a_document_with_another_value_or_none() {
         assert!(!Screen::of(&filter).excludes(&bytes, &|_, _, _| false));
     }
 }
+
+#[test]
+fn the_removal_of_an_element_is_named_if_the_other_shape_has_only_an_empty_object() {
+    let mut history = History::default();
+    for (server_id, path, value) in [(1, "/c/~[]", "true"), (1, "/c/~[]1", "true"), (2, "/c/b", "{}")] {
+        let write = FieldWrite { path: path.into(), supersedes: Vec::new(), put: Some(value.into()) };
+        history.apply(history.node(server_id).dot, &[write]);
+    }
+    let context = history.context();
+    let draft = Draft::new(history.node(1), &history.record, Basis::Context(&context));
+    let removal = [FieldEdit { path: "/c/~[]1".into(), put: None }];
+    let edits = draft.edits(Operation::Resolve(&removal), &|_| false).unwrap();
+    let writes = draft.complete(&edits, draft.field_writes(&edits));
+    assert_eq!(draft.removed_shapes(&edits, &writes), BTreeSet::from(["/c/~[]1".into()]));
+}

@@ -86,11 +86,14 @@ impl Draft<'_> {
     /// a write that supersedes both, so the write set must name these.
     pub fn removed_shapes(&self, edits: &Edits, writes: &[FieldWrite]) -> BTreeSet<FieldPath> {
         debug_assert!(writes.is_sorted_by(|one, next| one.path < next.path));
-        let remains = |field: &FieldPath| {
+        // `{}` yields only to the fields below it.
+        let remains = |field: &FieldPath, is_above: bool| {
             let write = writes.binary_search_by(|write| write.path.cmp(field)).ok().map(|at| &writes[at]);
             let yields = |dot: &Dot| {
                 let held = self.record.siblings(field).iter().find(|sibling| sibling.dot == *dot);
-                held.is_some_and(|held| held.value == EMPTY_OBJECT || self.kept().siblings(field).is_empty())
+                held.is_some_and(|held| {
+                    (is_above && held.value == EMPTY_OBJECT) || self.kept().siblings(field).is_empty()
+                })
             };
             // A sum can consist of changes alone.
             let is_sum =
@@ -99,15 +102,17 @@ impl Draft<'_> {
                 && (!self.context.dots(field).iter().all(yields) || is_sum())
         };
         let has_other_shape = |path: &&FieldPath| {
-            elements::containers(path.as_str())
-                .any(|(outer, form)| remains(&outer.into()) || self.context.other_forms(outer, form).any(remains))
+            elements::containers(path.as_str()).any(|(outer, form)| {
+                remains(&outer.into(), true) || self.context.other_forms(outer, form).any(|other| remains(other, false))
+            })
         };
         let was_read = |path: &&FieldPath| self.context.dots_within(path.as_str()).next().is_some();
         // `record_shapes` passes over a value that another write has removed since the read, maybe without its conflict.
         let is_passed_over = |write: &&FieldWrite| {
             let is_gone = |dot: &Dot| self.record.siblings(&write.path).iter().all(|sibling| sibling.dot != *dot);
             let mut below = self.context.dots_within(write.path.as_str()).map(|(field, _)| field);
-            write.supersedes.iter().any(is_gone) && (below.any(remains) || has_other_shape(&&write.path))
+            write.supersedes.iter().any(is_gone)
+                && (below.any(|field| remains(field, false)) || has_other_shape(&&write.path))
         };
         let removals = writes.iter().filter(|write| write.put.is_none() && write.path.is_of_the_application());
         let passed_over = removals.filter(is_passed_over).map(|write| &write.path);
