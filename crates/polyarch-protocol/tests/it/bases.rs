@@ -362,7 +362,8 @@ fn a_base_is_named_only_to_peers_that_have_it() {
         _ => false,
     };
     assert!(based(&node, 2).iter().any(|message| matches!(message, PeerMessage::HeartbeatDelta(_))));
-    assert_eq!(node.heartbeats_sent(2).len(), 1, "no more is spelled out");
+    let spelled_out = based(&node, 2).iter().filter(|message| matches!(message, PeerMessage::Heartbeat(_))).count();
+    assert_eq!(spelled_out, 1);
     // A peer that announces its base receives the first heartbeat relative to it.
     node.link_up(3, 4, true);
     node.receive(3, PeerMessage::Base(name));
