@@ -5,19 +5,20 @@ use std::fs;
 use super::testbed::Testbed;
 use crate::support::archives::{install_released_hub, unpack_released};
 
+/// The node raises the level, which can change what a read returns.
 #[test]
 #[ignore = "needs PostgreSQL; .ci/run runs it"]
-fn the_table_and_the_archive_of_0_8_0_are_continued_without_a_listing() {
-    continue_mirror("0.8.0");
+fn the_table_and_the_archive_of_0_8_0_are_continued_after_one_listing() {
+    continue_mirror("0.8.0", (1.0, 4.0));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL; .ci/run runs it"]
 fn the_table_and_the_archive_of_0_9_0_are_continued_without_a_listing() {
-    continue_mirror("0.9.0");
+    continue_mirror("0.9.0", (0.0, 3.0));
 }
 
-fn continue_mirror(version: &str) {
+fn continue_mirror(version: &str, listings_and_keys: (f64, f64)) {
     let fixture = unpack_released(version, "sites");
     let mut cluster = install_released_hub(fixture.path());
     cluster.node(1).serve();
@@ -37,7 +38,7 @@ fn continue_mirror(version: &str) {
     // The shop's own node does not run.
     testbed.wait_for_states(&["incomplete"]);
     testbed.finish("status --allow-partial").ok();
-    assert_eq!((mirror.metric("listings_total"), mirror.metric("keys_total")), (0.0, 3.0));
+    assert_eq!((mirror.metric("listings_total"), mirror.metric("keys_total")), listings_and_keys);
     assert_eq!(postgres.sql(unchanged), before);
 
     testbed.finish("archive orders /total>5 --placement shop-07 --yes").ok();
