@@ -26,7 +26,9 @@ struct Node {
 impl Node {
     fn new(records: impl IntoIterator<Item = (Bytes, SystemRecord)>) -> Self {
         let fixture = Fixture::new(records);
-        Self { state: Sweep::new(&fixture.catalog), fixture, ids: Ids::default(), wall_ms: WALL_MS }
+        // The node has already found that it stores no receipts.
+        let state = Sweep { has_receipts: false, ..Sweep::new(&fixture.catalog) };
+        Self { state, fixture, ids: Ids::default(), wall_ms: WALL_MS }
     }
 
     fn sweeper(&mut self) -> Sweeper<'_> {
