@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 
 /// A list that nearly always has one item. Most records have one field with one value, which is then stored inline.
-pub(crate) type Few<T> = SmallVec<[T; 1]>;
+pub(crate) type Few<T> = SmallVec<T, 1>;
 
 /// The most items that are preallocated for an announced length.
 const ITEMS_PREALLOCATED_MAX: usize = 64;

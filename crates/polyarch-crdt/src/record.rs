@@ -191,7 +191,7 @@ pub struct FieldChange<'a> {
 #[must_use]
 pub struct Outcome {
     /// The siblings that were live before and are no longer.
-    pub dropped: SmallVec<[Sibling; 1]>,
+    pub dropped: SmallVec<Sibling, 1>,
     /// Whether the change's value is now live and was not before.
     pub added: bool,
     /// Whether the value was absorbed: a write that saw it arrived here first.

@@ -190,7 +190,7 @@ impl Frontier {
         write_set: &WriteSet,
         mut keeps_lone_value: impl FnMut() -> bool,
     ) -> Result<ApplySummary, StorageError> {
-        let (mut summary, mut in_conflict) = (ApplySummary::default(), SmallVec::<[RecordKey; 1]>::new());
+        let (mut summary, mut in_conflict) = (ApplySummary::default(), SmallVec::<RecordKey, 1>::new());
         let mut settled_shapes = ledger::settled_shapes(&write_set.changes);
         settled_shapes.extend(ledger::remnants::marked(&write_set.changes));
         let mut previous: Option<RecordKey> = None;

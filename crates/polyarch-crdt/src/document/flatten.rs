@@ -21,7 +21,7 @@ use crate::FieldPath;
 const SHARED_BYTES_MAX: usize = 4 << 10;
 
 /// The names of an object in order, each with the stored text that it has produced.
-type Members<'a> = SmallVec<[(Cow<'a, str>, Range<usize>); 16]>;
+type Members<'a> = SmallVec<(Cow<'a, str>, Range<usize>), 16>;
 
 /// A new document. Both lists are in the order of their paths.
 #[derive(Debug)]

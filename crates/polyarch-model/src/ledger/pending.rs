@@ -42,7 +42,7 @@ pub struct SettledField<'a> {
 }
 
 /// The values of one field.
-pub(crate) type Values<'a> = SmallVec<[SiblingRef<'a>; 6]>;
+pub(crate) type Values<'a> = SmallVec<SiblingRef<'a>, 6>;
 
 /// Contiguous copies of [`SettledField`]s. When many clients write the same keys concurrently, nearly every write adds
 /// one.

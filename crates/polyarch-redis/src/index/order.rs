@@ -55,7 +55,7 @@ impl Order {
     /// The number of keys that are below a prefix or have it.
     fn rank_after_prefix(&self, prefix: &[u8]) -> usize {
         let Some(last) = prefix.iter().rposition(|byte| *byte != u8::MAX) else { return self.len() };
-        let mut next = SmallVec::<[u8; 64]>::from_slice(&prefix[..=last]);
+        let mut next = SmallVec::<u8, 64>::from(&prefix[..=last]);
         next[last] += 1;
         // Most streams have no groups, so their entries are last.
         if self.0.last().is_none_or(|greatest| greatest[..] < next[..]) { self.len() } else { self.rank(&next) }

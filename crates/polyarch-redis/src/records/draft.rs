@@ -42,7 +42,7 @@ pub struct Draft {
 struct Shared {
     record: Record,
     /// Each dot with its one part.
-    superseded: SmallVec<[(Parts, Dot); 2]>,
+    superseded: SmallVec<(Parts, Dot), 2>,
     expired: Expired,
 }
 
@@ -157,7 +157,7 @@ impl Draft {
     }
 
     fn remove_present_if(&mut self, part: Part, is_removed: &dyn Fn(&Sibling) -> bool) {
-        let dots: SmallVec<[Dot; 2]> = self.get(part).iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
+        let dots: SmallVec<Dot, 2> = self.get(part).iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
         self.take_out(part, &dots);
         for dot in dots {
             self.name_as_superseded(part, dot);

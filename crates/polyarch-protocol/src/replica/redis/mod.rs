@@ -55,7 +55,7 @@ struct Open {
     failed_key: Option<Bytes>,
 }
 
-type Opened = SmallVec<[Open; 1]>;
+type Opened = SmallVec<Open, 1>;
 
 impl<S: Storage> Replica<S> {
     /// Runs new commands without routing if no key has an owner. Returns false if the request must be queued instead.
