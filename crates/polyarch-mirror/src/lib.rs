@@ -7,10 +7,12 @@
 //! - `progress` and `metrics`: the state of the streams in this process.
 //! - `archive`: moving documents out of a keyspace.
 //! - `postgres`: connections, tables and views.
+//! - `migrate`: the upgrade of a catalog that an earlier release has created.
 
 mod archive;
 mod error;
 mod metrics;
+mod migrate;
 mod permits;
 mod postgres;
 mod progress;

@@ -35,23 +35,6 @@ pub struct Frontier {
     pub(crate) stamps: BTreeMap<u32, Hlc>,
 }
 
-/// A [`Frontier`] in a checkpoint of version 1, which has no per-server timestamps.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FrontierV1 {
-    heads: ChainHeads,
-    digest: Digest,
-    hlc: Hlc,
-    epochs: BTreeMap<u32, Origin>,
-}
-
-impl From<FrontierV1> for Frontier {
-    /// The per-server timestamps are learned from later write sets. Until then, only the overall greatest timestamp
-    /// bounds those of a server.
-    fn from(FrontierV1 { heads, digest, hlc, epochs }: FrontierV1) -> Self {
-        Self { heads, digest, hlc, epochs, stamps: BTreeMap::new() }
-    }
-}
-
 /// The effects of applying a write set, for counters and events.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[must_use]
@@ -102,6 +85,12 @@ impl ContestedField {
 }
 
 impl Frontier {
+    /// A frontier that learns the per-server timestamps from later write sets. Until then, only the overall greatest
+    /// timestamp bounds those of a server.
+    pub fn without_stamps(heads: ChainHeads, digest: Digest, hlc: Hlc, epochs: BTreeMap<u32, Origin>) -> Self {
+        Self { heads, digest, hlc, epochs, stamps: BTreeMap::new() }
+    }
+
     /// Applies a write set to `records` and adds it to the frontier. All paths use this: local writes, feeds, replay
     /// after a crash, and offline verification.
     ///

@@ -55,7 +55,7 @@ pub use cluster::level::Level;
 pub use cluster::ownership;
 pub use cluster::schema;
 pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
-pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
+pub use frontier::{ApplySummary, ContestedField, Frontier};
 pub use ledger::pending::{LedgerNotes, SettledCopy, SettledField, SettledFields};
 pub use ledger::review::Review;
 pub use ledger::{LedgerScope, OpenEntry, Settled, is_of_the_ledger, is_open_entry, open_entry, open_key};

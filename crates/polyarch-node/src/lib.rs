@@ -26,6 +26,7 @@
 //! - `config`: the configuration file and environment variables.
 //! - `host`: file descriptors, disk space and memory.
 //! - `request`: the one form in which the service runs the requests of all client protocols.
+//! - `migrate`: what the files of earlier releases leave out.
 //! - `tasks`: boxed futures, and long work on the runtime.
 //!
 //! ```no_run
@@ -53,6 +54,7 @@ mod instance;
 mod lifecycle;
 mod live;
 mod metrics;
+mod migrate;
 mod node;
 mod peers;
 mod placements;

@@ -20,6 +20,7 @@ mod ledger;
 mod lock;
 mod maintenance;
 mod markers;
+mod migrate;
 mod open;
 mod pins;
 #[cfg(feature = "seeded-bugs")]
@@ -54,6 +55,7 @@ pub use maintenance::verify::{
 };
 pub use markers::{MarkError, REPAIRED_FILE};
 pub use memtable::published::StateReader;
+pub use migrate::backup::root_subdirectory;
 pub use open::{OpenError, OpenReport, StateReport};
 pub use pins::Pin;
 #[cfg(feature = "seeded-bugs")]

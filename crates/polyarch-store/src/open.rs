@@ -25,10 +25,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Record};
+use polyarch_crdt::Dot;
 use polyarch_model::{
-    Frontier, LogMark, LogPosition, LogReadError, LogSource, RecordKey, StorageError, WriteSet, WriteSetError,
-    open_entry, open_key, plural,
+    Frontier, LogMark, LogPosition, LogReadError, LogSource, StorageError, WriteSet, WriteSetError, plural,
 };
 
 use crate::checkpointer::{CheckpointError, Checkpointer, Purpose};
@@ -41,7 +40,7 @@ use crate::markers::{MarkError, is_unfinished};
 use crate::memtable::staged::StagedRecords;
 use crate::pins::Pins;
 use crate::space::Budget;
-use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest, for_each_record};
+use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest};
 
 /// How many write sets are replayed between two publications.
 const REPLAY_GROUP: usize = 1_024;
@@ -303,27 +302,6 @@ pub(crate) fn open_state<F: Files, O: StateOpener>(
         from: held.position,
         held,
         report: StateReport::Rebuilt { why, set_aside },
-    })
-}
-
-/// The entries of open conflicts that are missing from a state store of version 1. Every open reads all records to find
-/// them, until a checkpoint has stored them.
-pub(crate) fn missing_open_entries<O: StateOpener>(opener: &O, base: &Base<O::State>) -> Vec<(RecordKey, Record)> {
-    if !base.held.frontier.is_of_version_1() {
-        return Vec::new();
-    }
-    let state = Arc::clone(&base.state);
-    let read = opener.guarded(move || {
-        let mut entries = Vec::new();
-        for_each_record(&*state, |key, record| {
-            entries.extend(open_entry(key, record).map(|entry| (open_key(key), entry)));
-        })?;
-        Ok(entries)
-    });
-    // An unreadable record may never be requested, so it must not prevent the start.
-    read.unwrap_or_else(|error| {
-        tracing::warn!(%error, "conflicts from before the upgrade are not listed until their keys are written again");
-        Vec::new()
     })
 }
 

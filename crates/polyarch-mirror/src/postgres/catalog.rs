@@ -7,14 +7,11 @@ use tokio_postgres::{Client, Transaction};
 use super::database::Database;
 use super::quoting::identifier;
 use crate::error::MirrorError;
+use crate::migrate;
 
 /// The columns of a keyspace's table and of its archive. No upgrade of the server's locales changes the order "C".
 pub(crate) const DOCUMENT_COLUMNS: &str = r#"placement text COLLATE "C" NOT NULL, key text COLLATE "C" NOT NULL,
     doc jsonb, conflicts jsonb, raw text, long_key bytea"#;
-
-/// A date is midnight in the reader's time zone, as PostgreSQL's own dates are. No index can have such a function.
-const LOCAL_TIME: &str = "CREATE FUNCTION polyarch_local_time(value text) RETURNS timestamptz STABLE RETURN CASE
-    WHEN length(value) = 10 THEN (polyarch_time(value) AT TIME ZONE 'UTC')::timestamptz ELSE polyarch_time(value) END";
 
 /// A table or view of a keyspace. It prints as its quoted name, with the schema.
 pub(crate) struct Relation {
@@ -90,10 +87,7 @@ impl Relation {
             }
             client.batch_execute(include_str!("catalog.sql")).await?;
         }
-        // Release 0.8 has no such function.
-        if client.execute("SELECT WHERE to_regprocedure('polyarch_local_time(text)') IS NULL", &[]).await? == 1 {
-            client.batch_execute(LOCAL_TIME).await?;
-        }
+        migrate::upgrade_catalog(client).await?;
         client.execute("SELECT pg_advisory_unlock($1)", &[&key]).await?;
         Ok(())
     }

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::setup_error;
 use crate::config::NodeConfig;
 use crate::error::StartError;
+use crate::migrate;
 
 /// The version of the format follows it.
 const PREFIX: &str = "polyarch-invitation-";
@@ -151,7 +152,7 @@ impl Invitation {
             (Some(sealed), _) => sealed.authority_sha256.clone(),
             // The file stays in use after its certificate has been renewed, and has expired.
             (_, Some(founding)) => founding.authority_sha256.clone(),
-            _ => Credentials::from_pem(&self.0.ca, &self.0.cert, &self.0.key)?.authority_sha256().to_owned(),
+            _ => migrate::authority_of_invitation(&self.0.ca, &self.0.cert, &self.0.key)?,
         };
         if found.identity().server_id() != Some(self.0.server_id) {
             return Ok(Relation::OtherMember);

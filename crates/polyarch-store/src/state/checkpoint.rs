@@ -2,22 +2,20 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, append_encoded};
-use polyarch_model::{ChainHeads, Frontier, FrontierV1, LogPosition, RecordKey};
+use polyarch_model::{ChainHeads, Frontier, LogPosition, RecordKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::StateError;
+use crate::migrate;
 
 /// The layout of an encoded checkpoint.
 const VERSION: u8 = 2;
-/// The previous layout, which is read but no longer written.
-const VERSION_1: u8 = 1;
 
 /// The metadata of a state store: its position, and which of its records need a cleanup.
 ///
 /// On disk: version (1), then in postcard the position, the frontier, the keys in [`Checkpoint::absorbing`] as byte
-/// strings, the provenance, and [`Checkpoint::spilled`] unless that is empty. Version 1, of polyarch 0.1.0, has no
-/// provenance, and its frontier has no per-server timestamps.
+/// strings, the provenance, and [`Checkpoint::spilled`] unless that is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The position at which replay continues. The records contain all earlier write sets.
@@ -53,9 +51,9 @@ pub enum Provenance {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Body<F> {
+struct Body {
     position: LogPosition,
-    frontier: F,
+    frontier: Frontier,
     absorbing: Vec<Bytes>,
 }
 
@@ -82,11 +80,11 @@ impl Checkpoint {
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         let damaged = |what: &str| StateError::Damaged(format!("its checkpoint {what}"));
         let undecodable = || damaged("cannot be decoded");
-        let ((body, provenance), rest): ((Body<Frontier>, Provenance), &[u8]) = match bytes {
+        let ((body, provenance), rest): ((Body, Provenance), &[u8]) = match bytes {
             [VERSION, body @ ..] => postcard::take_from_bytes(body).map_err(|_| undecodable())?,
-            [VERSION_1, body @ ..] => {
-                let Body { position, frontier, absorbing } = read::<Body<FrontierV1>>(body).ok_or_else(undecodable)?;
-                ((Body { position, frontier: frontier.into(), absorbing }, Provenance::Log), &[])
+            [migrate::checkpoint::VERSION_1, body @ ..] => {
+                let (position, frontier, absorbing) = migrate::checkpoint::read(body).ok_or_else(undecodable)?;
+                ((Body { position, frontier, absorbing }, Provenance::Log), &[])
             }
             [version, ..] => return Err(StateError::Version(*version)),
             [] => return Err(damaged("is empty")),
@@ -141,23 +139,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_checkpoint_of_version_1_is_read() {
-        let body = Body {
-            position: LogPosition { segment: 7, offset: 4_711 },
-            frontier: FrontierV1::default(),
-            absorbing: vec![Bytes::copy_from_slice(RecordKey::new(KeyspaceId::SYSTEM, b"k").as_bytes())],
-        };
-        let old = postcard::to_vec(&(VERSION_1, &body)).unwrap();
-        let read = Checkpoint::decode(&old).unwrap();
-        assert_eq!((read.position, read.frontier, read.absorbing.len()), (body.position, Frontier::default(), 1));
-        assert!(Checkpoint::decode(&old[..old.len() - 1]).is_err());
-    }
-
     proptest! {
         #[test]
         fn an_invalid_checkpoint_is_an_error(mut bytes in proptest::collection::vec(any::<u8>(), 0..200), cut in 0usize..100) {
-            for version in [VERSION_1, VERSION] {
+            for version in [migrate::checkpoint::VERSION_1, VERSION] {
                 let _ = Checkpoint::decode(&bytes);
                 bytes.insert(0, version);
                 let _ = Checkpoint::decode(&bytes);

@@ -14,9 +14,9 @@ use crate::log::Survey;
 use crate::markers::{read_log_begins, read_mark};
 use crate::memtable::published::Published;
 use crate::memtable::staged::StagedRecords;
+use crate::migrate::checkpoint::missing_open_entries;
 use crate::open::{
-    OpenError, OpenReport, Opened, Replay, StateReport, begin_missing_boundary, check_no_repair, missing_open_entries,
-    open_state,
+    OpenError, OpenReport, Opened, Replay, StateReport, begin_missing_boundary, check_no_repair, open_state,
 };
 use crate::pins::Pins;
 use crate::space::{Budget, Disk, Space};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use polyarch_crdt::{Dot, FieldPath, Hlc, Record};
 use polyarch_model::{
-    Change, Dependencies, Effect, FrontierV1, KeyspaceId, RecordKey, Review, Settled, Storage, WriteSet,
+    Change, Dependencies, Effect, Frontier, KeyspaceId, RecordKey, Review, Settled, Storage, WriteSet,
 };
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
@@ -360,8 +360,8 @@ fn a_merge_keeps_a_value_that_it_separates_from_its_sibling() {
 fn take_back_to_version_1(state: &MemoryState) {
     let mut held = state.checkpoint().unwrap().expect("there was a checkpoint");
     let frontier = postcard::to_vec(&held.frontier).unwrap();
-    let (frontier, _stamps) = postcard::take_from_bytes::<FrontierV1>(&frontier).unwrap();
-    held.frontier = frontier.into();
+    let ((heads, digest, hlc, epochs), _stamps) = postcard::take_from_bytes(&frontier).unwrap();
+    held.frontier = Frontier::without_stamps(heads, digest, hlc, epochs);
     let ledger = ScanRange::with_ledger().from(RecordKey::new(KeyspaceId::OPEN, b""));
     let entries = state.scan(&ledger, ScanBudget::UNLIMITED).unwrap().records;
     state.apply_sorted(entries.into_iter().map(|(key, _)| (key, None)).collect(), &held).unwrap();

@@ -49,7 +49,7 @@ impl Admission<'_> {
     }
 
     /// Whether this node may extend the deadlines that 0.8 has set by a wrong clock. A draining member must, before it goes down.
-    pub(super) fn check_extension(&self) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_extension(&self) -> Result<(), Refusal> {
         if self.standing.status == Some(MemberStatus::Draining) {
             self.check_administrable()
         } else {

@@ -95,6 +95,11 @@ impl WritePath {
         self.clock.wall_ms()
     }
 
+    /// Overrides that time, for writes that must see the keys as an earlier clock has shown them.
+    pub(super) fn set_wall_ms(&mut self, wall_ms: u64) {
+        self.clock.wall_ms = wall_ms;
+    }
+
     pub(super) fn mono_ms(&self) -> u64 {
         self.clock.mono_ms()
     }

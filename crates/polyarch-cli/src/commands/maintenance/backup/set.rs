@@ -3,7 +3,6 @@
 //! | path | contents |
 //! |---|---|
 //! | `.` | the backup of the root, or of the one placement that was selected |
-//! | `root` | the backup of the root instead, if `--all-placements` of releases 0.4 to 0.9 wrote the directory |
 //! | `placements/NAME` | the backup of a placement |
 //! | `placements.toml` | the placements that the cluster had, and the positions of omitted ones; releases before 0.5 did not write it |
 
@@ -13,13 +12,12 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use polyarch_client::PlacementName;
-use polyarch_store::BackupManifest;
 use polyarch_store::files::{Directory, Files};
+use polyarch_store::{BackupManifest, root_subdirectory};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 
-const ROOT: &str = "root";
 pub(crate) const PLACEMENTS: &str = "placements";
 pub(crate) const LIST: &str = "placements.toml";
 pub(crate) const LIST_BYTES_MAX: usize = 1 << 20;
@@ -56,16 +54,14 @@ pub(crate) struct PlacementList {
 impl BackupSet {
     /// Whether the directory has a backup, complete or not.
     pub(crate) fn is_in(directory: &Path) -> bool {
-        BackupManifest::is_in(directory)
-            || BackupManifest::is_in(&directory.join(ROOT))
-            || directory.join(LIST).exists()
+        BackupManifest::is_in(directory) || root_subdirectory(directory).is_some() || directory.join(LIST).exists()
     }
 
     /// Lists the backups in a directory, which messages call `name`.
     pub(crate) fn at(directory: &Path, name: &Path) -> Result<Self, Failure> {
         let part = |path: &Path| Part { directory: directory.join(path), name: name.join(path) };
-        let top = if BackupManifest::is_in(&directory.join(ROOT)) {
-            part(Path::new(ROOT))
+        let top = if let Some(root) = root_subdirectory(directory) {
+            part(root)
         } else {
             Part { directory: directory.to_owned(), name: name.to_owned() }
         };

@@ -17,7 +17,6 @@
 mod steps;
 #[cfg(test)]
 mod tests;
-mod unfinished;
 
 use polyarch_crdt::Hlc;
 

@@ -1,5 +1,7 @@
 //! Brings the stored data of older releases to the floor.
 
+mod suspect_clocks;
+
 use super::{Now, Replica};
 use crate::cluster::catalog::SystemRecord;
 use crate::cluster::level::Level;

@@ -28,7 +28,7 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn finish_correction(&mut self, now: Now) {
         let Some(suspect) = self.catalog.clocks().suspect.get(&self.config.server_id).copied() else { return };
         let extended = self.extend_deadlines(suspect, now);
-        self.writes.clock.wall_ms = self.writes.time().at(now);
+        self.writes.set_wall_ms(self.writes.time().at(now));
         let Ok(keys) = extended else { return };
         if keys > 0 && !self.writes.time().is_lost() {
             let step_ms = self.writes.wall_ms().saturating_sub(suspect.clock_ms);
@@ -49,7 +49,7 @@ impl<S: Storage> Replica<S> {
         keyspaces.retain(|id| self.catalog.kind(*id).is_some() && !self.catalog.certification().certifies(*id));
         keyspaces.iter().try_for_each(|keyspace| self.write_view().check_not_quiesced(*keyspace))?;
         // The writes must find the keys as the wrong clock has shown them.
-        self.writes.clock.wall_ms = suspect.clock_ms;
+        self.writes.set_wall_ms(suspect.clock_ms);
         keyspaces.into_iter().map(|keyspace| self.extend_keyspace(keyspace, suspect, now)).sum()
     }
 
