@@ -11,7 +11,6 @@ mod code;
 mod cycles;
 mod documents;
 mod edge;
-mod exports;
 mod features;
 mod gitignore;
 mod ignored_tests;

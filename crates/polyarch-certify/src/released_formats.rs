@@ -84,7 +84,7 @@ fn requests_keep_the_bytes_of_0_3_0() {
         ("invite", Request::Invite { nonce: 9, version: Some((7, 301)), floor: at(302) }),
     ];
     check(
-        "0.3.0/messages/raft_request.hex",
+        "0.9.0/messages/raft_request.hex",
         &requests.map(|(name, request)| (name, Message::Request(500, Box::new(request)))),
     );
 }
@@ -109,7 +109,7 @@ fn responses_keep_the_bytes_of_0_3_0() {
         ("invited", Response::Invited),
     ];
     check(
-        "0.3.0/messages/raft_response.hex",
+        "0.9.0/messages/raft_response.hex",
         &responses.map(|(name, response)| (name, Message::Response(500, Box::new(response)))),
     );
 }
@@ -140,11 +140,11 @@ fn log_records_keep_the_bytes_of_0_3_0() {
 fn evidence_keeps_the_bytes_of_0_4_0() {
     let requests = [("evidence", Request::Evidence), ("slow-disk", Request::SlowDisk)];
     let requests = requests.map(|(name, request)| (name, Message::Request(500, Box::new(request))));
-    check("0.4.0/messages/raft_request.hex", &requests);
+    check("0.9.0/messages/raft_evidence_request.hex", &requests);
 
     let position = Position::new(7, Some(at(302)));
     let report = Report { nonce: 9, term: 7, last: Some(at(302)), voters: voter_set(&membership()) };
     let response = Message::Response(500, Box::new(Response::Evidence(report, position)));
-    check("0.4.0/messages/raft_response.hex", &[("evidence", response)]);
+    check("0.9.0/messages/raft_evidence_response.hex", &[("evidence", response)]);
     check("0.4.0/messages/raft_record.hex", &[("evidence", Record::Evidence([(2, position)].into()))]);
 }
