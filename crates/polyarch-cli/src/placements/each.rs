@@ -212,12 +212,8 @@ impl Input {
             Self::Nothing => Ok(Vec::new()),
             Self::Password => {
                 warn("one password opens all these placements; `user token` gives each a secret of its own");
-                // Without a handler, Ctrl-C would leave the terminal's echo off.
-                let mut signals = StopSignals::listen()?;
-                tokio::select! {
-                    password = crate::commands::user::password::read() => Ok(format!("{}\n", password?.expose()).into()),
-                    signal = signals.next() => Err(Failure::stopped(signal, "nothing was changed")),
-                }
+                let password = crate::commands::user::password::read().await?;
+                Ok(format!("{}\n", password.expose()).into())
             }
             Self::File => {
                 let max = polyarch_schema::FILE_BYTES_MAX as usize;
