@@ -10,9 +10,13 @@ start_node() {
     cd "$work" || return
     port=$("$POLYARCH_BINARY" certs dev --nodes 1 --base-port 0 --dir . --json | jq .base_port)
     printf '[%s]\nlisten = "127.0.0.1:%d"\n%s\n' "$1" "$port" "${2:-}" >> node-1.toml
-    "$POLYARCH_BINARY" init --config node-1.toml > /dev/null
     mkfifo output
-    RUST_LOG=info "$POLYARCH_BINARY" serve --config node-1.toml > output 2> node.log &
+    (
+        binary=$POLYARCH_BINARY
+        # `start` rejects a variable with this prefix that is no setting.
+        unset "${!POLYARCH_@}"
+        RUST_LOG=info exec "$binary" start --config node-1.toml > output 2> node.log
+    ) &
     node=$!
     # The node prints its first line when all listeners are bound.
     exec 3< output

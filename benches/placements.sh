@@ -11,11 +11,13 @@ directory=$(mktemp -d)
 node=
 trap '[ -z "$node" ] || kill "$node"; wait; rm -rf "$directory"' EXIT
 cd "$directory"
+# `start` rejects a variable with this prefix that is no setting.
+unset "${!POLYARCH_@}"
 export POLYARCH_PROFILE=client.toml
 
 serve() {
     local since=$EPOCHREALTIME
-    "$polyarch" serve --config node-1.toml > output 2> log &
+    "$polyarch" start --config node-1.toml > output 2> log &
     node=$!
     until grep -qs 'listening on' output; do
         kill -0 "$node" || { cat log >&2; exit 1; }
@@ -54,7 +56,6 @@ measure() {
 port=$("$polyarch" certs dev --nodes 1 --base-port 0 --dir . --json | jq .base_port)
 "$polyarch" certs node --dir . --server-id 1 --placement 'p*' --overwrite > /dev/null
 printf '\n[redis]\nlisten = "127.0.0.1:%d"\n' "$port" >> node-1.toml
-"$polyarch" init --config node-1.toml > /dev/null
 serve
 root_token=$(token)
 printf '| clients use | writes/s | CPU per write, µs | memory, MiB | threads |\n|---|---:|---:|---:|---:|\n'

@@ -44,26 +44,25 @@ client() {
 # start_node NODE BACKEND: it serves Redis on `port` + NODE, and HTTP on `port` + 10 + NODE. The HTTP
 # gateway of node 2 has TLS.
 start_node() {
-    local config=$data/node-$1.toml verb=join
-    [ "$1" -ne 1 ] || verb=init
+    local config=$data/node-$1.toml
     {
         printf '\n[redis]\nlisten = "127.0.0.1:%d"\nanonymous_role = "write"\n' "$((port + $1))"
         printf '\n[http]\nlisten = "127.0.0.1:%d"\nanonymous_role = "write"\n' "$((port + 10 + $1))"
         [ "$1" -ne 2 ] || printf 'tls = true\ncert = "gateway.pem"\nkey = "gateway.key"\n'
         printf '\n[storage]\nstate_backend = "%s"\ncheckpoint_log_mib = 16\n' "$2"
     } >> "$config"
-    run "$polyarch" "$verb" --config "$config" > "$data/$1.log" 2>&1 || fail "$verb failed: $(tail -n 3 "$data/$1.log")"
-    serve "$1" "$polyarch" serve --config "$config"
-    wait_for grep 'listening on' "$data/$1.log"
+    serve "$1" "$polyarch" start --config "$config"
 }
 
 start_cluster() {
+    local node
     prepare
     "$polyarch" certs dev --quiet --nodes 3 --base-port "$port" --dir "$data"
     "$polyarch" certs gateway --host 127.0.0.1 --dir "$data" > /dev/null
     start_node 1 sled
     start_node 2 sled
     start_node 3 fjall
+    for node in 1 2 3; do wait_for grep 'listening on' "$data/$node.log"; done
     wait_for client 1 certify voters 1,2,3
     wait_for client 1 keyspace create redis-1 --kind redis --certified --if-not-exists
     client 1 keyspace create jobs --kind doc --write-concern all > /dev/null

@@ -118,10 +118,6 @@ async fn a_node_that_omits_the_sync_is_detected() {
 fn a_seeded_bug_is_announced_even_without_logging() {
     let mut cluster = Cluster::prepare(1);
     assert!(cluster.polyarch(["--version"]).ok().text().contains("TEST BUILD"));
-    let mut init = support::command();
-    init.env("POLYARCH_SEEDED_BUG", "no-sync").args(["init", "--config"]).arg(cluster.node(1).config());
-    support::finish(init, b"").ok().says("the deliberate bug `no-sync`");
-
     let node = cluster.node(1);
     node.set_environment("POLYARCH_SEEDED_BUG", "no-sync");
     node.set_environment("RUST_LOG", "off");

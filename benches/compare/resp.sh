@@ -52,12 +52,12 @@ start_nodes() {
     "$polyarch" certs dev --quiet --nodes "$1" --base-port "$port" --dir "$data"
     printf '\n[redis]\nlisten = "127.0.0.1:%d"\nanonymous_role = "write"\n' "$port" >> "$data/node-1.toml"
     printf '\n[http]\nlisten = "127.0.0.1:%d"\nanonymous_role = "write"\n' "$((port + 1))" >> "$data/node-1.toml"
-    "$polyarch" init --config "$data/node-1.toml" > "$data/init.log" 2>&1
     for ((node = 1; node <= $1; node++)); do
         printf '\n[storage]\ndurability = "%s"\ncheckpoint_log_mib = %d\n' "$durability" "$checkpoint_mib" \
             >> "$data/node-$node.toml"
-        [ "$node" -eq 1 ] || "$polyarch" join --config "$data/node-$node.toml" > "$data/join.log" 2>&1
-        serve "$node" "$polyarch" serve --config "$data/node-$node.toml"
+        serve "$node" "$polyarch" start --config "$data/node-$node.toml"
+    done
+    for ((node = 1; node <= $1; node++)); do
         wait_for grep 'listening on' "$data/$node.log"
     done
 }

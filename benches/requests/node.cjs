@@ -61,6 +61,14 @@ async function gatewayPort(server, log, gateway) {
     }
 }
 
+/** `start` rejects a `POLYARCH_` variable that is no setting, such as the seed of the tests. */
+function nodeEnvironment() {
+    const isPassed = (name) => !name.startsWith('POLYARCH_') || name.startsWith('POLYARCH_STORAGE_');
+    const passed = Object.entries(process.env).filter(([name]) => isPassed(name));
+    // The files of an older binary name no founder.
+    return { ...Object.fromEntries(passed), POLYARCH_BOOTSTRAP_FOUNDER: '1', RUST_LOG: 'info' };
+}
+
 /**
  * Starts a node, calls `use`, and removes the node.
  * @template T
@@ -71,16 +79,15 @@ async function gatewayPort(server, log, gateway) {
  */
 async function withNode(binary, wrapper, use) {
     const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'polyarch-requests-'));
-    const options = { cwd: directory, stdio: 'pipe', env: { ...process.env, RUST_LOG: 'info' } };
+    const options = { cwd: directory, stdio: 'pipe', env: nodeEnvironment() };
     const config = ['--config', 'node-1.toml'];
     const port = String(await freeUdpPort());
     let stop = async () => {};
     try {
         execFileSync(binary, ['certs', 'dev', '--nodes', '1', '--base-port', port, '--dir', '.'], options);
         fs.appendFileSync(path.join(directory, 'node-1.toml'), `[redis]\n${GATEWAY}[http]\n${GATEWAY}`);
-        execFileSync(binary, ['init', ...config], options);
         const log = path.join(directory, 'node.log');
-        const [program, ...words] = [...wrapper, binary, 'serve', ...config];
+        const [program, ...words] = [...wrapper, binary, 'start', ...config];
         const node = {
             directory,
             command: (...words) => execFileSync(binary, [...words, '--profile', 'client.toml'], options),

@@ -11,6 +11,8 @@ port=${1:-7701}
 command -v "$polyarch" > /dev/null || { echo "cannot find $polyarch" >&2; exit 2; }
 
 directory=$(mktemp -d)
+# `start` rejects a variable with this prefix that is no setting.
+unset "${!POLYARCH_@}"
 export POLYARCH_PROFILE=$directory/client.toml
 pids=()
 trap 'kill "${pids[@]}" 2> /dev/null || true; wait; rm -rf "$directory"' EXIT
@@ -33,20 +35,19 @@ eventually() {
     quietly "$@"
 }
 
-# start SITE init|join PLACEMENTS
+# start SITE PLACEMENTS
 start() {
     local config=$directory/node-$(($1 + 1)).toml
-    quietly "$polyarch" certs node --dir "$directory" --server-id $(($1 + 1)) --placement "$3" --overwrite
-    quietly "$polyarch" "$2" --config "$config"
-    "$polyarch" serve --config "$config" > "$directory/site-$1.log" 2>&1 &
+    quietly "$polyarch" certs node --dir "$directory" --server-id $(($1 + 1)) --placement "$2" --overwrite
+    "$polyarch" start --config "$config" > "$directory/site-$1.log" 2>&1 &
     pids+=($!)
-    eventually at "$1" keyspace list
 }
 
 echo 'The certificate of each site lists the placements that it may hold.'
 quietly "$polyarch" certs dev --nodes 4 --dir "$directory" --base-port "$port"
-start 0 init 'shop-*'
-for shop in 1 2 3; do start "$shop" join "shop-$shop"; done
+start 0 'shop-*'
+for shop in 1 2 3; do start "$shop" "shop-$shop"; done
+for site in 0 1 2 3; do eventually at "$site" keyspace list; done
 
 echo 'Headquarters writes the catalogue into the root, and creates a placement for each shop.'
 quietly at 0 keyspace create catalogue --kind lww

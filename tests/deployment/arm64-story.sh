@@ -2,6 +2,8 @@
 # Usage: unshare --net tests/deployment/arm64-story.sh BINARY ARM64_BINARY
 # Types the README's story into a cluster whose node 3 runs under qemu-user, on data that x86-64 has written.
 set -euo pipefail
+# `start` rejects a variable with this prefix that is no setting.
+unset "${!POLYARCH_@}"
 binary=$1
 emulated=$2
 repository=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
@@ -38,9 +40,9 @@ everywhere() {
 eventually test -s ready.log
 kill $!
 wait
-"$binary" serve --config polyarch-dev/node-1.toml > 1.log 2>&1 &
-"$binary" serve --config polyarch-dev/node-2.toml > 2.log 2>&1 &
-qemu-aarch64-static "$emulated" serve --config polyarch-dev/node-3.toml > 3.log 2>&1 &
+"$binary" start --config polyarch-dev/node-1.toml > 1.log 2>&1 &
+"$binary" start --config polyarch-dev/node-2.toml > 2.log 2>&1 &
+qemu-aarch64-static "$emulated" start --config polyarch-dev/node-3.toml > 3.log 2>&1 &
 eventually polyarch put lww ready yes --write-concern all --node 127.0.0.1:7403
 
 story=$(python3 "$repository/tests/manual/page.py" "$repository/README.md" console)

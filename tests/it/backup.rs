@@ -96,9 +96,7 @@ fn half_restored_directories_are_rejected(cluster: &mut Cluster, backup: &Path) 
     fs::rename(data.join("identity.toml"), data.join("restoring.toml")).expect("it was restored");
     let config = cluster.node(3).config();
     let config = config.to_str().expect("it is text");
-    for command in ["serve", "join"] {
-        cluster.polyarch([command, "--config", config]).exits(2).says("an interrupted restore");
-    }
+    cluster.polyarch(["start", "--config", config]).exits(78).says("an interrupted restore");
     fs::remove_file(data.join("checkpoint.toml")).expect("it was restored");
     restore(cluster, 3, backup).ok();
     fs::remove_dir_all(data).expect("it can be removed");

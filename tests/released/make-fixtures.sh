@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes the archives, openapi.json, schema.toml and the clients' fixtures with release 0.9.0 or later. Run it in a
+# Writes the archives, openapi.json, schema.toml and the clients' fixtures with release 0.10.0 or later. Run it in a
 # checkout of the release, with clients/js built and clients/python installed. Needs curl, faketime, jq, redis-cli,
 # GNU tar and Debian's PostgreSQL.
 #
@@ -20,8 +20,8 @@
 # sites.tar.gz has none either. It has a hub's `data/`, the CA's directory `certs/`, `mirror.sql`, which is a dump of
 # the mirror's database, and the invitation of each site:
 #
-#   shop-07  full trust, with its directory
-#   shop-08  full trust, unused
+#   shop-07  restricted, with its directory and the certificate of its gateway
+#   shop-08  restricted, unused
 #   shop-09  restricted, with its directory and the file of its tills
 #   shop-10  restricted and revoked, with its directory and the file of its tills
 #   shop-11  restricted, unused
@@ -37,6 +37,8 @@ clients=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../clients")
 port=${3:-7401}
 scratch=$(mktemp -d)
 trap 'jobs -p | xargs -r kill -KILL; rm -rf "$scratch"' EXIT
+# `start` rejects a variable with this prefix that is no setting.
+unset "${!POLYARCH_@}"
 export POLYARCH_PROFILE=client.toml
 pids=()
 widest_rule='local best
@@ -64,15 +66,29 @@ eventually() {
     done
 }
 
-serve() { launch "$1" "$binary" serve --config "node-$1.toml"; }
+serve() { launch "$1" "$binary" start --config "node-$1.toml"; }
+
+# Creates the cluster of two nodes, which must start together.
+serve_pair() {
+    spawn 1 "$binary" start --config node-1.toml
+    serve 2
+    await_listening 1
+}
 
 # launch NODE COMMAND...
 launch() {
+    spawn "$@"
+    await_listening "$1"
+}
+
+# spawn NODE COMMAND...
+spawn() {
     : > "node-$1.out"
     "${@:2}" > "node-$1.out" 2>> "node-$1.log" &
     pids[$1]=$!
-    eventually grep -q '^listening on' "node-$1.out"
 }
+
+await_listening() { eventually grep -q '^listening on' "node-$1.out"; }
 
 # stop NODE SIGNAL
 stop() {
@@ -677,11 +693,8 @@ prepare_pair() {
 make_data_directory() {
     prepare_pair "$1"
     configure_storage 1 "$1" 3
-    "$binary" init --config node-1.toml
-    serve 1
+    serve_pair
     curl -sSf --noproxy '*' "http://127.0.0.1:$((port + 2))/v1/openapi.json" | jq -c . > "$output/openapi.json"
-    "$binary" join --config node-2.toml
-    serve 2
     for kind in lww mv doc set counter; do on 1 keyspace create "$kind" --kind "$kind"; done
     on 1 merge define widest - --sample '"a"' --sample '"ab"' <<< "$widest_rule"
     on 1 merge set doc /score=max /label=widest
@@ -829,10 +842,7 @@ make_partition() (
     configure_storage 2 fjall 1
     # A node that opens the fixture then dials only the peers that it is given.
     export POLYARCH_ADVERTISE=none
-    "$binary" init --config node-1.toml
-    serve 1
-    "$binary" join --config node-2.toml
-    serve 2
+    serve_pair
     create_removable
     write_receipts checkpointed
     for prefix in checkpointed tail; do on 1 put parcels "$prefix/lapsed" '{"title": "Tea", "city": "Paris"}'; done
@@ -864,8 +874,8 @@ start_hub() {
     "$binary" certs ca --cluster dev --days 36500
     "$binary" certs cluster --cluster dev --nodes 1 --days 36500 --placement 'shop-*' --address "127.0.0.1:$port"
     printf '%s\n' "data_dir = 'data'" "listen = '127.0.0.1:$port'" "ca = 'certs/ca.pem'" \
-        "cert = 'certs/node-1.pem'" "key = 'certs/node-1.key'" "storage.log_retention = 'all'" > node-1.toml
-    "$binary" init --config node-1.toml
+        "cert = 'certs/node-1.pem'" "key = 'certs/node-1.key'" "storage.log_retention = 'all'" \
+        'bootstrap.founder = 1' > node-1.toml
     serve 1
     on 1 topology set star --hubs 1
 }
@@ -944,8 +954,8 @@ make_sites() (
     mkdir -p "$scratch/desk/sites"
     cd "$scratch/desk"
     start_hub
-    on 1 site add shop-07 --peer "127.0.0.1:$port" --host 127.0.0.1
-    on 1 site add shop-08 --peer "127.0.0.1:$port"
+    on 1 site invite shop-07 --peer "127.0.0.1:$port" --host 127.0.0.1
+    on 1 site invite shop-08 --peer "127.0.0.1:$port"
     on 1 keyspace create orders --kind doc --require /total --placement shop-07
     on 1 keyspace type orders /total=number /closed=time --placement shop-07
     on 1 keyspace create notes --kind lww --placement shop-08

@@ -1,4 +1,4 @@
-//! The directories of sites and the invitations of `site add` and `site invite`, with their hub.
+//! The directories of sites and their invitations, with full trust or restricted, and their hub.
 //!
 //! The CA in `sites.tar.gz` is valid from 2020 to 2119. Its keys belong to no other cluster.
 
@@ -64,6 +64,26 @@ async fn check_trusted_invitations(version: &str) {
     fs::copy(path("certs/node-3.pem"), path("shop-08/certs/node-3.pem")).unwrap();
     let site = Site::start(fixture.path(), "shop-08", &hub);
     assert_eq!(succeeding(|| site.run(&hub, "get notes welcome --placement shop-08")), "hello");
+}
+
+#[test]
+fn a_site_with_full_trust_that_is_away_is_replaced_only_by_force() {
+    let fixture = unpack_released("0.9.0", "sites");
+    let mut hub = install_released_hub(fixture.path());
+    hub.node(1).serve();
+    hub.wait_until_equal_in("shop-07", &[1]);
+    let certs = fixture.path().join("certs");
+    let file = fixture.path().join("new.invitation");
+    let options = format!("--dir {} --out {} --peer {}", certs.display(), file.display(), hub.address(1));
+    let replace = format!("site invite shop-07 --replace {options}");
+    hub.at(1, &replace).exits(3).says("--force").says("tills then cannot write the root");
+    assert!(!file.exists());
+
+    hub.at(1, &format!("{replace} --force")).ok();
+    assert!(file.exists());
+    let sites = hub.at(1, "site list --json").json_lines();
+    let site = sites.iter().find(|site| site["name"] == "shop-07").unwrap();
+    assert_eq!(site["restricted"], true, "{site}");
 }
 
 #[test]

@@ -101,9 +101,10 @@ fn separate_clusters_and_a_missing_founder_are_named() {
     machines.write_copy(2, 2, "");
     assert!(machines.run("config check node.toml").ok().text().contains("`bootstrap.founder` is not set"));
     machines.run("start").exits(78).says("--config node.toml");
-    machines.run("serve --config node.toml").exits(2).says("`polyarch start`");
-    machines.run("init --config node.toml").ok();
-    machines.spawn("serve --config node.toml");
+    machines.run("start --config node.toml").exits(78).says("`bootstrap.founder`");
+    let config = machines.directory.path().join("node.toml");
+    fs::write(&config, fs::read_to_string(&config).unwrap() + "[bootstrap]\nfounder = 2\n").unwrap();
+    machines.spawn("start --config node.toml");
     machines.await_success(&format!("status --node {}", machines.ports.address(2)));
     machines.run("status --all").exits(1).says("2 separate clusters");
     assert!(machines.run("alarms").exits(1).text().contains("ALARM separate-clusters"));

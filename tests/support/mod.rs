@@ -23,6 +23,7 @@ pub(crate) mod gateways;
 pub(crate) mod history;
 pub(crate) mod http;
 mod image;
+mod initialize;
 pub(crate) mod measured;
 pub(crate) mod placements;
 pub(crate) mod programs;
@@ -385,14 +386,6 @@ impl ClusterNode {
         self.wrapper = wrapper;
     }
 
-    /// Creates the data directory. Node 1 initializes the cluster, and the others join it.
-    pub(crate) fn found(&self) {
-        let verb = if self.server_id == 1 { "init" } else { "join" };
-        let mut command = self.command();
-        command.args([verb, "--config"]).arg(self.config());
-        finish(command, b"").ok();
-    }
-
     /// Starts the process and waits until it listens.
     pub(crate) fn serve(&mut self) {
         if let Err(said) = self.start() {
@@ -420,7 +413,7 @@ impl ClusterNode {
         assert!(!self.is_running(), "node {} runs already", self.server_id);
         let log = File::options().create(true).append(true).open(self.log()).expect("a log file can be made");
         let mut command = self.command();
-        command.args(["serve", "--config"]).arg(self.config()).envs(self.environment.iter().cloned());
+        command.args(["start", "--config"]).arg(self.config()).envs(self.environment.iter().cloned());
         let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn();
         let mut process = spawned.unwrap_or_else(|error| cannot_start(&command, &error));
         let said = first_line(process.stdout.take().expect("stdout is piped"));

@@ -13,6 +13,11 @@ export const BINARY = process.env.POLYARCH_BINARY;
 export const IDS = [1, 2, 3];
 export const run = promisify(execFile);
 
+/** `start` rejects a `POLYARCH_` variable that is no setting, such as those of these tests. */
+const NODE_ENVIRONMENT = Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !name.startsWith('POLYARCH_')),
+);
+
 export class Cluster {
     /** The process of each node under its server id, after `separate`. */
     #processes = new Map();
@@ -59,7 +64,8 @@ export class Cluster {
 
     serve(id) {
         this.#unconfirmed.add(id);
-        this.#processes.set(id, spawn(BINARY, ['serve', '--config', this.#dev.nodes[id - 1].config]));
+        const words = ['start', '--config', this.#dev.nodes[id - 1].config];
+        this.#processes.set(id, spawn(BINARY, words, { env: NODE_ENVIRONMENT }));
         return printed(this.#processes.get(id), /listening on/);
     }
 

@@ -90,16 +90,27 @@ class Cluster:
         assert result.returncode == 0 or not check, result.stderr
         return result
 
-    def spawn(self, name, arguments, ready):
-        log = self.directory.with_name(f"{name}.log")
-        with log.open("w") as output:
-            self.processes[name] = subprocess.Popen([self.binary, *arguments], stdout=output, stderr=output)
+    def log(self, name):
+        return self.directory.with_name(f"{name}.log")
+
+    def launch(self, name, arguments):
+        # `start` rejects a `POLYARCH_` variable that is no setting, such as those of these tests.
+        env = {key: value for key, value in os.environ.items() if not key.startswith("POLYARCH_")}
+        with self.log(name).open("w") as output:
+            self.processes[name] = subprocess.Popen([self.binary, *arguments], stdout=output, stderr=output, env=env)
+
+    def await_output(self, name, ready):
+        log = self.log(name)
         eventually(lambda: ready in log.read_text() or self.processes[name].poll() is not None)
         assert ready in log.read_text(), log.read_text()
 
-    def start(self, node):
-        self.spawn(node, ["serve", "--config", self.directory / f"node-{node}.toml"], "listening on")
-        self.unconfirmed.add(node)
+    def start(self, *nodes):
+        """The nodes of a new cluster must start together."""
+        for node in nodes:
+            self.launch(node, ["start", "--config", self.directory / f"node-{node}.toml"])
+        for node in nodes:
+            self.await_output(node, "listening on")
+        self.unconfirmed.update(nodes)
 
     def confirm(self):
         """Waits for the nodes that have started since the last call. Only a confirmed node decides a retry alone."""

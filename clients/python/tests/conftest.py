@@ -34,8 +34,7 @@ def secure(tmp_path_factory):
             config.write_text(f"{config.read_text()}\n[http]\n{settings}")
             if node > 1:
                 cluster.run("certs", "node", "--server-id", str(node), "--placement", "shop", "--overwrite", *directory)
-            cluster.run("init" if node == 1 else "join", "--config", config)
-            cluster.start(node)
+        cluster.start(1, 2, 3)
         eventually(lambda: cluster.run("node", "list", check=False).stdout.count("active") == 3)
         cluster.admin_token = cluster.token("owner", "--role", "admin")
         cluster.options |= {"token": cluster.admin_token, "tls": cluster.directory / "ca.pem"}

@@ -9,6 +9,7 @@ set -euo pipefail
 
 shops=(shop-{1..3})
 
+# Release 0.9.0 is the last that has `site add`.
 add_trusted_shop() {
     add_shop_machine "${1#shop-}"
     polyarch site add "$1" --host 192.168.1.10

@@ -43,12 +43,11 @@ fn a_node_that_waits_to_join_is_healthy_and_not_ready() {
     enable_probes(&mut cluster, 2);
     let log = fs::File::create(cluster.node(2).log()).unwrap();
     // A supervised node stops when its standard input is closed, so a failing test leaves no process.
-    let mut serve = command();
-    serve.args(["serve", "--join", "--supervised", "--config"]).arg(cluster.node(2).config());
-    let mut second = serve.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
+    let mut start = command();
+    start.args(["start", "--supervised", "--config"]).arg(cluster.node(2).config());
+    let mut second = start.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
     await_readiness(&cluster, 503);
 
-    cluster.node(1).found();
     cluster.node(1).serve();
     await_readiness(&cluster, 200);
     assert!(second.wait().unwrap().success());

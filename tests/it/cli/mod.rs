@@ -228,8 +228,7 @@ fn rejections_have_a_message(cluster: &Cluster) {
     let data = cluster.directory().join("data/node-1");
     cluster.polyarch(["verify", data.to_str().unwrap()]).exits(3).says("in use by a node or command");
     let config = cluster.directory().join("node-1.toml");
-    cluster.polyarch(["init", "--config", config.to_str().unwrap()]).exits(2).says("already contains server 1");
-    cluster.polyarch(["serve", "--config", config.to_str().unwrap()]).exits(3).says("in use by a node or command");
+    cluster.polyarch(["start", "--config", config.to_str().unwrap()]).exits(3).says("in use by a node or command");
     let foreign = Cluster::prepare(1);
     let profile = foreign.profile();
     cluster
@@ -328,10 +327,6 @@ fn a_heal_waits_until_the_link_is_up_or_reports_that_it_is_not(cluster: &Cluster
 fn a_first_node_that_lost_its_disk_initializes_no_second_cluster(cluster: &mut Cluster) {
     cluster.node(1).kill();
     fs::remove_dir_all(cluster.node(1).data_dir()).expect("nobody has it open");
-    let config = cluster.node(1).config();
-    let config = config.to_str().unwrap();
-    cluster.polyarch(["init", "--config", config]).exits(3).says("run `polyarch join` instead");
-    cluster.polyarch(["join", "--config", config]).ok();
     cluster.node(1).serve();
     cluster.wait_until_linked(EQUAL_MAX);
 }
@@ -342,21 +337,20 @@ fn a_node_of_another_ca_is_not_joined(cluster: &Cluster) {
     let text =
         fs::read_to_string(&config).unwrap().replace("peers = []", &format!("peers = [\"{}\"]", cluster.address(2)));
     fs::write(&config, text).unwrap();
-    let join = foreign.polyarch(["join", "--config", config.to_str().unwrap()]).exits(2);
-    join.says("do not accept each other's certificates").says("hint: all nodes need the same `ca`");
+    let start = foreign.polyarch(["start", "--config", config.to_str().unwrap()]).exits(2);
+    start.says("do not accept each other's certificates").says("hint: all nodes need the same `ca`");
 }
 
 #[test]
-fn init_reports_that_no_peer_responded_and_a_port_in_use_is_named() {
+fn a_port_in_use_is_named() {
     let mut cluster = Cluster::prepare(2);
     let config = cluster.node(1).config();
     let config = config.to_str().unwrap();
-    let init = cluster.polyarch(["init", "--config", config]).ok();
-    init.says("note: this is the first node of a new cluster").says(&cluster.address(2));
+    cluster.node(1).found();
     let address = cluster.address(1);
     let _taken = UdpSocket::bind(&address).expect("the cluster's ports are free");
-    let serve = cluster.polyarch(["serve", "--config", config]).exits(2);
-    serve.says(&format!("cannot use the address {address}: ")).says("hint: `listen`");
+    let start = cluster.polyarch(["start", "--config", config]).exits(2);
+    start.says(&format!("cannot use the address {address}: ")).says("hint: `listen`");
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn a_fresh_volume_counts_as_empty() {
     let backup = cluster.directory().join("backup");
     let volumes = [cluster.node(1).data_dir(), cluster.node(2).data_dir(), backup.clone()];
     volumes.iter().for_each(|volume| fs::create_dir_all(volume.join("lost+found")).unwrap());
-    // An interrupted `init` or `join` leaves this file.
+    // An interrupted initialization leaves this file.
     volumes[..2].iter().for_each(|volume| fs::write(volume.join("identity.toml.tmp"), "form").unwrap());
     cluster.begin("");
     let (backup, config) = (backup.to_str().unwrap(), cluster.node(2).config());

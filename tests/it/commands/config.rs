@@ -1,4 +1,4 @@
-//! `config check` on files from other tools, and `serve --join`.
+//! `config check` on files from other tools, and `start` with the files of `certs dev`.
 
 use std::fs;
 use std::path::Path;
@@ -93,31 +93,27 @@ fn the_openssl_recipe_of_the_manual_gives_a_working_cluster_with_an_intermediate
 }
 
 #[test]
-fn serve_join_waits_for_a_member_and_serves_every_later_start() {
+fn an_empty_node_waits_for_the_founder_and_later_starts_alone() {
     let mut cluster = Cluster::prepare(2);
     let (config, log) = (cluster.node(2).config(), cluster.node(2).log());
     // A supervised node stops when its standard input is closed, so a failing test leaves no process.
-    let serve = || {
-        let mut serve = command();
-        serve.args(["serve", "--join", "--supervised", "--config"]).arg(&config);
-        serve.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap()).spawn().unwrap()
+    let start = || {
+        let mut start = command();
+        start.args(["start", "--supervised", "--config"]).arg(&config);
+        start.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap()).spawn().unwrap()
     };
     let logged = |text: &str| fs::read_to_string(&log).unwrap().contains(text);
-    let mut second = serve();
-    eventually("an attempt to fail", EQUAL_MAX, || logged("cannot join yet").then_some(()));
-    cluster.node(1).found();
+    let mut second = start();
+    eventually("node 2 to wait", EQUAL_MAX, || logged("waiting for a peer").then_some(()));
     cluster.node(1).serve();
     cluster.wait_until_linked(EQUAL_MAX);
     assert!(second.wait().unwrap().success());
 
     cluster.node(1).stop();
-    let mut second = serve();
+    let mut second = start();
     eventually("node 2 to serve alone", EQUAL_MAX, || cluster.status(2));
-    assert!(second.wait().unwrap().success() && !logged("joining the cluster"));
+    assert!(second.wait().unwrap().success() && !logged("joined the cluster"));
 
     fs::remove_file(cluster.node(2).data_dir().join("identity.toml")).unwrap();
-    cluster
-        .polyarch(["serve", "--join", "--config", config.to_str().unwrap()])
-        .exits(2)
-        .says("identity.toml is missing");
+    cluster.polyarch(["start", "--config", config.to_str().unwrap()]).exits(78).says("identity.toml is missing");
 }

@@ -56,7 +56,6 @@ fn each_command_has_a_man_page() {
     polyarch(&["man", directory.to_str().unwrap()]).ok();
     let page = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
     assert!(page("polyarch.1").contains(r"polyarch\-dev(1)"));
-    assert!(!page("polyarch.1").contains(r"polyarch\-serve(1)") && page("polyarch-serve.1").contains("Replaced by"));
     assert!(page("polyarch-keyspace-create.1").contains(r"if\-not\-exists"));
     let import = page("polyarch-import.1");
     assert!(import.contains(r"[\fB\-\-key\-field\fR\ \fINAME\fR]"), "{import}");

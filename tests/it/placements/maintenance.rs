@@ -116,8 +116,7 @@ fn a_node_without_data_does_not_hide_placements_from_a_backup() {
     cluster.wait_until_equal(&[1, 2], crate::support::EQUAL_MAX);
     cluster.node(1).kill();
     fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
-    let config = cluster.node(1).config().display().to_string();
-    cluster.polyarch(["join", "--config", &config]).ok();
+    cluster.node(1).join();
     cluster.on_end(2, 1, &["cut"]);
     cluster.node(1).serve();
     let all = cluster.directory().join("all");

@@ -42,8 +42,7 @@ fn empty_disk(cluster: &mut Cluster, server_id: u32) {
     let node = cluster.node(server_id);
     node.kill();
     fs::remove_dir_all(node.data_dir()).unwrap();
-    let config = node.config().display().to_string();
-    cluster.polyarch(["join", "--config", &config]).ok();
+    node.join();
 }
 
 fn readiness(cluster: &Cluster) -> Option<u16> {

@@ -127,7 +127,8 @@ fn two_founders_create_no_cluster() {
 #[ignore = "needs curl; .ci/run runs it"]
 fn an_interrupted_creation_is_repeated_and_a_lost_identity_is_not() {
     let mut replicas = Replicas::new(1);
-    replicas.run_on(1, "init").ok();
+    replicas.start_all(&[1]);
+    replicas.kill(1);
     let identity = replicas.path("data-0/identity.toml");
     let aside = replicas.path("identity.toml");
     fs::rename(&identity, &aside).unwrap();
@@ -182,11 +183,9 @@ fn systemd_is_notified_at_an_abstract_socket() {
 }
 
 #[test]
-fn init_reports_that_it_waits_for_a_peer_that_drops_packets() {
+fn a_founder_reports_that_it_waits_for_a_peer_that_drops_packets() {
     let mut replicas = Replicas::new(2);
     let _silent = UdpSocket::bind(replicas.ports.address(2)).unwrap();
-    let log = fs::File::create(replicas.path("node-1.log")).unwrap();
-    let init = replicas.command_on(1, "init").stderr(log).spawn().unwrap();
-    replicas.running.insert(1, init);
-    replicas.await_log(1, &format!("waiting for a response from the peers ({})", replicas.ports.address(2)));
+    replicas.start(1);
+    replicas.await_log(1, &format!("to create it ({}: no response)", replicas.ports.address(2)));
 }

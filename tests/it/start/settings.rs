@@ -89,7 +89,8 @@ fn the_bootstrap_backend_applies_only_to_a_new_directory() {
     for (first, second) in [("sled", "fjall"), ("fjall", "sled")] {
         let mut replicas = Replicas::new(1);
         replicas.set("POLYARCH_BOOTSTRAP_STATE_BACKEND", first);
-        replicas.run_on(1, "init").ok();
+        replicas.start_all(&[1]);
+        replicas.kill(1);
         replicas.set("POLYARCH_BOOTSTRAP_STATE_BACKEND", second);
         replicas.run_on(1, "config check").ok();
         replicas.set("POLYARCH_STORAGE_STATE_BACKEND", first);
@@ -116,7 +117,7 @@ fn a_misspelled_variable_is_named_and_service_links_are_ignored() {
     replicas.run_on(1, "start --config empty.toml").exits(78).says(named).says("POLYARCH_HTTP_PORT: unknown");
     replicas.run_on(1, "config check").exits(2).says(named);
     assert!(replicas.run_on(1, "config check empty.toml").ok().text().contains(named));
-    replicas.run_on(1, "init --config empty.toml").ok().says(named);
+    replicas.run_on(1, "repair --config empty.toml").says(named).says("is not initialized");
 }
 
 #[test]

@@ -76,7 +76,7 @@ async fn a_configured_backend_must_match_the_directory() {
     let mut cluster = node_with("state_backend = 'sled'").await;
     cluster.stop();
     convert(&mut cluster, "fjall").ok().says("remove `state_backend`");
-    finish(configured(&mut cluster, "", &["serve"]), b"").exits(3).says("polyarch storage convert --to sled");
+    finish(configured(&mut cluster, "", &["start"]), b"").exits(78).says("polyarch storage convert --to sled");
     let config = cluster.node(1).config();
     cluster.polyarch(["config", "check", config.to_str().unwrap()]).exits(3).says("the state store uses fjall");
 }

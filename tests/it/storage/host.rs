@@ -15,7 +15,7 @@ const MIB: u64 = 8;
 /// A setup with a limit of open files under which a node starts.
 const SUFFICIENT_LIMIT: &str = "ulimit -n 256";
 const OFFLINE_COMMANDS: [&[&str]; 4] =
-    [&["serve"], &["repair"], &["repair", "--force"], &["storage", "convert", "--to", "fjall"]];
+    [&["start"], &["repair"], &["repair", "--force"], &["storage", "convert", "--to", "fjall"]];
 
 /// A stopped node whose log was pruned, so that its state store has the only copy of the data.
 async fn stopped_node(settings: &str) -> Cluster {
@@ -141,7 +141,7 @@ fn a_read_only_directory_is_named() {
             match directory == data {
                 true => assert_all_refuse(&mut cluster, "", "Read-only file system"),
                 // Without --force, `repair` verifies a copy of the state store and finds nothing to do.
-                false => [&["serve"][..], &["repair", "--force"]].into_iter().for_each(|arguments| {
+                false => [&["start"][..], &["repair", "--force"]].into_iter().for_each(|arguments| {
                     assert_names_cause(&finish(configured(&mut cluster, "", arguments), b""), "Read-only file system");
                 }),
             }
@@ -193,7 +193,7 @@ async fn a_node_with_blocked_standard_error_serves_counts_dropped_lines_and_stop
 
     block(&mut pipe);
     // A second node fails, and exits although it cannot print why.
-    finish(configured(&mut cluster, &redirect, &["serve"]), b"").exits(3);
+    finish(configured(&mut cluster, &redirect, &["start"]), b"").exits(3);
     cluster.stop();
 }
 

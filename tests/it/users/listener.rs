@@ -112,6 +112,6 @@ fn unsafe_or_unusable_settings_are_rejected_with_the_cause() {
     let open = run(["config", "check"], "listen = '0.0.0.0:6379'\nplaintext = true\nanonymous_role = 'write'").ok();
     assert!(open.text().contains("may write all keyspaces"), "{open:?}");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let failed = run(["serve", "--config"], &format!("listen = '{}'", taken.local_addr().unwrap()));
+    let failed = run(["start", "--config"], &format!("listen = '{}'", taken.local_addr().unwrap()));
     assert_eq!(failed.exits(2).says("cannot listen on").says("[redis]").text(), "");
 }

@@ -193,7 +193,7 @@ impl Twin {
         let config = Self::configure(cluster, server_id, address);
         let log = fs::File::create(cluster.directory().join("twin.log")).expect("a log file can be made");
         let mut command = command();
-        command.args(["serve", "--config"]).arg(config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        command.args(["start", "--config"]).arg(config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         Self(command.spawn().expect("the binary can be started"))
     }
 

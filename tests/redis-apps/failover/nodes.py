@@ -1,6 +1,7 @@
 """Three voters with default settings, the user `app` and the certified database 1."""
 
 import json
+import os
 import signal
 import subprocess
 from contextlib import ExitStack
@@ -36,9 +37,7 @@ class Nodes:
         for server_id in SERVER_IDS:
             with (directory / f"node-{server_id}.toml").open("a") as config:
                 config.write(self.gateway_settings(server_id))
-            verb = "init" if server_id == 1 else "join"
-            self.run(f"{verb} --config node-{server_id}.toml")
-            self.serve(server_id)
+        self.serve(*SERVER_IDS)
         self.until_accepted(1, "certify voters 1,2,3")
         self.until_accepted(1, "keyspace certify redis-1")
         self.ask(1, "user add app --write *")
@@ -79,14 +78,21 @@ class Nodes:
 
         wait_for(line, is_accepted)
 
-    def serve(self, server_id: int) -> None:
-        command = [self.binary, "serve", "--config", f"node-{server_id}.toml"]
+    def serve(self, *server_ids: int) -> None:
+        """The nodes of a new cluster must start together."""
+        for process in [self.launch(server_id) for server_id in server_ids]:
+            assert process.stdout and process.stdout.readline().startswith(b"listening on")
+
+    def launch(self, server_id: int) -> subprocess.Popen[bytes]:
+        command = [self.binary, "start", "--config", f"node-{server_id}.toml"]
+        # `start` rejects a `POLYARCH_` variable that is no setting.
+        env = {key: value for key, value in os.environ.items() if not key.startswith("POLYARCH_")}
         with (self.directory / f"node-{server_id}.log").open("a") as log:
-            process = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE, stderr=log)
+            process = subprocess.Popen(command, cwd=self.directory, env=env, stdout=subprocess.PIPE, stderr=log)
         self.cleanup.enter_context(process)
         self.cleanup.callback(process.kill)
         self.processes[server_id] = process
-        assert process.stdout and process.stdout.readline().startswith(b"listening on")
+        return process
 
     def fail(self, fault: str) -> None:
         if fault == "kill":

@@ -13,10 +13,11 @@ use super::workload::History;
 use crate::coordination::ring::{ALL, WITHIN};
 use crate::support::programs::SHELL;
 
-const CONFIG_VARIABLE: &str = "POLYARCH_SEEDED_NODE";
-/// Receives `TEST_BINARY TEST polyarch serve --config FILE`. It discards the output of the test harness, and keeps
+/// `start` would reject the prefix `POLYARCH_`.
+const CONFIG_VARIABLE: &str = "SEEDED_NODE_CONFIG";
+/// Receives `TEST_BINARY TEST polyarch start --config FILE`. It discards the output of the test harness, and keeps
 /// standard output for the node as descriptor 3.
-const WRAPPER: &str = r#"POLYARCH_SEEDED_NODE=$5 exec "$0" --exact "$1" --nocapture 3>&1 > /dev/null"#;
+const WRAPPER: &str = r#"SEEDED_NODE_CONFIG=$5 exec "$0" --exact "$1" --nocapture 3>&1 > /dev/null"#;
 /// An isolated leader continues to lead for about 5 s, which is enough for one transaction on a loaded machine.
 const LONG_LEASE: &str = "[cluster]\nvoter_heartbeat_ms = 2000\n";
 
@@ -25,7 +26,7 @@ fn start_with_bug(test: &str, bug: &str) -> Trial {
     if let Some(config) = std::env::var_os(CONFIG_VARIABLE) {
         restore_standard_output();
         polyarch_crdt::switch_on_in_process(bug);
-        let status = polyarch_cli::run(["polyarch".into(), "serve".into(), "--config".into(), config]);
+        let status = polyarch_cli::run(["polyarch".into(), "start".into(), "--config".into(), config]);
         std::process::exit(i32::from(status != ExitCode::SUCCESS));
     }
     let binary = std::env::current_exe().expect("the test binary has a path").display().to_string();
