@@ -524,7 +524,7 @@ pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "refused",
         meaning: "A connection from another node was rejected. That node runs too old a release, or the two belong to \
-            different clusters: one ran `polyarch init`, or is a founder whose `peers` omit the other.",
+            different clusters: one is a founder whose `peers` omit the other.",
         risk: "The other node cannot send its writes.",
         action: "Upgrade a node that is too old. Otherwise find the node that has created a cluster by mistake, and \
             save its data with `polyarch export KEYSPACE FILE`. Stop it, move its data directory aside, list the right \
@@ -549,8 +549,8 @@ pub const GUIDES: &[AlarmGuide] = &[
             writes, and cannot send them.",
         risk: "The writes that only this machine has. Totals of its placements exit with status 6.",
         action: "Keep the machine's disk. Stop any newer machine of the site once `polyarch site list` shows no unsent \
-            writes. Run `polyarch site invite NAME --replace`, or `site add` for a site with full trust, and start the \
-            old machine with that invitation. It then sends its writes, and is the site's machine again. If it was \
+            writes. Run `polyarch site invite NAME --replace`, and start the old machine with that invitation. It then \
+            sends the writes of its placements, and is the site's machine again. If it was \
             stolen or erased, run `polyarch site abandon NAME` instead.",
         notes: "The alarm lasts until one of the two happens, also if the machine stops dialling. For a member that has \
             no invitation, install a certificate with a new key, and then run `site abandon`. See [Replace a \
@@ -603,8 +603,8 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "separate-clusters",
-        meaning: "The nodes of the profile belong to different clusters, usually because `polyarch init` ran on more \
-            than one machine. Only `polyarch alarms` and `polyarch status --all` detect this.",
+        meaning: "The nodes of the profile belong to different clusters, usually because more than one machine \
+            was a founder. Only `polyarch alarms` and `polyarch status --all` detect this.",
         risk: "Each write exists in only one of the clusters, whatever its write concern.",
         action: "Choose the cluster to keep. At each other node, save any data with `polyarch export KEYSPACE FILE \
             --node ADDRESS`. Then stop that node, move its data directory away, list the kept cluster in its `peers`, \

@@ -57,7 +57,7 @@ use crate::commands::maintenance::storage::Storage;
 use crate::commands::maintenance::undo::Undo;
 use crate::commands::maintenance::verify::Verify;
 use crate::commands::probe::Probe;
-use crate::commands::serve::{Initialize, Serve, Start};
+use crate::commands::serve::Start;
 use crate::commands::shell::{Completions, Man};
 use crate::commands::site::Site;
 use crate::commands::user::User;
@@ -128,21 +128,6 @@ Example:
   polyarch config check node.toml"
     )]
     Config(Config),
-    /// Replaced by `start`. Initialize a data directory as the first node of a new cluster
-    #[command(hide = true)]
-    #[command(after_help = "With --json: {\"cluster\", \"cluster_id\", \"server_id\"}\n\n\
-        Example:\n  polyarch init --config certs/node-1.toml")]
-    Init(Initialize),
-    /// Replaced by `start`. Initialize a data directory as a new member of an existing cluster
-    #[command(hide = true)]
-    #[command(after_help = "With --json: {\"cluster\", \"cluster_id\", \"server_id\"}\n\n\
-        Example:\n  polyarch join --config certs/node-2.toml")]
-    Join(Initialize),
-    /// Replaced by `start`. Run a node in the foreground
-    #[command(hide = true)]
-    #[command(after_help = "Prints `listening on ADDRESS` when the node accepts connections. SIGTERM or SIGINT \
-        stops the node gracefully; a second signal stops it immediately. SIGHUP reloads certificates and roles.\n\nExample:\n  polyarch serve --config certs/node-1.toml")]
-    Serve(Serve),
     /// Run a node, and first join or create its cluster if the data directory is empty
     #[command(after_help = "\
 Every node of a cluster can run this command, in any order and any number of times. An empty node joins as soon as one of \
@@ -307,7 +292,7 @@ impl Command {
     /// A service starts its own log.
     fn is_service(&self) -> bool {
         match self {
-            Self::Serve(_) | Self::Start(_) => true,
+            Self::Start(_) => true,
             #[cfg(feature = "mirror")]
             Self::Mirror(MirrorCommand::Run(_)) => true,
             _ => false,
@@ -321,8 +306,7 @@ impl Command {
                 matches!(certs, Certs::Node { .. } | Certs::Cluster(_) | Certs::Revoke(_) | Certs::Revoked(_))
             }
             Self::Cluster(_) | Self::Site(_) => false,
-            Self::Node(node) => !matches!(node, NodeCommand::Join(_)),
-            Self::Dev(_) | Self::Demo(_) | Self::Config(_) | Self::Init(_) | Self::Join(_) | Self::Serve(_) => false,
+            Self::Dev(_) | Self::Demo(_) | Self::Config(_) => false,
             Self::Start(_) | Self::Probe(_) | Self::Verify(_) | Self::Log(Log::Dump(_)) | Self::Placement(_) => false,
             _ => true,
         }
@@ -355,9 +339,6 @@ impl Arguments {
             Command::Certs(certs) => certs.run(program, connection),
             Command::User(user) => user.run(connection),
             Command::Config(config) => config.run(),
-            Command::Init(initialize) => initialize.init(),
-            Command::Join(initialize) => initialize.join(),
-            Command::Serve(serve) => serve.run(node),
             Command::Start(start) => start.run(node),
             Command::Probe(probe) => probe.run(),
             Command::Bench(_) if connection.has_write_concern() => {
@@ -460,7 +441,6 @@ mod tests {
             "polyarch certs revoked",
             "polyarch config check f --json",
             "polyarch config template --server-id 2 --address b:1 --peers a:1,b:1 --metrics 0.0.0.0:1",
-            "polyarch serve --config f --join",
             "polyarch start --log-format json",
             "polyarch cluster new kv a b:1 ::1 --topology ring --dir d --json",
             "polyarch cluster add a --replace --dir d --json",
@@ -469,11 +449,9 @@ mod tests {
             "polyarch certs cluster --cluster c --nodes 5 --first-server-id 101 --host a --client b --address a:1",
             "polyarch certs dev --cluster c --nodes 5 --base-port 9000",
             "polyarch dev --nodes 5 --dir d --base-port 9000",
-            "polyarch init --config f",
             "polyarch storage convert --config f --to fjall --json",
             "polyarch storage purge --config f --yes --json",
-            "polyarch join --config f --json",
-            "polyarch serve --config f --log-format json --log-level debug,quinn=warn",
+            "polyarch start --config f --log-format json --log-level debug,quinn=warn",
             "polyarch keyspace create k --kind mv",
             "polyarch keyspace list --json",
             "polyarch keyspace create k --kind lww --certified",
@@ -549,7 +527,6 @@ mod tests {
             "polyarch node drain 2 --no-wait",
             "polyarch node remove 2 --force",
             "polyarch node rejoin 2",
-            "polyarch node join --config f",
             "polyarch node drain 2 --all-placements",
             "polyarch placement create shop-07 --json",
             "polyarch placement list",

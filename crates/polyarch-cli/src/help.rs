@@ -2,9 +2,6 @@
 //!
 //! clap has one heading for all subcommands, and hiding them would remove them from completions and man pages. Each
 //! group is therefore rendered as the help of a separate command, with clap's wrapping and styles.
-//!
-//! A command or option that a newer one has replaced has `hide = true`, and a help text that begins with "Replaced by".
-//! It keeps working, and only the reference lists it.
 
 use std::ffi::OsString;
 
@@ -53,14 +50,12 @@ pub(crate) fn laid_out(program: Command, args: &[OsString], kind: ErrorKind) -> 
     if is_short { short(program) } else { grouped(program) }
 }
 
-/// The command without its hidden subcommands and options, which clap's completion scripts would offer.
+/// The command without its hidden options, which clap's completion scripts would offer.
 pub(crate) fn without_hidden(command: &Command) -> Command {
     let arguments = command.get_arguments().filter(|argument| !argument.is_hide_set());
     // A relation could name an option or a group that is left out.
     let arguments = arguments.map(|argument| argument.clone().conflicts_with(Reset).requires(Reset));
-    let subcommands = command.get_subcommands().filter(|child| !child.is_hide_set());
-    let has_hidden =
-        command.get_arguments().any(Arg::is_hide_set) || command.get_subcommands().any(Command::is_hide_set);
+    let has_hidden = command.get_arguments().any(Arg::is_hide_set);
     if !has_hidden {
         return command.clone().mut_subcommands(|child| without_hidden(&child));
     }
@@ -70,7 +65,7 @@ pub(crate) fn without_hidden(command: &Command) -> Command {
         .about(command.get_about().cloned().unwrap_or_default())
         .version(command.get_version().map(|_| VERSION))
         .args(arguments)
-        .subcommands(subcommands.map(without_hidden))
+        .subcommands(command.get_subcommands().map(without_hidden))
 }
 
 /// Reduces the program's help to the first steps and the common commands, and that of each command to a summary.
@@ -119,7 +114,7 @@ fn examples(command: &Command) -> Vec<String> {
     let lines: Vec<&str> = lines.take_while(|line| line.starts_with(' ')).collect();
     let own = lines.chunk_by(|line, _| line.ends_with('\\')).map(|lines| lines.join("\n"));
     let mut all: Vec<String> = own.filter(|example| example.contains(full_name(command))).collect();
-    for child in command.get_subcommands().filter(|child| !child.is_hide_set()) {
+    for child in command.get_subcommands() {
         let first = examples(child).into_iter().find(|example| !all.contains(example));
         all.extend(first);
     }
@@ -193,13 +188,8 @@ mod tests {
     }
 
     #[test]
-    fn replaced_commands_and_options_are_not_listed() {
-        for line in ["polyarch --help", "polyarch node --help"] {
-            assert!(!help(line).contains("Replaced by"), "{line}");
-        }
-        assert!(help("polyarch serve --help").starts_with("Replaced by `start`"));
+    fn internal_options_are_not_listed() {
         let listed = without_hidden(&command_definition());
-        assert!(listed.find_subcommand("serve").is_none());
         assert!(listed.find_subcommand("start").unwrap().get_arguments().all(|option| option.get_id() != "supervised"));
         listed.debug_assert();
     }
@@ -207,8 +197,7 @@ mod tests {
     #[test]
     fn every_command_is_in_exactly_one_group() {
         let program = command_definition();
-        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
-        let mut defined: Vec<&str> = visible.map(Command::get_name).chain(["help"]).collect();
+        let mut defined: Vec<&str> = program.get_subcommands().map(Command::get_name).chain(["help"]).collect();
         let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
         listed.retain(|name| cfg!(feature = "mirror") || *name != "mirror");
         defined.sort_unstable();

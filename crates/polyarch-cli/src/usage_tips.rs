@@ -23,6 +23,21 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("load", "import"),
 ];
 
+/// A command, a subcommand that it does not have, and what to do instead.
+const COMMAND_SUCCESSORS: &[(&str, &str, &str)] = &[
+    (
+        "polyarch",
+        "init",
+        "did you mean 'polyarch start'? It creates the cluster on the node that 'bootstrap.founder' names",
+    ),
+    ("polyarch", "join", JOIN_TIP),
+    ("polyarch", "serve", "did you mean 'polyarch start'?"),
+    ("node", "join", JOIN_TIP),
+    ("site", "add", "did you mean 'polyarch site invite'? For a machine with full trust, use 'polyarch cluster add'"),
+];
+const JOIN_TIP: &str =
+    "did you mean 'polyarch start'? A node with an empty data directory joins the cluster of its 'peers'";
+
 /// A command, options that it does not have, and what to do instead.
 const SUCCESSORS: &[(&str, &str, &str)] = &[
     ("find", "--count", "did you mean 'polyarch report'? It prints the count without an option"),
@@ -65,6 +80,10 @@ fn selected<'a>(program: &'a Command, args: &[OsString]) -> &'a Command {
 fn synonym_tip(parent: &Command, typed: &str) -> Option<String> {
     if typed == "version" {
         return Some("did you mean 'polyarch --version'?".to_owned());
+    }
+    let is_typed = |command: &str, subcommand: &str| command == parent.get_name() && subcommand == typed;
+    if let Some((.., tip)) = COMMAND_SUCCESSORS.iter().find(|(command, subcommand, _)| is_typed(command, subcommand)) {
+        return Some((*tip).to_owned());
     }
     let (_, meanings) = SYNONYMS.iter().find(|(words, _)| words.split(' ').any(|word| word == typed))?;
     let meant = meanings.split(' ').find(|name| parent.find_subcommand(name).is_some())?;
@@ -114,6 +133,21 @@ mod tests {
             assert!(text.contains(&format!("did you mean '{meant}'?")) && !text.contains("similar"), "{text}");
         }
         assert!(error("polyarch stauts").contains("'status'"));
+    }
+
+    #[test]
+    fn a_removed_command_names_its_successor() {
+        for (line, tip) in [
+            ("polyarch init --config node.toml", "'bootstrap.founder'"),
+            ("polyarch join --config node.toml", "did you mean 'polyarch start'?"),
+            ("polyarch serve --join --config node.toml", "did you mean 'polyarch start'?"),
+            ("polyarch node join --config node.toml", "did you mean 'polyarch start'?"),
+            ("polyarch --timeout 5s site add shop-07", "did you mean 'polyarch site invite'?"),
+        ] {
+            let text = error(line);
+            assert!(text.contains(tip) && !text.contains("similar"), "{text}");
+        }
+        assert!(!error("polyarch keyspace join").contains("polyarch start"));
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub enum StartError {
         /// What the certificate states.
         identity: String,
     },
-    /// The data directory was not initialized by `init` or `join`.
+    /// The data directory is not initialized.
     #[error("{directory} is not initialized; run the node with `polyarch start`, which joins or creates its cluster")]
     NotFounded {
         /// The directory.
@@ -35,8 +35,8 @@ pub enum StartError {
     },
     /// The data directory has data but no identity.
     #[error(
-        "{directory} contains a log, but identity.toml is missing; restore that file from a copy, because init and \
-         join write it only once"
+        "{directory} contains a log, but identity.toml is missing; restore that file from a copy, because a node \
+         writes it only once"
     )]
     IdentityMissing {
         /// The directory.
@@ -52,7 +52,7 @@ pub enum StartError {
         /// The identity in the certificate.
         wanted: String,
     },
-    /// `init` and `join` require an empty directory.
+    /// Only an empty directory can be initialized.
     #[error("{directory} already contains {holds}; use another directory")]
     NotVacant {
         /// The directory.
@@ -69,7 +69,7 @@ pub enum StartError {
         problem: String,
     },
     /// `init` found a peer that already belongs to a cluster.
-    #[error("the member at {address} already belongs to cluster {cluster_id}; run `polyarch join` instead")]
+    #[error("the member at {address} already belongs to cluster {cluster_id}; join that cluster instead")]
     AlreadyFounded {
         /// The peer.
         address: String,

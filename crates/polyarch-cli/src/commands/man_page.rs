@@ -31,7 +31,6 @@ fn write_tree(command: &Command, directory: &Path) -> io::Result<()> {
         man.render_version_section(&mut page)?;
     }
     fs::write(directory.join(man.get_filename()), page)?;
-    // A replaced command keeps its page, although no other page lists it.
     command.get_subcommands().try_for_each(|child| write_tree(child, directory))
 }
 

@@ -1,6 +1,5 @@
-//! `polyarch init`, `join`, `serve` and `start`: initialize a data directory and run a node.
+//! `polyarch start`: initialize a data directory if it is empty, and run a node.
 
-use std::convert::Infallible;
 use std::env;
 use std::future::Future;
 use std::io::{self, Write};
@@ -11,59 +10,26 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::join_all;
-use polyarch_node::{ConfigSource, Node, NodeBuilder, NodeConfig, NodeIdentity, NodeSettings, Reloader, StartError};
+use polyarch_node::{ConfigSource, Node, NodeBuilder, NodeSettings, Reloader, StartError};
 use polyarch_store::OpenError;
 use polyarch_store::state::StateError;
-use polyarch_transport::{CredentialsError, nobody_listens};
+use polyarch_transport::CredentialsError;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::Signal;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::commands::{QUIET_WAIT, gateways};
+use crate::commands::gateways;
 use crate::failure::Failure;
-use crate::json::IdentityObject;
 use crate::logging::{self, LogFormat};
 use crate::node_config::ConfigArguments;
 use crate::signals::{StopSignals, reload_signal, stdin_closed};
-use crate::terminal::{Output, note};
 use crate::version::UNOPTIMIZED_WARNING;
 use crate::{log_queue, systemd};
 
-/// How long `init` waits for the peers' hosts to report closed ports.
-const PORT_CLOSED_MAX: Duration = Duration::from_secs(1);
-
 /// How long a node whose supervisor has ended may take to stop gracefully.
 const ORPHAN_STOP_MAX: Duration = Duration::from_secs(10);
-
-/// The pause between two attempts of `serve --join`.
-const JOIN_RETRY: Duration = Duration::from_secs(1);
-
-const NEW_CLUSTER: &str = "for a new cluster, set `bootstrap.founder` and run `polyarch start` on all nodes";
-
-/// The options of `init` and `join`.
-#[derive(Debug, Args)]
-pub(crate) struct Initialize {
-    #[command(flatten)]
-    config: ConfigArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    supervision: Supervision,
-}
-
-/// The options of `serve`.
-#[derive(Debug, Args)]
-pub(crate) struct Serve {
-    /// If the data directory is empty, first join the cluster of `peers`, waiting until a member responds
-    #[arg(long)]
-    join: bool,
-    #[command(flatten)]
-    run: Run,
-}
 
 /// The options of `start`.
 #[derive(Debug, Args)]
@@ -79,13 +45,6 @@ pub(crate) struct Start {
     #[arg(long)]
     from_sites: bool,
     #[command(flatten)]
-    run: Run,
-}
-
-/// The options that `start` and `serve` share.
-#[derive(Debug, Args)]
-pub(crate) struct Run {
-    #[command(flatten)]
     config: ConfigArguments,
     /// Format of the log on standard error
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
@@ -93,127 +52,34 @@ pub(crate) struct Run {
     /// Log level: error, warn, info, debug or trace, or directives as in RUST_LOG [default: $RUST_LOG, else info]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    #[command(flatten)]
-    supervision: Supervision,
-}
-
-/// Ties a process of a local cluster to the command that started it.
-#[derive(Debug, Clone, Copy, Args)]
-struct Supervision {
     /// Stop when standard input is closed
     #[arg(long, hide = true)]
     supervised: bool,
 }
 
-impl Supervision {
-    /// Completes when the supervisor has ended or requests a stop; never without a supervisor.
-    async fn ended(self) {
-        match self.supervised {
-            true => stdin_closed().await,
-            false => std::future::pending().await,
-        }
-    }
-}
-
-impl Initialize {
-    pub(crate) fn init(&self) -> Result<(), Failure> {
-        self.run("initialized", async |config| {
-            let founded = polyarch_node::init(config).await?;
-            if !founded.unanswered.is_empty() {
-                note(&peers_note(config, &founded.unanswered).await);
-            }
-            Ok::<_, StartError>(founded.identity)
-        })
-    }
-
-    pub(crate) fn join(&self) -> Result<(), Failure> {
-        self.run("joined", polyarch_node::join)
-    }
-
-    fn run<E: Into<Failure>>(
-        &self,
-        done: &str,
-        initialize: impl AsyncFnOnce(&NodeConfig) -> Result<NodeIdentity, E>,
-    ) -> Result<(), Failure> {
-        let config = self.config.load()?;
-        let identity = runtime(1)?.block_on(async {
-            tokio::select! {
-                biased;
-                identity = initialize(&config) => identity.map_err(Into::into),
-                never = note_wait(&config) => match never {},
-                () = self.supervision.ended() => Err(Failure::refused("the supervising process has ended")),
-            }
-        })?;
-        let mut output = Output::stdout();
-        match self.json {
-            true => output.json(&IdentityObject::from(&identity))?,
-            false => {
-                let NodeIdentity { cluster, cluster_id, server_id, .. } = &identity;
-                let directory = config.data_dir.display();
-                output.line(format_args!(
-                    "{done} cluster {cluster} ({cluster_id}) as server {server_id} in {directory}"
-                ))?;
-            }
-        }
-        output.flush()
-    }
-}
-
-/// Peers that drop packets use their entire timeout.
-async fn note_wait(config: &NodeConfig) -> Infallible {
-    sleep(QUIET_WAIT).await;
-    note(&format!("waiting for a response from the peers ({})", config.other_peers().join(", ")));
-    std::future::pending().await
-}
-
-/// Peers that are not running are normal for a new cluster. Any other peer may be part of an existing one.
-async fn peers_note(config: &NodeConfig, problems: &[String]) -> String {
-    let peers = config.other_peers();
-    match timeout(PORT_CLOSED_MAX, join_all(peers.iter().map(|peer| nobody_listens(peer)))).await {
-        Ok(_) => format!(
-            "this is the first node of a new cluster. Start it with `polyarch serve`, then run `polyarch join` for its \
-             peers ({})",
-            peers.join(", ")
-        ),
-        Err(_) => format!(
-            "no configured peer responded ({}), so a new cluster was created. If the peers already form a cluster, \
-             remove {} and run `polyarch join` instead",
-            problems.join("; "),
-            config.data_dir.display()
-        ),
-    }
-}
-
-/// What a node does if its data directory is empty.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum IfEmpty {
-    Fail,
-    Join,
-    Bootstrap,
-    LoadFromSites,
-}
-
-impl Serve {
-    pub(crate) fn run(&self, node: NodeBuilder) -> Result<(), Failure> {
-        logging::start(self.run.log_format, self.run.log_level.as_deref())?;
-        let settings = self.run.config.load_with(|warning| warn!("{warning}"))?;
-        self.run.until_stopped(node, settings, if self.join { IfEmpty::Join } else { IfEmpty::Fail })
-    }
-}
-
 impl Start {
-    pub(crate) fn run(self, node: NodeBuilder) -> Result<(), Failure> {
-        let Self { invitation, dir, from_sites, mut run } = self;
-        logging::start(run.log_format, run.log_level.as_deref()).map_err(Failure::misconfigured)?;
-        if let Some(invitation) = invitation {
-            run.config.file = Some(runtime(1)?.block_on(super::site::prepare(&invitation, &dir))?);
+    pub(crate) fn run(mut self, node: NodeBuilder) -> Result<(), Failure> {
+        logging::start(self.log_format, self.log_level.as_deref()).map_err(Failure::misconfigured)?;
+        if let Some(invitation) = &self.invitation {
+            self.config.file = Some(runtime(1)?.block_on(super::site::prepare(invitation, &self.dir))?);
         }
         let settings =
-            run.config.load_strictly().map_err(|failure| with_file_hint(failure, &run.config).misconfigured())?;
-        if from_sites {
-            return run.until_stopped(node.load_from_sites(), settings, IfEmpty::LoadFromSites);
+            self.config.load_strictly().map_err(|failure| with_file_hint(failure, &self.config).misconfigured())?;
+        let node = if self.from_sites { node.load_from_sites() } else { node };
+        let node = node.dropped_log_lines(log_queue::dropped_lines);
+        let runtime = runtime(settings.config.runtime.worker_threads)?;
+        let ended = runtime.block_on(serve(node, settings, &self));
+        // An interrupted start continues on its thread until the process exits. The write-ahead log tolerates that.
+        runtime.shutdown_background();
+        match ended? {
+            Ended::Stopped => Ok(()),
+            Ended::ToRestart => Err(restart()),
         }
-        run.until_stopped(node, settings, IfEmpty::Bootstrap)
+    }
+
+    /// Completes when the command that runs a local cluster has ended or requests a stop; never without such a command.
+    async fn supervisor_ended(&self) {
+        if self.supervised { stdin_closed().await } else { std::future::pending().await }
     }
 }
 
@@ -226,20 +92,6 @@ fn with_file_hint(failure: Failure, config: &ConfigArguments) -> Failure {
         return failure.hint("to use the file in this directory, run `polyarch start --config node.toml`");
     }
     failure.hint("pass an invitation or a configuration file; `polyarch cluster new` writes the files of a new cluster")
-}
-
-impl Run {
-    fn until_stopped(&self, node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> Result<(), Failure> {
-        let node = node.dropped_log_lines(log_queue::dropped_lines);
-        let runtime = runtime(settings.config.runtime.worker_threads)?;
-        let ended = runtime.block_on(serve(node, settings, self, if_empty));
-        // An interrupted start continues on its thread until the process exits. The write-ahead log tolerates that.
-        runtime.shutdown_background();
-        match ended? {
-            Ended::Stopped => Ok(()),
-            Ended::ToRestart => Err(restart()),
-        }
-    }
 }
 
 /// Why a node has stopped without an error.
@@ -258,11 +110,11 @@ fn restart() -> Failure {
     Failure::system("restart the node", &error).hint("start the node again; it then rebuilds its state store")
 }
 
-async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empty: IfEmpty) -> Result<Ended, Failure> {
+async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Start) -> Result<Ended, Failure> {
     let (mut stop_signals, hang_up) = (StopSignals::listen()?, reload_signal()?);
-    let mut supervisor_ended = std::pin::pin!(options.supervision.ended());
+    let mut supervisor_ended = std::pin::pin!(options.supervisor_ended());
     let node = tokio::select! {
-        node = start(node, settings, if_empty) => node?,
+        node = start(node, settings, options.from_sites) => node?,
         _ = stop_signals.next() => return Ok(Ended::Stopped),
         () = &mut supervisor_ended => return Ok(Ended::Stopped),
     };
@@ -311,27 +163,14 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empt
     }
 }
 
-async fn start(node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> Result<Node, Failure> {
-    if if_empty == IfEmpty::Bootstrap && polyarch_node::check(&settings).map_err(start_failure)?.identity.is_none() {
+async fn start(node: NodeBuilder, settings: NodeSettings, from_sites: bool) -> Result<Node, Failure> {
+    let is_empty = polyarch_node::check(&settings).map_err(start_failure)?.identity.is_none();
+    if is_empty && from_sites {
+        polyarch_node::bootstrap_from_sites(&settings, systemd::started).await.map_err(start_failure)?;
+    } else if is_empty {
         polyarch_node::bootstrap(&settings, systemd::started).await.map_err(start_failure)?;
-    }
-    if if_empty == IfEmpty::LoadFromSites {
-        match polyarch_node::check(&settings).map_err(start_failure)?.identity {
-            Some(_) => {
-                warn!("this node belongs to a cluster, so --from-sites has an effect only while it is still loading");
-            }
-            None => {
-                _ = polyarch_node::bootstrap_from_sites(&settings, systemd::started).await.map_err(start_failure)?;
-            }
-        }
-    }
-    if if_empty == IfEmpty::Join && polyarch_node::check(&settings)?.identity.is_none() {
-        tokio::select! {
-            // An address that is in use must fail the start before the directory is initialized.
-            biased;
-            Err(error) = polyarch_node::serve_probes_while_joining(&settings.config) => return Err(error.into()),
-            joined = join(&settings.config) => joined?,
-        }
+    } else if from_sites {
+        warn!("this node belongs to a cluster, so --from-sites has an effect only while it is still loading");
     }
     if let Some(warning) = UNOPTIMIZED_WARNING {
         warn!("{warning}");
@@ -363,28 +202,6 @@ pub(super) fn start_failure(error: StartError) -> Failure {
         | StartError::AdminPassword { .. }
         | StartError::Open(OpenError::State(StateError::OtherBackend { .. })) => Failure::from(error).misconfigured(),
         _ => error.into(),
-    }
-}
-
-/// Never creates a cluster: a node whose peers are down would otherwise start a second one.
-async fn join(config: &NodeConfig) -> Result<(), Failure> {
-    info!(peers = ?config.other_peers(), "the data directory is empty; joining the cluster");
-    systemd::started("waiting for a peer that has the cluster");
-    loop {
-        match polyarch_node::join(config).await {
-            Ok(NodeIdentity { cluster, cluster_id, server_id, .. }) => {
-                info!(%cluster, %cluster_id, server_id, "joined the cluster");
-                return Ok(());
-            }
-            Err(error @ StartError::NoMemberAnswers { .. }) => {
-                warn!("cannot join yet, retrying: {error}; {NEW_CLUSTER}");
-                sleep(JOIN_RETRY).await;
-            }
-            Err(error @ StartError::NoPeers) => {
-                return Err(Failure::from(error).hint(NEW_CLUSTER));
-            }
-            Err(error) => return Err(error.into()),
-        }
     }
 }
 

@@ -362,9 +362,9 @@ fn is_secret(change: &Change, value: &[u8]) -> bool {
     change.keyspace == KeyspaceId::SYSTEM && !is_open()
 }
 
-/// `init`, `join`: `{"cluster", "cluster_id", "server_id"}`.
+/// The owner of a data directory: `{"cluster", "cluster_id", "server_id"}`.
 #[derive(Debug, Serialize)]
-pub(crate) struct IdentityObject<'a> {
+struct IdentityObject<'a> {
     cluster: &'a str,
     cluster_id: &'a str,
     server_id: u32,

@@ -24,8 +24,8 @@ pub(crate) use cluster::{
     PausedObject, RetriedObject, Shape, StatusObject, TopologyObject,
 };
 pub(crate) use maintenance::{
-    AbandonedObject, BackupObject, BackupReportObject, BackupSetObject, CertificateObject, ForkObject, IdentityObject,
-    KeptObject, LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
+    AbandonedObject, BackupObject, BackupReportObject, BackupSetObject, CertificateObject, ForkObject, KeptObject,
+    LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
 };
 pub(crate) use polyarch_http::json::{ConflictObject, FieldRulesObject};
 pub(crate) use record::{

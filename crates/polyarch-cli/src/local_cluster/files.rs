@@ -115,7 +115,7 @@ impl ClusterFiles {
     }
 
     fn node_config(&self, server_id: u32) -> String {
-        // Node 1 has peers too: `init` contacts them, so that it creates no second cluster after the loss of its disk.
+        // The founder has peers too, so that it creates no second cluster after the loss of its disk.
         let peers = self.addresses((1..=self.nodes).filter(|id| *id != server_id).take(PEERS_MAX));
         format!(
             "# Node {server_id} of a cluster on one machine. Paths are relative to this file.\n\
@@ -125,6 +125,9 @@ impl ClusterFiles {
              ca = \"ca.pem\"\n\
              cert = \"node-{server_id}.pem\"\n\
              key = \"node-{server_id}.key\"\n\
+             \n\
+             [bootstrap]\n\
+             founder = 1\n\
              \n\
              [roles]\n\
              admin = [\"admin\"]\n\

@@ -16,7 +16,7 @@ use toml::{Table, Value};
 use crate::failure::Failure;
 use crate::local_cluster::files::{ClusterFiles, profile_path};
 use crate::local_cluster::ports::ReservedPorts;
-use crate::local_cluster::process::{Lifetime, LocalNode, initialize};
+use crate::local_cluster::process::{IfEmpty, Lifetime, LocalNode};
 use crate::waiting::wait_until_equal;
 
 /// Node processes with their files in one directory. The processes are killed when the cluster is dropped.
@@ -66,15 +66,19 @@ impl LocalCluster {
         self.add(self.nodes.len() as u32 + 1).await
     }
 
-    /// Initializes a node's data directory and starts the node. It joins the running nodes, or else creates the cluster.
+    /// Starts a node whose data directory is empty. It joins the running nodes, or else creates the cluster.
     pub(crate) async fn add(&mut self, server_id: u32) -> Result<(), Failure> {
-        initialize(if self.nodes.is_empty() { "init" } else { "join" }, &self.files, server_id).await?;
-        self.serve(server_id).await
+        let if_empty = if self.nodes.is_empty() { IfEmpty::Create } else { IfEmpty::Join };
+        self.start_node(server_id, if_empty).await
     }
 
     /// Starts a node whose data directory is initialized.
     pub(crate) async fn serve(&mut self, server_id: u32) -> Result<(), Failure> {
-        let node = LocalNode::start(&self.files, server_id, self.lifetime, self.listen).await?;
+        self.start_node(server_id, IfEmpty::Join).await
+    }
+
+    async fn start_node(&mut self, server_id: u32, if_empty: IfEmpty) -> Result<(), Failure> {
+        let node = LocalNode::start(&self.files, server_id, if_empty, self.lifetime, self.listen).await?;
         match self.nodes.binary_search_by_key(&server_id, |node| node.server_id) {
             Ok(index) => self.nodes[index] = node,
             Err(index) => self.nodes.insert(index, node),

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use polyarch_client::{NodeAddress, PROFILE_ENV};
-use polyarch_node::{ConfigSource, Gateway, NodeSettings};
+use polyarch_client::NodeAddress;
+use polyarch_node::{Gateway, NodeSettings};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ const STOP_MAX: Duration = Duration::from_secs(15);
 const TAIL_LINES: usize = 3;
 const TAIL_BYTES: usize = 4 << 10;
 
-/// The start of the only variables of settings that nodes inherit.
+/// The start of the only `POLYARCH_` variables that nodes inherit.
 const JWT_VARIABLES: &str = "POLYARCH_HTTP_JWT_";
 
 /// Whether node processes end with this process.
@@ -41,6 +41,15 @@ pub(crate) enum Lifetime {
     Supervised,
     /// They are killed when they are dropped, unless [`LocalNode::leave_running`] is called.
     Detachable,
+}
+
+/// What a node does if its data directory is empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfEmpty {
+    /// It creates the cluster without waiting for its peers, which start later.
+    Create,
+    /// It joins the running nodes.
+    Join,
 }
 
 /// One node process. It is killed when it is dropped.
@@ -58,10 +67,16 @@ impl LocalNode {
     pub(crate) async fn start(
         files: &ClusterFiles,
         server_id: u32,
+        if_empty: IfEmpty,
         lifetime: Lifetime,
         listen: Option<IpAddr>,
     ) -> Result<Self, Failure> {
-        let mut command = command("serve", &files.config(server_id), lifetime)?;
+        let mut command = command(&files.config(server_id), lifetime)?;
+        if if_empty == IfEmpty::Create {
+            // The files of an older release name no founder.
+            command.env("POLYARCH_BOOTSTRAP_FOUNDER", server_id.to_string());
+            command.env("POLYARCH_PEERS", "");
+        }
         if let Some(ip) = listen {
             command.envs(listen_variables(&NodeSettings::load(&files.config(server_id))?, ip));
         }
@@ -116,24 +131,6 @@ impl LocalNode {
     }
 }
 
-/// Runs `init` or `join` for a node.
-pub(crate) async fn initialize(verb: &str, files: &ClusterFiles, server_id: u32) -> Result<(), Failure> {
-    let (config, log) = (files.config(server_id), lock_log(files, server_id).await?);
-    let failed = |error| Failure::system("run a command", &error);
-    let mut command = command(verb, &config, Lifetime::Supervised)?;
-    let mut child = command.stdout(log).stderr(Stdio::piped()).spawn().map_err(failed)?;
-    let _supervision = child.stdin.take();
-    let output = child.wait_with_output().await.map_err(failed)?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(Failure::refused(format_args!(
-            "`polyarch {verb} --config {}` failed: {}",
-            config.display(),
-            String::from_utf8_lossy(&output.stderr)
-        ))),
-    }
-}
-
 /// Opens a node's log file and locks it. The node inherits the lock with the file, so this waits for an earlier process
 /// of the node that is still stopping.
 pub(crate) async fn lock_log(files: &ClusterFiles, server_id: u32) -> Result<File, Failure> {
@@ -146,13 +143,14 @@ pub(crate) async fn lock_log(files: &ClusterFiles, server_id: u32) -> Result<Fil
     }
 }
 
-fn command(verb: &str, config: &Path, lifetime: Lifetime) -> Result<Command, Failure> {
+fn command(config: &Path, lifetime: Lifetime) -> Result<Command, Failure> {
     let executable = std::env::current_exe().map_err(|error| Failure::system("find this executable", &error))?;
     let mut command = Command::new(executable);
-    command.args([verb, "--config"]).arg(config).env_remove(PROFILE_ENV).kill_on_drop(true);
-    // Other settings could give all nodes the same directory or port.
-    for (name, _) in std::env::vars_os().filter(|(name, _)| ConfigSource::is_setting(name)) {
-        if !name.to_string_lossy().starts_with(JWT_VARIABLES) {
+    command.args(["start", "--config"]).arg(config).kill_on_drop(true);
+    // Other settings could give all nodes the same directory or port, and `start` rejects an unknown variable.
+    for (name, _) in std::env::vars_os() {
+        let upper = name.to_string_lossy().to_uppercase();
+        if upper.starts_with("POLYARCH_") && !upper.starts_with(JWT_VARIABLES) {
             command.env_remove(name);
         }
     }

@@ -9,8 +9,7 @@ const ORIGIN: &str = "the help texts in `crates/polyarch-cli/src/`";
 
 const INTRODUCTION: &str = "\
 `polyarch help COMMAND` prints the same text, and `polyarch man DIRECTORY` writes it as man pages. All commands share the \
-[global options](#global-options) and the [exit statuses](#exit-status). Commands and options that are marked \
-as replaced keep working, but the help does not list them.";
+[global options](#global-options) and the [exit statuses](#exit-status).";
 
 pub(crate) fn page(root: Command) -> Result<String, String> {
     let mut root = root.disable_help_subcommand(true);
@@ -28,9 +27,9 @@ pub(crate) fn page(root: Command) -> Result<String, String> {
     Ok(page.into_text())
 }
 
-/// The other hidden options are for internal use.
+/// Hidden options are for internal use.
 fn is_documented(argument: &Arg) -> bool {
-    !argument.is_hide_set() || argument.get_help().is_some_and(|help| help.to_string().starts_with("Replaced by"))
+    !argument.is_hide_set()
 }
 
 fn full_name(command: &Command) -> &str {

@@ -48,7 +48,7 @@ pub struct BootstrapConfig {
     /// The file is read only when the cluster is created, and you can delete it afterwards. An invalid file therefore
     /// ends `start` only at that moment, and `config check` only warns about it.
     pub admin_password_file: Option<PathBuf>,
-    /// The backend of a new data directory, also for `init`, `join` and `restore`, unless `storage.state_backend` is
+    /// The backend of a new data directory, also for `restore`, unless `storage.state_backend` is
     /// set. An existing directory keeps its backend. The image and the Debian unit set it to `"fjall"`. Default
     /// `"sled"`.
     ///

@@ -73,6 +73,9 @@ pub(super) fn unknown(variable: &OsStr, value: &OsStr) -> Option<ConfigError> {
     if OF_CLIENTS.contains(&&*name) || key_of(variable).is_some() || is_service_link(&upper, &value.to_string_lossy()) {
         return None;
     }
+    if cfg!(feature = "seeded-bugs") && name == "POLYARCH_SEEDED_BUG" {
+        return None;
+    }
     let similarity = |known: &String| strsim::jaro_winkler(rest, &known[PREFIX.len()..]);
     let nearest = keys::names().map(|key| variable_of(&key)).max_by(|a, b| similarity(a).total_cmp(&similarity(b)));
     let problem = match nearest.filter(|nearest| similarity(nearest) > SIMILARITY_MIN) {

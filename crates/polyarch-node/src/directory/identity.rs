@@ -15,7 +15,7 @@ const FIRST_FORMAT: u32 = 1;
 /// The format of a directory whose cluster has finished its upgrade to this release.
 const NEWEST_FORMAT: u32 = Level::NEWEST.data_format();
 
-/// `identity.toml`: the node that owns a data directory. Written by `init`, `join` or `restore`.
+/// `identity.toml`: the node that owns a data directory. Written when the directory is initialized or restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeIdentity {

@@ -1,7 +1,7 @@
 //! Restores a backup into a data directory.
 //!
 //! `restoring.toml` is written first, with the future contents of `identity.toml`, and renaming it is the last step. A
-//! directory that a crash left half restored is therefore recognizable: the next `restore` starts over, and `serve`
+//! directory that a crash left half restored is therefore recognizable: the next `restore` starts over, and `start`
 //! rejects it. The root is begun before its placements and renamed after them, so a node never starts with a part of
 //! one restore.
 

@@ -63,8 +63,8 @@ pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
     Ok(listener)
 }
 
-/// Answers `/healthz` with 200 and `/readyz` with 503 at the metrics address, for a node that is waiting for
-/// [`join`](crate::join). Drop the future before the node starts, which frees the address.
+/// Answers `/healthz` with 200 and `/readyz` with 503 at the metrics address, for a node that is waiting for its
+/// cluster. Drop the future before the node starts, which frees the address.
 ///
 /// # Errors
 /// It completes only if the address cannot be bound.

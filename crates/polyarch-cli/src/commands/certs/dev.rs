@@ -78,10 +78,8 @@ impl Dev {
         let mut text = format!("# Wrote a cluster of {nodes} to {}\n", files.directory.display());
         for id in 1..=self.nodes {
             let (config, log) = (shell_word(&files.config(id)), shell_word(&files.log(id)));
-            let verb = if id == 1 { "init" } else { "join" };
-            // Writing to a String does not fail. `join` waits for a member that is still starting.
-            let _ = writeln!(text, "{program} {verb} --config {config}");
-            let _ = writeln!(text, "{program} serve --config {config} 2>>{log} &");
+            // Writing to a String does not fail.
+            let _ = writeln!(text, "{program} start --config {config} 2>>{log} &");
         }
         let _ = writeln!(text, "export POLYARCH_PROFILE={}", shell_word(&profile_path(&files.directory)));
         let _ = writeln!(text, "{program} keyspace create notes --kind mv");
@@ -97,7 +95,7 @@ mod tests {
 
     use clap::Parser;
     use polyarch_client::Profile;
-    use polyarch_node::NodeConfig;
+    use polyarch_node::{NodeConfig, NodeSettings};
     use polyarch_transport::Credentials;
 
     use super::*;
@@ -118,7 +116,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         dev(directory.path(), &["--cluster", "try", "--nodes", "3", "--base-port", "9001"]).run("polyarch").unwrap();
         for server_id in 1..=3_u16 {
-            let config = NodeConfig::load(&directory.path().join(format!("node-{server_id}.toml"))).unwrap();
+            let settings = NodeSettings::load(&directory.path().join(format!("node-{server_id}.toml"))).unwrap();
+            assert_eq!(settings.bootstrap.founder, Some(1));
+            let config = settings.config;
             let credentials = Credentials::load(&config.ca, &config.cert, &config.key).unwrap();
             assert_eq!(credentials.identity().to_string(), format!("polyarch://try/node/{server_id}"));
             assert_eq!(config.listen.port(), 9000 + server_id);
@@ -148,8 +148,8 @@ mod tests {
     #[test]
     fn the_commands_name_the_program_and_the_files() {
         let commands = dev(Path::new("my certs"), &["--nodes", "2"]).commands("target/debug/polyarch");
-        assert!(commands.contains("target/debug/polyarch init --config 'my certs/node-1.toml'\n"), "{commands}");
-        assert!(commands.contains("target/debug/polyarch join --config 'my certs/node-2.toml'\n"), "{commands}");
+        assert!(commands.contains("target/debug/polyarch start --config 'my certs/node-1.toml' 2>>"), "{commands}");
+        assert!(commands.contains("target/debug/polyarch start --config 'my certs/node-2.toml' 2>>"), "{commands}");
         assert!(commands.contains("export POLYARCH_PROFILE='my certs/client.toml'\n"), "{commands}");
     }
 }

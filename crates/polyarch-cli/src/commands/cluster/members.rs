@@ -13,7 +13,6 @@ use tokio::time::sleep;
 
 use super::timestamps::ResetTimestamps;
 use crate::advice::placement_option;
-use crate::commands::serve::Initialize;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::coverage::{Coverage, CoverageArguments, note_root_only};
 use crate::failure::Failure;
@@ -62,10 +61,6 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Replaced by `start`. Initialize a data directory as a new member; the same as `polyarch join`
-    #[command(hide = true)]
-    #[command(after_help = "Example:\n  polyarch node join --config certs/node-4.toml")]
-    Join(Initialize),
     /// Make a member reject writes, and wait until another member has all its write sets
     #[command(after_help = "\
 After exit status 0, the member can be stopped and removed without data loss. `polyarch node rejoin` undoes a drain. \
@@ -147,7 +142,6 @@ impl NodeCommand {
         match self {
             Self::List { summary, json } => list(connection, summary, json),
             Self::ResetTimestamps(reset) => reset.run(connection),
-            Self::Join(found) => found.join(),
             Self::Drain { member, no_wait } => member.change(connection, MemberChange::Drain, !no_wait),
             Self::Remove { member, force } => member.change(connection, MemberChange::Remove { force }, false),
             Self::Rejoin { member } => member.change(connection, MemberChange::Rejoin, false),

@@ -285,7 +285,7 @@ async fn supervise(cluster: &mut LocalCluster, files: &ClusterFiles, program: &s
     while let Some((server_id, status)) = running.next().await {
         match status {
             Ok(status) => note(&format!(
-                "node {server_id} has stopped ({status}); its log is {}. To restart it: {program} serve --config {}",
+                "node {server_id} has stopped ({status}); its log is {}. To restart it: {program} start --config {}",
                 files.log(server_id).display(),
                 shell_word(&files.config(server_id))
             )),

@@ -127,7 +127,7 @@ async fn start_nodes(
     }
     for server_id in uninitialized {
         let data = files.data(server_id);
-        // During the setup, files without an identity are from an interrupted `init` or `join` and hold no user data.
+        // During the setup, files without an identity are from an interrupted first start and hold no user data.
         if directory.manifest().stage == Stage::Configured && data.exists() {
             fs::remove_dir_all(&data).map_err(|error| Failure::file(&data, &error))?;
         }

@@ -122,7 +122,7 @@ fn check_identity(directory: &Path, report: &mut VerifyReport) -> Result<(), Fai
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             "the file is missing, and no other file identifies the owner of this data; restore it from a backup of \
-             this directory. Do not run `polyarch init` or `polyarch join` here"
+             this directory"
                 .to_owned()
         }
         Err(error) => return Err(Failure::file(&path, &error)),

@@ -22,8 +22,9 @@ pub(super) async fn convert(connection: &Connection, site: &SiteArguments, row: 
             "`{name}` has full trust and is away, so the hubs may be missing its writes of the root; nothing was changed"
         ))
         .hint(format_args!(
-            "repeat the command when it is back. If its machine has failed, first replace it with `polyarch site add {name} \
-             --replace`. If it was stolen, first run `polyarch site revoke {name}`, which gives up those writes"
+            "repeat the command when it is back. If its machine has failed, add --force: it invites a restricted machine \
+             and keeps the tokens, but tills then cannot write the root. If it was stolen, first run `polyarch site \
+             revoke {name}`, which gives up those writes"
         )));
     }
     let hub = linked_hub(connection, server_id).await?;

@@ -11,7 +11,7 @@ use polyarch_client::{
 };
 use polyarch_node::{Invitation, InvitationDraft};
 use polyarch_protocol::enrolment::{InvitationName, Restriction, SiteRecord};
-use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue_gateway, issue_holder, issue_restricted};
+use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue_gateway, issue_restricted};
 use polyarch_transport::{ClientName, Host, PlacementPattern, describe_all};
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -22,7 +22,7 @@ use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::terminal::{Output, counted, note, shell_word};
 
-/// The options of `site invite` and `site add`.
+/// The options of `site invite` that determine the invitation.
 #[derive(Debug, Args)]
 pub(super) struct InvitationArguments {
     #[command(flatten)]
@@ -50,14 +50,6 @@ pub(super) struct InvitationArguments {
     pub(super) json: bool,
 }
 
-/// What a new site gets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Restricted,
-    Trusted,
-    TrustedWithoutPlacement,
-}
-
 /// A written invitation.
 pub(super) struct Invited {
     pub(super) server_id: u32,
@@ -65,8 +57,7 @@ pub(super) struct Invited {
 }
 
 impl InvitationArguments {
-    /// A site that is restricted stays so.
-    pub(super) async fn write(&self, connection: &Connection, mut kind: Kind) -> Result<Invited, Failure> {
+    pub(super) async fn write(&self, connection: &Connection) -> Result<Invited, Failure> {
         let SiteArguments { name, dir } = &self.site;
         let client = &connection.client;
         check_authority(dir, client).await?;
@@ -88,19 +79,16 @@ impl InvitationArguments {
         {
             return Err(Failure::refused(format_args!("member {server_id} is `{}`; nothing was changed", other.name))
                 .hint(format_args!(
-                    "for a new server id, delete {} and add the site again",
+                    "for a new server id, delete {} and invite the site again",
                     self.site.id_file().display()
                 )));
-        }
-        if row.is_some_and(|row| row.is_restricted) {
-            kind = Kind::Restricted;
         }
         let peers = self.peers(client, &status, server_id).await?;
         if !matches!(status.topology, Topology::Star { .. }) {
             note("only the hubs of a star keep the sites' reports; see `polyarch topology set star --hubs`");
         }
         note_early_end(dir, None);
-        let invitation = self.invite(client, server_id, peers, kind).await?;
+        let invitation = self.invite(client, server_id, peers).await?;
         let id_file = self.site.id_file();
         fs::write(&id_file, format!("{server_id}\n")).map_err(|error| Failure::file(&id_file, &error))?;
         writeln!(temporary, "{invitation}").and_then(|()| temporary.as_file().sync_all()).map_err(unwritable)?;
@@ -151,33 +139,24 @@ impl InvitationArguments {
         Ok(sites.into_iter().flat_map(|site| site.addresses).collect())
     }
 
-    async fn invite(
-        &self,
-        client: &Client,
-        server_id: u32,
-        peers: Vec<String>,
-        kind: Kind,
-    ) -> Result<Invitation, Failure> {
+    async fn invite(&self, client: &Client, server_id: u32, peers: Vec<String>) -> Result<Invitation, Failure> {
         let SiteArguments { name, dir } = &self.site;
         let identity = self.site.identity(server_id)?;
         let gateway_name: ClientName = name.as_str().parse().map_err(Failure::usage)?;
-        let is_new = !self.replace && kind != Kind::TrustedWithoutPlacement;
-        let created: Vec<&PlacementName> = is_new.then_some(name).into_iter().chain(&self.also).collect();
+        let created: Vec<&PlacementName> = (!self.replace).then_some(name).into_iter().chain(&self.also).collect();
         let mut patterns: Vec<PlacementPattern> =
             created.iter().map(|one| one.as_str().parse().expect("a name is a pattern")).collect();
         let former = CertificateFiles::of(dir, &identity).certificate;
         if self.replace {
             patterns.extend(describe_all(&former)?.swap_remove(0).placements);
         }
-        if !patterns.iter().any(|pattern| pattern.matches(name))
-            && (kind == Kind::Restricted || client.known_site_table().await?.iter().any(|row| row.is_restricted))
-        {
+        if !patterns.iter().any(|pattern| pattern.matches(name)) {
             return Err(Failure::refused(format_args!(
                 "`{name}` has no placement, so restricted sites could decrypt its invitation; nothing was changed"
             ))
             .hint(format_args!("pass --also {name}")));
         }
-        if patterns.iter().any(|pattern| pattern.matches(name)) && !created.contains(&name) {
+        if !created.contains(&name) {
             check_is_held(client, name, server_id).await?;
         }
         // The placements come first, because the hubs' certificates may not permit them.
@@ -186,9 +165,7 @@ impl InvitationArguments {
                 note(&format!("the placement `{placement}` exists, and the site gets its data"));
             }
         }
-        if kind == Kind::Restricted {
-            client.restrict(restriction(server_id, &patterns)).await?;
-        }
+        client.restrict(restriction(server_id, &patterns)).await?;
         let mut hosts = self.hosts.clone();
         if self.replace {
             let revocation = revoke::of_file(&former, client.cluster())?;
@@ -200,11 +177,7 @@ impl InvitationArguments {
             }
         }
         let options = CertificateOptions { overwrite: true, ..CertificateOptions::default() };
-        let node = if kind == Kind::Restricted {
-            issue_restricted(dir, &identity, &patterns, &options)?
-        } else {
-            issue_holder(dir, &identity, &patterns, &options)?
-        };
+        let node = issue_restricted(dir, &identity, &patterns, &options)?;
         let gateway =
             (!hosts.is_empty()).then(|| issue_gateway(dir, Some(&gateway_name), &hosts, &options)).transpose()?;
         let mut draft = InvitationDraft::new(
@@ -218,7 +191,7 @@ impl InvitationArguments {
         }
         draft.site = Some(name.to_string());
         draft.peers = peers;
-        draft.placement = patterns.iter().any(|pattern| pattern.matches(name)).then(|| name.to_string());
+        draft.placement = Some(name.to_string());
         let secret = client.invitation_secret(draft.name.to_string(), draft.placement.clone(), None).await?;
         let key = describe_all(&node.certificate)?.swap_remove(0).key;
         let expiry = options.now + Duration::from_hours(24) * self.days;
@@ -227,7 +200,6 @@ impl InvitationArguments {
         Ok(draft.seal(&secret, options.now, self.days)?)
     }
 
-    /// `till_file` is that of `site invite`.
     pub(super) fn print(&self, Invited { server_id, file }: &Invited, till_file: Option<&Path>) -> Result<(), Failure> {
         let name = self.site.name.as_str();
         let mut output = Output::stdout();

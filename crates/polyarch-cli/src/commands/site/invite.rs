@@ -1,10 +1,10 @@
-//! `polyarch site invite` and `site add`: set up a site, replace its machine, or restrict it.
+//! `polyarch site invite`: set up a site, replace its machine, or restrict it.
 
 use clap::Args;
 use polyarch_client::{SiteRow, SiteState};
 use serde_json::json;
 
-use super::invitation::{InvitationArguments, Kind};
+use super::invitation::InvitationArguments;
 use super::tills::TillArguments;
 use super::{SiteArguments, convert};
 use crate::commands::certs::check_authority;
@@ -24,7 +24,9 @@ With --till or --read, the command also writes NAME.till. That file has `url`, `
 
 --replace also replaces an invitation that has expired. Repeat any --peer with it. If the old machine recovers first, \
 it can use the new invitation instead, and keeps the writes of its placements. For a running site that has full trust, --replace writes no \
-invitation: it fetches the site's writes of the root, and restricts the site without a restart.
+invitation: it fetches the site's writes of the root, and restricts the site without a restart. If the machine of \
+such a site has failed, add --force. The new machine is restricted and keeps the tokens, but tills then cannot \
+write the root.
 
 With --json: {\"name\", \"server_id\", \"invitation\", \"till\"}
 
@@ -36,23 +38,9 @@ pub(crate) struct Invite {
     invitation: InvitationArguments,
     #[command(flatten)]
     tills: TillArguments,
-}
-
-/// Like `site invite`, for a site that has full trust, and can change anything in the cluster
-#[derive(Debug, Args)]
-#[command(after_help = "\
-With --replace, a restricted site stays restricted.
-
-With --json: {\"name\", \"server_id\", \"invitation\", \"till\"}
-
-Example:
-  polyarch site add shop-07 --host 192.168.1.10")]
-pub(crate) struct Add {
-    #[command(flatten)]
-    invitation: InvitationArguments,
-    /// Give the site no placement of its own
-    #[arg(long)]
-    no_placement: bool,
+    /// Replace a machine that has full trust and is away, although the hubs may be missing its writes of the root
+    #[arg(long, requires = "replace")]
+    force: bool,
 }
 
 impl Invite {
@@ -60,19 +48,16 @@ impl Invite {
         let InvitationArguments { site, replace, hosts, .. } = &self.invitation;
         let client = &connection.client;
         check_authority(&site.dir, client).await?;
-        if !client.coordination().await?.is_some_and(|view| view.is_upgraded) {
-            return Err(Failure::refused("an older member would trust a restricted site; nothing was changed")
-                .hint("upgrade all members, and run `polyarch upgrade finish`"));
-        }
         let schema = self.tills.check(client, site).await?;
         let row = if *replace { SiteArguments::row(client, site.known_id()?).await? } else { None };
-        let invited = match row.filter(has_trusted_machine) {
+        let is_given_up = |row: &SiteRow| self.force && !row.site.is_reachable;
+        let invited = match row.filter(|row| has_trusted_machine(row) && !is_given_up(row)) {
             Some(row) if !hosts.is_empty() && row.site.is_reachable => {
                 return Err(Failure::usage("a conversion changes no address; nothing was changed")
                     .hint("use `polyarch site update`"));
             }
             Some(row) => convert::convert(connection, site, &row).await.map(|()| None)?,
-            None => Some(self.invitation.write(connection, Kind::Restricted).await?),
+            None => Some(self.invitation.write(connection).await?),
         };
         let till_file = self.tills.set_up(client, site, schema.as_ref()).await.map_err(|failure| {
             failure.after("the site exists").or_hint("fix the cause, and repeat the command with --replace")
@@ -101,12 +86,5 @@ fn has_trusted_machine(row: &SiteRow) -> bool {
         Some(SiteState::Member(status)) => !status.has_left(),
         Some(SiteState::Invited | SiteState::Expired) => true,
         _ => false,
-    }
-}
-
-impl Add {
-    pub(super) async fn run(&self, connection: &Connection) -> Result<(), Failure> {
-        let kind = if self.no_placement { Kind::TrustedWithoutPlacement } else { Kind::Trusted };
-        self.invitation.print(&self.invitation.write(connection, kind).await?, None)
     }
 }

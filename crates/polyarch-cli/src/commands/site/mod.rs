@@ -31,8 +31,6 @@ use crate::failure::Failure;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Site {
     Invite(invite::Invite),
-    #[command(hide = true)]
-    Add(invite::Add),
     List(list::List),
     Update(update::Update),
     Revoke(revoke::Revoke),
@@ -105,7 +103,6 @@ impl Site {
             let root = connection.in_placement(None);
             match self {
                 Self::Invite(invite) => invite.run(&root).await,
-                Self::Add(add) => add.run(&root).await,
                 Self::Revoke(revoke) => revoke.run(&root).await,
                 Self::Update(update) => update.run(&root).await,
                 Self::Abandon(abandon) => abandon.run(&root).await,
