@@ -199,7 +199,9 @@ pub use polyarch_model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPo
 pub use polyarch_model::ranges::{RangesView, RoutingCounts};
 pub use polyarch_model::rules::{RuleCheck, RuleTrial, StoredRuleView};
 pub use polyarch_model::sequence::Sequence;
-pub use polyarch_model::sites::{Gaps, SiteReport, SiteRow, SiteState, SiteView};
+pub use polyarch_model::sites::{
+    Gaps, SiteReport, SiteRow, SiteState, SiteView, UpgradeRow, UpgradeState, UpgradeView,
+};
 pub use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
 pub use polyarch_model::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
 pub use polyarch_model::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};

@@ -82,7 +82,7 @@ async fn a_thief_with_a_sites_key_changes_nothing_at_the_hubs() {
     let identity = RawIdentity::forge(cluster.directory(), &names, &BOTH_USES, 0);
     let cluster_id = Some(ClusterId(u128::from_str_radix(&hub.status().await.unwrap().cluster_id, 16).unwrap()));
     let hello = PeerMessage::Hello(Hello { cluster_id, server_id: THIEF, boot_id: 1 });
-    let dial = async || RawCaller::dial(cluster.address(1).parse().unwrap(), &identity, "polyarch-peer/9").await;
+    let dial = async || RawCaller::dial(cluster.address(1).parse().unwrap(), &identity, "polyarch-peer/10").await;
 
     let mut thief = dial().await.unwrap();
     let control = [vec![hello], messages(ahead), calls(ahead)].concat();

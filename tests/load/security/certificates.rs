@@ -151,7 +151,7 @@ fn rejected_callers(testbed: &Testbed) -> Vec<RejectedCaller> {
         row(
             "a version that nobody speaks",
             forge(&[node()]),
-            "polyarch-peer/10",
+            "polyarch-peer/11",
             ExpectedError::Alert(120),
             "doesn't support any known protocol",
         ),

@@ -86,7 +86,8 @@ pub(crate) struct UpgradeObject {
 #[derive(Debug, Serialize)]
 pub(crate) struct UpgradeMemberObject {
     pub(crate) server_id: u32,
-    /// Null if the member did not respond.
+    pub(crate) name: String,
+    /// Null if the member has never reported.
     pub(crate) version: Option<String>,
     pub(crate) state: &'static str,
 }

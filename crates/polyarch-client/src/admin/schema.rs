@@ -103,14 +103,20 @@ impl Client {
         }
     }
 
-    /// Enables the features that every member must support. Afterwards no member can run an older release.
-    /// [`Written::dot`] is `None` if the upgrade was already finished.
+    /// Finishes an upgrade, even if a member postpones it. Afterwards no member can run an older release. In a star, use
+    /// it on a client of a hub. [`Written::dot`] is `None` if the upgrade was already finished.
     ///
     /// # Errors
-    /// [`Refusal::MembersMissing`](crate::Refusal::MembersMissing) if a member is unreachable or not upgraded, and the
-    /// errors of [`Client::get`].
+    /// [`Refusal::MembersMissing`](crate::Refusal::MembersMissing) if a member or a restricted site has not reported the
+    /// node's release, and the errors of [`Client::get`].
     pub async fn finish_upgrade(&self) -> Result<Written, Error> {
-        self.administer(Command::FinishUpgrade, written).await
+        self.finish_upgrade_without(&[]).await
+    }
+
+    /// Like [`Client::finish_upgrade`], without waiting for these restricted sites.
+    #[doc(hidden)]
+    pub async fn finish_upgrade_without(&self, sites: &[u32]) -> Result<Written, Error> {
+        self.administer(Command::FinishUpgrade { without: sites.to_vec() }, written).await
     }
 
     /// Waits until the node's process is confirmed, without waiting for the members in `without`. Use it on a client of

@@ -3,7 +3,7 @@
 use polyarch_model::admin::Command;
 use polyarch_model::client::{ClientRequest, RequestV3, ResponseV3, Written};
 use polyarch_model::enrolment::{Renewal, Restriction, SiteRecord};
-use polyarch_model::sites::{Gaps, SiteRequest, SiteResponse, SiteRow, SiteView};
+use polyarch_model::sites::{Gaps, SiteRequest, SiteResponse, SiteRow, SiteView, UpgradeView};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -71,6 +71,13 @@ impl Client {
     pub async fn gateway_hosts(&self) -> Result<Vec<String>, Error> {
         let hosts = |response| if let SiteResponse::Hosts(hosts) = of_sites(response)? { Some(hosts) } else { None };
         self.read(RequestV3::Sites(SiteRequest::Hosts), hosts).await
+    }
+
+    /// How far the upgrade to the node's release is. In a star, only a hub responds.
+    #[doc(hidden)]
+    pub async fn upgrade(&self) -> Result<UpgradeView, Error> {
+        let view = |response| if let SiteResponse::Upgrade(view) = of_sites(response)? { Some(view) } else { None };
+        self.read(RequestV3::Sites(SiteRequest::Upgrade), view).await
     }
 
     /// The certificate that the cluster delivers for a key, as PEM.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::certificates::Revocation;
 use crate::api::controls::{Guard, HistorySetting, Login};
+use crate::api::previous;
 use crate::api::redis::DatabaseId;
 use crate::api::voter::CertificationView;
 use crate::cluster::catalog::{FieldRule, KeyspaceKind, MemberStatus, RuleDefinition};
@@ -19,8 +20,12 @@ use crate::model::sequence::Sequence;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
-    /// Enables the features that every member must support. Members of older releases can no longer connect.
-    FinishUpgrade,
+    /// Finishes the upgrade, even if a member postpones it. Nodes of older releases can no longer link.
+    FinishUpgrade {
+        /// The restricted sites that need not have reported this release.
+        #[serde(with = "previous::absent")]
+        without: Vec<u32>,
+    },
     /// Waits until this process is confirmed: it has every write that any member had when the process started.
     Confirm {
         /// Members that this process stops waiting for.
@@ -342,7 +347,7 @@ impl Command {
     /// Whether a client may repeat the command after losing the response.
     pub fn is_idempotent(&self) -> bool {
         match self {
-            Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
+            Self::FinishUpgrade { .. } | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
             Self::Revoke(_) | Self::GetSizeLimit { .. } | Self::Ensure { .. } => true,
             Self::CertifyDatabase(_) | Self::CancelConversion(_) | Self::ContinueConversion(_) => true,
             Self::CreatePlacement(_) | Self::ErasePlacement { .. } | Self::ListPlacements | Self::Advertise { .. } => {

@@ -134,6 +134,8 @@ impl RequestClass {
         let class = |execution| Self::new(Verb::Administer, execution);
         match command {
             Command::CreatePlacement(_) | Command::ErasePlacement { .. } => class(Execution::Deferred),
+            // The reports of the members are checked first.
+            Command::FinishUpgrade { .. } => class(Execution::Deferred),
             // The rule is checked first.
             Command::DefineRule { .. } | Command::AssignRule { .. } => class(Execution::Deferred).write(),
             // It can be repeated like a read.
@@ -160,8 +162,7 @@ impl RequestClass {
             | Command::AbandonMachines(_) => class(Execution::Direct),
             // It is for a node that was removed.
             Command::Reclaim { .. } => class(Execution::Direct).without_data(),
-            Command::FinishUpgrade
-            | Command::Confirm { .. }
+            Command::Confirm { .. }
             | Command::Drop { .. }
             | Command::Truncate { .. }
             | Command::Rename { .. }

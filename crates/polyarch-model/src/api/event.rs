@@ -654,6 +654,13 @@ pub enum Event {
         /// The addresses of the machines.
         addresses: Vec<String>,
     },
+    /// Alarm: this node has run its release for a day, and the cluster's upgrade is not finished.
+    UpgradeUnfinished {
+        /// The members and restricted sites that have not reported this release.
+        missing: Vec<u32>,
+        /// The members that have `cluster.finish_upgrades = false`.
+        postponing: Vec<u32>,
+    },
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -750,6 +757,7 @@ impl Event {
             Self::Reloaded { .. } => "reloaded",
             Self::ReloadFailed { .. } => "reload-failed",
             Self::UpgradeFinished => "upgrade-finished",
+            Self::UpgradeUnfinished { .. } => "upgrade-unfinished",
             Self::Confirmed => "confirmed",
             Self::Unconfirmed { .. } => "unconfirmed",
             Self::MemberExcused { .. } => "member-excused",

@@ -14,6 +14,16 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UpgradeFinished => f.write_str("the upgrade is finished: all features are enabled"),
+            Self::UpgradeUnfinished { missing, postponing } => {
+                f.write_str("the upgrade is not finished after a day")?;
+                if !missing.is_empty() {
+                    write!(f, "; this release is not reported by {}", listed(missing))?;
+                }
+                if !postponing.is_empty() {
+                    write!(f, "; `cluster.finish_upgrades` is false at {}", listed(postponing))?;
+                }
+                f.write_str(". See `polyarch upgrade status`")
+            }
             Self::LeaderElected { server_id, term } => write!(f, "member {server_id} is the leader of term {term}"),
             Self::VotersChanged { voters } => write!(f, "the voters are now {}", listed(voters)),
             Self::NoQuorum { awaited } if awaited.is_empty() => f.write_str(

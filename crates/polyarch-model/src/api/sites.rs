@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::admin::Command;
+use crate::api::previous;
 use crate::api::v3::RequestV3;
 use crate::api::{ClientRequest, Request};
 use crate::codec;
@@ -52,6 +53,8 @@ pub enum SiteRequest {
     Copies,
     /// The certificate that the cluster delivers for the key with this SHA-256.
     Renewal([u8; 32]),
+    /// How far the upgrade is. The node first asks for fresh reports.
+    Upgrade,
 }
 
 /// The response to a [`SiteRequest`].
@@ -78,6 +81,59 @@ pub enum SiteResponse {
     Copies(#[serde(deserialize_with = "codec::changes")] Vec<String>),
     /// The certificate as PEM, if there is one.
     Renewal(Option<String>),
+    /// How far the upgrade is.
+    Upgrade(UpgradeView),
+}
+
+/// The progress of the upgrade to a node's release.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpgradeView {
+    /// Whether the cluster has the level of that release.
+    pub is_finished: bool,
+    /// The members and restricted sites that have a machine, in order of server ids.
+    #[serde(deserialize_with = "codec::large_items")]
+    pub members: Vec<UpgradeRow>,
+}
+
+/// A member or a restricted site in an upgrade.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpgradeRow {
+    /// Its server id.
+    pub server_id: u32,
+    /// Its name.
+    pub name: String,
+    /// The release in its last report.
+    pub version: Option<String>,
+    /// Its state.
+    pub state: UpgradeState,
+}
+
+/// How far one machine is in an upgrade. Variants are appended only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UpgradeState {
+    /// It has never reported, or it has not responded after the upgrade was finished.
+    Unreachable,
+    /// It last reported an older release.
+    Old,
+    /// It last reported this release, and `cluster.finish_upgrades = false`.
+    Postponing,
+    /// It last reported this release.
+    Ready,
+    /// It runs this release, and the upgrade is finished.
+    Finished,
+}
+
+impl UpgradeState {
+    /// The state's name in listings.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Unreachable => "unreachable",
+            Self::Old => "old",
+            Self::Postponing => "postponing",
+            Self::Ready => "ready",
+            Self::Finished => "finished",
+        }
+    }
 }
 
 /// A line of the table of sites.
@@ -157,6 +213,12 @@ pub struct SiteReport {
     /// The names of its active alarms.
     #[serde(deserialize_with = "codec::changes")]
     pub alarms: Vec<String>,
+    /// The newest upgrade level that it supports. 0 in a report of 0.9.0.
+    #[serde(default, with = "previous::absent")]
+    pub level_max: u32,
+    /// Whether it has `cluster.finish_upgrades = false`.
+    #[serde(default, with = "previous::absent")]
+    pub postpones_upgrades: bool,
 }
 
 impl SiteRequest {

@@ -10,8 +10,8 @@ pub struct Level(u32);
 impl Level {
     /// The level of the previous release, 0.9. A node raises a lower level to this one before it writes anything else.
     pub const FLOOR: Self = Self(9);
-    /// The level that `polyarch upgrade finish` sets.
-    pub const NEWEST: Self = Self::FLOOR;
+    /// The level of this release, 0.10. A new cluster has it, and a finished upgrade sets it.
+    pub const NEWEST: Self = Self(10);
 
     /// The level with this number in the system record `Level`.
     pub const fn from_number(number: u32) -> Self {
@@ -34,7 +34,8 @@ impl Level {
             6 => 5,
             7 => 6,
             8 => 7,
-            9.. => 8,
+            9 => 8,
+            10.. => 9,
         }
     }
 }

@@ -42,7 +42,7 @@ impl Schema {
         self.level
     }
 
-    /// Whether `upgrade finish` has nothing left to enable.
+    /// Whether the cluster has the level of this release.
     pub fn is_upgrade_finished(&self) -> bool {
         self.level >= Level::NEWEST
     }

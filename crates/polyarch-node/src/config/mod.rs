@@ -149,6 +149,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "auto_rebuild",
             "stall_timeout_ms",
             "ready_wait_ms",
+            "finish_upgrades",
         ],
     ),
     ("watch", &["log_mib_min"]),

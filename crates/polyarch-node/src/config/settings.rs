@@ -142,6 +142,11 @@ pub struct ClusterConfig {
     /// How long a starting voter stays unready while it cannot link to the other voters, in milliseconds. Keep it above
     /// the time for which host names are cached, commonly 30 s. Default 40,000.
     pub ready_wait_ms: u32,
+    /// Whether the cluster may finish an upgrade by itself: see `docs/operations/upgrade.md#keep-the-way-back`.
+    /// Default `true`.
+    ///
+    /// `false` at one member postpones it for the whole cluster. A restricted site cannot postpone it.
+    pub finish_upgrades: bool,
 }
 
 impl Default for ClusterConfig {
@@ -153,6 +158,7 @@ impl Default for ClusterConfig {
             auto_rebuild: true,
             stall_timeout_ms: NonZeroU32::new(30_000).expect("it is not zero"),
             ready_wait_ms: 40_000,
+            finish_upgrades: true,
         }
     }
 }

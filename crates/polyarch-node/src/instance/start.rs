@@ -44,6 +44,7 @@ use crate::service::redis::Redis;
 use crate::service::scope::Scope;
 use crate::service::sites::Sites;
 use crate::service::streams::Streams;
+use crate::service::upgrade::Upgrade;
 use crate::telemetry::events::EventLog;
 use crate::telemetry::latency::Latencies;
 use crate::view::View;
@@ -146,6 +147,7 @@ impl Instance {
                 audit: Arc::new(AuditTrail::new(&config.data_dir)),
             },
             sites: Sites::new(router.clone()),
+            upgrade: Upgrade::new(&config.data_dir, settings.cluster.finish_upgrades),
             redis: Redis { scripts, script_runs: script_runs.clone(), broker: broker.clone(), router },
             meters: Meters::new(latencies, process.gateways.clone()),
             live: LiveViews::new(reads.clone(), indexes.clone(), server_id),

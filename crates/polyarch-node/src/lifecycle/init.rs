@@ -123,8 +123,7 @@ fn write_first_records(
 ) -> Result<(), StartError> {
     let failed = |refusal: Refusal| StartError::Storage(StorageError::Failed(refusal.to_string()));
     let tag = |request| RequestTag { connection: 0, request };
-    replica.handle(Input::Found(ClusterKey { id: 1, secret: random_secret() }), now());
-    replica.handle(Input::RaiseLevel(level), now());
+    replica.handle(Input::Found(ClusterKey { id: 1, secret: random_secret() }, level), now());
     if let Some((name, password)) = admin {
         let add = UserUpdate::Change(UserChange::Add { role: Some(Role::Admin), grants: Vec::new() });
         replica.handle(Input::UpdateUser(tag(1), name.clone(), add.into()), now());

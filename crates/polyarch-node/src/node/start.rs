@@ -86,6 +86,7 @@ impl Node {
         let root = Instance::start(&process, None, settings, data, seeds, (driver, inbox))?;
         let service = root.service.clone();
         registry.set_root(service.scope.clone());
+        service.finish_upgrade_if_alone();
         let holding = registry.clone();
         endpoint.admit_placements(move |placement| holding.holding(placement));
         let instances = registry.clone();
@@ -100,6 +101,7 @@ impl Node {
             tokio::spawn(certificates.clone().watch_revocations(service.view.clone())),
             tokio::spawn(certificates.clone().watch_files(service.view.clone())),
             tokio::spawn(service.clone().watch_sites()),
+            tokio::spawn(service.clone().watch_upgrade()),
             tokio::spawn(first_voters.clone().set(service.clone())),
         ];
         tasks.extend(jwt.map(|verifier| tokio::spawn(verifier.watch_file(certificates))));

@@ -272,8 +272,7 @@ impl Supervisor {
         }
     }
 
-    /// The barrier that raised the root's level covers every holder but the restricted sites, which need level 9 to exist.
-    /// A later level has to wait here for their upgrade.
+    /// The root's level covers every holder, because it rises only after the reports of the restricted sites too.
     fn follow_level(&self, instance: &Instance) {
         let level = self.catalog().schema().level();
         let is_behind = instance.service.scope.catalog.borrow().schema().level() < level;

@@ -75,10 +75,10 @@ impl Service {
         permissions.check_commands(commands, class)
     }
 
-    /// A placement must not finish the upgrade before the root, because its barrier reaches only its holders.
+    /// A placement must not finish the upgrade before the root, because only the root has the reports of all machines.
     fn needs_root(&self, command: &Command) -> bool {
         let is_root_finished = || self.scope.root_catalog.borrow().schema().is_upgrade_finished();
-        command.needs_root() || (matches!(command, Command::FinishUpgrade) && !is_root_finished())
+        command.needs_root() || (matches!(command, Command::FinishUpgrade { .. }) && !is_root_finished())
     }
 
     /// While the node serves no data, its users are incomplete or outdated too, so only the roles from its configuration

@@ -22,6 +22,7 @@ mod repetition;
 pub(crate) mod scope;
 pub(crate) mod sites;
 pub(crate) mod streams;
+pub(crate) mod upgrade;
 
 use std::sync::Arc;
 
@@ -59,5 +60,6 @@ pub(crate) struct Service {
     pub(crate) log_searches: LogSearches,
     pub(crate) redis: redis::Redis,
     pub(crate) sites: sites::Sites,
+    pub(crate) upgrade: upgrade::Upgrade,
     pub(crate) meters: load::Meters,
 }

@@ -22,6 +22,10 @@ use crate::security::audit::{Category, Source};
 const FLUSH_BYTES: usize = 256 << 10;
 /// How long the last answers may take to be delivered when the node stops, in addition to a few round trips.
 const LAST_ANSWERS_MAX: Duration = Duration::from_secs(1);
+/// The oldest client protocol whose `undo` understands the records of the newest level.
+const UNDO_VERSION_MIN: u8 = 8;
+const OUTDATED_UNDO: &str =
+    "the cluster's upgrade is finished, so `undo` needs polyarch 0.10 or later; nothing was changed";
 
 impl Service {
     /// Serves a client until its connection ends.
@@ -86,6 +90,9 @@ impl Service {
             self.access.audit.record(Category::Rejections, entry);
             return give_up(&mut writer, refusal.to_string()).await;
         }
+        if matches!(purpose, Purpose::Undo(_)) && self.would_misread(writer.connection()) {
+            return give_up(&mut writer, OUTDATED_UNDO.to_owned()).await;
+        }
         // Before the transfer, because one that is interrupted has disclosed data too.
         "ok".clone_into(&mut entry.outcome);
         self.access.audit.record(Category::Changes, entry);
@@ -94,6 +101,11 @@ impl Service {
         } else {
             self.donor.clone().serve(frame, writer, to, None, purpose).await;
         }
+    }
+
+    /// Whether a client that decodes records itself is older than the cluster's level.
+    fn would_misread(&self, connection: &Connection) -> bool {
+        connection.version() < UNDO_VERSION_MIN && self.scope.catalog.borrow().schema().is_upgrade_finished()
     }
 }
 

@@ -50,9 +50,9 @@ pub struct Now {
 /// An input to a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// Initializes the cluster on an empty node. The cluster key is the first record.
-    Found(ClusterKey),
-    /// Raises the upgrade level without a barrier, because every member is known to support it. A node that cannot write
+    /// Initializes the cluster on an empty node, at an upgrade level. The cluster key is the first record.
+    Found(ClusterKey, Level),
+    /// Raises the upgrade level, because every member is known to support it. A node that cannot write
     /// ignores it.
     RaiseLevel(Level),
     /// Writes the mark of a restore. A node that cannot write ignores it.

@@ -54,7 +54,6 @@ use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
 use crate::replication::digest_diff::PeerDigest;
-use crate::replication::peer::PeerVersion;
 use crate::storage::{Storage, StorageError};
 use commit::Durable;
 pub use config::{CoordinationConfig, Durability, ReplicaConfig, Timings};
@@ -184,7 +183,7 @@ impl<S: Storage> Replica<S> {
         }
         match input {
             Input::LinkUp { link, .. } if self.has_failed() => self.close_after_failure(link),
-            Input::Found(key) => self.found(key, now),
+            Input::Found(key, level) => self.found(key, level, now),
             Input::MarkRestore => self.mark_restore(now),
             Input::RaiseLevel(level) => _ = self.raise_level(level, now),
             Input::Write(tag, request) => self.answer_edit(tag, request.into(), None, now),
@@ -254,11 +253,8 @@ impl<S: Storage> Replica<S> {
                 let result = self.change_member(server_id, change, now);
                 self.answer(tag, result.map(Response::Written));
             }
-            Input::LinkUp { link, server_id, version: PeerVersion::Outdated, .. } => {
-                self.reject_outdated(link, server_id, now);
-            }
-            Input::LinkUp { link, server_id, dialed, version: PeerVersion::V9, address } => {
-                self.link_up(link, PeerSession::new(server_id, dialed, address), now);
+            Input::LinkUp { link, server_id, dialed, version, address } => {
+                self.link_up(link, PeerSession::new(server_id, dialed, version, address), now);
             }
             Input::LinkDown(link) if self.followers.has_link(link) => self.end_follower(link),
             Input::Message(link, message) if self.followers.has_link(link) => self.follower_message(link, message, now),

@@ -40,6 +40,11 @@ impl Ticks {
         self.handled_ms = now.mono_ms;
     }
 
+    /// The time of the input that is being handled.
+    pub(super) fn handled_ms(&self) -> u64 {
+        self.handled_ms
+    }
+
     pub(super) fn note_tick(&mut self, now: Now) {
         self.has_ticked_since_activity = self.ticked_ms > self.active_ms;
         self.ticked_ms = now.mono_ms;

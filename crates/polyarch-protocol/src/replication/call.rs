@@ -231,17 +231,17 @@ pub enum Report {
     Node,
     /// A [`MemberReport`] of one keyspace, which the recipient scans.
     Keyspace(KeyspaceId),
-    /// As [`Report::Node`], in the barrier that finishes the upgrade to 0.4.
+    /// Unused, like the next four. They keep the number of [`Report::NodeOfLevel9`].
     NodeOfLevel4,
-    /// The same for release 0.5.
+    /// Unused.
     NodeOfLevel5,
-    /// The same for release 0.6.
+    /// Unused.
     NodeOfLevel6,
-    /// The same for release 0.7.
+    /// Unused.
     NodeOfLevel7,
-    /// The same for release 0.8.
+    /// Unused.
     NodeOfLevel8,
-    /// The same for release 0.9.
+    /// As [`Report::Node`]. A node of 0.9.0 sends it to finish the upgrade to its release.
     NodeOfLevel9,
 }
 

@@ -25,6 +25,10 @@ use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 pub const OUTDATED_PEER: &str =
     "polyarch 0.10 links only to members that run 0.9 or later: upgrade the member that runs an older release";
 
+/// Why a link of the previous release is closed after the upgrade.
+pub const UPGRADE_FINISHED: &str =
+    "the cluster's upgrade is finished, so every member and every site must run polyarch 0.10 or later";
+
 /// The protocol version of a link: the newest that both ends support, negotiated when it connects (ALPN
 /// `polyarch-peer/N`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,17 +37,20 @@ pub enum PeerVersion {
     Outdated,
     /// The protocol of 0.9.0.
     V9,
+    /// The protocol of 0.10.0.
+    V10,
 }
 
 impl PeerVersion {
     /// The newest.
-    pub const NEWEST: Self = Self::V9;
+    pub const NEWEST: Self = Self::V10;
 
     /// The version with this number in the ALPN; `None` for an unknown number.
     pub fn of(number: u8) -> Option<Self> {
         match number {
             1..9 => Some(Self::Outdated),
             9 => Some(Self::V9),
+            10 => Some(Self::V10),
             _ => None,
         }
     }

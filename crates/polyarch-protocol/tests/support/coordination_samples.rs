@@ -173,7 +173,7 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("commit", commit(WriteConcern::Members(2))),
         ("commit-majority", commit(WriteConcern::Majority)),
         ("commit-all", commit(WriteConcern::All)),
-        ("finish-upgrade", administer(Command::FinishUpgrade)),
+        ("finish-upgrade", administer(Command::FinishUpgrade { without: Vec::new() })),
         ("confirm", administer(Command::Confirm { without: vec![2, 3] })),
         ("drop", administer(Command::Drop { keyspace: name() })),
         ("truncate", administer(Command::Truncate { keyspace: name() })),

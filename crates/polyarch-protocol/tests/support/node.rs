@@ -11,8 +11,8 @@ use polyarch_protocol::peer::{
 };
 use polyarch_protocol::{
     BucketKeys, BucketReader, BucketsWanted, Change, Dependencies, Durability, Effect, Event, Feed, FeedStep, Frontier,
-    Input, KeyspaceId, Limits, LinkId, Now, Output, RecordKey, Replica, ReplicaConfig, RequestTag, Storage, Timings,
-    Topology, WriteSet, context_scope, elements_prefix,
+    Input, KeyspaceId, Level, Limits, LinkId, Now, Output, RecordKey, Replica, ReplicaConfig, RequestTag, Storage,
+    Timings, Topology, WriteSet, context_scope, elements_prefix,
 };
 
 use super::storage::MemoryStorage;
@@ -112,7 +112,7 @@ impl Node {
     }
 
     pub(crate) fn found(&mut self) {
-        self.handle(Input::Found(key()));
+        self.handle(Input::Found(key(), Level::NEWEST));
         self.create_keyspace("m", KeyspaceKind::Mv).expect("it is new");
         self.create_keyspace("l", KeyspaceKind::Lww).expect("it is new");
         self.settle();

@@ -45,8 +45,8 @@ const HASH_BYTES: usize = 1 << 20;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BackupManifest {
-    /// The data format, which follows from the system record `Level` in the backup. All formats have the same layout,
-    /// and a restore copies the number to `identity.toml`.
+    /// The data format, as far as the creator knew it. All formats have the same layout. 0.9.0 labels every later
+    /// level as format 8, so a restore also uses [`BackupSurvey::format`].
     pub format: u32,
     /// The cluster's name, as in its certificates.
     pub cluster: String,
@@ -98,6 +98,8 @@ pub struct BackupOrigin {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupSurvey {
+    /// The data format, which follows from the system record `Level` in the file.
+    pub format: u32,
     /// The first part of the snapshot.
     pub begin: SnapshotBegin,
     /// W: the chain heads at its end.
@@ -213,11 +215,11 @@ impl BackupManifest {
     /// If the file cannot be read or is not a valid backup, or the manifest cannot be written. The directory then
     /// contains an incomplete backup.
     fn complete(directory: &Path, origin: BackupOrigin) -> Result<Self, SurveyError> {
-        let (survey, format) = BackupSurvey::with_format(directory)?;
+        let survey = BackupSurvey::of(directory)?;
         let files = Directory::existing(directory).map_err(SnapshotError::io("open the directory of"))?;
         let BackupOrigin { cluster, authority, version, time } = origin;
         let manifest = Self {
-            format,
+            format: survey.format,
             cluster,
             cluster_id: survey.begin.cluster_id.to_string(),
             donor: survey.begin.donor,
@@ -284,11 +286,6 @@ impl BackupSurvey {
     /// # Errors
     /// When the file cannot be read, or is invalid.
     pub fn of(directory: &Path) -> Result<Self, SurveyError> {
-        Self::with_format(directory).map(|(survey, _)| survey)
-    }
-
-    /// Also returns the format that the backup's content requires.
-    fn with_format(directory: &Path) -> Result<(Self, u32), SurveyError> {
         let files = Directory::existing(directory).map_err(SnapshotError::io("open the directory of"))?;
         let file = match files.open_to_read(BACKUP) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(SurveyError::Missing),
@@ -318,7 +315,8 @@ impl BackupSurvey {
         }
         let Some(end) = sequence.end().cloned() else { return Err(SurveyError::NotWhole) };
         walk.check_end(&end)?;
-        let survey = Self {
+        Ok(Self {
+            format: walk.level.data_format(),
             begin: sequence.begin().clone(),
             end: ChainHeads::clone(&end),
             records: sequence.records(),
@@ -328,8 +326,7 @@ impl BackupSurvey {
             blake3: hash(&directory.join(BACKUP)).map_err(SnapshotError::io("read"))?,
             hlc: walk.hlc,
             restores: walk.restores,
-        };
-        Ok((survey, walk.level.data_format()))
+        })
     }
 }
 

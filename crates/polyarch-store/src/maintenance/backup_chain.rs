@@ -145,7 +145,9 @@ impl BackupLink {
     pub fn of(directory: &Path, name: &Path, report: BackupReport) -> Result<Self, ChainError> {
         let problems: Vec<String> = report.problems.iter().map(ToString::to_string).collect();
         match (report.manifest, report.survey) {
-            (Some(manifest), Some(survey)) if problems.is_empty() => {
+            (Some(mut manifest), Some(survey)) if problems.is_empty() => {
+                // An older command line labels a backup with the newest format that it knows.
+                manifest.format = manifest.format.max(survey.format);
                 Ok(Self { directory: directory.to_owned(), name: name.to_owned(), manifest, survey })
             }
             _ => Err(ChainError::Damaged { backup: name.to_owned(), problems: problems.join("; ") }),
@@ -157,7 +159,7 @@ impl BackupLink {
         &self.name
     }
 
-    /// Its manifest.
+    /// Its manifest, with the format that its contents need.
     pub fn manifest(&self) -> &BackupManifest {
         &self.manifest
     }

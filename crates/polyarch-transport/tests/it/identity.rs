@@ -184,14 +184,14 @@ async fn a_service_of_another_version_is_rejected_by_both_sides() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     let valid = cluster.forge_names(&[uri("polyarch://c/node/2")]);
-    let error = raw_connect_error(&server, Some(&valid), "polyarch-peer/10").await;
+    let error = raw_connect_error(&server, Some(&valid), "polyarch-peer/11").await;
     assert_eq!(alert(&error), 120, "{error}");
-    let refused = dial_raw_server(&server, &valid, "polyarch-peer/10").await;
+    let refused = dial_raw_server(&server, &valid, "polyarch-peer/11").await;
     assert!(matches!(&refused, ConnectError::Alpn { alpn: Alpn::Peer, .. }), "{refused}");
     assert!(
         refused
             .to_string()
-            .ends_with("does not support polyarch-peer/9 or polyarch-peer/8 or polyarch-peer/7 or polyarch-peer/6 or polyarch-peer/5 or polyarch-peer/4 or polyarch-peer/3 or polyarch-peer/2 or polyarch-peer/1"),
+            .ends_with("does not support polyarch-peer/10 or polyarch-peer/9 or polyarch-peer/8 or polyarch-peer/7 or polyarch-peer/6 or polyarch-peer/5 or polyarch-peer/4 or polyarch-peer/3 or polyarch-peer/2 or polyarch-peer/1"),
         "{refused}"
     );
 }
@@ -200,7 +200,7 @@ async fn a_service_of_another_version_is_rejected_by_both_sides() {
 async fn the_newest_version_that_both_sides_support_is_negotiated() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
-    for (alpn, newest) in [(Alpn::Peer, 9), (Alpn::Client, 7)] {
+    for (alpn, newest) in [(Alpn::Peer, 10), (Alpn::Client, 7)] {
         let (dialled, accepted) = pair(&one, &two, alpn).await;
         assert_eq!((dialled.version(), accepted.version()), (newest, newest));
         assert_eq!(alpn.versions().next(), Some(newest));

@@ -18,8 +18,8 @@ use polyarch_protocol::schema::{dropped_key, expiring_key, level_key, quiesce_ke
 use polyarch_protocol::sequence::Sequence;
 use polyarch_protocol::users::UserUpdate;
 use polyarch_protocol::{
-    BucketReader, Change, Dependencies, Durability, Effect, Feed, FeedStep, Input, KeyspaceId, Limits, LinkId, Now,
-    Output, Replica, ReplicaConfig, RequestTag, SnapshotRequest, Storage, Timings, Work, WriteSet,
+    BucketReader, Change, Dependencies, Durability, Effect, Feed, FeedStep, Input, KeyspaceId, Level, Limits, LinkId,
+    Now, Output, Replica, ReplicaConfig, RequestTag, SnapshotRequest, Storage, Timings, Work, WriteSet,
 };
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState, ScanBudget, ScanRange};
@@ -103,7 +103,7 @@ impl Node {
         let replica = Replica::open(replica_config(CLUSTER), store, frontier, now).expect("memory is read");
         let (links, answers) = (BTreeMap::new(), BTreeMap::new());
         let mut node = Self { replica, disk, state, now, links, links_made: 0, requests: 0, answers, sent: 0 };
-        node.handle(Input::Found(ClusterKey { id: 1, secret: [7; 32] }));
+        node.handle(Input::Found(ClusterKey { id: 1, secret: [7; 32] }, Level::FLOOR));
         node.ask(|tag| Input::CreateKeyspace(tag, "m".to_owned(), KeyspaceKind::Mv));
         node.ask(|tag| Input::CreateKeyspace(tag, "l".to_owned(), KeyspaceKind::Lww));
         node.settle();
@@ -384,7 +384,10 @@ impl Node {
     fn coordinates(&mut self, link: LinkId, script: &mut Script<'_>) {
         for _ in 0..script.below(5) {
             match script.below(4) {
-                0 => _ = self.ask(|tag| Input::Administer(tag, Command::FinishUpgrade, TIMEOUT_MS)),
+                0 => {
+                    _ = self
+                        .ask(|tag| Input::Administer(tag, Command::FinishUpgrade { without: Vec::new() }, TIMEOUT_MS))
+                }
                 1 => _ = self.ask(|tag| Input::Administer(tag, command(script), TIMEOUT_MS)),
                 2 => _ = self.ask(|tag| Input::Submit(tag, Box::new(work(script).into()))),
                 _ => self.calls(link, script),

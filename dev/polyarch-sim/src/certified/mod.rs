@@ -23,7 +23,7 @@ use polyarch_certify::RestartRule;
 use polyarch_crdt::ClusterKey;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
-use polyarch_protocol::{Input, RequestTag, Topology};
+use polyarch_protocol::{Input, Level, RequestTag, Topology};
 
 use crate::bugs::{self, Bug};
 use crate::invariants::{Checked, Violation, require};
@@ -232,7 +232,7 @@ impl Cluster {
     fn form(&mut self) -> Checked {
         let Settings { nodes, voters, topology, .. } = self.settings;
         (0..nodes).try_for_each(|at| self.start(at))?;
-        self.push(0, Input::Found(ClusterKey { id: 1, secret: [7; 32] }));
+        self.push(0, Input::Found(ClusterKey { id: 1, secret: [7; 32] }, Level::NEWEST));
         self.expect("all nodes join", |cluster| {
             let catalogs = (0..nodes).filter_map(|at| cluster.process(at)).map(|process| &process.catalog);
             let members = catalogs.flat_map(|catalog| catalog.members());

@@ -14,7 +14,7 @@ use polyarch_protocol::client::{Refusal, Response, Supersede};
 use polyarch_protocol::commit::{Commit, KeyExpiry};
 use polyarch_protocol::edit::{Action, Edit};
 use polyarch_protocol::peer::{Heartbeat, PeerMessage, Twin};
-use polyarch_protocol::{Change, Dependencies, Effect, Event, Input, LinkState, RecordKey, WriteSet};
+use polyarch_protocol::{Change, Dependencies, Effect, Event, Input, Level, LinkState, RecordKey, WriteSet};
 
 use self::machines::{Instance, Machines, instances_of};
 use crate::invariants::{Checked, Violation, require};
@@ -97,7 +97,7 @@ impl History {
     fn form(&mut self) -> Checked {
         HUBS.into_iter().chain(SHOPS).for_each(|server_id| self.machines.start(server_id));
         for founder in instances_of(HUBS[0]) {
-            self.machines.handle(founder, Input::Found(ClusterKey { id: 1, secret: [7; 32] }));
+            self.machines.handle(founder, Input::Found(ClusterKey { id: 1, secret: [7; 32] }, Level::NEWEST));
             let created =
                 self.machines.ask(founder, |tag| Input::CreateKeyspace(tag, KEYSPACE.to_owned(), KeyspaceKind::Lww));
             require("script", matches!(created, Some(Ok(_))), || format!("{created:?}"))?;

@@ -6,7 +6,7 @@ use polyarch_crdt::ClusterKey;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::peer::{FeedGroup, PeerVersion};
-use polyarch_protocol::{Feed, FeedStep, Input, LinkId, Output, RequestTag};
+use polyarch_protocol::{Feed, FeedStep, Input, Level, LinkId, Output, RequestTag};
 
 use super::site::Site;
 use super::{forms, laws};
@@ -55,7 +55,7 @@ impl Sites {
     /// Initializes the cluster, and creates the keyspaces.
     pub(super) fn form(&mut self) -> Checked {
         (0..SITES).try_for_each(|at| self.start(at))?;
-        self.inputs.push_back((0, Input::Found(ClusterKey { id: 1, secret: [7; 32] })));
+        self.inputs.push_back((0, Input::Found(ClusterKey { id: 1, secret: [7; 32] }, Level::NEWEST)));
         self.pass(4_000)?;
         for input in forms::setup() {
             self.ask(0, input)?.map_err(|refusal| Violation::new("script", refusal.to_string()))?;

@@ -8,8 +8,8 @@ use polyarch_protocol::catalog::{MemberStatus, topology_key};
 use polyarch_protocol::client::ClientResponse;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{
-    BasedSet, ChainHeads, CoordinationConfig, Durability, Input, KeyspaceId, Limits, LinkId, LogPosition, LogSource,
-    Output, ReplicaConfig, Storage, Timings,
+    BasedSet, ChainHeads, CoordinationConfig, Durability, Input, KeyspaceId, Level, Limits, LinkId, LogPosition,
+    LogSource, Output, ReplicaConfig, Storage, Timings,
 };
 use polyarch_store::{CheckpointConfig, StoreConfig};
 
@@ -86,7 +86,7 @@ impl World {
         let boot = self.nodes[at].boot;
         if at == 0 && !self.is_founded && heads.applied().is_empty() {
             let key = self.cluster_key.clone();
-            self.push_input(at, Input::Found(key), None);
+            self.push_input(at, Input::Found(key, Level::NEWEST), None);
         }
         self.find_snapshot(at);
         self.note_ownership_start(at);

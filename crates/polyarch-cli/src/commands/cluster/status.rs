@@ -308,8 +308,7 @@ impl Status {
         if let Some(coordination) = coordination {
             // A node without the cluster's data does not know the level.
             if !coordination.is_upgraded && status.status.is_some() {
-                output
-                    .line("  upgrade   not finished; when every member is upgraded, run `polyarch upgrade finish`")?;
+                output.line("  upgrade   not finished; see `polyarch upgrade status`")?;
             }
             print_coordination(coordination, output)?;
         }

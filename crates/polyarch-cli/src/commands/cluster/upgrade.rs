@@ -1,44 +1,46 @@
 //! `polyarch upgrade`: show and finish a rolling upgrade.
 
 use clap::Subcommand;
-use futures_util::future::try_join_all;
-use polyarch_client::{Error, Refusal, WriteConcern};
+use polyarch_client::{Client, Error, Refusal, UpgradeRow, UpgradeView};
 
 use crate::commands::print_written;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
-use crate::fan_out::{Answered, FanOut};
+use crate::fan_out::FanOut;
 use crate::json::coordination::{UpgradeMemberObject, UpgradeObject};
 use crate::permission::is_forbidden;
-use crate::terminal::{Output, note};
-
-const FINISHED: &str = "finished";
-const READY: &str = "ready";
-const OLD: &str = "old";
-const UNREACHABLE: &str = "unreachable";
+use crate::terminal::{Output, note, printable_line};
 
 /// Show and finish a rolling upgrade
 #[derive(Debug, Subcommand)]
 pub(crate) enum Upgrade {
-    /// Enable the features that every member must support; members cannot be downgraded afterwards
+    /// Finish an upgrade that is postponed, or that waits for a restricted site; no node can be downgraded afterwards
     #[command(after_help = "\
-Run it once, after every member runs the new release. A new cluster does not need it. If a member is unreachable or not \
-upgraded, the command names it, changes nothing and exits with status 4.
+A cluster finishes an upgrade by itself, once every member and every restricted site has reported the new release. This \
+command overrides `cluster.finish_upgrades = false`. If a machine has not reported the new release, the command names it, \
+changes nothing and exits with status 4.
+
+A site in --without keeps accepting writes, but has no link until it runs the new release.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if the upgrade was already finished.
 
-Example:
-  polyarch upgrade finish")]
+Examples:
+  polyarch upgrade finish
+  polyarch upgrade finish --without 7,12")]
     Finish {
+        /// Do not wait for these restricted sites
+        #[arg(long, value_name = "SERVER_ID", value_delimiter = ',')]
+        without: Vec<u32>,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// Show each member's release, and whether the upgrade is finished
+    /// Show the release of each member and restricted site, and whether the upgrade is finished
     #[command(after_help = "\
-A member's state is `old`, `ready` (upgraded), `finished` or `unreachable`.
+A machine's state is `old`, `ready` (upgraded), `postponing`, `finished` or `unreachable`. Until the upgrade is finished, \
+an absent machine has the state of its last report.
 
-With --json: {\"finished\", \"members\": [{\"server_id\", \"version\", \"state\"}]}
+With --json: {\"finished\", \"members\": [{\"server_id\", \"name\", \"version\", \"state\"}]}
 
 Example:
   polyarch upgrade status")]
@@ -52,90 +54,70 @@ Example:
 impl Upgrade {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| match self {
-            Self::Finish { json } => finish(connection, json).await,
+            Self::Finish { without, json } => finish(connection, &without, json).await,
             Self::Status { json } => status(connection, json).await,
         })
     }
 }
 
-async fn finish(connection: &Connection, json: bool) -> Result<(), Failure> {
-    let session = connection.client.session();
-    let written = match session.finish_upgrade().await {
+async fn finish(connection: &Connection, without: &[u32], json: bool) -> Result<(), Failure> {
+    let (client, _) = deciding_node(connection).await?;
+    let written = match client.finish_upgrade_without(without).await {
         Ok(written) => written,
         Err(error @ Error::Refused(Refusal::MembersMissing { .. })) => {
-            return Err(Failure::from(error).hint("`polyarch upgrade status` shows the members that need the upgrade"));
+            return Err(Failure::from(error)
+                .hint("`polyarch upgrade status` shows who needs the upgrade; --without leaves out restricted sites"));
         }
         Err(error) => return Err(error.into()),
     };
     if written.dot.is_none() {
-        // The response can come from a member of an older release, whose own upgrade is finished.
-        let missing = outdated(&FanOut::of(&connection.whole_cluster()).await?);
-        if !missing.is_empty() {
-            return Err(Error::Refused(Refusal::MembersMissing { missing }).into());
-        }
         note("the upgrade was already finished");
-    } else if session.await_replication(WriteConcern::All).await.is_err() {
-        note("the upgrade is finished, but not every member has confirmed it; see `polyarch upgrade status`");
     } else if !json {
-        note("the upgrade is finished on every member");
+        note("the upgrade is finished");
     }
     print_written(&written, json)
 }
 
 async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
-    let fan_out = FanOut::of(&connection.whole_cluster()).await?;
-    if fan_out.answered.values().all(|member| member.status.status.is_none()) {
-        return Err(Error::Refused(Refusal::NotJoined).into());
-    }
-    let outdated = outdated(&fan_out);
-    let FanOut { answered, silent, .. } = fan_out;
-    let mut members = try_join_all(answered.into_values().map(|member| member_state(member, &outdated))).await?;
-    let unreachable = |server_id| UpgradeMemberObject { server_id, version: None, state: UNREACHABLE };
-    members.extend(silent.iter().map(|member| unreachable(member.server_id)));
-    members.sort_by_key(|member| member.server_id);
-    let finished = members.iter().any(|member| member.state == FINISHED);
+    let (_, UpgradeView { is_finished, members }) = deciding_node(connection).await?;
     let mut output = Output::stdout();
     if json {
-        return output.json(&UpgradeObject { finished, members }).and_then(|()| output.flush());
+        let object = |UpgradeRow { server_id, name, version, state }| UpgradeMemberObject {
+            server_id,
+            name,
+            version,
+            state: state.as_str(),
+        };
+        output.json(&UpgradeObject { finished: is_finished, members: members.into_iter().map(object).collect() })?;
+        return output.flush();
     }
-    for UpgradeMemberObject { server_id, version, state } in &members {
-        output.line(format_args!("member {server_id}\t{}\t{state}", version.as_deref().unwrap_or("-")))?;
+    for UpgradeRow { server_id, name, version, state } in &members {
+        let version = version.as_deref().unwrap_or("-");
+        output.line(format_args!("member {server_id}\t{version}\t{}\t{}", state.as_str(), printable_line(name)))?;
     }
-    output.line(match finished {
-        true => "the upgrade is finished",
-        false if members.iter().all(|member| member.state == READY) => {
-            "the upgrade is not finished; run `polyarch upgrade finish`"
-        }
-        false => "the upgrade is not finished; upgrade and start every member, then run `polyarch upgrade finish`",
+    output.line(if is_finished {
+        "the upgrade is finished"
+    } else {
+        "the upgrade is not finished; it finishes by itself once every member is `ready`"
     })?;
     output.flush()
 }
 
-/// The members whose release is older than that of another member.
-fn outdated(fan_out: &FanOut) -> Vec<u32> {
-    let statuses = || fan_out.answered.values().map(|member| &member.status);
-    // A restricted site can report any version.
-    let direct = fan_out.answered.values().filter(|member| !member.is_relayed);
-    let newest = direct.map(|member| release(&member.status.version)).max().unwrap_or_default();
-    statuses().filter(|status| release(&status.version) < newest).map(|status| status.server_id).collect()
-}
-
-/// The major and minor number of a version. A patch release changes no format.
-fn release(version: &str) -> Vec<u32> {
-    version.split('.').take(2).map_while(|number| number.parse().ok()).collect()
-}
-
-async fn member_state(
-    Answered { client, status, is_relayed }: Answered,
-    outdated: &[u32],
-) -> Result<UpgradeMemberObject, Error> {
-    let state = match client.coordination().await {
-        Err(error) if is_forbidden(&error) && !is_relayed => return Err(error),
-        _ if outdated.contains(&status.server_id) => OLD,
-        Ok(Some(view)) if view.is_upgraded => FINISHED,
-        Ok(Some(_)) => READY,
-        Ok(None) => OLD,
-        Err(_) => UNREACHABLE,
-    };
-    Ok(UpgradeMemberObject { server_id: status.server_id, version: Some(status.version), state })
+/// The first node that has the reports of all machines. Nodes of the previous release reject the request, and so do the
+/// sites of a star.
+async fn deciding_node(connection: &Connection) -> Result<(Client, UpgradeView), Failure> {
+    let fan_out = FanOut::of(&connection.whole_cluster()).await?;
+    let mut failure = None;
+    for member in fan_out.answered.into_values().filter(|member| !member.is_relayed) {
+        match member.client.upgrade().await {
+            Ok(view) => return Ok((member.client, view)),
+            Err(error) if is_forbidden(&error) => return Err(error.into()),
+            Err(Error::Refused(Refusal::Malformed(_) | Refusal::Topology(_) | Refusal::Restricted)) => {}
+            Err(error) => failure = Some(error.into()),
+        }
+    }
+    Err(failure.unwrap_or_else(|| {
+        Failure::refused(concat!("no member or hub that responds runs polyarch ", env!("CARGO_PKG_VERSION")))
+            .hint("upgrade a member, and in a star a hub; `polyarch status --all` shows their releases")
+    }))
 }

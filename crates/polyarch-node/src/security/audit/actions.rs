@@ -178,7 +178,8 @@ fn of_command(command: &Command) -> Option<Action> {
         Command::SetPolicy { keyspace, policy } => action!("ranges-policy", "{keyspace:?} {policy:?}"),
         Command::Pin { keyspace, to } => action!("ranges-pin", "{keyspace:?} to {}", or(to.as_ref(), "none")),
 
-        Command::FinishUpgrade => action!("upgrade-finish", ""),
+        Command::FinishUpgrade { without } if without.is_empty() => action!("upgrade-finish", ""),
+        Command::FinishUpgrade { without } => action!("upgrade-finish", "without {without:?}"),
         Command::Confirm { without } if !without.is_empty() => action!("member-confirm", "without {without:?}"),
         Command::Quiesce { keyspace: Some(keyspace), for_ms } => action!("quiesce", "{keyspace:?} for {for_ms} ms"),
         Command::Quiesce { for_ms, .. } => action!("quiesce", "all keyspaces for {for_ms} ms"),

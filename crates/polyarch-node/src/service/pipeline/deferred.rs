@@ -221,6 +221,7 @@ impl<T: Transport> Pipeline<T> {
             alarms = [service.access.certificates.alarms(), service.placements.alarms(), alarms].concat();
             alarms.extend(service.host.addresses.alarms());
             alarms.extend(service.machine_alarms());
+            alarms.extend(service.upgrade_alarm());
         }
         if service.redis.script_runs.is_held_up() {
             return Ok(Reply::Plain(Response::Alarms(alarms.iter().map(active_alarm).collect())));
@@ -245,6 +246,15 @@ impl<T: Transport> Pipeline<T> {
                 self.call_driver(Input::Administer(tag, Command::TryWrite { login, commit }, timeout_ms).into()).await
             }
             Command::CreatePlacement(_) | Command::ErasePlacement { .. } => service.placements.change(command).await,
+            Command::FinishUpgrade { without } => {
+                tokio::select! {
+                    biased;
+                    // As for a watch, this returns only when the driver has ended.
+                    _ = self.answers.recv() => return Err(Refusal::Stopping),
+                    checked = service.check_finish(&without, timeout_ms) => checked?,
+                }
+                self.call_driver(Input::Administer(tag, Command::FinishUpgrade { without }, timeout_ms).into()).await
+            }
             // These go to the driver immediately.
             Command::ListPlacements
             | Command::GetSizeLimit { .. }
@@ -254,7 +264,6 @@ impl<T: Transport> Pipeline<T> {
             | Command::AddIndex { .. }
             | Command::RemoveIndex { .. }
             | Command::CreateRequiring { .. }
-            | Command::FinishUpgrade
             | Command::Confirm { .. }
             | Command::Drop { .. }
             | Command::Truncate { .. }

@@ -93,6 +93,7 @@ impl Service {
                 self.ask_other_hubs().await;
                 SiteResponse::Table(self.site_rows())
             }
+            SiteRequest::Upgrade => SiteResponse::Upgrade(self.upgrade_view().await?),
             SiteRequest::Linked => SiteResponse::Linked(self.sites.router.linked_sites()),
             SiteRequest::Hosts => SiteResponse::Hosts(self.access.certificates.gateway_hosts()),
             SiteRequest::Copies => SiteResponse::Copies(copies::of_node(self)),
@@ -153,7 +154,7 @@ impl Service {
         self.sites.known.lock().values().cloned().collect()
     }
 
-    fn site_rows(&self) -> Vec<SiteRow> {
+    pub(super) fn site_rows(&self) -> Vec<SiteRow> {
         let catalog = self.view.published().catalog;
         let mut views: BTreeMap<u32, SiteView> =
             self.site_views().into_iter().map(|view| (view.server_id, view)).collect();
@@ -208,7 +209,7 @@ impl Service {
     }
 
     /// Callers that wait for a running round share the next one.
-    async fn collect_reports(self: &Arc<Self>) {
+    pub(super) async fn collect_reports(self: &Arc<Self>) {
         let called = Instant::now();
         let mut asked = self.sites.asked.lock().await;
         if *asked <= called {

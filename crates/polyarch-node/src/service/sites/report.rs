@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
+use polyarch_protocol::Level;
 use polyarch_protocol::client::{Request, Response, Verb};
 use polyarch_protocol::sites::SiteReport;
 use polyarch_store::files::{Directory, Files};
@@ -40,6 +41,8 @@ impl Service {
         report.node_expiry_ms = own.not_after().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         report.free_bytes = free.ok().and_then(Result::ok).flatten();
         env!("CARGO_PKG_VERSION").clone_into(&mut report.version);
+        report.level_max = Level::NEWEST.number();
+        report.postpones_upgrades = self.upgrade.is_postponed_here();
         report.time_ms = now().wall_ms;
         bounded(report)
     }

@@ -32,10 +32,8 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Option<Written>, Refusal> {
         let waits = |started: Result<(), Refusal>| started.map(|()| None);
         match command {
-            Command::FinishUpgrade if self.catalog.schema().is_upgrade_finished() => Ok(Some(self.nothing_written())),
-            Command::FinishUpgrade => {
-                waits(self.start_client_barrier(Purpose::FinishUpgrade(tag), Report::NodeOfLevel9, deadline_ms, now))
-            }
+            // The node has checked the reports of the members.
+            Command::FinishUpgrade { .. } => self.finish_upgrade(now).map(Some),
             Command::Confirm { without } => waits(self.confirm(tag, &without, deadline_ms, now)),
             Command::SetVoters { voters, is_new_group } => {
                 waits(self.set_voters(tag, voters, is_new_group, deadline_ms, now))

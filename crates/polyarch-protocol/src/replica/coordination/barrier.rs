@@ -12,7 +12,6 @@ use super::rounds::Rounds;
 use crate::api::admin::BarrierView;
 use crate::api::redis::DatabaseId;
 use crate::api::{Refusal, Response};
-use crate::cluster::level::Level;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::{CallBody, MemberReport, Report};
 use crate::storage::Storage;
@@ -25,7 +24,6 @@ const BARRIERS_MAX: usize = 64;
 pub(super) enum Purpose {
     /// A client gets the reports.
     Report(RequestTag),
-    FinishUpgrade(RequestTag),
     StartGroup(RequestTag),
     /// A rename or a change of kind continues.
     Redefine(RequestTag),
@@ -192,7 +190,7 @@ impl<S: Storage> Replica<S> {
         let Some(Barrier { purpose, target, reports, .. }) = self.coordination.barriers.0.remove(&id) else { return };
         let reports: Vec<_> = reports.into_values().filter(|report| !missing.contains(&report.server_id)).collect();
         match purpose {
-            Purpose::Report(tag) | Purpose::FinishUpgrade(tag) if !missing.is_empty() => {
+            Purpose::Report(tag) if !missing.is_empty() => {
                 self.answer(tag, Err(Refusal::MembersMissing { missing }));
             }
             Purpose::Report(tag) => {
@@ -201,10 +199,6 @@ impl<S: Storage> Replica<S> {
                 view.members = reports;
                 view.token = SessionToken { seen: self.frontier.heads.applied().beyond_base() }.to_bytes().into();
                 self.answer_when_durable(tag, Ok(Response::Barrier(Box::new(view))));
-            }
-            Purpose::FinishUpgrade(tag) => {
-                let result = self.raise_level(Level::NEWEST, now);
-                self.answer_when_durable(tag, result.map(Response::Written));
             }
             Purpose::StartGroup(tag) => self.continue_start(tag, missing, now),
             Purpose::Redefine(tag) => self.continue_redefinition(tag, missing, now),
@@ -217,7 +211,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn abandon_barriers(&mut self, refusal: &Refusal) {
         for barrier in std::mem::take(&mut self.coordination.barriers.0).into_values() {
             match barrier.purpose {
-                Purpose::Report(tag) | Purpose::FinishUpgrade(tag) | Purpose::StartGroup(tag) => {
+                Purpose::Report(tag) | Purpose::StartGroup(tag) => {
                     self.answer(tag, Err(refusal.clone()));
                 }
                 Purpose::Redefine(tag) => {

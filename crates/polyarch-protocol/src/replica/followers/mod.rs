@@ -20,7 +20,7 @@ use polyarch_crdt::{AppliedSet, Origin};
 use super::Now;
 use crate::api::event::Event;
 use crate::replication::LinkId;
-use crate::replication::peer::Heartbeat;
+use crate::replication::peer::{Heartbeat, PeerVersion};
 
 /// The links that one site keeps. Two show whether a second machine runs.
 const LINKS_PER_SITE_MAX: usize = 2;
@@ -53,6 +53,7 @@ pub(super) struct Followers {
 #[derive(Debug)]
 struct Follower {
     server_id: u32,
+    version: PeerVersion,
     address: String,
     since_ms: u64,
     /// Known once its hello was accepted.
@@ -80,6 +81,12 @@ impl Followers {
         established.map(|(link, session)| (*link, session.server_id))
     }
 
+    /// The links of older releases, with their sites.
+    pub(super) fn outdated(&self) -> Vec<(LinkId, u32)> {
+        let outdated = self.sessions.iter().filter(|(_, session)| session.version < PeerVersion::NEWEST);
+        outdated.map(|(link, session)| (*link, session.server_id)).collect()
+    }
+
     /// The applied-set and the digest of each linked site.
     pub(super) fn progress(&self) -> BTreeMap<u32, (&AppliedSet, Option<u128>)> {
         let established = self.sessions.values().filter(|session| session.boot_id.is_some());
@@ -100,9 +107,17 @@ impl Followers {
     }
 
     /// Adds a link, and returns the site's oldest one if it has too many.
-    fn open(&mut self, link: LinkId, server_id: u32, address: String, now: Now) -> Option<LinkId> {
+    fn open(
+        &mut self,
+        link: LinkId,
+        server_id: u32,
+        version: PeerVersion,
+        address: String,
+        now: Now,
+    ) -> Option<LinkId> {
         let session = Follower {
             server_id,
+            version,
             address,
             since_ms: now.mono_ms,
             boot_id: None,
@@ -172,7 +187,7 @@ mod tests {
     }
 
     fn link(followers: &mut Followers, number: u64, mono_ms: u64) -> Option<LinkId> {
-        let surplus = followers.open(LinkId(number), 3, format!("box-{number}"), at(mono_ms));
+        let surplus = followers.open(LinkId(number), 3, PeerVersion::NEWEST, format!("box-{number}"), at(mono_ms));
         followers.sessions.get_mut(&LinkId(number)).unwrap().boot_id = Some(number.into());
         surplus
     }

@@ -53,7 +53,9 @@ impl<S: Storage> Replica<S> {
         if !is_follower {
             return false;
         }
-        if let Some(oldest) = self.followers.open(link, session.server_id, session.address.clone(), now) {
+        if let Some(oldest) =
+            self.followers.open(link, session.server_id, session.version, session.address.clone(), now)
+        {
             self.close_follower(oldest, "the site has newer links");
         }
         let hello = Hello {

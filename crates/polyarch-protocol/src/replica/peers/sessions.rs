@@ -9,7 +9,7 @@ use super::Peers;
 use super::clock_offset::ClockOffset;
 use crate::replication::LinkId;
 use crate::replication::causal_buffer::CausalBuffer;
-use crate::replication::peer::{Heartbeat, RefuseReason};
+use crate::replication::peer::{Heartbeat, PeerVersion, RefuseReason};
 use crate::replication::plan::{FEW_LINKS_MAX, Pace};
 
 /// All links that are up, established or not.
@@ -20,6 +20,7 @@ pub(super) type Sessions = BTreeMap<LinkId, PeerSession>;
 pub(in crate::replica) struct PeerSession {
     pub(in crate::replica) server_id: u32,
     pub(in crate::replica) dialed: bool,
+    pub(in crate::replica) version: PeerVersion,
     /// The remote address.
     pub(in crate::replica) address: String,
     /// The peer's boot id, once its hello was accepted.
@@ -69,10 +70,11 @@ pub(super) struct Refused {
 }
 
 impl PeerSession {
-    pub(in crate::replica) fn new(server_id: u32, dialed: bool, address: String) -> Self {
+    pub(in crate::replica) fn new(server_id: u32, dialed: bool, version: PeerVersion, address: String) -> Self {
         Self {
             server_id,
             dialed,
+            version,
             address,
             established: None,
             heartbeat: None,
@@ -173,7 +175,7 @@ impl Peers {
     /// Adds an established session, for the unit tests of other parts.
     #[cfg(test)]
     pub(in crate::replica) fn link_to(&mut self, server_id: u32) {
-        let session = PeerSession::new(server_id, true, String::new());
+        let session = PeerSession::new(server_id, true, PeerVersion::NEWEST, String::new());
         self.sessions.insert(LinkId(server_id.into()), PeerSession { established: Some(1), ..session });
     }
 

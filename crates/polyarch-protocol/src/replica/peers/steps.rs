@@ -208,7 +208,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn link_up(&mut self, link: LinkId, session: PeerSession, now: Now) {
-        if self.open_follower(link, &session, now) {
+        if self.reject_outdated(link, session.server_id, session.version) || self.open_follower(link, &session, now) {
             return;
         }
         let is_cut = self.with_linker(|linker| linker.refuse_cut(link, session.server_id));

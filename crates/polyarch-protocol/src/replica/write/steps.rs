@@ -17,6 +17,7 @@ use crate::api::event::Event;
 use crate::api::ranges::IdRequest;
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::catalog::MemberStatus;
+use crate::cluster::level::Level;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::KeyOrder;
 use crate::model::write_set::{Change, WriteSet};
@@ -199,9 +200,9 @@ impl<S: Storage> Replica<S> {
         self.write_unless_empty(changes, now)
     }
 
-    pub(in crate::replica) fn found(&mut self, key: ClusterKey, now: Now) {
+    pub(in crate::replica) fn found(&mut self, key: ClusterKey, level: Level, now: Now) {
         assert!(self.frontier.heads.applied().is_empty(), "only an empty node founds a cluster");
-        let changes = catalog::founding(key, self.own_member(MemberStatus::Active));
+        let changes = catalog::founding(key, level, self.own_member(MemberStatus::Active));
         // The driver reports a failure when it waits for the sync.
         let _ = self.write_changes(now, |_, _| changes);
     }

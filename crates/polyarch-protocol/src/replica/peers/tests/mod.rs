@@ -19,7 +19,7 @@ use crate::replica::fixture::{Fixture, at};
 use crate::replica::members::Membership;
 use crate::replica::{Now, Output};
 use crate::replication::LinkId;
-use crate::replication::peer::{Heartbeat, Hello, PeerMessage};
+use crate::replication::peer::{Heartbeat, Hello, PeerMessage, PeerVersion};
 
 /// The link to member 2.
 const LINK: LinkId = LinkId(2);
@@ -146,7 +146,7 @@ impl Node {
     }
 
     fn open(&mut self, link: LinkId, server_id: u32, now: Now) -> Decided<()> {
-        let session = PeerSession::new(server_id, true, format!("host-{}", link.0));
+        let session = PeerSession::new(server_id, true, PeerVersion::NEWEST, format!("host-{}", link.0));
         self.linker(|linker| linker.open(link, session, now))
     }
 

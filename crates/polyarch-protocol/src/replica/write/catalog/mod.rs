@@ -110,11 +110,11 @@ impl<S: Storage> CatalogEditor<'_, S> {
 }
 
 /// The first records of a cluster.
-pub(super) fn founding(key: ClusterKey, founder: Member) -> Vec<Change> {
+pub(super) fn founding(key: ClusterKey, level: Level, founder: Member) -> Vec<Change> {
     vec![
         system_change(cluster_key_key(key.id), Vec::new(), &SystemRecord::ClusterKey(key)),
         system_change(member_key(founder.server_id), Vec::new(), &SystemRecord::Member(founder)),
-        system_change(level_key(), Vec::new(), &SystemRecord::Level(Level::FLOOR.number())),
+        system_change(level_key(), Vec::new(), &SystemRecord::Level(level.number())),
     ]
 }
 
