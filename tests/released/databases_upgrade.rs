@@ -47,7 +47,6 @@ fn a_certified_database_and_a_placement_work_during_an_upgrade() {
         upgrade(&mut cluster, id);
         write_and_compare(&cluster, id);
     }
-    cluster.at(1, "upgrade finish").ok();
-    cluster.at(1, "upgrade finish --placement eu").ok();
+    cluster.at(1, "upgrade finish --timeout 60s").ok();
     write_and_compare(&cluster, 4);
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::old_binary::{OldBinary, upgrade};
+use crate::old_binary::{OldBinary, await_finished, upgrade};
 use crate::support::archives::unpack_released;
 use crate::support::writers::{Rng, Writers};
 use crate::support::{Cluster, EQUAL_MAX, eventually};
@@ -42,7 +42,7 @@ async fn the_first_upgraded_node_raises_a_ring_that_never_finished_an_upgrade() 
     cluster.wait_until_equal(&MEMBERS, EQUAL_MAX);
     assert!(history.acked_len() > 0);
     assert_eq!(history.violations(&clients[2], "k").await, [""; 0]);
-    assert_eq!(cluster.at(4, "upgrade status --json").ok().json()["finished"], true);
+    await_finished(&cluster, &MEMBERS);
 }
 
 fn restart_holding(cluster: &mut Cluster, server_id: u32, binary: &Path) {

@@ -19,6 +19,7 @@ mod databases_upgrade;
 mod declared_upgrade;
 mod documents;
 mod embedded;
+mod finished_upgrade;
 mod guards;
 mod invitations;
 mod level_upgrade;
@@ -104,7 +105,7 @@ fn the_features_of_0_3_0_work_with_its_data() {
     cluster.wait_for_links(EQUAL_MAX);
     assert_eq!(cluster.polyarch(["upgrade", "status", "--json"]).ok().json()["finished"], true);
     use_gated_features(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (8, 8));
+    assert_eq!(formats(&mut cluster, "after"), (9, 9));
 }
 
 #[test]
@@ -133,7 +134,7 @@ fn the_features_of_0_4_0_work_with_its_data() {
     let mut cluster = install(&fixture, "sled");
     serve(&mut cluster, &fixture);
     use_features_of_0_4_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (8, 8));
+    assert_eq!(formats(&mut cluster, "after"), (9, 9));
 }
 
 #[test]
@@ -259,7 +260,7 @@ fn the_features_of_0_5_0_work_with_its_data() {
     let mut cluster = install(&fixture, "sled");
     serve(&mut cluster, &fixture);
     use_features_of_0_5_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (8, 8));
+    assert_eq!(formats(&mut cluster, "after"), (9, 9));
 }
 
 fn use_features_of_0_5_0(cluster: &Cluster, name: &str) {

@@ -2,10 +2,13 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
-use crate::support::{BINARY, Cluster, finish};
+use crate::support::{BINARY, Cluster, eventually, finish};
 
 const VARIABLE: &str = "POLYARCH_OLD_BINARY";
+/// Several rounds of reports.
+const FINISHED_WITHIN: Duration = Duration::from_secs(90);
 
 /// A release's major and minor version.
 type Release = (u32, u32);
@@ -43,6 +46,15 @@ pub(crate) fn upgrade(cluster: &mut Cluster, server_id: u32) {
     node.stop();
     node.set_binary(Path::new(BINARY));
     node.serve();
+}
+
+/// Waits until these nodes have finished the upgrade. It sends no request that could finish it.
+#[track_caller]
+pub(crate) fn await_finished(cluster: &Cluster, server_ids: &[u32]) {
+    eventually("the upgrade to finish", FINISHED_WITHIN, || {
+        let is_finished = |id: &u32| cluster.status(*id).is_some_and(|status| status["upgrade_finished"] == true);
+        server_ids.iter().all(is_finished).then_some(())
+    });
 }
 
 fn release_of(binary: &Path) -> Release {
