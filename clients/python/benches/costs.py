@@ -10,10 +10,9 @@ import sys
 import time
 import uuid
 from collections.abc import Awaitable, Callable
-from http.client import HTTPConnection
-from urllib.parse import urlsplit
 
 import aiohttp
+import urllib3
 
 import polyarch
 
@@ -43,12 +42,11 @@ def compare(name: str, ours: Callable[[], object], plain: Callable[[], object]) 
 def blocking_reads(url: str) -> None:
     documents = polyarch.connect(url).documents("doc")
     documents.put(KEY, ORDER)
-    connection = HTTPConnection(urlsplit(url).netloc)
+    pool = urllib3.connection_from_url(url)
 
     def plain() -> None:
         for _ in range(READS):
-            connection.request("POST", "/v1/read", BODY, HEADERS)
-            json.loads(connection.getresponse().read())
+            json.loads(pool.urlopen("POST", "/v1/read", BODY, HEADERS).data)
 
     def ours() -> None:
         for _ in range(READS):

@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from .._core.effects import NetworkError, Response, Send
+from .connections import FAILURES
 
 # A node rejects an upload that is slower.
 BYTES_PER_SECOND_MIN = 1000
@@ -29,7 +30,7 @@ def seconds_max(request: Send) -> float:
 def watched_by_thread(
     request: Send, probe: Send, sock: socket.socket, send: Callable[[Send], tuple[Response, object]]
 ) -> Iterator[None]:
-    """Lets the socket wait for a slow upload, and shuts it down if the node is silent."""
+    """Shuts down the socket of an upload if the node is silent."""
     ended = threading.Event()
     expired = threading.Event()
     lock = threading.Lock()
@@ -48,11 +49,10 @@ def watched_by_thread(
                 # The method of a TLS socket would first turn off the encryption, while the upload still writes.
                 socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
-    sock.settimeout(seconds_max(request))
     threading.Thread(target=watch, name="polyarch upload", daemon=True).start()
     try:
         yield
-    except OSError as error:
+    except FAILURES as error:
         if expired.is_set():
             raise TimeoutError("timed out") from error
         raise
