@@ -7,7 +7,10 @@ const PREFIX_LENGTH = '00000000-0000-7'.length;
 
 let last = { timeMs: NaN, prefix: '' };
 
-/** A UUID of version 7. The runtime has a generator only for version 4, which is faster than the library's own. */
+/**
+ * A UUID of version 7 with the node's time. `crypto.randomUUIDv7` takes no time, and the library's generator for that
+ * version is slower.
+ */
 export function idempotencyKey(timeMs: number): string {
     if (timeMs !== last.timeMs) {
         const digits = Math.floor(timeMs).toString(16).padStart(12, '0');

@@ -11,6 +11,9 @@ export { closeReusableConnections } from './sockets.js';
 /** `undefined` if `fetch` was replaced before this import. The function of Node.js only loads undici and calls it. */
 const BUILT_IN_FETCH = String(globalThis.fetch).includes('internal/deps/undici') ? globalThis.fetch : undefined;
 
+/** A session token grows with the origins of a cluster. The default of undici is 16 KiB. */
+const HEADER_BYTES_MAX = 64 << 10;
+
 /** Whether `fetch` can send a POST twice. */
 export const REPEATS_REQUESTS: boolean = false;
 
@@ -41,7 +44,7 @@ function trustingHttp(ca: string): Http {
     let loading: Promise<Http> | undefined;
     const load = async (): Promise<Http> => {
         const undici = await import('undici');
-        const dispatcher = new undici.Agent({ allowH2: false, connect: { ca } });
+        const dispatcher = new undici.Agent({ allowH2: false, maxHeaderSize: HEADER_BYTES_MAX, connect: { ca } });
         const trusting = (url: string, init: object) => undici.fetch(url, { ...init, dispatcher });
         const { fetch } = fetching(trusting as unknown as typeof globalThis.fetch);
         return { exchange: (...words) => dispatch(dispatcher, ...words), fetch };
@@ -70,20 +73,13 @@ function checkNoProxy(): void {
 /** A value that the code which a function calls can read, also after an `await`. */
 export class Scope<T> {
     readonly #storage = new AsyncLocalStorage<T>();
-    #running = 0;
 
     get current(): T | undefined {
         return this.#storage.getStore();
     }
 
     async run<R>(value: T, body: () => R | Promise<R>): Promise<R> {
-        this.#running++;
-        try {
-            return await this.#storage.run(value, body);
-        } finally {
-            // While the storage is enabled, it slows every promise of the process.
-            if (--this.#running === 0) this.#storage.disable();
-        }
+        return this.#storage.run(value, body);
     }
 }
 
