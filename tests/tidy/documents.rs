@@ -8,29 +8,6 @@ use crate::{assert_clean, assert_objects};
 /// The entry points for users and for developers. One of them must link to each page in `docs/`.
 const INDEXES: &[&str] = &["README.md", "docs/SUMMARY.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
 
-/// Paths that a released message, alarm or deployment file names. They must exist, and need no link.
-const RELEASED_PATHS: &[&str] = &[
-    "docs/benchmarks.md",
-    "docs/data/conflicts.md",
-    "docs/data/expiry.md",
-    "docs/data/postgresql.md",
-    "docs/data/schema-changes.md",
-    "docs/deployment/compose.md",
-    "docs/deployment/configuration.md",
-    "docs/deployment/jwt.md",
-    "docs/deployment/kubernetes.md",
-    "docs/deployment/placements.md",
-    "docs/deployment/topologies.md",
-    "docs/operations/alarms.md",
-    "docs/operations/backup.md",
-    "docs/operations/bad-days.md",
-    "docs/operations/erasure.md",
-    "docs/operations/glossary.md",
-    "docs/operations/troubleshooting.md",
-    "docs/operations/voters.md",
-    "docs/redis/cache.md",
-];
-
 /// A relative link of a document.
 struct Link {
     line: usize,
@@ -134,7 +111,7 @@ fn check_reachable(files: &[RepositoryFile]) -> Vec<String> {
     let documents = files.iter().filter(|file| file.has_extension("md"));
     linked.extend(documents.flat_map(links).map(|link| link.path).filter(|path| !path.ends_with(".md")));
     let pages = files.iter().filter(|file| file.path.starts_with("docs/"));
-    let lost = pages.filter(|page| !linked.contains(&page.path) && !RELEASED_PATHS.contains(&page.path.as_str()));
+    let lost = pages.filter(|page| !linked.contains(&page.path));
     lost.map(|page| format!("{}: none of {} links to it", page.path, INDEXES.join(", "))).collect()
 }
 
@@ -146,14 +123,6 @@ fn every_relative_link_has_a_target() {
 #[test]
 fn every_page_of_the_docs_can_be_reached() {
     assert_clean(&check_reachable(&files()));
-}
-
-#[test]
-fn every_path_that_a_release_prints_exists() {
-    let files = files();
-    for path in RELEASED_PATHS {
-        assert!(files.iter().any(|file| file.path == *path), "{path} is missing");
-    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ pub(crate) const VALUE_LIMIT: &str = "`value_bytes_max` under [limits] in the no
 
 /// The section of the manual that describes an alarm.
 pub(crate) fn section(name: &str) -> String {
-    format!("docs/operations/alarms.md#{name}")
+    format!("docs/reference/alarms.md#{name}")
 }
 
 /// The command that describes an alarm.

@@ -3,7 +3,7 @@
 . tests/deployment/guest/checks.sh
 
 page=$PWD/docs/deployment/compose.md
-pages=("$page" "$PWD"/deploy/compose/{README,UPGRADE}.md)
+pages=("$page" "$PWD/deploy/compose/README.md")
 nodes=(1 2 3)
 shell=zsh
 

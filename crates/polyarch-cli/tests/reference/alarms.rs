@@ -33,16 +33,3 @@ pub(crate) fn page() -> Result<String, String> {
     }
     Ok(page.into_text())
 }
-
-/// The page whose sections `polyarch alarms --json` names.
-pub(crate) fn forwarding_page() -> String {
-    let mut page = Page::new("Alarms", ORIGIN);
-    page.add(
-        "The [reference of alarms](../reference/alarms.md) has the meaning, the risk and the action of each alarm. \
-         `polyarch alarms --json` names the sections below, which lead there.",
-    );
-    for guide in ALARM_GUIDES {
-        page.add(format!("## {0}\n\nSee [`{0}`](../reference/alarms.md#{0}).", guide.name));
-    }
-    page.into_text()
-}

@@ -22,7 +22,6 @@ fn the_reference_of_commands_is_current() {
 #[test]
 fn the_reference_of_alarms_is_current() {
     check("docs/reference/alarms.md", alarms::page());
-    check("docs/operations/alarms.md", Ok(alarms::forwarding_page()));
 }
 
 #[test]

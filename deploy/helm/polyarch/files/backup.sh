@@ -20,7 +20,6 @@ back_up() {
     echo "$1" > /tmp/backup.name
     shift
     rm -f /tmp/backup.position
-    # An image of 0.4.0, which would leave out the placements, rejects this option.
     set -- "$@" --write-position /tmp/backup.position
     polyarch backup - "$@" > /tmp/backup.tar
 }

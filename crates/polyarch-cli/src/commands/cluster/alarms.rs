@@ -348,7 +348,7 @@ mod tests {
         let start = "ALARM disk-full  node 2 since 2025-12-05T16:00:00.000Z\n  the disk is full\n  action: Delete keys";
         assert!(text.starts_with(start) && text.ends_with("details: polyarch alarms --explain disk-full"), "{text}");
         let unknown = described(2, None, &alarm("newer", String::new()), Style::new());
-        assert!(unknown.contains("docs/operations/alarms.md#newer"), "{unknown}");
+        assert!(unknown.contains("docs/reference/alarms.md#newer"), "{unknown}");
         let passed = AlarmView { holds: false, ..full };
         assert!(described(2, None, &passed, Style::new()).starts_with("past  disk-full  node 2 at 2025-"));
     }
