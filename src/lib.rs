@@ -50,7 +50,6 @@
 use regex as _;
 
 pub use polyarch_client as client;
-pub use polyarch_node as node;
 
 #[cfg(feature = "schemars")]
 pub use polyarch_client::schema_of;
@@ -61,6 +60,15 @@ pub use polyarch_client::{
     ValueType, View, WriteConcern, Written, read_schema,
 };
 pub use polyarch_node::{Invitation, Node, NodeConfig, StartError, TestCluster};
+
+/// A node inside the application, and its configuration.
+pub mod node {
+    pub use polyarch_node::{
+        Candidate, CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, FieldMerge, Founded,
+        GossipConfig, Invitation, InvitationError, LimitsConfig, LogRetention, MetricsConfig, Node, NodeBuilder,
+        NodeConfig, RegisterError, Roles, RuntimeConfig, StartError, StateBackend, StorageConfig, TestCluster, init,
+    };
+}
 
 /// Compiles the README's example.
 #[cfg(doctest)]

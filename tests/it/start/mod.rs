@@ -137,7 +137,7 @@ impl Replicas {
     }
 
     fn cluster_id(&self, id: u32) -> Option<String> {
-        let identity = polyarch::node::NodeIdentity::read(&self.path(&format!("data-{}", id - 1))).unwrap();
+        let identity = polyarch_node::NodeIdentity::read(&self.path(&format!("data-{}", id - 1))).unwrap();
         identity.map(|identity| identity.cluster_id)
     }
 
