@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use crate::support::{Cluster, EQUAL_MAX};
 use polyarch_client::serde_json::{Value, json};
 use polyarch_client::{
     Bytes, Client, Credentials, Error, KeyspaceKind, Profile, Refusal, Scan, StreamExt, Supersede, TryStreamExt,
 };
-use polyarch_node::api::{Request, Response, ScanRequest};
+use polyarch_model::api::{Read, Request, Response, ScanRequest};
 use polyarch_node::{Node, NodeConfig};
 use serde::{Deserialize, Serialize};
+
+use crate::support::{Cluster, EQUAL_MAX};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct User {
@@ -197,9 +198,13 @@ async fn a_node_returns_no_record_for_a_scan_limit_of_zero() {
     create_keyspaces(&client).await;
     client.put("lww", "k", "v").await.unwrap();
     for limit in [0, 1] {
-        let scan = ScanRequest { keyspace: "lww".into(), prefix: Bytes::new(), after: None, limit };
-        let response = node.connect("admin").call(Request::Scan(scan)).await.unwrap();
-        assert!(matches!(&response, Response::Page { records, .. } if records.len() == limit as usize), "{response:?}");
+        let scan =
+            ScanRequest { keyspace: "lww".into(), prefix: Bytes::new(), after: None, limit, ..ScanRequest::default() };
+        let response = node.connect("admin").call(Request::from(Read::Scan(scan))).await.unwrap();
+        assert!(
+            matches!(&response, Response::Page((records, _), _) if records.len() == limit as usize),
+            "{response:?}"
+        );
     }
     node.stop().await;
 }

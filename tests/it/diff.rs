@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{Cluster, EQUAL_MAX, Finished, eventually};
-use polyarch_protocol::{Digest, KeyspaceId, RecordKey};
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_store::state::{StateConfig, StateDirectory, StateOpener, StateStore};
 use serde_json::Value;
+
+use crate::support::{Cluster, EQUAL_MAX, Finished, eventually};
 
 /// A checkpoint after each MiB, so that the state store has the records to alter. No rebuild undoes that.
 const SMALL: &str = "[storage]\nlog_hours_min = 0\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n\

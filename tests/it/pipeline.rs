@@ -2,32 +2,31 @@
 
 use std::time::Duration;
 
-use crate::support::{Cluster, EQUAL_MAX};
 use polyarch_client::KeyspaceKind;
-use polyarch_client::redis::{Command, Reply};
-use polyarch_node::api::{
-    DatabaseId, Invocation, Refusal, Request, Response, ScanRequest, Supersede, Value, WriteChange, WriteRequest,
-};
+use polyarch_client::redis::{Invocation, Value};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::{Admin, Read, Refusal, Report, Request, Response, ScanRequest, Supersede};
 use polyarch_node::{LocalConnection, Node, NodeConfig};
-use polyarch_protocol::redis::{Commands, Mode};
+
+use crate::support::{Cluster, EQUAL_MAX};
 
 const ROUNDS: usize = 50;
 
 fn put(key: &str, value: &str) -> Request {
-    let (key, put) = (key.to_owned().into(), Some(value.to_owned().into()));
-    let change = WriteChange { keyspace: "k".into(), key, put, supersede: Supersede::Held };
-    Request::Write(WriteRequest { changes: vec![change] })
+    let action = Action::Put(value.to_owned().into());
+    vec![Edit { keyspace: "k".into(), key: key.to_owned().into(), action, supersede: Supersede::Held }].into()
 }
 
 fn get(key: &str) -> Request {
-    Request::Get { keyspace: "k".into(), key: key.to_owned().into() }
+    Request::from(Read::Get { keyspace: "k".into(), key: key.to_owned().into(), is_stale: false })
 }
 
 /// The values in the response to a get or a scan.
 fn values(response: Result<Response, Refusal>) -> Vec<String> {
     let records = match response.expect("it is answered") {
-        Response::Record { record, .. } => vec![record],
-        Response::Page { records, .. } => records.into_iter().map(|(_, record)| record).collect(),
+        Response::Record(read, _) => vec![read.view],
+        Response::Page((reads, _), _) => reads.into_iter().map(|(_, read)| read.view).collect(),
         _ => Vec::new(),
     };
     let siblings = records.into_iter().flat_map(|record| record.siblings);
@@ -52,7 +51,7 @@ async fn embedded(cluster: &mut Cluster) -> Node {
     config.roles.read = vec!["*".to_owned()];
     polyarch_node::init(&config).await.expect("the directory is empty");
     let node = Node::start(&config).expect("it is initialized");
-    let create = Request::CreateKeyspace { name: "k".into(), kind: KeyspaceKind::Lww };
+    let create = Request::from(Admin::CreateKeyspace { name: "k".into(), kind: KeyspaceKind::Lww });
     node.connect("admin").call(create).await.expect("an administrator may");
     node
 }
@@ -85,38 +84,22 @@ async fn redis_commands_in_process_are_authorized_by_their_rows() {
 }
 
 #[tokio::test]
-async fn typed_commands_that_a_program_has_changed_are_authorized_and_run_as_changed() {
-    let mut cluster = Cluster::prepare(1);
-    let node = embedded(&mut cluster).await;
-    let write = Command::SetMany(vec![("a".into(), "v".into())]);
-    let read = Command::Exists(vec!["a".into(), "b".into()]);
-    let changed = |from: &Command, to: &Command| {
-        let mut request = Commands::new(Mode::Single, vec![(DatabaseId::default(), from.clone())]);
-        request.commands[0].1 = to.clone();
-        assert!(request.any(|command| command == to));
-        assert_eq!(request.writes(), to.writes());
-        assert!(request.keys().map(|(_, key)| key).eq(to.keys()));
-        Request::Commands(request)
-    };
-    let reader = node.connect("reader");
-    assert_eq!(reader.try_read(&mut changed(&read, &write)), None);
-    assert!(matches!(reader.call(changed(&read, &write)).await, Err(Refusal::Forbidden { .. })));
-    node.connect("admin").call(changed(&read, &write)).await.expect("an administrator may");
-    let direct = reader.try_read(&mut changed(&write, &read)).expect("it is a small read");
-    for response in [direct, reader.call(changed(&write, &read)).await] {
-        assert!(matches!(&response, Ok(Response::Replies(r)) if r.replies == [Reply::Integer(1)]), "{response:?}");
-    }
-    node.stop().await;
-}
-
-#[tokio::test]
 async fn a_pipelined_read_in_process_sees_the_write_before_it_and_not_the_one_after() {
     let mut cluster = Cluster::prepare(1);
     let node = embedded(&mut cluster).await;
     let connection = node.connect("admin");
-    let scan = || Request::Scan(ScanRequest { keyspace: "k".into(), prefix: "".into(), after: None, limit: 10 });
+    let scan = || {
+        Request::from(Read::Scan(ScanRequest {
+            keyspace: "k".into(),
+            prefix: "".into(),
+            after: None,
+            limit: 10,
+            ..ScanRequest::default()
+        }))
+    };
     for _ in 0..ROUNDS {
-        let requests = [put("a", "1"), get("a"), put("a", "2"), scan(), put("a", "3"), Request::Status, get("a")];
+        let requests =
+            [put("a", "1"), get("a"), put("a", "2"), scan(), put("a", "3"), Request::from(Report::Status), get("a")];
         assert_eq!(pipelined(&connection, requests).await, ["1", "2", "3"]);
     }
     node.stop().await;
@@ -127,7 +110,7 @@ async fn writes_share_syncs_although_reads_of_other_keys_lie_between_them() {
     let mut cluster = Cluster::prepare(1);
     let node = embedded(&mut cluster).await;
     let connection = node.connect("admin");
-    let syncs = async || match connection.call(Request::Status).await {
+    let syncs = async || match connection.call(Request::from(Report::Status)).await {
         Ok(Response::Status(status)) => status.counters.syncs,
         other => panic!("{other:?}"),
     };

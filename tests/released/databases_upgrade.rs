@@ -1,9 +1,10 @@
 //! The features of 0.4.0 during a rolling upgrade: a certified Redis database, the newer Redis types and a placement.
 
 use crate::certified_upgrade::await_voters;
+use crate::finished_upgrade::format_in;
 use crate::old_binary::{OldBinary, upgrade};
 use crate::support::redis::open_gateway;
-use crate::support::{Cluster, EQUAL_MAX};
+use crate::support::{Cluster, EQUAL_MAX, eventually};
 
 const NODES: [u32; 3] = [1, 2, 3];
 
@@ -48,5 +49,7 @@ fn a_certified_database_and_a_placement_work_during_an_upgrade() {
         write_and_compare(&cluster, id);
     }
     cluster.at(1, "upgrade finish --timeout 60s").ok();
+    let identity = cluster.directory_of("eu", 1).join("identity.toml");
+    eventually("the placement to finish", EQUAL_MAX, || (format_in(&identity) == 9).then_some(()));
     write_and_compare(&cluster, 4);
 }

@@ -11,10 +11,17 @@ use crate::support::{Cluster, EQUAL_MAX, eventually, gateways, http};
 use crate::{Fixture, PLACEMENT, extends, file_names, fixture_text, install, serve};
 
 fn start(fixture: &Fixture) -> Cluster {
+    start_with(fixture, &[])
+}
+
+fn start_with(fixture: &Fixture, variables: &[(&'static str, &'static str)]) -> Cluster {
     let mut cluster = install(fixture, "sled");
     cluster.node(1).configure(&gateways::settings("http", "anonymous_role = 'read'"));
     // The watches need the fixture's log, however old it is.
     cluster.node(1).set_environment("POLYARCH_STORAGE_LOG_RETENTION", "all");
+    for (name, value) in variables {
+        cluster.node(1).set_environment(name, value);
+    }
     serve(&mut cluster, fixture);
     cluster
 }
@@ -197,7 +204,8 @@ fn check_client_state(version: &str) {
     let path = fixture.directory.path().join("held.json");
     let held: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     let text = |name: &str| held[name].as_str().unwrap();
-    let cluster = start(&fixture);
+    // Finishing the upgrade would reset the view.
+    let cluster = start_with(&fixture, &[("POLYARCH_CLUSTER_FINISH_UPGRADES", "false")]);
 
     check_page(&cluster, "shop", &held);
     for typed in held["payments"].as_array().into_iter().flatten() {

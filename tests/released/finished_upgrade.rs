@@ -93,7 +93,9 @@ fn one_member_postpones_the_finish_so_that_another_can_go_back() {
     upgrade(&mut cluster, 2);
     upgrade(&mut cluster, 1);
     eventually("the reports", EQUAL_MAX, || (states(&cluster, false) == ["ready", "postponing"]).then_some(()));
+    OldCommandLine::of(&cluster, older.clone()).run("upgrade finish").ok();
     thread::sleep(TWO_ROUNDS);
+    assert_eq!(states(&cluster, false), ["ready", "postponing"]);
     check_alarm(&mut cluster, "false at member 2");
 
     cluster.node(1).stop();
@@ -188,7 +190,7 @@ fn check_alarm(cluster: &mut Cluster, words: &str) {
     });
 }
 
-fn format_in(path: &Path) -> i64 {
+pub(crate) fn format_in(path: &Path) -> i64 {
     let table: toml::Table = fs::read_to_string(path).unwrap().parse().unwrap();
     table["format"].as_integer().unwrap()
 }

@@ -41,13 +41,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use polyarch_protocol::{KeyspaceId, ScanBudget};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::scan::ScanBudget;
 use polyarch_store::state::{ScanRange, StateConfig, StateDirectory, StateOpener, StateStore};
 use serde_json::Value;
+use tempfile::TempDir;
+
 use support::archives::unpack_released;
 use support::redis::open_gateway;
 use support::{Cluster, EQUAL_MAX, eventually, gateways};
-use tempfile::TempDir;
 
 /// The longest retention, 100 years. With the default, the ledger would prune the fixtures' conflicts after 30 days.
 const KEEP_CONFLICTS: &str = "[conflicts]\nledger_days_max = 36500";

@@ -6,12 +6,15 @@
 
 use std::fmt::Debug;
 
-use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Response};
-use polyarch_protocol::compression::decompress;
+use polyarch_model::api::{ClientRequest, ClientResponse, Response};
+use polyarch_model::api::{Request, WireLayout};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::compression::decompress;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::pubsub::Packet;
+use polyarch_model::replication::snapshot::{SnapshotPart, SnapshotRequest};
+use polyarch_model::replication::undo_filter::UndoFilter;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::pubsub::Packet;
-use polyarch_protocol::{SnapshotPart, SnapshotRequest, UndoFilter, WriteSet};
 
 use crate::fixture_text;
 use crate::upgrade::unhex;
@@ -44,17 +47,14 @@ fn check<E: Debug>(version: &str, kind: &str, encode_again: impl Fn(&[u8]) -> Re
 
 #[test]
 fn peer_messages_keep_their_bytes() {
-    for version in ["0.3.0", "0.4.0", "0.5.0"] {
-        check(version, "peer_message", |bytes| PeerMessage::decode(bytes).map(|message| message.encode()));
+    check("0.9.0", "frozen_peer_message", |bytes| PeerMessage::decode(bytes).map(|message| message.encode()));
+    for (name, bytes) in ["inherited_peer_message", "peer_message"].into_iter().flat_map(|kind| samples("0.9.0", kind))
+    {
+        let message = PeerMessage::decode(&bytes).expect(&name);
+        assert!(has_variant(&name, &message), "{name}: {message:?}");
+        assert_eq!(message.encode(), bytes, "{name}");
     }
-    for version in ["0.6.0", "0.7.0", "0.8.0", "0.9.0"] {
-        for (name, bytes) in samples(version, "peer_message") {
-            let message = PeerMessage::decode(&bytes).expect(&name);
-            assert!(has_variant(&name, &message), "{name}: {message:?}");
-            assert_eq!(message.encode(), bytes, "{name}");
-        }
-    }
-    check("0.4.0", "pubsub_packet", |bytes| Packet::decode(bytes).map(|packet| packet.encode()));
+    check("0.9.0", "pubsub_packet", |bytes| Packet::decode(bytes).map(|packet| packet.encode()));
 }
 
 #[test]
@@ -72,8 +72,18 @@ fn replicated_data_of_0_3_0_keeps_its_bytes() {
 
 #[test]
 fn frozen_client_messages_keep_their_bytes() {
-    check("0.9.0", "frozen_request", |bytes| ClientRequest::decode(bytes).map(|request| request.encode()));
-    check("0.9.0", "frozen_response", |bytes| ClientResponse::decode(bytes).map(|response| response.encode()));
+    for (name, bytes) in samples("0.9.0", "frozen_request") {
+        match ClientRequest::decode(&bytes).expect(&name) {
+            // These frames have the form of forwarded commands, after the id, the wait, the token and the variant.
+            ClientRequest { request: Request::Redis(commands), .. } => {
+                assert!(bytes.ends_with(&polyarch_model::codec::encode_unframed(&commands)), "{name}");
+            }
+            request => assert_eq!(request.encode_as(WireLayout::Previous), Ok(bytes), "{name}"),
+        }
+    }
+    check("0.9.0", "frozen_response", |bytes| {
+        ClientResponse::decode(bytes).map(|response| response.encode_as(WireLayout::Previous))
+    });
 }
 
 /// Many errors have the same layout, so only their codes show that they keep their numbers.
@@ -117,14 +127,25 @@ fn system_records_keep_their_bytes_and_their_meaning() {
 #[test]
 fn client_messages_keep_their_bytes_and_their_meaning() {
     for (name, bytes) in ["inherited_request", "client_request"].into_iter().flat_map(|kind| samples("0.9.0", kind)) {
-        let request = ClientRequest::decode_v3(&bytes).expect(&name);
-        assert!(has_variant(&name, &request), "{name}: {request:?}");
-        assert_eq!(request.encode_v3(), bytes, "{name}");
+        let request = ClientRequest::decode(&bytes).expect(&name);
+        let variant = match name.as_str() {
+            "Commands" => "Redis",
+            "ReverseScan" => "is_reverse: true",
+            "AuditedCommit" => "audit_note: Some",
+            name => name,
+        };
+        assert!(has_variant(variant, &request), "{name}: {request:?}");
+        assert_eq!(request.encode_as(WireLayout::Previous), Ok(bytes), "{name}");
     }
     for (name, bytes) in ["inherited_response", "client_response"].into_iter().flat_map(|kind| samples("0.9.0", kind)) {
-        let response = ClientResponse::decode_v3(&bytes).expect(&name);
-        assert!(has_variant(&name, &response), "{name}: {response:?}");
-        assert_eq!(specified(&name, &response.encode_v3()), specified(&name, &bytes), "{name}");
+        let response = ClientResponse::decode(&bytes).expect(&name);
+        let variant = match name.as_str() {
+            "Documents" => "OpenConflict",
+            "Remnants" => "Remnant",
+            name => name,
+        };
+        assert!(has_variant(variant, &response), "{name}: {response:?}");
+        assert_eq!(specified(&name, &response.encode_as(WireLayout::Previous)), specified(&name, &bytes), "{name}");
     }
 }
 

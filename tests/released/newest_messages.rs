@@ -3,16 +3,19 @@
 use std::fs;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::admin::Command;
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::api::query::QueryPage;
+use polyarch_model::api::sites::{SiteRequest, SiteResponse};
+use polyarch_model::api::{ClientRequest, ClientResponse, Refusal, Request, Response, Supersede};
+use polyarch_model::cluster::catalog::{KeyspaceKind, MemberStatus, SystemRecord};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::replication::undo_filter::UndoFilter;
 use polyarch_protocol::call::{Call, CallBody, Report};
-use polyarch_protocol::catalog::{KeyspaceKind, KeyspaceSchema, MemberStatus, SystemRecord};
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, RequestV3, ResponseV3, Supersede};
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::edit::{Action, Edit};
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::query::QueryPage;
-use polyarch_protocol::sites::{SiteRequest, SiteResponse};
-use polyarch_protocol::{KeyspaceId, UndoFilter};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -46,21 +49,21 @@ fn system_records_have_the_released_bytes() {
 #[test]
 fn requests_have_the_released_bytes() {
     let keyspace = || "shop".to_owned();
-    let command = |command| RequestV3::Frozen(Request::Administer { command, timeout_ms: 5 });
+    let command = |command| Request::command(command, 5);
     let action = Action::Put("milk".into());
     let commit =
         Commit::from(vec![Edit { keyspace: keyspace(), key: "ada".into(), action, supersede: Supersede::all() }]);
     let status = Some(MemberStatus::Active);
     let samples = vec![
-        ("replace/Commit", RequestV3::Frozen(Request::Commit(commit.into()))),
-        ("sites/Table", RequestV3::Sites(SiteRequest::Table)),
-        ("sites/Gaps", RequestV3::Sites(SiteRequest::Gaps)),
-        ("sites/Hosts", RequestV3::Sites(SiteRequest::Hosts)),
-        ("sites/KnownTable", RequestV3::Sites(SiteRequest::KnownTable)),
-        ("sites/Linked", RequestV3::Sites(SiteRequest::Linked)),
-        ("sites/Changes", RequestV3::Sites(SiteRequest::Changes(2))),
-        ("sites/Copies", RequestV3::Sites(SiteRequest::Copies)),
-        ("sites/Renewal", RequestV3::Sites(SiteRequest::Renewal([2; 32]))),
+        ("replace/Commit", Request::from(commit)),
+        ("sites/Table", Request::from(SiteRequest::Table)),
+        ("sites/Gaps", Request::from(SiteRequest::Gaps)),
+        ("sites/Hosts", Request::from(SiteRequest::Hosts)),
+        ("sites/KnownTable", Request::from(SiteRequest::KnownTable)),
+        ("sites/Linked", Request::from(SiteRequest::Linked)),
+        ("sites/Changes", Request::from(SiteRequest::Changes(2))),
+        ("sites/Copies", Request::from(SiteRequest::Copies)),
+        ("sites/Renewal", Request::from(SiteRequest::Renewal([2; 32]))),
         ("SetStrict", command(Command::SetStrict { keyspace: keyspace(), is_strict: true })),
         ("RecordSite", command(Command::RecordSite(parse(site_record(None))))),
         ("RecordRevokedMachine", command(Command::RecordRevokedMachine(parse(revoked_machine())))),
@@ -73,7 +76,9 @@ fn requests_have_the_released_bytes() {
             command(Command::SetGuard { keyspace: keyspace(), name: "final".into(), guard: parse(guard()) }),
         ),
     ];
-    check("client_request", samples, |request| ClientRequest { id: 1, wait_ms: 0, token: None, request }.encode_v3());
+    check("client_request", samples, |request| {
+        ClientRequest { id: 1, wait_ms: 0, token: None, request }.encode_as(WireLayout::Previous).unwrap()
+    });
 }
 
 #[test]
@@ -87,11 +92,11 @@ fn responses_have_the_released_bytes() {
         "report": null, "is_current": false, "clock_offset_ms": -7,
     });
     let row = |state| parse(json!({"site": site, "state": state, "alarms": ["twin"], "is_restricted": true}));
-    let sites = |response| Ok(ResponseV3::Sites(Box::new(response)));
+    let sites = |response| Ok(Response::Sites(Box::new(response)));
     let table = |state| sites(SiteResponse::Table(vec![row(state)]));
     let samples = vec![
-        ("strict/Schema", Ok(ResponseV3::Schema(Some(strict)))),
-        ("DateAndText", Ok(ResponseV3::Query(warned))),
+        ("strict/Schema", Ok(Response::Schema(Some(strict)))),
+        ("DateAndText", Ok(Response::Query(warned))),
         ("sites/Table", table(Value::Null)),
         ("sites/Invited", table(json!("Invited"))),
         ("sites/Expired", table(json!("Expired"))),
@@ -107,7 +112,7 @@ fn responses_have_the_released_bytes() {
         ("Stuck", Err(Refusal::Stuck)),
         ("Restricted", Err(Refusal::Restricted)),
     ];
-    check("client_response", samples, |result| ClientResponse { id: 1, result }.encode_v3());
+    check("client_response", samples, |result| ClientResponse { id: 1, result }.encode_as(WireLayout::Previous));
 }
 
 #[test]

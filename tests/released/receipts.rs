@@ -4,10 +4,12 @@
 //! tests therefore pass at any date. The receipts in `partition.tar.gz` are of 2020.
 
 use polyarch::client::Bytes;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::codec::{self, Kind};
-use polyarch_protocol::redis::Replies;
-use polyarch_protocol::{KeyspaceId, ScanBudget};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::redis::Replies;
+use polyarch_model::codec::{self, Kind};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::scan::ScanBudget;
 use polyarch_store::state::{ScanRange, StateConfig, StateDirectory, StateOpener, StateStore};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -66,7 +68,14 @@ fn the_receipt_of_a_certified_redis_batch_of_0_9_0_has_its_reply() {
     for (_, record) in page.records.iter().filter(|(key, _)| matches!(key.key().get(16..), Some([0xff, _, ..]))) {
         let (_batch, outcomes): (u64, Vec<Bytes>) = decode(&record.fields()[0].siblings()[0].value);
         for outcome in outcomes {
-            replies.push(decode::<Result<Replies, Refusal>>(&outcome).unwrap().with_decoded_values().values);
+            replies.push(
+                WireLayout::take_from_bytes::<Result<Replies, Refusal>>(&outcome)
+                    .unwrap()
+                    .0
+                    .unwrap()
+                    .with_decoded_values()
+                    .values,
+            );
         }
     }
     assert!(replies.iter().any(|values| format!("{values:?}") == "[Integer(4242)]"), "{replies:?}");

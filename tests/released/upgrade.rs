@@ -3,19 +3,21 @@
 use std::path::Path;
 use std::time::Duration;
 
+use polyarch_client::KeyspaceKind;
+use polyarch_crdt::AppliedSet;
+use polyarch_model::api::{ClientRequest, ClientResponse};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::limits::Limits;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::{LogSource, Storage};
+use polyarch_protocol::peer::{ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, PeerVersion};
+use polyarch_protocol::{Durability, Input, LinkId, Now, Output, Replica, ReplicaConfig, Timings};
+use polyarch_store::{DiskStore, StoreConfig};
+use tempfile::TempDir;
+
 use crate::old_binary::{OldBinary, upgrade};
 use crate::support::Cluster;
 use crate::support::writers::{Rng, Writers};
-use polyarch_client::KeyspaceKind;
-use polyarch_crdt::AppliedSet;
-use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse};
-use polyarch_protocol::peer::{ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, PeerVersion};
-use polyarch_protocol::{
-    Durability, Input, Limits, LinkId, LogSource, Now, Output, Replica, ReplicaConfig, Storage, Timings, WriteSet,
-};
-use polyarch_store::{DiskStore, StoreConfig};
-use tempfile::TempDir;
 
 const UPGRADED_WITHIN: Duration = Duration::from_secs(30);
 const CLUSTER: ClusterId = ClusterId(7);

@@ -10,7 +10,6 @@ mod alarms;
 mod code;
 mod cycles;
 mod documents;
-mod edge;
 mod features;
 mod gitignore;
 mod ignored_tests;

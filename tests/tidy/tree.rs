@@ -61,11 +61,6 @@ fn files_in(directory: &str, inherited: &IgnoreRules) -> Vec<RepositoryFile> {
     files
 }
 
-/// One file, by its path from the root.
-pub(crate) fn read(path: &str) -> String {
-    fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
-
 /// The output of a command. If the command fails, the test fails with its standard error.
 pub(crate) fn output(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));

@@ -4,7 +4,7 @@ use std::io;
 
 use openraft::ConfigError;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
-use polyarch_model::voter::FromVoter;
+use polyarch_model::api::voter::FromVoter;
 
 use crate::types::Types;
 

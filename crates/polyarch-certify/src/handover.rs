@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::{RaftMetrics, ServerState};
-use polyarch_model::voter::Group;
+use polyarch_model::api::voter::Group;
 use tokio::time::Instant;
 
 use crate::types::{Types, server_id};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use polyarch_model::voter::VoterHealth;
+use polyarch_model::api::voter::VoterHealth;
 use tokio::time::Instant;
 
 pub(crate) struct Health {

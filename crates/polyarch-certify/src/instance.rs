@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState, SnapshotPolicy};
 use polyarch_crdt::seeded_bug;
-use polyarch_model::voter::{Group, VoterLag, VoterRole, VoterStatus};
+use polyarch_model::api::voter::{Group, VoterLag, VoterRole, VoterStatus};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

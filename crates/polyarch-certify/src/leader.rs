@@ -14,7 +14,7 @@ use futures_util::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::WriteOption;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics, ReadPolicy, ServerState};
-use polyarch_model::voter::{FromVoter, ToVoter};
+use polyarch_model::api::voter::{FromVoter, ToVoter};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 

@@ -4,7 +4,7 @@
 //! majority of the voters, in one order. Consensus comes from `openraft`. What is here are its adapters (log, state
 //! machine and network) and the rule by which a voter that may have been restored from an old image rejoins.
 //!
-//! A node calls [`run`] once the cluster has a group, and exchanges the messages of [`polyarch_model::voter`] with it.
+//! A node calls [`run`] once the cluster has a group, and exchanges the messages of [`polyarch_model::api::voter`] with it.
 //!
 //! **Architecture Invariant:** this crate reaches disks and peers only through its [`Host`], and draws all randomness
 //! from [`VoterConfig::seed`]. On a paused single-threaded runtime it is deterministic.
@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::Dot;
-use polyarch_model::voter::{FromVoter, ToVoter};
+use polyarch_model::api::voter::{FromVoter, ToVoter};
 use polyarch_store::files::Files;
 use tokio::sync::mpsc;
 

@@ -89,7 +89,7 @@ mod tests {
     use openraft::testing::log::{StoreBuilder, Suite};
     use openraft::testing::{blank_ent, log_id};
     use polyarch_crdt::{AppliedSet, Dot};
-    use polyarch_model::voter::FromVoter;
+    use polyarch_model::api::voter::FromVoter;
     use polyarch_store::files::Files;
     use polyarch_store::files::simulated::SimulatedDisk;
     use tokio::sync::watch;

@@ -18,8 +18,8 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_model::WriteSet;
-use polyarch_model::voter::FromVoter;
+use polyarch_model::api::voter::FromVoter;
+use polyarch_model::model::write_set::WriteSet;
 use tokio::sync::watch;
 
 use crate::journal::{Contents, Journal};
@@ -268,7 +268,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 mod tests {
     use openraft::testing::log_id;
     use polyarch_crdt::Hlc;
-    use polyarch_model::Dependencies;
+    use polyarch_model::model::write_set::Dependencies;
     use polyarch_store::files::simulated::SimulatedDisk;
 
     use super::*;

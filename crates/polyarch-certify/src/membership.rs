@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode, ServerState};
-use polyarch_model::certification::VoterSet;
-use polyarch_model::voter::VoterChange;
+use polyarch_model::api::voter::VoterChange;
+use polyarch_model::cluster::certification::VoterSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::error::ChangeError;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use polyarch_model::voter::FromVoter;
+use polyarch_model::api::voter::FromVoter;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

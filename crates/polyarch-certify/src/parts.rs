@@ -9,8 +9,8 @@
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_model::WriteSet;
 use polyarch_model::limits::wire::LARGE_WRITE_SET_BYTES_MAX;
+use polyarch_model::model::write_set::WriteSet;
 use serde::{Deserialize, Serialize};
 
 use crate::format::{decode, encode};

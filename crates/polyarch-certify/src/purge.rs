@@ -40,7 +40,7 @@ mod tests {
     use openraft::EntryPayload;
     use openraft::testing::log_id;
     use polyarch_crdt::{Dot, Hlc, Origin};
-    use polyarch_model::{Dependencies, WriteSet};
+    use polyarch_model::model::write_set::{Dependencies, WriteSet};
     use polyarch_store::files::simulated::SimulatedDisk;
 
     use super::*;

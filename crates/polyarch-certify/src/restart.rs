@@ -23,8 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use polyarch_crdt::seeded_bug;
-use polyarch_model::certification::VoterSet;
-use polyarch_model::voter::Group;
+use polyarch_model::api::voter::Group;
+use polyarch_model::cluster::certification::VoterSet;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

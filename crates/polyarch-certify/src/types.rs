@@ -11,8 +11,8 @@ use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
 use openraft_rt_tokio::TokioRuntime;
 use polyarch_crdt::Dot;
-use polyarch_model::certification::VoterSet;
-use polyarch_model::voter::FromVoter;
+use polyarch_model::api::voter::FromVoter;
+use polyarch_model::cluster::certification::VoterSet;
 use serde::{Deserialize, Serialize};
 
 use crate::format;

@@ -353,8 +353,8 @@ pub const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "keyspace-name-shared",
-        meaning: "Two keyspaces have the same name, because they were created concurrently with different kinds or \
-            by a release before 0.3, or were renamed concurrently. The name resolves to a certified one, or \
+        meaning: "Two keyspaces have the same name, because they were created concurrently with different kinds, \
+            or were renamed concurrently. The name resolves to a certified one, or \
             else to the older.",
         risk: "No data is lost. The other keyspace can be reached only by its id.",
         action: "Run `polyarch keyspace list` for the id. Rename that keyspace with `polyarch keyspace rename ID \
@@ -488,8 +488,8 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing. Later writes of that origin are missing here until the feed resumes; none is skipped.",
         action: "`polyarch quarantine list --node ADDRESS` shows the cause and the remedy, usually an upgrade of this \
             node. Then run `polyarch quarantine retry --node ADDRESS`.",
-        notes: "An unreadable write set comes from a newer version, is corrupt, or was [written beyond a limit by \
-            0.8.0](../../CHANGELOG.md#upgrade-from-080). A quarantine also ends when its cause disappears, for \
+        notes: "An unreadable write set comes from a newer version, or is corrupt. \
+            A quarantine also ends when its cause disappears, for \
             example when another peer sends an intact copy. See [A feed is \
             quarantined](../operations/troubleshooting.md#a-feed-is-quarantined).",
     },
@@ -749,6 +749,16 @@ pub const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing. Without another route, the two do not receive each other's writes.",
         action: "Upgrade this node. If both run the same version, keep both logs for a bug report.",
         notes: "",
+    },
+    AlarmGuide {
+        name: "upgrade-unfinished",
+        meaning: "The node has run its release for a day, and the cluster has not finished the upgrade. The text names \
+            the members and restricted sites that have not reported the release, and the members that postpone it.",
+        risk: "No data. The features and repairs that need every member stay disabled.",
+        action: "Upgrade and start the named machines, or remove those that are gone for good. To finish without a \
+            restricted site, run `polyarch upgrade finish --without ID`. To end a postponement, run \
+            `polyarch upgrade finish`.",
+        notes: "In a star, only the hubs raise it. See [Upgrading](../operations/upgrade.md#finishing-an-upgrade).",
     },
     AlarmGuide {
         name: "voter-disk-slow",

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use polyarch_client::{KeyspaceKind, PeerRefusal, Refusal, RefusalOutcome, Tried};
+use polyarch_model::text::one_line;
 use polyarch_node::{ConfigError, RepairDataError, RestoreError, StartError};
-use polyarch_protocol::one_line;
 use polyarch_store::host::HostFault;
 use polyarch_store::log::LogError;
 use polyarch_store::state::StateError;
@@ -213,7 +213,7 @@ impl Failure {
         if let Self::Reported { message, .. } = self { message } else { "the output was closed".to_owned() }
     }
 
-    fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         match self {
             Self::BrokenPipe => Status::Done,
             Self::Reported { status, .. } => *status,
@@ -314,22 +314,19 @@ impl From<polyarch_client::Error> for Failure {
     }
 }
 
-/// The remedy if a handshake failed for another reason than the CA. [`Tried`] has that reason only as text.
+/// The remedy if a handshake failed for another reason than the CA.
 fn certificate_hint(tried: &[Tried]) -> Option<&'static str> {
-    let has = |refusal: PeerRefusal| tried.iter().any(|tried| tried.reason.contains(&refusal.to_string()));
-    match () {
-        () if has(PeerRefusal::Revoked) => {
+    tried.iter().find_map(|tried| match tried.certificate_fault.as_ref()? {
+        PeerRefusal::Revoked => {
             Some("this client's certificate is revoked; `polyarch certs client` issues one with a new key")
         }
-        () if has(PeerRefusal::Expired) => Some(
+        PeerRefusal::Expired => Some(
             "the node's certificate has expired, unless this machine's clock is ahead; install a new certificate on the \
              node, which reloads it without a restart",
         ),
-        () if has(PeerRefusal::NotYetValid) => {
-            Some("the node's certificate is not valid yet; check this machine's clock")
-        }
-        () => None,
-    }
+        PeerRefusal::NotYetValid => Some("the node's certificate is not valid yet; check this machine's clock"),
+        _ => None,
+    })
 }
 
 impl From<polyarch_client::ProfileError> for Failure {
@@ -555,7 +552,7 @@ mod tests {
     #[test]
     fn each_kind_of_client_error_has_its_exit_status() {
         let unreachable = |obstacle| {
-            let tried = vec![Tried { node: address(), reason: "so".to_owned(), obstacle }];
+            let tried = vec![Tried { node: address(), reason: "so".to_owned(), obstacle, certificate_fault: None }];
             Error::Unreachable { tried }
         };
         let cases = [

@@ -144,7 +144,8 @@ impl FanOut {
             });
             // The response or the error replaces this outcome, unless the request is abandoned.
             let reason = "no response, and the other members have no link to it".to_owned();
-            let tried = vec![Tried { node: node.clone(), reason, obstacle: Obstacle::NoAnswer }];
+            let tried =
+                vec![Tried { node: node.clone(), reason, obstacle: Obstacle::NoAnswer, certificate_fault: None }];
             self.attempts.push((node, Err(Error::Unreachable { tried })));
         }
         self.attempts.len() > before

@@ -145,6 +145,7 @@ pub(crate) mod tests {
             server_id: me,
             version: "1.0.0".to_owned(),
             writes_refused: None,
+            write_stop: None,
             name: "shop".to_owned(),
             status: Some(MemberStatus::Active),
             topology: Topology::Star { hubs: vec![1] },

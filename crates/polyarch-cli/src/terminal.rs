@@ -215,7 +215,7 @@ fn printable_json(json: &str) -> String {
 
 /// A number with its noun, as in `1 key` or `2 keys`.
 pub(crate) fn counted(count: u64, noun: &str) -> String {
-    polyarch_protocol::plural(count, noun)
+    polyarch_model::text::plural(count, noun)
 }
 
 /// The width of the terminal; `None` if standard output is not a terminal.

@@ -1,7 +1,7 @@
 use bytes::Bytes;
-use polyarch_model::client::{Refusal, Request, RequestV3, Response, Supersede, WriteChange, Written};
-use polyarch_model::commit::{AuditedCommit, Commit};
-use polyarch_model::edit::{Action, Edit, EditRequest};
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{self, Refusal, Response, Supersede, Written};
 use polyarch_model::limits::wire::CHANGES_MAX;
 use serde_json::Value;
 
@@ -57,7 +57,7 @@ impl Batch {
         value: impl Into<Bytes>,
         supersede: Supersede,
     ) -> Self {
-        self.edit(change(keyspace, key.as_ref(), Some(value.into()), supersede).into())
+        self.action_with(keyspace, key.as_ref(), Action::Put(value.into()), supersede)
     }
 
     /// Deletes all values of the key on the node.
@@ -67,7 +67,7 @@ impl Batch {
 
     /// Deletes the values that `supersede` selects.
     pub fn delete_with(self, keyspace: &str, key: impl AsRef<[u8]>, supersede: Supersede) -> Self {
-        self.edit(change(keyspace, key.as_ref(), None, supersede).into())
+        self.action_with(keyspace, key.as_ref(), Action::Delete, supersede)
     }
 
     /// Applies a JSON merge patch (RFC 7396) to a document, like [`Client::patch`].
@@ -143,15 +143,11 @@ impl Batch {
         }
         let Self { client, edits, options: mut commit, audit_note, .. } = self;
         if commit == Commit::default() && audit_note.is_none() {
-            return client.call(Request::from(EditRequest { edits }), written).await;
+            return client.call(edits, written).await;
         }
         commit.edits = edits;
         commit.timeout_ms = UNTIL_DEADLINE;
-        let request = match audit_note {
-            Some(note) => RequestV3::AuditedCommit(Box::new(AuditedCommit::new(commit, note))),
-            None => Request::Commit(Box::new(commit)).into(),
-        };
-        client.call(request, written).await
+        client.call(api::Batch::of_commit(Box::new(commit), audit_note), written).await
     }
 
     /// Records the batch in the node's audit trail, as the action `write` with this note. The note must not be secret.
@@ -162,9 +158,18 @@ impl Batch {
         self
     }
 
+    /// Lets the node report which edits it rejects, as [`Refusal::InBatch`]. A node of 0.9.0 does not.
+    pub fn naming_edits(mut self) -> Self {
+        self.options.names_edits = true;
+        self
+    }
+
     fn action(self, keyspace: &str, key: &[u8], action: Action) -> Self {
-        let (keyspace, key) = (keyspace.to_owned(), Bytes::copy_from_slice(key));
-        self.edit(Edit { keyspace, key, action, supersede: Supersede::Held })
+        self.action_with(keyspace, key, action, Supersede::Held)
+    }
+
+    fn action_with(self, keyspace: &str, key: &[u8], action: Action, supersede: Supersede) -> Self {
+        self.edit(Edit { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key), action, supersede })
     }
 }
 
@@ -175,20 +180,6 @@ fn list_len(action: &Action) -> usize {
         Action::SetFields(fields) => fields.len(),
         _ => 0,
     }
-}
-
-pub(crate) fn change(keyspace: &str, key: &[u8], put: Option<Bytes>, supersede: Supersede) -> WriteChange {
-    WriteChange { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key), put, supersede }
-}
-
-/// A plain write as a commit, which can have a write concern and an idempotency key. Any other request is unchanged.
-pub(crate) fn as_commit(request: RequestV3) -> RequestV3 {
-    let edits = match request {
-        RequestV3::Frozen(Request::Write(write)) => EditRequest::from(write).edits,
-        RequestV3::Frozen(Request::Edit(edit)) => edit.edits,
-        request => return request,
-    };
-    Request::Commit(Box::new(edits.into())).into()
 }
 
 pub(crate) fn written(response: Response) -> Option<Written> {

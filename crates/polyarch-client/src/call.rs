@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::SessionToken;
-use polyarch_model::certification::CERTIFIED_SERVER_ID;
-use polyarch_model::client::{
-    BucketPage, ClientRequest, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, RetryAdvice,
+use polyarch_model::api::commit::WriteConcern;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::{
+    BucketPage, ClientRequest, Read, Refusal, Report, Request, RequestClass, Response, RetryAdvice,
 };
-use polyarch_model::commit::WriteConcern;
-use polyarch_model::edit::Action;
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
 use polyarch_model::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use tokio::time::{Instant, sleep_until};
 
@@ -50,7 +50,7 @@ impl Client {
     /// Sends a request. `extract` converts the response, and returns `None` for a response of the wrong type.
     pub(crate) async fn call<T: Send + Sync>(
         &self,
-        request: impl Into<RequestV3>,
+        request: impl Into<Request>,
         extract: fn(Response) -> Option<T>,
     ) -> Result<T, Error> {
         let mut slot = Slot::new(extract);
@@ -58,21 +58,10 @@ impl Client {
         Ok(slot.into_value())
     }
 
-    /// Like [`call`](Self::call), for a read whose response has no frozen form or can have open conflicts.
-    pub(crate) async fn read<T: Send + Sync>(
-        &self,
-        request: impl Into<RequestV3>,
-        extract: fn(ResponseV3) -> Option<T>,
-    ) -> Result<T, Error> {
-        let mut slot = Slot::new(extract);
-        self.dispatch(request.into(), None, &mut slot).await?;
-        Ok(slot.into_value())
-    }
-
     /// Like [`call`](Self::call) without the client's write concern, and also returns the index of the node that responded.
     pub(crate) async fn call_any<T: Send + Sync>(
         &self,
-        request: impl Into<RequestV3>,
+        request: impl Into<Request>,
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
         let mut slot = Slot::new(extract);
@@ -83,7 +72,7 @@ impl Client {
     /// Sends a request, passes its response to `sink`, and returns the index of the node that responded.
     pub(crate) fn dispatch<'a>(
         &'a self,
-        request: RequestV3,
+        request: Request,
         concern: Option<WriteConcern>,
         sink: &'a mut dyn Sink,
     ) -> Boxed<'a, Result<usize, Error>> {
@@ -93,7 +82,7 @@ impl Client {
         }
     }
 
-    async fn call_plain(&self, request: RequestV3, sink: &mut dyn Sink) -> Result<usize, Error> {
+    async fn call_plain(&self, request: Request, sink: &mut dyn Sink) -> Result<usize, Error> {
         let _running = self.nodes.preference.gate.enter().await;
         let request = self.relayed(self.as_sent(request));
         let class = request.class();
@@ -114,7 +103,7 @@ impl Client {
     /// Sends a request until a node responds to it, or until another attempt could repeat its effect.
     pub(crate) async fn send(
         &self,
-        request: &mut ClientRequest<RequestV3>,
+        request: &mut ClientRequest,
         deadline: &mut Deadline,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
@@ -199,22 +188,11 @@ impl Client {
     }
 
     /// Checks that a response matches the request, and adds its token to the session.
-    fn accept(
-        &self,
-        request: &ClientRequest<RequestV3>,
-        response: ResponseV3,
-        sink: &mut dyn Sink,
-    ) -> Result<(), &'static str> {
-        let token = match (&request.request, &response) {
-            (RequestV3::Query(query), ResponseV3::Query(page)) if page.next.is_some() && page.next == query.after => {
-                return Err("the query did not advance");
-            }
-            (_, ResponseV3::Query(page)) => Some(page.token.clone()),
-            _ => response.frozen().and_then(token_of).cloned(),
-        };
-        if response.frozen().is_some_and(|response| !moves_on(&request.request, response)) {
-            return Err("the scan did not advance");
+    fn accept(&self, request: &ClientRequest, response: Response, sink: &mut dyn Sink) -> Result<(), &'static str> {
+        if !moves_on(&request.request, &response) {
+            return Err("the listing did not advance");
         }
+        let token = self.seen.as_ref().and_then(|_| response.token().cloned());
         if !sink.put(response) {
             return Err("the response does not match the request");
         }
@@ -323,8 +301,6 @@ impl Course<'_> {
                 self.nodes.leave(index, link, false);
                 Err(Error::Refused(refusal))
             }
-            // Released programs match `Malformed`.
-            (_, Refusal::Query { fault, cause }) => Err(Error::Refused(fault.because(cause))),
             _ => Err(Error::Refused(refusal)),
         }
     }
@@ -384,72 +360,35 @@ impl Course<'_> {
     }
 }
 
-/// The session token of a response.
-fn token_of(response: &Response) -> Option<&Bytes> {
-    match response {
-        Response::Record { token, .. } | Response::Page { token, .. } | Response::ConflictValue { token, .. } => {
-            Some(token)
+/// Whether a page ends after its starting point. Otherwise the listing would never finish.
+fn moves_on(request: &Request, response: &Response) -> bool {
+    let Request::Read(read) = request else { return true };
+    match (read, response) {
+        (Read::Scan(scan), Response::Page((_, Some(next)), _)) => {
+            scan.after.as_ref().is_none_or(|after| if scan.is_reverse { next != after } else { next > after })
         }
-        Response::Written(written) => Some(&written.token),
-        Response::Lifetime { token, .. } | Response::Ids { token, .. } => Some(token),
-        Response::Token(new) => Some(&new.written.token),
-        Response::Replies(replies) => Some(&replies.written.token),
-        Response::Barrier(barrier) => Some(&barrier.token),
-        Response::Buckets(page) => Some(&page.token),
-        Response::Explained(explanation) => Some(&explanation.token),
-        Response::Conflicts(page) => Some(&page.token),
-        _ => None,
-    }
-}
-
-/// Whether a page ends after its starting point. Otherwise the scan would never finish.
-fn moves_on(request: &RequestV3, response: &Response) -> bool {
-    let Some(request) = request.frozen() else {
-        return match (request, response) {
-            (RequestV3::ReverseScan { scan, .. }, Response::Page { next: Some(next), .. }) => {
-                scan.after.as_ref() != Some(next)
-            }
-            _ => true,
-        };
-    };
-    match (request, response) {
-        (Request::Scan(scan) | Request::StaleScan(scan), Response::Page { next: Some(next), .. }) => {
-            scan.after.as_ref().is_none_or(|after| next > after)
-        }
-        (Request::KeyspaceStats { after, .. }, Response::KeyspaceStats { next: next @ Some(_), .. }) => next > after,
-        (Request::ScanBuckets(scan), Response::Buckets(BucketPage { next: Some(next), .. })) => *next > scan.from,
+        (Read::Query(query), Response::Query(page)) => page.next.is_none() || page.next != query.after,
+        (Read::KeyspaceStats { after, .. }, Response::KeyspaceStats { next: next @ Some(_), .. }) => next > after,
+        (Read::Buckets(scan), Response::Buckets(BucketPage { next: Some(next), .. })) => *next > scan.from,
         // The order of the ledger is private to the node.
-        (Request::Conflicts(query), Response::Conflicts(page)) => query.after.is_none() || page.next != query.after,
+        (Read::Report(Report::Conflicts(query)), Response::Conflicts(page)) => {
+            query.after.is_none() || page.next != query.after
+        }
         _ => true,
     }
 }
 
 /// The error for an oversized request. Sending it would make the node close the connection and fail all other calls.
-fn too_long(request: &RequestV3, len: usize) -> Error {
-    let refused = |len: usize, max: usize| (len as u64, max as u64);
-    let Some(request) = request.frozen() else {
-        let (len, max) = refused(len, FRAME_BYTES_MAX);
-        return Error::Refused(Refusal::WriteTooLong { len, max });
-    };
+fn too_long(request: &Request, len: usize) -> Error {
+    let key_too_long = |len: usize| Refusal::KeyTooLong { len: len as u64, max: KEY_BYTES_MAX as u64 };
     Error::Refused(match request {
         // Splitting the write would not help.
         _ if let Some(len) = oversized_value(request) => {
-            let (len, max) = refused(len, WRITE_SET_BYTES_MAX);
-            Refusal::ValueTooLong { len, max }
+            Refusal::ValueTooLong { len: len as u64, max: WRITE_SET_BYTES_MAX as u64 }
         }
-        Request::Get { key, .. } | Request::StaleGet { key, .. } => {
-            let (len, max) = refused(key.len(), KEY_BYTES_MAX);
-            Refusal::KeyTooLong { len, max }
-        }
-        Request::Scan(scan) | Request::StaleScan(scan) => {
-            let (len, max) =
-                refused(scan.prefix.len() + scan.after.as_ref().map_or(0, |after| after.len()), KEY_BYTES_MAX);
-            Refusal::KeyTooLong { len, max }
-        }
-        _ => {
-            let (len, max) = refused(len, FRAME_BYTES_MAX);
-            Refusal::WriteTooLong { len, max }
-        }
+        Request::Read(Read::Get { key, .. }) => key_too_long(key.len()),
+        Request::Read(Read::Scan(scan)) => key_too_long(scan.prefix.len() + scan.after.as_ref().map_or(0, Bytes::len)),
+        _ => Refusal::WriteTooLong { len: len as u64, max: FRAME_BYTES_MAX as u64 },
     })
 }
 
@@ -459,10 +398,6 @@ fn oversized_value(request: &Request) -> Option<usize> {
         Action::Put(value) | Action::Patch(value) => value.len(),
         _ => 0,
     };
-    let longest = match request {
-        Request::Write(write) => write.changes.iter().filter_map(|change| Some(change.put.as_ref()?.len())).max(),
-        Request::Edit(edit) => edit.edits.iter().map(|edit| value_len(&edit.action)).max(),
-        _ => None,
-    };
+    let longest = request.batch()?.edits().iter().map(|edit| value_len(&edit.action)).max();
     longest.filter(|len| *len > WRITE_SET_BYTES_MAX)
 }

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use polyarch_model::admin::Command;
-use polyarch_model::certificates::{CertificatesView, Revocation};
-use polyarch_model::client::{Request, Response, Written};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::certificates::{CertificatesView, Revocation};
+use polyarch_model::api::{Report, Response, Written};
 use polyarch_transport::{
     CredentialFiles, Credentials, CredentialsError, FilesVersion, KeyFingerprint, ReloadableCredentials,
 };
@@ -24,7 +24,7 @@ impl Client {
             Response::Certificates(view) => Some(*view),
             _ => None,
         };
-        self.call(Request::Certificates, view).await.map(Some)
+        self.call(Report::Certificates, view).await.map(Some)
     }
 
     /// Permanently revokes all certificates of a key. Each member closes the key's connections when it applies this write.

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use polyarch_crdt::Dot;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::certification::CERTIFIED_SERVER_ID;
-use polyarch_model::client::{Refusal, Request, RequestV3, Response, ResponseV3, Written};
-use polyarch_model::sequence::Sequence;
-use polyarch_model::voter::CertificationView;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::voter::CertificationView;
+use polyarch_model::api::{Read, Refusal, Request, Response, Written};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::model::sequence::Sequence;
 
 use crate::batch::written;
 use crate::client::Client;
@@ -68,18 +68,15 @@ impl Client {
     }
 
     /// The form in which this client sends a request.
-    pub(crate) fn as_sent(&self, request: RequestV3) -> RequestV3 {
-        match request {
-            request if !self.has_stale_reads => request,
-            RequestV3::Frozen(Request::Get { keyspace, key }) => Request::StaleGet { keyspace, key }.into(),
-            RequestV3::Frozen(Request::Scan(scan)) => Request::StaleScan(scan).into(),
-            RequestV3::ReverseScan { scan, .. } => RequestV3::ReverseScan { scan, is_stale: true },
-            RequestV3::Query(mut query) => {
-                query.is_stale = true;
-                RequestV3::Query(query)
-            }
-            request => request,
+    pub(crate) fn as_sent(&self, mut request: Request) -> Request {
+        match &mut request {
+            _ if !self.has_stale_reads => {}
+            Request::Read(Read::Get { is_stale, .. }) => *is_stale = true,
+            Request::Read(Read::Scan(scan)) => scan.is_stale = true,
+            Request::Read(Read::Query(query)) => query.is_stale = true,
+            _ => {}
         }
+        request
     }
 }
 
@@ -93,20 +90,18 @@ pub(crate) struct CertifiedKeyspaces {
 
 impl CertifiedKeyspaces {
     /// Whether a request is known to need the leader.
-    pub(crate) fn need_leader(&self, request: &RequestV3) -> bool {
+    pub(crate) fn need_leader(&self, request: &Request) -> bool {
         self.is_used.load(Ordering::Relaxed)
             && keyspace_of(request)
                 .is_some_and(|name| self.names.read().unwrap_or_else(PoisonError::into_inner).contains(name))
     }
 
     /// `was_known` is what [`CertifiedKeyspaces::need_leader`] returned for the request.
-    pub(crate) fn learn(&self, request: &RequestV3, was_known: bool, result: &Result<ResponseV3, Refusal>) {
+    pub(crate) fn learn(&self, request: &Request, was_known: bool, result: &Result<Response, Refusal>) {
         let is_certified = |dot: &Dot| dot.origin.server_id == CERTIFIED_SERVER_ID;
-        let shown = match result.as_ref().map(ResponseV3::frozen) {
-            Ok(Some(Response::Written(written))) => written.dot.as_ref().map(is_certified),
-            Ok(Some(Response::Record { record, .. })) => {
-                record.siblings.first().map(|sibling| is_certified(&sibling.dot))
-            }
+        let shown = match result {
+            Ok(Response::Written(written)) => written.dot.as_ref().map(is_certified),
+            Ok(Response::Record(read, _)) => read.view.siblings.first().map(|sibling| is_certified(&sibling.dot)),
             Err(Refusal::NoQuorum { .. } | Refusal::LeaderChanged | Refusal::Undecided) => Some(true),
             _ => None,
         };
@@ -121,6 +116,6 @@ impl CertifiedKeyspaces {
 }
 
 /// The first keyspace of a write or of a linearizable read.
-fn keyspace_of(request: &RequestV3) -> Option<&str> {
+fn keyspace_of(request: &Request) -> Option<&str> {
     request.read_keyspace().or_else(|| request.write_keys().next().map(|(keyspace, _)| keyspace))
 }

@@ -3,8 +3,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::TokenError;
-use polyarch_model::client::Response;
-use polyarch_model::commit::WriteConcern;
+use polyarch_model::api::Response;
+use polyarch_model::api::commit::WriteConcern;
 use polyarch_transport::{Connection, ConnectionStats, Credentials};
 
 use crate::address::NodeAddress;

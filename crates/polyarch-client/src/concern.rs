@@ -1,9 +1,9 @@
 //! Write concern.
 
-use polyarch_model::client::{Refusal, Request, RequestV3};
-use polyarch_model::commit::{Commit, WriteConcern};
+use polyarch_model::api::commit::{Commit, WriteConcern};
+use polyarch_model::api::{Refusal, Request};
 
-use crate::batch::{as_commit, written};
+use crate::batch::written;
 use crate::call::UNTIL_DEADLINE;
 use crate::client::Client;
 use crate::error::Error;
@@ -31,12 +31,12 @@ impl Client {
     /// Sends a write with a write concern.
     pub(crate) async fn call_replicated(
         &self,
-        request: RequestV3,
+        mut request: Request,
         concern: WriteConcern,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
-        let mut request = as_commit(request);
-        let Some(commit) = request.commit_mut() else { return self.call_then_await(request, concern, sink).await };
+        let Some(batch) = request.batch_mut() else { return self.call_then_await(request, concern, sink).await };
+        let commit = batch.make_commit();
         commit.concern = Some(concern);
         commit.timeout_ms = UNTIL_DEADLINE;
         self.dispatch(request, None, sink).await
@@ -45,7 +45,7 @@ impl Client {
     /// For writes that cannot carry a concern themselves, such as schema changes.
     async fn call_then_await(
         &self,
-        request: RequestV3,
+        request: Request,
         concern: WriteConcern,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
@@ -73,5 +73,5 @@ fn only_waiting(concern: WriteConcern, timeout_ms: u32) -> Request {
     let mut commit = Commit::default();
     commit.concern = Some(concern);
     commit.timeout_ms = timeout_ms;
-    Request::Commit(Box::new(commit))
+    commit.into()
 }

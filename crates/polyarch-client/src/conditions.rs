@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_model::client::{Request, Response, Written};
-use polyarch_model::commit::{Check, Condition, KeyExpiry, Lifetime};
+use polyarch_model::api::commit::{Check, Condition, KeyExpiry, Lifetime};
+use polyarch_model::api::{Read, Request, Response, Written};
 
 use crate::batch::Batch;
 use crate::client::Client;
@@ -101,7 +101,8 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`].
     pub async fn ttl(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<Lifetime, Error> {
-        let request = Request::Lifetime { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) };
+        let request =
+            Request::from(Read::Lifetime { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) });
         let lifetime = |response| match response {
             Response::Lifetime { lifetime, .. } => Some(lifetime),
             _ => None,

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::Dot;
 use polyarch_crdt::document::{self, FieldEdit};
-use polyarch_model::client::{Request, Response, Supersede, Written};
-use polyarch_model::conflict::{
+use polyarch_model::api::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, NewestConflicts, ReviewAction,
     ReviewRequest,
 };
-use polyarch_model::edit::Action;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::{Report, Response, Supersede, Write, Written};
 use polyarch_redis::Component;
 use serde_json::Value;
 
@@ -71,7 +71,7 @@ impl Client {
     /// # Errors
     /// As [`Client::put`]. [`Refusal::Claimed`](crate::Refusal::Claimed) if another client has claimed the conflicts.
     pub async fn review(&self, request: ReviewRequest) -> Result<Written, Error> {
-        self.call(Request::Review(request), written).await
+        self.call(Write::Review(Box::new(request)), written).await
     }
 
     /// Resolves [conflicts](Record::conflicts) of a document, also under the rule `review`. Each of `fields` is a JSON
@@ -192,7 +192,7 @@ impl Client {
             Response::Conflicts(page) => Some(*page),
             _ => None,
         };
-        self.call(Request::Conflicts(query), page).await
+        self.call(Report::Conflicts(Box::new(query)), page).await
     }
 }
 
@@ -209,7 +209,7 @@ fn written_by(dot: Dot, only: Option<&str>, conflicts: Vec<ConflictView>) -> imp
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{Hlc, Origin};
-    use polyarch_model::conflict::ConflictValue;
+    use polyarch_model::api::conflict::ConflictValue;
 
     use super::*;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{Refusal, Supersede};
-use polyarch_model::edit::{Action, Edit};
-use polyarch_model::range::Owner;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::range::Owner;
 
 use crate::batch::Batch;
 use crate::client::Client;

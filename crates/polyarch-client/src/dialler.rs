@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use polyarch_model::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_transport::PeerRefusal;
 use polyarch_transport::{
     Alpn, CloseCode, ConnectError, Credentials, DialError, Endpoint, Expect, KeyFingerprint, Obstacle, PlacementName,
     nobody_listens,
@@ -46,6 +47,7 @@ pub(crate) struct Remote {
 pub(crate) struct DialFailure {
     pub(crate) reason: String,
     pub(crate) obstacle: Obstacle,
+    pub(crate) certificate_fault: Option<PeerRefusal>,
     /// A retry cannot succeed until certificates or versions change.
     pub(crate) is_lasting: bool,
     /// The node's host reported that its port is closed.
@@ -98,6 +100,7 @@ impl Dialler {
         let lasting = |reason: &str| DialFailure {
             reason: reason.to_owned(),
             obstacle: Obstacle::NoAnswer,
+            certificate_fault: None,
             is_lasting: true,
             is_closed: true,
         };
@@ -127,8 +130,13 @@ impl Remote {
         if let Some(files) = self.files.clone() {
             files.refresh(self.endpoint.credentials().clone()).await;
         }
-        let failure =
-            |reason, is_closed| DialFailure { reason, obstacle: Obstacle::NoAnswer, is_lasting: false, is_closed };
+        let failure = |reason, is_closed| DialFailure {
+            reason,
+            obstacle: Obstacle::NoAnswer,
+            certificate_fault: None,
+            is_lasting: false,
+            is_closed,
+        };
         let endpoint = self.endpoint.for_placement(placement);
         let connection = tokio::select! {
             connection = endpoint.connect_host(address.as_str(), Expect::AnyNode, Alpn::Client) => connection?,
@@ -154,6 +162,12 @@ impl From<DialError> for DialFailure {
             }
             error => error.to_string(),
         };
-        Self { reason, obstacle: error.obstacle(), is_lasting: error.is_lasting(), is_closed: false }
+        Self {
+            reason,
+            obstacle: error.obstacle(),
+            certificate_fault: error.certificate_fault(),
+            is_lasting: error.is_lasting(),
+            is_closed: false,
+        }
     }
 }

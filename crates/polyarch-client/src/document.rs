@@ -4,11 +4,10 @@ use bytes::Bytes;
 use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{self, FieldEdit};
 use polyarch_crdt::merge::{Candidate, FieldMerge, Merged};
-use polyarch_model::catalog::FieldRules;
-use polyarch_model::client::{
-    FieldRulesView, OpenConflict, Refusal, Request, Response, SiblingView, Supersede, Written,
-};
-use polyarch_model::edit::{Action, Edit, Explanation};
+use polyarch_model::api::documents::OpenConflict;
+use polyarch_model::api::edit::{Action, Edit, Explanation};
+use polyarch_model::api::{Admin, FieldRulesView, Read, Report, Response, SiblingView, Supersede, Written};
+use polyarch_model::cluster::catalog::FieldRules;
 use serde_json::Value;
 
 use crate::batch::written;
@@ -133,7 +132,7 @@ impl Client {
             Response::Explained(explanation) => Some(*explanation),
             _ => None,
         };
-        self.call(Request::Explain { keyspace, key }, explained).await
+        self.call(Read::Explain { keyspace, key }, explained).await
     }
 
     /// Returns the merge rules of a `doc` keyspace.
@@ -145,7 +144,7 @@ impl Client {
             Response::FieldRules(rules) => Some(*rules),
             _ => None,
         };
-        self.call(Request::GetFieldRules { keyspace: keyspace.to_owned() }, rules).await
+        self.call(Read::FieldRules { keyspace: keyspace.to_owned() }, rules).await
     }
 
     /// Replaces all merge rules of a `doc` keyspace, so assignments that `rules` does not have are removed.
@@ -157,7 +156,7 @@ impl Client {
     /// As [`Client::put`]. [`Refusal::FieldRules`] if a rule is invalid, and [`Refusal::Unlawful`] with a
     /// counterexample if a custom rule fails the rule check.
     pub async fn set_field_rules(&self, keyspace: &str, rules: FieldRules) -> Result<Written, Error> {
-        self.call(Request::SetFieldRules { keyspace: keyspace.to_owned(), rules }, written).await
+        self.call(Admin::SetFieldRules { keyspace: keyspace.to_owned(), rules }, written).await
     }
 
     /// Checks a merge rule for convergence, using generated values and, optionally, values from a keyspace.
@@ -166,7 +165,7 @@ impl Client {
     /// As [`Client::get`]. [`Refusal::Unlawful`] with a counterexample if the rule fails the check.
     pub async fn check_merge_rule(&self, rule: &str, keyspace: Option<&str>) -> Result<(), Error> {
         let done = |response| matches!(response, Response::Done).then_some(());
-        self.call(Request::CheckMergeRule { rule: rule.to_owned(), keyspace: keyspace.map(str::to_owned) }, done).await
+        self.call(Report::CheckMergeRule { rule: rule.to_owned(), keyspace: keyspace.map(str::to_owned) }, done).await
     }
 }
 
@@ -302,5 +301,5 @@ pub(crate) fn field_pointer(path: &str) -> String {
 }
 
 fn invalid(error: &document::DocumentError) -> Error {
-    Error::Refused(Refusal::Document(error.to_string()))
+    Error::Refused(error.clone().into())
 }

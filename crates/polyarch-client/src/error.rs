@@ -3,8 +3,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_model::admin::MemberReport;
-use polyarch_model::client::{Refusal, RefusalOutcome};
+use polyarch_model::api::admin::MemberReport;
+use polyarch_model::api::{Refusal, RefusalOutcome};
+use polyarch_transport::PeerRefusal;
 use polyarch_transport::{BindError, CredentialsError, Obstacle};
 
 use crate::address::NodeAddress;
@@ -259,12 +260,14 @@ pub struct Tried {
     pub reason: String,
     /// The kind of failure.
     pub obstacle: Obstacle,
+    /// What was wrong with the certificate of the node or of the client, if that is known.
+    pub certificate_fault: Option<PeerRefusal>,
 }
 
 impl Tried {
     /// A node that did not respond, or whose connection was lost.
     pub(crate) fn unanswered(node: NodeAddress, reason: impl Into<String>) -> Self {
-        Self { node, reason: reason.into(), obstacle: Obstacle::NoAnswer }
+        Self { node, reason: reason.into(), obstacle: Obstacle::NoAnswer, certificate_fault: None }
     }
 }
 
@@ -335,7 +338,12 @@ mod tests {
 
     #[test]
     fn the_message_names_the_failure_that_all_nodes_share() {
-        let tried = |obstacle| Tried { node: "a:1".parse().unwrap(), reason: "so".to_owned(), obstacle };
+        let tried = |obstacle| Tried {
+            node: "a:1".parse().unwrap(),
+            reason: "so".to_owned(),
+            obstacle,
+            certificate_fault: None,
+        };
         use Obstacle::{NoAnswer, NotTrusted, Refused};
         for (obstacles, expected, message) in [
             (

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document::member_path;
-use polyarch_model::query::{Condition, Operator};
+use polyarch_model::api::query::{Condition, Operator};
 use serde::Serialize;
 use serde_json::Value;
 

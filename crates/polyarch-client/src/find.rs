@@ -6,10 +6,11 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use polyarch_model::client::{RequestV3, ResponseV3, StateRequest};
-use polyarch_model::query::{
+use polyarch_model::api::query::{
     GroupTotal, PAGE_DOCUMENTS_MAX, Query, QueryFault, QueryPage, QueryWarning, ReportRow, Totals, WarningCause,
 };
+use polyarch_model::api::state::StateRequest;
+use polyarch_model::api::{Read, Response};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -201,7 +202,7 @@ impl<T> Find<T> {
     /// A node works on one request for about a second, so a page can be short or empty before the end.
     ///
     /// # Errors
-    /// As [`Client::get`]. [`Refusal::Malformed`](crate::Refusal::Malformed) with a [`QueryFault`] if the query is
+    /// As [`Client::get`]. [`Refusal::Query`](crate::Refusal::Query) with a [`QueryFault`] if the query is
     /// invalid. The query keeps its position, so the call can be repeated.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         self.pages.next_page().await
@@ -294,7 +295,7 @@ impl Pages {
         let is_bounded = !query.start.is_empty() || query.end.is_some() || query.after.is_some();
         if is_bounded || query.options.skip > 0 || !query.options.fields.is_empty() {
             let cause = "a live view has only a prefix, conditions, an order and a limit";
-            return Err(Error::Refused(QueryFault::Invalid.because(cause)));
+            return Err(Error::Refused(QueryFault::Invalid.refusal(cause)));
         }
         let mut request = StateRequest::default();
         request.keyspace = query.keyspace;
@@ -354,10 +355,10 @@ impl Pages {
 
     async fn fetch(&mut self, query: Query) -> Result<QueryPage, Error> {
         let page = |response| match response {
-            ResponseV3::Query(page) => Some(*page),
+            Response::Query(page) => Some(*page),
             _ => None,
         };
-        let page = self.client.read(RequestV3::Query(Box::new(query)), page).await?;
+        let page = self.client.call(Read::Query(Box::new(query)), page).await?;
         self.plan.index.clone_from(&page.index);
         self.plan.examined = self.plan.examined.saturating_add(page.examined);
         for new in &page.warnings {

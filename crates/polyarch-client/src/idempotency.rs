@@ -1,13 +1,13 @@
 //! Writes that take effect once, and are therefore retried when their response is lost.
 
 use polyarch_crdt::document::sums;
-use polyarch_model::client::{ClientRequest, Refusal, Request, RequestV3};
-use polyarch_model::commit::{Commit, Idempotency};
-use polyarch_model::edit::{Action, Edit};
+use polyarch_model::api::commit::{Commit, Idempotency};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{ClientRequest, Refusal, Request};
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
-use crate::batch::{Batch, as_commit};
+use crate::batch::Batch;
 use crate::call::UNTIL_DEADLINE;
 use crate::client::Client;
 use crate::deadline::Deadline;
@@ -87,7 +87,7 @@ impl Batch {
 
 impl Client {
     /// Whether a request has an idempotency key or gets one by default.
-    pub(crate) fn is_idempotent(&self, request: &RequestV3) -> bool {
+    pub(crate) fn is_idempotent(&self, request: &Request) -> bool {
         let is_increment = |edit: &Edit| match &edit.action {
             Action::Increment(_) => true,
             Action::SetFields(fields) => fields.iter().any(|field| sums::number_of_totals(&field.path).is_some()),
@@ -98,22 +98,19 @@ impl Client {
             Keyed::Increments => edits.iter().any(is_increment),
             Keyed::All => true,
         };
-        match request {
-            RequestV3::Frozen(Request::Write(_)) => self.keyed == Keyed::All,
-            RequestV3::Frozen(Request::Edit(edit)) => gets_key(&edit.edits),
-            request => request.commit().is_some_and(|commit| commit.idempotency.is_some() || gets_key(&commit.edits)),
-        }
+        let has_key = request.commit().is_some_and(|commit| commit.idempotency.is_some());
+        has_key || request.batch().is_some_and(|batch| gets_key(batch.edits()))
     }
 
     /// Sends a request for which [`Client::is_idempotent`] holds.
     pub(crate) async fn call_idempotent(
         &self,
-        mut plain: ClientRequest<RequestV3>,
+        mut plain: ClientRequest,
         deadline: &mut Deadline,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
-        let mut keyed = plain.clone().map(as_commit);
-        let commit = keyed.request.commit_mut().expect("only edits and commits are idempotent");
+        let mut keyed = plain.clone();
+        let commit = keyed.request.batch_mut().expect("only batches are idempotent").make_commit();
         let is_optional = commit.idempotency.is_none();
         commit.idempotency.get_or_insert_with(new_key);
         commit.timeout_ms = UNTIL_DEADLINE;
@@ -130,7 +127,7 @@ impl Client {
     /// the first attempt had no effect.
     async fn retry(
         &self,
-        mut request: ClientRequest<RequestV3>,
+        mut request: ClientRequest,
         unknown: Error,
         deadline: &mut Deadline,
         sink: &mut dyn Sink,

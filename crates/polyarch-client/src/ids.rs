@@ -3,11 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{Refusal, Request, Response, Written};
-use polyarch_model::ranges::{IDS_MAX, IdRequest};
-use polyarch_model::sequence::Sequence;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::ranges::{IDS_MAX, IdRequest};
+use polyarch_model::api::{Refusal, Response, Write, Written};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::sequence::Sequence;
 use uuid::Uuid;
 
 use crate::batch::written;
@@ -93,7 +93,7 @@ impl Client {
             (request.is_snowflake, request.concern) = (scheme == IdScheme::Snowflake, self.concern);
             request.timeout_ms = UNTIL_DEADLINE;
             request.allows_random = allows_random;
-            ids.extend(self.call(Request::NextIds(Box::new(request)), numbers).await?.into_iter().map(Id::Number));
+            ids.extend(self.call(Write::NextIds(Box::new(request)), numbers).await?.into_iter().map(Id::Number));
         }
         Ok(ids)
     }

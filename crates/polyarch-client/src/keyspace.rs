@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_model::client::{Supersede, Written};
+use polyarch_model::api::{Supersede, Written};
 
 use crate::client::Client;
 use crate::error::Error;

@@ -161,54 +161,61 @@ pub use uuid::Uuid;
 pub use polyarch_crdt::document::{ArrayForm, FieldEdit, Remnant, ValueType};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, RegisterError};
 pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, ParseDotError, SealedContext, TokenError};
-pub use polyarch_model::admin::MemberReport;
-pub use polyarch_model::admin::{
+pub use polyarch_model::api::admin::MemberReport;
+pub use polyarch_model::api::admin::{
     CoordinationCounters, CoordinationView, EvictionView, KeyspaceStats, QuiesceView, Release,
 };
-pub use polyarch_model::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus, RuleDefinition};
-pub use polyarch_model::certificates::{CertificatesView, Revocation};
-pub use polyarch_model::client::{
-    AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, OpenConflict,
-    PeerView, RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
-};
-pub use polyarch_model::client::{Cursor, KeyChange, Operation, StateCursor, StatePosition, WriteEvent};
-pub use polyarch_model::client::{RefusalKind, RefusalOutcome, RetryAdvice};
-pub use polyarch_model::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
-pub use polyarch_model::condition::{
-    ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,
-    SalvageView, SnapshotView,
-};
-pub use polyarch_model::conflict::{
+pub use polyarch_model::api::certificates::{CertificatesView, Revocation};
+pub use polyarch_model::api::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
+pub use polyarch_model::api::conflict::{
     Claim, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictView, ReviewAction,
     ReviewRequest, Settler,
 };
-pub use polyarch_model::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
-pub use polyarch_model::controls::{
+pub use polyarch_model::api::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
+pub use polyarch_model::api::controls::{
     Controls, EntryKind, Guard, GuardViolation, HistoryEntry, HistorySetting, LargeValue, PathChange,
 };
-pub use polyarch_model::disk::{DiskView, ShortHistory};
-pub use polyarch_model::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
-pub use polyarch_model::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
-pub use polyarch_model::logins::{LoginReport, LoginView};
-pub use polyarch_model::placements::{HolderView, PlacementView};
-pub use polyarch_model::query::{
+pub use polyarch_model::api::disk::{DiskView, ShortHistory};
+pub use polyarch_model::api::documents::OpenConflict;
+pub use polyarch_model::api::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
+pub use polyarch_model::api::health::{
+    ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,
+    SalvageView, SnapshotView,
+};
+pub use polyarch_model::api::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
+pub use polyarch_model::api::logins::{LoginReport, LoginView};
+pub use polyarch_model::api::placements::{HolderView, PlacementView};
+pub use polyarch_model::api::query::{
     GroupTotal, IndexReport, IndexState, IndexSuggestion, IndexView, Measured, Misfits, Operator, QueryFault,
     QueryWarning, ReportError, ReportRow, WarningCause,
 };
-pub use polyarch_model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
-pub use polyarch_model::ranges::{RangesView, RoutingCounts};
-pub use polyarch_model::rules::{RuleCheck, RuleTrial, StoredRuleView};
-pub use polyarch_model::sequence::Sequence;
-pub use polyarch_model::sites::{
+pub use polyarch_model::api::ranges::{RangesView, RoutingCounts};
+pub use polyarch_model::api::rules::{RuleCheck, RuleTrial, StoredRuleView};
+pub use polyarch_model::api::sites::{
     Gaps, SiteReport, SiteRow, SiteState, SiteView, UpgradeRow, UpgradeState, UpgradeView,
 };
-pub use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
-pub use polyarch_model::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
-pub use polyarch_model::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};
-pub use polyarch_model::{
-    ChainHash, ChainHeads, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest,
-    RecordKey, Resume, SnapshotId, Topology, TopologyError, of_all_buckets,
+pub use polyarch_model::api::state::{StateCursor, StatePosition};
+pub use polyarch_model::api::survey::{Survey, SurveyPage, SurveySubject};
+pub use polyarch_model::api::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
+pub use polyarch_model::api::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};
+pub use polyarch_model::api::watch::{Cursor, KeyChange, Operation, WriteEvent};
+pub use polyarch_model::api::{
+    AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,
+    RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
 };
+pub use polyarch_model::api::{RefusalKind, RefusalOutcome, RetryAdvice, WriteStop, causes};
+pub use polyarch_model::cluster::catalog::{
+    FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus, RuleDefinition,
+};
+pub use polyarch_model::cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
+pub use polyarch_model::limits::wire::DIGEST_BUCKETS;
+pub use polyarch_model::model::chain::{ChainHash, ChainHeads};
+pub use polyarch_model::model::digest::{Digest, of_all_buckets};
+pub use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+pub use polyarch_model::model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
+pub use polyarch_model::model::sequence::Sequence;
+pub use polyarch_model::replication::digest_diff::PeerDigest;
+pub use polyarch_model::replication::snapshot::{KeysHeld, Resume, SnapshotId};
 pub use polyarch_schema::{Ensured, KeyspaceSchema, Schema, SchemaError};
 pub use polyarch_transport::{
     BindError, CertificateError, CertificateNameError, ClientName, ClusterName, CongestionControl, ConnectionStats,

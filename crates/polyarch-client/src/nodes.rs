@@ -238,7 +238,9 @@ impl Nodes {
 
     fn unreachable(&self) -> Error {
         let tried = self.nodes.iter().map(|node| match node.last_failure() {
-            Some(DialFailure { reason, obstacle, .. }) => Tried { node: node.address.clone(), reason, obstacle },
+            Some(DialFailure { reason, obstacle, certificate_fault, .. }) => {
+                Tried { node: node.address.clone(), reason, obstacle, certificate_fault }
+            }
             None => Tried::unanswered(
                 node.address.clone(),
                 "the connection timed out; check that the node is running and that UDP is not blocked",

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{RequestV3, Response, ResponseV3};
-use polyarch_model::placements::PlacementView;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::placements::PlacementView;
+use polyarch_model::api::{Report, Response};
 use polyarch_transport::PlacementName;
 
 use crate::address::NodeAddress;
@@ -51,10 +51,10 @@ impl Client {
     /// As for [`Client::get`].
     pub async fn placements(&self) -> Result<Vec<PlacementView>, Error> {
         let views = |response| match response {
-            ResponseV3::Placements(views) => Some(views),
+            Response::Placements(views) => Some(views),
             _ => None,
         };
-        self.read(RequestV3::Placements, views).await
+        self.call(Report::Placements, views).await
     }
 
     /// Creates a placement on the first node whose certificate permits it. The other such members then join it. Returns

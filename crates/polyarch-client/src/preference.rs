@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
-use polyarch_model::client::{ClientRequest, Request, Response, ResponseV3, StatusView};
+use polyarch_model::api::{ClientRequest, Report, Request, Response, StatusView};
 use tokio::sync::{Mutex as AsyncMutex, RwLock, RwLockReadGuard};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -94,12 +94,12 @@ impl Preference {
     }
 
     /// Records a response of a later node.
-    fn note(&self, response: &ResponseV3) {
+    fn note(&self, response: &Response) {
         // Only the node that began one of these listings can continue it.
         let paging_until = |has_more: bool| has_more.then(|| Instant::now() + PAGING_MAX);
         match response {
-            ResponseV3::FoundWrites(page) => self.state().paging_until = paging_until(page.next.is_some()),
-            ResponseV3::Frozen(Response::Conflicts(page)) => {
+            Response::FoundWrites(page) => self.state().paging_until = paging_until(page.next.is_some()),
+            Response::Conflicts(page) => {
                 self.state().paging_until = paging_until(page.next.is_some());
             }
             response => written_by(response).into_iter().for_each(|gtid| self.state().written.reach(gtid)),
@@ -127,7 +127,7 @@ impl Preference {
 
 impl Nodes {
     /// Records a response of the node `index`. With `may_probe`, it also starts a probe if one is due.
-    pub(crate) fn note_response(self: &Arc<Self>, index: usize, response: &ResponseV3, may_probe: bool) {
+    pub(crate) fn note_response(self: &Arc<Self>, index: usize, response: &Response, may_probe: bool) {
         if index == self.preference.first {
             return;
         }
@@ -174,9 +174,9 @@ impl Nodes {
 async fn status(link: &Link, token: Option<SessionToken>) -> Option<Box<StatusView>> {
     let token = token.map(|token| token.to_bytes().into());
     let wait_ms = LAG_MAX.as_millis() as u32;
-    let mut request = ClientRequest { id: 0, wait_ms, token, request: Request::Status.into() };
+    let mut request = ClientRequest { id: 0, wait_ms, token, request: Request::from(Report::Status) };
     match link.call(&mut request, &mut Deadline::start(Timeout::Default)).await {
-        Ok(Ok(ResponseV3::Frozen(Response::Status(status)))) => Some(status),
+        Ok(Ok(Response::Status(status))) => Some(status),
         _ => None,
     }
 }
@@ -188,8 +188,8 @@ fn applied(status: &StatusView) -> AppliedSet {
 }
 
 /// The write set that a response acknowledges.
-pub(crate) fn written_by(response: &ResponseV3) -> Option<Dot> {
-    match response.frozen()? {
+pub(crate) fn written_by(response: &Response) -> Option<Dot> {
+    match response {
         Response::Written(written) => written.dot,
         Response::Replies(replies) => replies.written.dot,
         _ => None,

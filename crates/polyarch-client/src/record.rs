@@ -2,7 +2,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_model::client::{OpenConflict, RecordRead, RecordView, SiblingView, Supersede};
+use polyarch_model::api::documents::{OpenConflict, RecordRead};
+use polyarch_model::api::{RecordView, SiblingView, Supersede};
 
 /// The current values of a key. A record has at least one value.
 ///

@@ -1,7 +1,7 @@
 //! Redis commands, for keyspaces of kind `redis`. They need no gateway.
 //!
 //! [`Client::redis_call`] takes any data command as its argument list. [`Client::redis`] takes the typed form that some
-//! commands have. Within a node's process, `LocalConnection::redis_call` takes the same argument lists.
+//! commands have.
 //!
 //! Only the gateway has `FLUSHALL`. Send a `FLUSHDB` for each database instead.
 //!
@@ -18,10 +18,9 @@
 //! # }
 //! ```
 
-use polyarch_model::admin;
-use polyarch_model::client::{Request, Response, Written};
-use polyarch_model::redis::{Commands, Mode};
-pub use polyarch_model::redis::{DatabaseId, Replies};
+use polyarch_model::api::redis::Commands;
+pub use polyarch_model::api::redis::{DatabaseId, Replies};
+use polyarch_model::api::{Request, Response, Written, admin};
 pub use polyarch_redis::{
     Command, CommandError, ErrorReply, ExpireIf, Expiry, Invocation, KeyFilter, Operation, Page, Reply, SetOperator,
     Type, Value,
@@ -44,7 +43,7 @@ impl Client {
         commands: impl IntoIterator<Item = Invocation>,
     ) -> Result<Replies, Error> {
         let request = Commands::in_database(database, commands).map_err(Error::Refused)?;
-        self.call(Request::Commands(request), replies).await
+        self.call(Request::Redis(request), replies).await
     }
 
     /// Runs one typed Redis command, or several as `MULTI` and `EXEC` do. Sessions, write concern and key owners apply as to
@@ -57,9 +56,11 @@ impl Client {
         database: DatabaseId,
         commands: impl IntoIterator<Item = Command>,
     ) -> Result<Replies, Error> {
-        let commands: Vec<_> = commands.into_iter().map(|command| (database, command)).collect();
-        let mode = Mode::for_count(commands.len()).map_err(Error::Refused)?;
-        self.call(Request::Commands(Commands::new(mode, commands)), replies).await
+        let commands: Vec<_> = commands.into_iter().collect();
+        let sent = commands.iter().filter(|command| command.reply_without_items().is_none());
+        let mut result = self.redis_call(database, sent.map(Command::to_invocation)).await?;
+        result.replies = Command::typed_replies(&commands, std::mem::take(&mut result.values));
+        Ok(result)
     }
 
     /// Creates the keyspace of a Redis database, so that it can get owners before its first write.

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document::{FieldEdit, Remnant};
-use polyarch_model::client::{RecordRead, Request, ResponseV3, Supersede, Written};
-use polyarch_model::conflict::{ReviewAction, ReviewRequest};
-use polyarch_model::edit::Action;
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::{Request, Response, Supersede, Written};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -57,8 +58,8 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn get_with_remnants(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<DocumentRead, Error> {
-        let request = Request::Get { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) };
-        self.read(request, ResponseV3::into_record).await.map(DocumentRead)
+        let request = Request::get(keyspace, Bytes::copy_from_slice(key.as_ref()));
+        self.call(request, Response::into_record).await.map(DocumentRead)
     }
 
     /// Resolves the remnants of a read. An edit inside a remnant, such as of its missing field, keeps the remnant's other

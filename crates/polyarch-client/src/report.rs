@@ -1,6 +1,6 @@
 //! The description of a report.
 
-use polyarch_model::query::{Aggregate, ReportRequest};
+use polyarch_model::api::query::{Aggregate, ReportRequest};
 
 use crate::filter::pointer;
 

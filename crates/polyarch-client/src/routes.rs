@@ -11,9 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
-use polyarch_model::client::{ClientRequest, Request, RequestV3, ResponseV3};
-use polyarch_model::range::Owner;
-use polyarch_model::ranges::RangesView;
+use polyarch_model::api::ranges::RangesView;
+use polyarch_model::api::{ClientRequest, Report, Request, Write};
+use polyarch_model::model::range::Owner;
 use tokio::time::Instant;
 
 use crate::admin::ranges::ranges_view;
@@ -50,7 +50,7 @@ impl Routes {
     }
 
     /// The owner of a write's keys, if it is known.
-    pub(crate) fn owner_of(&self, request: &RequestV3) -> Option<u32> {
+    pub(crate) fn owner_of(&self, request: &Request) -> Option<u32> {
         let state = self.state()?;
         request.write_keys().find_map(|(keyspace, key)| match state.keyspaces.get(keyspace)? {
             (since, Some(ranges)) if since.elapsed() < AGE_MAX => match ranges.owner(key) {
@@ -62,9 +62,9 @@ impl Routes {
     }
 
     /// Whether a request can wait for another member than the node that receives it.
-    pub(crate) fn can_wait(&self, request: &RequestV3) -> bool {
+    pub(crate) fn can_wait(&self, request: &Request) -> bool {
         let asks_to_wait = match request {
-            RequestV3::Frozen(Request::NextIds(ids)) => !ids.is_snowflake || ids.concern.is_some(),
+            Request::Write(Write::NextIds(ids)) => !ids.is_snowflake || ids.concern.is_some(),
             request => request.commit().is_some_and(|commit| {
                 commit.concern.is_some()
                     || !(commit.conditions.is_empty() || commit.is_local)
@@ -91,7 +91,7 @@ impl Routes {
 
 impl Nodes {
     /// Fetches the ranges of a write's keyspaces over `link` in the background, and connects to all nodes.
-    pub(crate) fn learn_routes(self: &Arc<Self>, request: &RequestV3, link: &Arc<Link>) {
+    pub(crate) fn learn_routes(self: &Arc<Self>, request: &Request, link: &Arc<Link>) {
         self.routes.is_used.store(true, Ordering::Relaxed);
         let Some(mut state) = self.routes.state() else { return };
         state.keyspaces.retain(|_, (since, _)| since.elapsed() < AGE_MAX);
@@ -104,14 +104,9 @@ impl Nodes {
     }
 
     async fn fetch_routes(self: Arc<Self>, keyspace: String, link: Arc<Link>) {
-        let mut request = ClientRequest {
-            id: 0,
-            wait_ms: 0,
-            token: None,
-            request: Request::Ranges { keyspace: keyspace.clone() }.into(),
-        };
+        let mut request = ClientRequest::from(Report::Ranges { keyspace: keyspace.clone() });
         let response = link.call(&mut request, &mut Deadline::start(Timeout::Default)).await;
-        let response = response.ok().and_then(Result::ok).map(ResponseV3::into_frozen);
+        let response = response.ok().and_then(Result::ok);
         let ranges = response.and_then(ranges_view).filter(|view| !view.ranges.is_empty());
         let has_ranges = ranges.is_some();
         if let Some(mut state) = self.routes.state() {

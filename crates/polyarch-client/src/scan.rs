@@ -7,7 +7,8 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Fuse, FusedStream, Stream, StreamExt};
-use polyarch_model::client::{RecordRead, Request, RequestV3, ResponseV3, ScanRequest};
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::api::{Read, Response, ScanRequest};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
@@ -35,7 +36,6 @@ pub struct Scan {
     rest: VecDeque<(Bytes, Record)>,
     /// How many more records the limit allows to be fetched.
     remaining: u64,
-    is_reverse: bool,
     is_done: bool,
 }
 
@@ -58,10 +58,10 @@ impl Scan {
                 prefix: Bytes::copy_from_slice(prefix),
                 after: None,
                 limit: PAGE_RECORDS,
+                ..ScanRequest::default()
             },
             rest: VecDeque::new(),
             remaining: u64::MAX,
-            is_reverse: false,
             is_done: false,
         }
     }
@@ -69,7 +69,7 @@ impl Scan {
     /// Returns the keys in descending order. The keyspace must not be a Redis database. The node reads the keys
     /// of a page one by one, so a page can have part of a batch.
     pub fn reverse(mut self) -> Self {
-        self.is_reverse = true;
+        self.request.is_reverse = true;
         self
     }
 
@@ -108,9 +108,7 @@ impl Scan {
         }
         let limit = self.request.limit.min(u32::try_from(self.remaining).unwrap_or(u32::MAX));
         let scan = ScanRequest { limit, ..self.request.clone() };
-        let request =
-            if self.is_reverse { RequestV3::ReverseScan { scan, is_stale: false } } else { Request::Scan(scan).into() };
-        let page = self.client.read(request, page).await?;
+        let page = self.client.call(Read::Scan(scan), page).await?;
         self.remaining = self.remaining.saturating_sub(page.records.len() as u64);
         match &page.next {
             Some(next) => self.request.after = Some(next.clone()),
@@ -199,7 +197,7 @@ impl<T> fmt::Debug for ScanStream<T> {
     }
 }
 
-fn page(response: ResponseV3) -> Option<Page> {
+fn page(response: Response) -> Option<Page> {
     let (records, next) = response.into_page()?;
     Some(Page { records: records.into_iter().filter_map(shown).collect(), next })
 }

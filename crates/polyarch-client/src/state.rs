@@ -9,9 +9,8 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FusedStream, Stream};
-use polyarch_model::client::{
-    RequestV3, ResponseV3, StateCursor, StatePage, StatePosition, StateProgress, StateRequest,
-};
+use polyarch_model::api::state::{StateCursor, StatePage, StatePosition, StateProgress, StateRequest};
+use polyarch_model::api::{Read, Response};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -271,8 +270,8 @@ pub(crate) fn of_one_key(keyspace: &str, key: &[u8]) -> StateRequest {
 
 async fn fetch(client: Client, request: StateRequest) -> Result<StatePage, Error> {
     let page = |response| match response {
-        ResponseV3::State(page) if Seen::resumed(&page.token).is_ok() => Some(*page),
+        Response::State(page) if Seen::resumed(&page.token).is_ok() => Some(*page),
         _ => None,
     };
-    client.read(RequestV3::State(Box::new(request)), page).await
+    client.call(Read::State(Box::new(request)), page).await
 }

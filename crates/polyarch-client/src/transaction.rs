@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_model::client::Refusal;
-use polyarch_model::commit::Check;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::Check;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Hlc;
-use polyarch_model::catalog::MemberStatus;
-use polyarch_model::client::{PeerView, Request, Response};
-use polyarch_model::conflict::{ConflictState, ConflictValueQuery, ConflictView};
+use polyarch_model::api::conflict::{ConflictState, ConflictValueQuery, ConflictView};
+use polyarch_model::api::{PeerView, Report, Response};
+use polyarch_model::cluster::catalog::MemberStatus;
 use tokio::task::JoinSet;
 
 use crate::address::NodeAddress;
@@ -95,7 +95,7 @@ async fn ask(client: &Client, query: ConflictValueQuery) -> Result<Option<Known>
         Response::ConflictValue { known, .. } => Some(known),
         _ => None,
     };
-    client.call(Request::ConflictValue(query), known).await
+    client.call(Report::ConflictValue(Box::new(query)), known).await
 }
 
 /// A client for a member that should be running. It is outside the session: otherwise the session's token would require

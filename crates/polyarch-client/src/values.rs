@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_model::client::{Request, ResponseV3, Supersede, WriteRequest, Written};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Request, Response, Supersede, Written};
 
-use crate::batch::{Batch, change, written};
+use crate::batch::{Batch, written};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::Record;
@@ -17,8 +18,8 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`], [`Error::Unreachable`], [`Error::TimedOut`] or [`Error::Protocol`].
     pub async fn get(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<Option<Record>, Error> {
-        let request = Request::Get { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) };
-        self.read(request, ResponseV3::into_record).await.map(Record::of)
+        let request = Request::get(keyspace, Bytes::copy_from_slice(key.as_ref()));
+        self.call(request, Response::into_record).await.map(Record::of)
     }
 
     /// Like [`Client::get`], and also returns the [context](Record::context) of the read. An absent key has one too,
@@ -31,8 +32,8 @@ impl Client {
         keyspace: &str,
         key: impl AsRef<[u8]>,
     ) -> Result<(Option<Record>, Option<SealedContext>), Error> {
-        let request = Request::Get { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) };
-        let read = self.read(request, ResponseV3::into_record).await?;
+        let request = Request::get(keyspace, Bytes::copy_from_slice(key.as_ref()));
+        let read = self.call(request, Response::into_record).await?;
         let context = read.view.context.clone();
         Ok((Record::of(read), context))
     }
@@ -59,8 +60,7 @@ impl Client {
         value: impl Into<Bytes>,
         supersede: Supersede,
     ) -> Result<Written, Error> {
-        let change = change(keyspace, key.as_ref(), Some(value.into()), supersede);
-        self.write(WriteRequest { changes: vec![change] }).await
+        self.write(keyspace, key.as_ref(), Action::Put(value.into()), supersede).await
     }
 
     /// Deletes all siblings on the node. If the key does not exist, nothing is written and [`Written::dot`] is `None`.
@@ -81,8 +81,7 @@ impl Client {
         key: impl AsRef<[u8]>,
         supersede: Supersede,
     ) -> Result<Written, Error> {
-        let change = change(keyspace, key.as_ref(), None, supersede);
-        self.write(WriteRequest { changes: vec![change] }).await
+        self.write(keyspace, key.as_ref(), Action::Delete, supersede).await
     }
 
     /// Starts a batch: changes to several keys that become visible atomically.
@@ -95,7 +94,8 @@ impl Client {
         Scan::new(self.clone(), keyspace, prefix.as_ref())
     }
 
-    async fn write(&self, write: WriteRequest) -> Result<Written, Error> {
-        self.call(Request::Write(write), written).await
+    async fn write(&self, keyspace: &str, key: &[u8], action: Action, supersede: Supersede) -> Result<Written, Error> {
+        let edit = Edit { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key), action, supersede };
+        self.call(vec![edit], written).await
     }
 }

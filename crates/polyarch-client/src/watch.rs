@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FusedStream, Stream};
-use polyarch_model::client::{Cursor, Refusal, Request, Response, WatchPage, WatchRequest, WriteEvent};
+use polyarch_model::api::watch::{Cursor, WatchPage, WatchRequest, WriteEvent};
+use polyarch_model::api::{Read, Refusal, Response};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -182,7 +183,7 @@ impl Source {
             Response::Changes(page) => Some(*page),
             _ => None,
         };
-        client.call(Request::Watch(Box::new(request)), page).await
+        client.call(Read::Watch(Box::new(request)), page).await
     }
 
     fn add_to_session(&self, cursor: &Cursor) {

@@ -192,7 +192,7 @@ impl CausalContext {
 pub struct SealedContext(Vec<u8>);
 
 /// Why a client's context was rejected. Nothing was written.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ContextError {
     /// The context was altered or truncated, or was issued for another key, keyspace or cluster.
@@ -234,7 +234,6 @@ impl SealedContext {
     }
 
     /// Whether the read had declared forms or remnants.
-    #[doc(hidden)]
     pub fn has_structure(&self) -> bool {
         self.0.first() == Some(&STRUCTURED)
     }

@@ -73,7 +73,7 @@ pub const EMPTY_OBJECT: &[u8] = b"{}";
 const PATHS_BYTES_MAX: usize = 16 << 20;
 
 /// Why a document or an edit is invalid. Nothing was changed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum DocumentError {
     /// Not JSON, or nested too deeply.
@@ -179,7 +179,7 @@ pub enum DocumentError {
         /// The JSON Pointer of the field.
         path: String,
         /// The reason.
-        cause: &'static str,
+        cause: String,
     },
     /// The write changes a part of an object that the node no longer returns as the writer read it.
     #[error("the object at `{}` has changed since it was read", printable(path))]
@@ -210,7 +210,7 @@ pub enum DocumentError {
         /// The JSON Pointer of the array or object.
         outer: String,
         /// The missing step.
-        remedy: &'static str,
+        remedy: String,
     },
 }
 

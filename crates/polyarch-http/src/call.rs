@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use polyarch_crdt::SessionToken;
 use polyarch_gateway::Shutdown;
-use polyarch_model::client::{Refusal, Request, RequestV3, Response, ResponseV3};
+use polyarch_model::api::{Refusal, Report, Request, Response};
 use polyarch_node::{Connector, LocalConnection, Login, PlacementName, Principal};
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -148,7 +148,7 @@ impl Client {
     /// Whom the node waits for, if the caller of the last request may know that.
     pub(crate) async fn quorum_advice(&self) -> Option<String> {
         let connection = self.connection.lock().as_ref()?.1.clone();
-        match connection.call(Request::Coordination).await {
+        match connection.call(Report::Coordination).await {
             Ok(Response::Coordination(view)) => view.certification.quorum_advice(),
             _ => None,
         }
@@ -212,28 +212,16 @@ impl Call {
     }
 
     /// Sends a request to the node within the caller's session.
-    pub(crate) async fn send(&self, request: Request) -> Result<Response, Refusal> {
-        self.read(request).await.map(ResponseV3::into_frozen)
+    pub(crate) async fn send(&self, request: impl Into<Request>) -> Result<Response, Refusal> {
+        self.send_request(request.into()).await
     }
 
-    /// Like [`Call::send`], for a read whose records can have open conflicts.
-    pub(crate) async fn read(&self, request: Request) -> Result<ResponseV3, Refusal> {
+    async fn send_request(&self, request: Request) -> Result<Response, Refusal> {
         self.reservation()?.admit(request.class().verb)?;
         let token = self.session_token();
         let timeout = Duration::from_millis(self.timeout_ms.into());
-        let result = self.connection()?.send_after(request, token.clone(), timeout).await.v3().await;
-        self.reservation()?.note_read(result.as_ref().map_or(0, ResponseV3::data_bytes))?;
-        self.advance_session(&result, &token);
-        result
-    }
-
-    /// Sends a request that has no frozen form.
-    pub(crate) async fn send_v3(&self, request: RequestV3) -> Result<ResponseV3, Refusal> {
-        self.reservation()?.admit(request.class().verb)?;
-        let token = self.session_token();
-        let timeout = Duration::from_millis(self.timeout_ms.into());
-        let result = self.connection()?.call_v3_after(request, token.clone(), timeout).await;
-        self.reservation()?.note_read(result.as_ref().map_or(0, ResponseV3::data_bytes))?;
+        let result = self.connection()?.send_after(request, token.clone(), timeout).await.await;
+        self.reservation()?.note_read(result.as_ref().map_or(0, Response::encoded_bytes))?;
         self.advance_session(&result, &token);
         result
     }
@@ -242,7 +230,7 @@ impl Call {
         self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into())
     }
 
-    fn advance_session(&self, result: &Result<ResponseV3, Refusal>, carried: &[u8]) {
+    fn advance_session(&self, result: &Result<Response, Refusal>, carried: &[u8]) {
         if let Some(token) = token_of(result, carried) {
             *self.client.token.lock() = Some(token);
         }
@@ -380,25 +368,15 @@ fn count_separators(json: &[u8]) -> usize {
 }
 
 /// The session's token after a request that carried the token `carried`.
-fn token_of(result: &Result<ResponseV3, Refusal>, carried: &[u8]) -> Option<Bytes> {
-    if let Ok(ResponseV3::Query(page)) = result {
-        return Some(page.token.clone());
-    }
-    let token = match result.as_ref().map(ResponseV3::frozen).transpose()? {
-        Ok(Response::Record { token, .. } | Response::Page { token, .. } | Response::Ids { token, .. }) => token,
-        Ok(Response::Lifetime { token, .. } | Response::ConflictValue { token, .. }) => token,
-        Ok(Response::Written(written)) => &written.token,
-        Ok(Response::Replies(replies)) => &replies.written.token,
-        Ok(Response::Token(new)) => &new.written.token,
-        Ok(Response::Explained(explanation)) => &explanation.token,
-        Ok(Response::Conflicts(page)) => &page.token,
+fn token_of(result: &Result<Response, Refusal>, carried: &[u8]) -> Option<Bytes> {
+    match result {
+        Ok(response) => response.token().cloned(),
         Err(Refusal::Unreplicated { gtid: Some(gtid), .. }) => {
             // A retry reports the first attempt's GTID, which does not depend on the session's later writes.
             let mut token = SessionToken::from_bytes(carried).ok()?;
             token.seen.reach(*gtid);
-            return Some(token.to_bytes().into());
+            Some(token.to_bytes().into())
         }
-        _ => return None,
-    };
-    Some(token.clone())
+        Err(_) => None,
+    }
 }

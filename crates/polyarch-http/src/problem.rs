@@ -6,9 +6,9 @@ use std::time::Duration;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use polyarch_model::client::{Refusal, RefusalKind};
-use polyarch_model::controls::GuardViolation;
-use polyarch_model::query::QueryFault;
+use polyarch_model::api::controls::GuardViolation;
+use polyarch_model::api::query::QueryFault;
+use polyarch_model::api::{Refusal, RefusalKind};
 use polyarch_node::{AuthError, JWT_NAME_PREFIX};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -238,7 +238,7 @@ impl From<AuthError> for Problem {
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         let detail = match &refusal {
-            Refusal::Forbidden { name, verb } if name.starts_with(JWT_NAME_PREFIX) => {
+            Refusal::Forbidden { name, verb, placement: None } if name.starts_with(JWT_NAME_PREFIX) => {
                 format!(
                     "`{name}` is not permitted to {verb}; /v1/me lists the grants that [http.jwt] gives to this JWT"
                 )

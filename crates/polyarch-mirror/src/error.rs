@@ -40,7 +40,7 @@ pub enum MirrorError {
     #[error("PostgreSQL did not respond to a statement in time")]
     ResponseTimeout,
     /// A request to the nodes has failed.
-    #[error("{}", with_advice(.0))]
+    #[error("{0}")]
     Polyarch(#[from] polyarch_client::Error),
     /// The database has this encoding instead of UTF-8.
     #[error("the database has the encoding {0}, which cannot store all documents; create one with UTF8")]
@@ -114,15 +114,6 @@ impl MirrorError {
             _ => false,
         }
     }
-}
-
-/// Only the node's text tells this limit from other causes with the same code.
-fn with_advice(error: &polyarch_client::Error) -> String {
-    let mut message = error.to_string();
-    if message.contains("connections per identity") {
-        message.push_str("; each stream needs one, so raise `limits.client_connections_max` on that node");
-    }
-    message
 }
 
 fn is_outage(error: &tokio_postgres::Error) -> bool {

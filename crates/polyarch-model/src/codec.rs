@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::limits::wire;
 
-/// The kind of message in a frame.
+/// The kind of message in a frame. The previous layout of the client protocol has `Q`, `q`, `A` and `a`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -26,37 +26,35 @@ pub enum Kind {
     /// A `FeedGroup`, compressed.
     CompressedFeed = b'Z',
     /// A [`crate::api::ClientRequest`].
-    Request = b'Q',
+    Request = b'T',
     /// A [`crate::api::ClientResponse`].
-    Response = b'A',
+    Response = b'E',
+    /// The same, compressed.
+    CompressedResponse = b'X',
     /// A [`crate::cluster::catalog::SystemRecord`], as a value of the system keyspace.
     System = b'S',
-    /// A [`crate::SnapshotRequest`].
+    /// A [`crate::replication::snapshot::SnapshotRequest`].
     SnapshotRequest = b'R',
-    /// A [`crate::SnapshotPart`].
+    /// A [`crate::replication::snapshot::SnapshotPart`].
     SnapshotPart = b'N',
-    /// A [`crate::SnapshotFetch`].
+    /// A [`crate::replication::snapshot_transfer::SnapshotFetch`].
     SnapshotFetch = b'G',
-    /// A [`crate::SnapshotPart`], compressed.
+    /// A [`crate::replication::snapshot::SnapshotPart`], compressed.
     CompressedSnapshotPart = b'Y',
     /// The start of a stream of routed calls.
     Calls = b'C',
-    /// A [`crate::pubsub::Packet`], or the start of a stream of them.
+    /// A [`crate::replication::pubsub::Packet`], or the start of a stream of them.
     PubSub = b'M',
-    /// A request that only client protocol 3 has.
-    RequestV3 = b'q',
-    /// A response that only client protocol 3 has.
-    ResponseV3 = b'a',
     /// A part of a large message between members.
     Part = b'L',
-    /// A [`crate::IncrementFetch`].
+    /// A [`crate::replication::increment::IncrementFetch`].
     IncrementFetch = b'I',
     /// A request for a snapshot or an increment that is read by an undo.
     UndoRead = b'U',
 }
 
 /// Why a frame cannot be decoded.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {
     /// The message is not of the expected kind.
@@ -74,10 +72,15 @@ const VERSION: u8 = 1;
 /// An initial capacity that fits most messages.
 const MESSAGE_BYTES: usize = 256;
 
+/// The envelope of a message.
+pub(crate) fn header(kind: Kind) -> [u8; 2] {
+    [kind as u8, VERSION]
+}
+
 /// The bytes of `message` in its envelope.
 pub fn encode<T: Serialize>(kind: Kind, message: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(MESSAGE_BYTES);
-    bytes.extend_from_slice(&[kind as u8, VERSION]);
+    bytes.extend_from_slice(&header(kind));
     append_encoded(message, &mut bytes);
     bytes
 }

@@ -111,7 +111,6 @@ impl Frontier {
 
     /// Like [`Frontier::apply`], but `keeps_lone_value` decides whether the ledger keeps each singly superseded
     /// sibling.
-    #[doc(hidden)]
     pub fn apply_with_quota(
         &mut self,
         records: &mut impl Records,

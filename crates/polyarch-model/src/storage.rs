@@ -81,7 +81,7 @@ pub trait Records {
         self.set_record(&open_key(key), entry.unwrap_or_default())
     }
 
-    /// The pending ledger entries ([`crate::Settled`]). They belong to the staged changes, and must be published with
+    /// The pending ledger entries ([`crate::ledger::Settled`]). They belong to the staged changes, and must be published with
     /// them. The default keeps no ledger.
     fn ledger(&mut self) -> Option<&mut LedgerNotes> {
         None
@@ -145,7 +145,10 @@ pub trait Storage: Records {
     ///
     /// # Errors
     /// When they cannot be read.
-    fn keyspace_records(&mut self, keyspace: crate::KeyspaceId) -> Result<Vec<(RecordKey, Record)>, StorageError> {
+    fn keyspace_records(
+        &mut self,
+        keyspace: crate::model::keyspace::KeyspaceId,
+    ) -> Result<Vec<(RecordKey, Record)>, StorageError> {
         self.records(keyspace, b"", usize::MAX)
     }
 
@@ -155,7 +158,7 @@ pub trait Storage: Records {
     /// When they cannot be read.
     fn records(
         &mut self,
-        keyspace: crate::KeyspaceId,
+        keyspace: crate::model::keyspace::KeyspaceId,
         prefix: &[u8],
         limit: usize,
     ) -> Result<Vec<(RecordKey, Record)>, StorageError>;
@@ -166,7 +169,7 @@ pub trait Storage: Records {
     /// If the records cannot be read.
     fn page(
         &mut self,
-        keyspace: crate::KeyspaceId,
+        keyspace: crate::model::keyspace::KeyspaceId,
         prefix: &[u8],
         after: Option<&[u8]>,
         budget: ScanBudget,
@@ -250,8 +253,12 @@ pub trait LogSource {
     /// Decodes the write set `dot` of a batch. A log with many readers can share the result among them.
     ///
     /// # Errors
-    /// As [`WriteSet::decode`](crate::WriteSet::decode).
-    fn decode(&self, _dot: polyarch_crdt::Dot, bytes: &Bytes) -> Result<Arc<crate::WriteSet>, crate::WriteSetError> {
-        crate::WriteSet::decode(bytes).map(Arc::new)
+    /// As [`WriteSet::decode`](crate::model::write_set::WriteSet::decode).
+    fn decode(
+        &self,
+        _dot: polyarch_crdt::Dot,
+        bytes: &Bytes,
+    ) -> Result<Arc<crate::model::write_set::WriteSet>, crate::model::write_set::WriteSetError> {
+        crate::model::write_set::WriteSet::decode(bytes).map(Arc::new)
     }
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use polyarch_protocol::StorageError;
+use polyarch_model::storage::StorageError;
 use polyarch_store::log::LogError;
 use polyarch_store::{OpenError, RepairError};
 use polyarch_transport::{BindError, CredentialsError};

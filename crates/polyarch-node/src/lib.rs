@@ -62,7 +62,6 @@ mod query;
 mod random;
 mod reads;
 mod redis;
-mod request;
 mod rules;
 mod security;
 mod service;
@@ -73,7 +72,6 @@ mod view;
 pub use access::passwords::AuthError;
 pub use access::permissions::Permissions;
 pub use access::roles::Verb;
-#[doc(hidden)]
 pub use access::usage::LoginUsage;
 pub use config::bootstrap::BootstrapConfig;
 pub use config::derived::HAS_SEEDED_BUGS;
@@ -103,14 +101,11 @@ pub use lifecycle::restore::{
     RestoreError, RestoreSource, Restored, RestoredNode, check_restore_target, restore, restore_node,
     restore_placement, restore_placement_chain,
 };
-pub use metrics::serve_probes_while_joining;
 pub use node::backup_reader::{BackupReadError, BackupReader};
 pub use node::reload::{ReloadError, Reloader};
 pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
-#[doc(hidden)]
 pub use polyarch_protocol::call::SentinelNotice;
-#[doc(hidden)]
 pub use polyarch_query::advance_forged_cursor;
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_store::{BackupChain, BackupLink, ChainError, StopPoint};
@@ -120,10 +115,8 @@ pub use redis::blocking::KeyWaiter;
 pub use redis::pubsub::mailboxes::ReceivedMessage;
 pub use redis::pubsub::subscriptions::Subscriber;
 pub use security::audit::names::AUDIT_ACTIONS;
-#[doc(hidden)]
 pub use security::jwt::JWT_NAME_PREFIX;
 pub use security::jwt::JwtError;
-#[doc(hidden)]
 pub use security::jwt::fuzzing::{granted_prefixes, signed_jwt};
 pub use service::connector::{Connector, Login};
 pub use service::local::{LocalConnection, PendingResponse};
@@ -132,25 +125,3 @@ pub use tasks::long_work::work_on;
 pub use telemetry::gateway_stats::{GatewayStats, Tally};
 pub use telemetry::load::LoadSample;
 pub use view::availability::Availability;
-
-/// The requests and responses of a [`LocalConnection`].
-///
-/// Later versions add variants, so match with a wildcard arm. The client library (`polyarch::client`) exports the other
-/// types that they contain. A counter reads as one sibling with its total in decimal, and a set as one sibling for each
-/// element.
-pub mod api {
-    pub use bytes::Bytes;
-    pub use polyarch_protocol::admin::{Command, Release};
-    pub use polyarch_protocol::catalog::KeyspaceKind;
-    pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
-    pub use polyarch_protocol::client::{OpenConflict, PageRead, RecordRead, ResponseV3};
-    pub use polyarch_protocol::client::{
-        RecordView, Refusal, Request, Response, ScanRequest, SiblingView, Supersede, WriteChange, WriteRequest, Written,
-    };
-    pub use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, Lifetime, WriteConcern};
-    pub use polyarch_protocol::edit::{Action, Edit, EditRequest};
-    pub use polyarch_protocol::ranges::IdRequest;
-    pub use polyarch_protocol::redis::{DatabaseId, Replies};
-    pub use polyarch_protocol::users::{Access, Grant, Role, UserChange};
-    pub use polyarch_redis::{ErrorReply, Invocation, Value};
-}

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::document::{elements, sums};
 use polyarch_crdt::{Record, expiry};
+use polyarch_model::model::digest::record_hash;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::scan::{ScanBudget, ScanPage};
 use polyarch_redis::{Part, Source, SourcePage, Transaction};
 
-use crate::model::digest::record_hash;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::scan::{ScanBudget, ScanPage};
 use crate::size_scan::{Recency, sizes};
 
 /// One page of the sweeper. Unless it is behind, it examines at most ten pages a second.

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use polyarch_crdt::{Hlc, Record};
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_redis::{Place, has_expired, last_write};
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::model::keyspace::RecordKey;
 
 /// A key's place in the order of eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

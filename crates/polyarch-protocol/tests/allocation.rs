@@ -14,15 +14,17 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use bytes::Bytes;
+use polyarch_model::api::{ClientRequest, ClientResponse};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::limits::wire;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::snapshot::{SnapshotPart, SnapshotRequest};
+use polyarch_protocol::peer::{FeedGroup, PeerMessage};
+use proptest::prelude::*;
+
 use messages::{
     cases, mutated, peer_message, postcard_number, request, response, snapshot_part, snapshot_request, write_set,
 };
-use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse};
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::peer::{FeedGroup, PeerMessage};
-use polyarch_protocol::{SnapshotPart, SnapshotRequest, WriteSet};
-use proptest::prelude::*;
 
 /// What a decoder may allocate in advance.
 const BYTES_AHEAD_MAX: usize = 16 << 10;
@@ -80,11 +82,14 @@ fn greatest(bytes: &[u8]) -> (&'static str, usize) {
     let of = |kind: u8| [&[kind], bytes.get(1..).unwrap_or_default()].concat();
     let (feed, compressed) = (Bytes::from(of(b'F')), Bytes::from(of(b'Z')));
     let (peer, request, response, record, write_set) = (of(b'P'), of(b'Q'), of(b'A'), of(b'S'), of(b'W'));
+    let (current_request, current_response) = (of(b'T'), of(b'E'));
     let (asked, part) = (of(b'R'), of(b'N'));
     let peaks = [
         ("peer message", peak(|| PeerMessage::decode(&peer))),
         ("request", peak(|| ClientRequest::decode(&request))),
         ("response", peak(|| ClientResponse::decode(&response))),
+        ("current request", peak(|| ClientRequest::decode(&current_request))),
+        ("current response", peak(|| ClientResponse::decode(&current_response))),
         ("system record", peak(|| SystemRecord::decode(&record))),
         ("write set", peak(|| WriteSet::decode(&write_set))),
         ("snapshot request", peak(|| SnapshotRequest::decode(&asked))),

@@ -3,8 +3,8 @@
 use polyarch_crdt::document::InPlace;
 use polyarch_crdt::query::{Document, DocumentSource, Evaluation, STEPS_MAX, Steps};
 use polyarch_crdt::{FieldPath, Record, Sibling, expiry};
-use polyarch_model::client::Refusal;
-use polyarch_model::query::QueryFault;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::QueryFault;
 use polyarch_model::stored::StoredRecord;
 use serde_json::Value;
 

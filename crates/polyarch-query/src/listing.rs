@@ -4,9 +4,9 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use polyarch_crdt::query::{Evaluation, Filter, STEPS_MAX, Screen};
-use polyarch_model::ScanBudget;
-use polyarch_model::client::Refusal;
-use polyarch_model::response_size::PAGE_BYTES;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::response_size::PAGE_BYTES;
+use polyarch_model::scan::ScanBudget;
 
 use crate::documents::Documents;
 use crate::source::Source;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling};
-use polyarch_model::ScanBudget;
-use polyarch_model::client::{RecordRead, Refusal};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::scan::ScanBudget;
 use polyarch_model::stored::{StoredPage, StoredRecord};
 use serde_json::Value;
 

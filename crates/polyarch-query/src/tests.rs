@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use polyarch_crdt::query::{Condition, Filter, Operator, QueryPath};
-use polyarch_model::KeyspaceId;
-use polyarch_model::query::{Query, Totals};
+use polyarch_model::api::query::{Query, Totals};
+use polyarch_model::model::keyspace::KeyspaceId;
 use serde_json::json;
 
 use crate::plan::lookup::ideal_index;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::query::{ABSENT, Evaluation, QueryPath, Test, is_period, kind, string_of_key};
-use polyarch_model::query::{QueryWarning, WarningCause};
+use polyarch_model::api::query::{QueryWarning, WarningCause};
 
 /// A longer key is not taken for a number or a time.
 const EXAMINED_BYTES_MAX: usize = 128;

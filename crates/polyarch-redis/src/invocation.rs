@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::scripts::Prepared;
 use crate::spec::TWO;
+use crate::typed::from_typed::filtered_listing;
 use crate::{Arguments, ErrorReply, Flag, KeySpec, Spec, command_named, echoed};
 
 /// A Redis command on one database, with its arguments.
@@ -98,7 +99,6 @@ impl Invocation {
 
     /// Whether no stored data can change the reply, not even to an error. Such commands are listed, so that a new one
     /// counts as dependent on data.
-    #[doc(hidden)]
     pub fn has_constant_reply(&self) -> bool {
         match self.spec.name {
             "set" => !self.has(Flag::Conditional) && !self.has(Flag::ReturnsOne),
@@ -216,6 +216,10 @@ impl TryFrom<(Vec<Bytes>, Context)> for Invocation {
     type Error = ErrorReply;
 
     fn try_from((arguments, context): (Vec<Bytes>, Context)) -> Result<Self, ErrorReply> {
-        Ok(Self { context, ..Self::new(arguments)? })
+        let invocation = match arguments.first().and_then(|name| filtered_listing(name)) {
+            Some(spec) => Self::unchecked(spec, arguments),
+            None => Self::new(arguments)?,
+        };
+        Ok(Self { context, ..invocation })
     }
 }

@@ -60,7 +60,6 @@ pub use scripts::{
 pub use spec::{Flag, KeySpec, Spec, check_arity};
 pub use typed::command::{Command, KeyFilter, Operation, Page, Type};
 pub use typed::reply::Reply;
-pub use typed::to_typed::{ReplyShape, to_typed};
 pub use types::{
     COLLECTIONS, Collection, CollectionType, HASH, KeyType, LIST, SET, SORTED_SET, STREAM, element_of_path,
 };

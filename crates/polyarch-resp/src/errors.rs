@@ -1,7 +1,7 @@
 //! The error replies for what the node rejects.
 
-use polyarch_model::catalog::MemberStatus;
-use polyarch_model::client::{Refusal, RefusalKind};
+use polyarch_model::api::{Refusal, RefusalKind};
+use polyarch_model::cluster::catalog::MemberStatus;
 use polyarch_redis::ErrorReply;
 
 pub(crate) const NO_AUTH: ErrorReply = ErrorReply::fixed("NOAUTH Authentication required.");

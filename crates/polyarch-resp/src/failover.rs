@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use polyarch_model::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
 use polyarch_node::{Availability, Connector};
 use tokio::sync::watch;
 use tokio::time::sleep;

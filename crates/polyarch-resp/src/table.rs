@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use polyarch_model::pubsub::SubscriptionKind;
+use polyarch_model::replication::pubsub::SubscriptionKind;
 use polyarch_redis::{Arguments, ErrorReply, Invocation, Value, check_arity, command_named, commands, echoed};
 
 use crate::monitor::slowlog;

@@ -1,9 +1,10 @@
 //! The requests that a schema needs.
 
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::{FieldRules, KeyspaceSchema};
-use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
-use polyarch_model::survey::{Survey, SurveyPage};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::api::survey::{Survey, SurveyPage};
+use polyarch_model::api::{Refusal, Report, Request, Response};
+use polyarch_model::cluster::catalog::FieldRules;
 
 /// A session with a cluster.
 pub trait Cluster: Sync {
@@ -11,7 +12,7 @@ pub trait Cluster: Sync {
     type Error: Send;
 
     /// Sends a read.
-    fn read(&self, request: RequestV3) -> impl Future<Output = Result<ResponseV3, Self::Error>> + Send;
+    fn read(&self, request: Request) -> impl Future<Output = Result<Response, Self::Error>> + Send;
     /// Runs a command to its end.
     fn run(&self, command: Command) -> impl Future<Output = Result<(), Self::Error>> + Send;
     /// Replaces the types, forms and merge rules of a keyspace.
@@ -46,20 +47,20 @@ pub async fn survey<C: Cluster>(
 }
 
 pub(crate) async fn survey_page<C: Cluster>(cluster: &C, survey: Survey) -> Result<SurveyPage, C::Error> {
-    match cluster.read(RequestV3::Survey(Box::new(survey))).await? {
-        ResponseV3::Survey(page) => Ok(*page),
+    match cluster.read(Request::from(Report::Survey(Box::new(survey)))).await? {
+        Response::Survey(page) => Ok(*page),
         _ => Err(unexpected::<C>()),
     }
 }
 
 /// The settings that a keyspace has, if it exists.
 pub(crate) async fn held<C: Cluster>(cluster: &C, name: &str) -> Result<Option<KeyspaceSchema>, C::Error> {
-    match cluster.read(RequestV3::Schema { keyspace: name.to_owned() }).await? {
-        ResponseV3::Schema(held) => Ok(held.map(|held| *held)),
+    match cluster.read(Request::from(Report::Schema { keyspace: name.to_owned() })).await? {
+        Response::Schema(held) => Ok(held.map(|held| *held)),
         _ => Err(unexpected::<C>()),
     }
 }
 
 pub(crate) fn unexpected<C: Cluster>() -> C::Error {
-    C::refused(Refusal::Malformed("the node's response does not match the request".to_owned()))
+    C::refused(Refusal::Malformed("the node's response does not match the request".into()))
 }

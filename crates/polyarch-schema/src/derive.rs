@@ -7,9 +7,9 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::document::{ArrayForm, FIELD_BYTES_MAX, Form, ValueType, member_path};
-use polyarch_model::catalog::{FIELD_SETTINGS_MAX, FieldSetting, KeyspaceKind, Setting, is_keyspace_name};
-use polyarch_model::client::Refusal;
-use polyarch_model::query::INDEXES_MAX;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::INDEXES_MAX;
+use polyarch_model::cluster::catalog::{FIELD_SETTINGS_MAX, FieldSetting, KeyspaceKind, Setting, is_keyspace_name};
 use serde_json::Value;
 
 use crate::file::parse_form;

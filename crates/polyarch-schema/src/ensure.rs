@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::document::{Form, printable};
-use polyarch_model::catalog::{Aspect, ModelFields, RuleDefinition, Setting};
-use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
-use polyarch_model::rules::{RuleQuery, RuleReport};
-use polyarch_model::survey::{SurveyPage, SurveySubject};
+use polyarch_model::api::rules::{RuleQuery, RuleReport};
+use polyarch_model::api::survey::{SurveyPage, SurveySubject};
+use polyarch_model::api::{Refusal, Report, Request, Response};
+use polyarch_model::cluster::catalog::{Aspect, ModelFields, RuleDefinition, Setting};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, held, unexpected};
@@ -73,8 +73,8 @@ impl Schema {
         if self.rules.is_empty() {
             return Ok(Vec::new());
         }
-        let stored = match cluster.read(RequestV3::Rules(RuleQuery::List)).await {
-            Ok(ResponseV3::Rules(RuleReport::List(stored))) => stored,
+        let stored = match cluster.read(Request::from(Report::Rules(Box::new(RuleQuery::List)))).await {
+            Ok(Response::Rules(RuleReport::List(stored))) => stored,
             Ok(_) => return Err(unexpected::<C>()),
             // Only an administrator can read sources. A rule that a keyspace uses exists.
             Err(error) if matches!(C::refusal(&error), Some(Refusal::Forbidden { .. })) => return Ok(Vec::new()),
@@ -88,7 +88,7 @@ impl Schema {
                     "the stored merge rule `{}` has another source than the program's, so nothing was changed. Give \
                      the new rule another name, or use `polyarch schema apply`",
                     rule.name
-                ))));
+                ).into())));
             }
         }
         Ok(missing.into_iter().collect())

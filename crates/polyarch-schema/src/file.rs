@@ -6,15 +6,15 @@ use std::str::FromStr;
 
 use polyarch_crdt::document::{self, Form, Required, ValueType};
 use polyarch_crdt::merge::PathPattern;
-use polyarch_model::catalog::{
+use polyarch_model::api::Refusal;
+use polyarch_model::api::controls::{Guard, HistorySetting, check_guard};
+use polyarch_model::cluster::catalog::{
     Aspect, FieldRule, FieldSetting, FieldSettings, KeyspaceKind, ModelFields, RuleDefinition, Setting,
     is_keyspace_name,
 };
-use polyarch_model::client::Refusal;
-use polyarch_model::controls::{Guard, HistorySetting, check_guard};
 use polyarch_model::duration::duration_text;
-use polyarch_model::query::index_paths;
-use polyarch_model::sequence::Sequence;
+use polyarch_model::model::index::index_paths;
+use polyarch_model::model::sequence::Sequence;
 use serde::Deserialize;
 use toml::Spanned;
 

@@ -1,7 +1,7 @@
 //! What a model says besides its declarations, and the warnings that follow from it.
 
 use polyarch_crdt::document::{Declarations, Form, ValueType, printable};
-use polyarch_model::catalog::{Aspect, FieldSetting};
+use polyarch_model::cluster::catalog::{Aspect, FieldSetting};
 use serde_json::Value;
 
 use crate::KeyspaceSchema;

@@ -20,8 +20,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use polyarch_crdt::document;
-pub use polyarch_model::catalog::KeyspaceSchema;
-use polyarch_model::catalog::RuleDefinition;
+pub use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::cluster::catalog::RuleDefinition;
 use serde_json::Value;
 
 pub use self::cluster::{Cluster, Progress, survey};

@@ -2,11 +2,11 @@
 //!
 //! Each request is atomic, and the next run finds what remains.
 
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::RuleDefinition;
-use polyarch_model::client::Refusal;
-use polyarch_model::redis::DatabaseId;
-use polyarch_model::survey::{Survey, SurveySubject};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::survey::{Survey, SurveySubject};
+use polyarch_model::cluster::catalog::RuleDefinition;
 
 use crate::cluster::{Cluster, Progress, held, survey};
 use crate::{Difference, Mode, Part, Target, plan};
@@ -147,7 +147,7 @@ impl Target {
                 // The model can have new objects although no setting is missing.
                 let Some(first) = self.plan().into_iter().next() else { return Ok(()) };
                 let verb = format!("add {:?} for `{}`, which needs the role `admin`", first.setting, self.name);
-                Err(C::refused(Refusal::Forbidden { name: name.clone(), verb }))
+                Err(C::refused(Refusal::Forbidden { name: name.clone(), verb, placement: None }))
             }
             _ => Err(error),
         }

@@ -1,8 +1,8 @@
 //! The settings that a keyspace will have, and what can keep it from getting them.
 
-use polyarch_model::catalog::{Aspect, FieldSettings};
-use polyarch_model::client::Refusal;
-use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::survey::{Survey, SurveyPage, SurveySubject};
+use polyarch_model::cluster::catalog::{Aspect, FieldSettings};
 
 use crate::KeyspaceSchema;
 use crate::cluster::{Cluster, survey, survey_page};

@@ -9,7 +9,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_model::{ChainHeads, LogPosition, LogReadError};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogPosition, LogReadError};
 use polyarch_store::files::Directory;
 use polyarch_store::log::{Log, LogConfig};
 

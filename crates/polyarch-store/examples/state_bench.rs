@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Record};
-use polyarch_model::{KeyspaceId, RecordKey};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_store::state::{
     BatchEntry, Checkpoint, ScanBudget, ScanRange, StateBackend, StateConfig, StateDirectory, StateError, StateOpener,
     StateStore,

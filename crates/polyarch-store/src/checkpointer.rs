@@ -26,7 +26,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
 use polyarch_crdt::{AppliedSet, Record, seeded_bug};
-use polyarch_model::{Frontier, LogPosition, RecordKey};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::storage::LogPosition;
 
 use crate::files::{Files, is_full};
 use crate::ledger::SortedRuns;

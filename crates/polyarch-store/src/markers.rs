@@ -14,7 +14,8 @@
 use std::io;
 use std::path::Path;
 
-use polyarch_model::{LogPosition, one_line};
+use polyarch_model::storage::LogPosition;
+use polyarch_model::text::one_line;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -26,9 +26,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_model::{
-    Frontier, LogMark, LogPosition, LogReadError, LogSource, StorageError, WriteSet, WriteSetError, plural,
-};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::write_set::{WriteSet, WriteSetError};
+use polyarch_model::storage::{LogMark, LogPosition, LogReadError, LogSource, StorageError};
+use polyarch_model::text::plural;
 
 use crate::checkpointer::{CheckpointError, Checkpointer, Purpose};
 use crate::config::StoreConfig;

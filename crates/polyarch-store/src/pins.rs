@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_model::{Frontier, LogPosition};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::storage::LogPosition;
 
 /// The pins of one store.
 #[derive(Clone, Default)]

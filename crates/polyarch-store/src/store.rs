@@ -14,6 +14,7 @@
 mod compaction;
 mod conversion;
 mod history;
+mod open_entries;
 mod opening;
 mod rewrite;
 mod snapshots;
@@ -24,10 +25,13 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record, seeded_bug};
-use polyarch_model::{
-    Bases, ChainHeads, Frontier, KeyspaceId, LedgerNotes, LogPosition, RecordKey, Records, ReserveUse, Storage,
-    StorageError, WriteSet,
-};
+use polyarch_model::cluster::bases::Bases;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::ledger::pending::LedgerNotes;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::{LogPosition, Records, ReserveUse, Storage, StorageError};
 
 use crate::checkpointer::{CheckpointDone, CheckpointJob, CheckpointSummary, Checkpointer, Purpose};
 use crate::files::{Directory, Files};

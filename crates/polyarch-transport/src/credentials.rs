@@ -88,7 +88,6 @@ impl Credentials {
     /// # Errors
     ///
     /// As [`Credentials::load`].
-    #[doc(hidden)]
     pub fn load_ignoring_dates(authority: &Path, certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
         let now = SystemTime::now();
         let bundle = Bundle::of_any_date(authority, read_certificates(authority.into())?, now)?;

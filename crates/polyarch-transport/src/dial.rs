@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use crate::connection::{CloseCode, Connection};
 use crate::endpoint::{ConnectError, Endpoint};
+use crate::tls::PeerRefusal;
 use crate::tls::{Alpn, Expect};
 
 /// The delay before the next attempt starts. A handshake takes two to three round trips.
@@ -113,6 +114,12 @@ impl DialError {
             true => first,
             false => Obstacle::NoAnswer,
         }
+    }
+
+    /// What was wrong with a certificate, if that is known.
+    pub fn certificate_fault(&self) -> Option<PeerRefusal> {
+        let Self::Failed(errors) = self else { return None };
+        errors.iter().find_map(ConnectError::certificate_fault)
     }
 
     /// Whether a retry cannot succeed at any of the addresses.

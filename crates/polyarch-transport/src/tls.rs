@@ -34,9 +34,9 @@ use crate::revocation::{KeyFingerprint, RevokedKeys};
 /// which is the newest that both sides support ([`Connection::version`](crate::Connection::version)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Alpn {
-    /// `polyarch-peer/1` to `/9`: a link between two nodes. A client certificate never opens one.
+    /// `polyarch-peer/1` to `/10`: a link between two nodes. A client certificate never opens one.
     Peer,
-    /// `polyarch-client/7`: requests of a client, or of a node that acts as one.
+    /// `polyarch-client/7` and `/8`: requests of a client, or of a node that acts as one.
     Client,
 }
 
@@ -45,7 +45,8 @@ pub(crate) const RELEASE_MIN: &str = "0.9.0";
 
 /// The known protocols: service, version and ALPN name. The newest version of each service comes first, because the
 /// accepting side selects the first of its own names that the dialler offers.
-const PROTOCOLS: [(Alpn, u8, &str); 16] = [
+const PROTOCOLS: [(Alpn, u8, &str); 18] = [
+    (Alpn::Peer, 10, "polyarch-peer/10"),
     (Alpn::Peer, 9, "polyarch-peer/9"),
     (Alpn::Peer, 8, "polyarch-peer/8"),
     (Alpn::Peer, 7, "polyarch-peer/7"),
@@ -55,6 +56,7 @@ const PROTOCOLS: [(Alpn, u8, &str); 16] = [
     (Alpn::Peer, 3, "polyarch-peer/3"),
     (Alpn::Peer, 2, "polyarch-peer/2"),
     (Alpn::Peer, 1, "polyarch-peer/1"),
+    (Alpn::Client, 8, "polyarch-client/8"),
     (Alpn::Client, 7, "polyarch-client/7"),
     (Alpn::Client, 6, "polyarch-client/6"),
     (Alpn::Client, 5, "polyarch-client/5"),
@@ -66,13 +68,15 @@ const PROTOCOLS: [(Alpn, u8, &str); 16] = [
 
 /// The same protocols for a placement. A node that knows no placements rejects these names, and so never serves its root
 /// instead. The name of the placement follows after the handshake, where it is encrypted.
-const PLACEMENT_PROTOCOLS: [(Alpn, u8, &str); 12] = [
+const PLACEMENT_PROTOCOLS: [(Alpn, u8, &str); 14] = [
+    (Alpn::Peer, 10, "polyarch-placement-peer/10"),
     (Alpn::Peer, 9, "polyarch-placement-peer/9"),
     (Alpn::Peer, 8, "polyarch-placement-peer/8"),
     (Alpn::Peer, 7, "polyarch-placement-peer/7"),
     (Alpn::Peer, 6, "polyarch-placement-peer/6"),
     (Alpn::Peer, 5, "polyarch-placement-peer/5"),
     (Alpn::Peer, 4, "polyarch-placement-peer/4"),
+    (Alpn::Client, 8, "polyarch-placement-client/8"),
     (Alpn::Client, 7, "polyarch-placement-client/7"),
     (Alpn::Client, 6, "polyarch-placement-client/6"),
     (Alpn::Client, 5, "polyarch-placement-client/5"),

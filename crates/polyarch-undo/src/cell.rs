@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::document::{EMPTY_OBJECT, sums};
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record, Sibling, counter, expiry, lww};
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::{Change, KeyspaceId};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
 use polyarch_redis::{Part, Place, Sum, cell_value, is_new_total};
 
 use crate::packed::PackedRecord;

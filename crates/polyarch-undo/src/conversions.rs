@@ -5,7 +5,7 @@
 
 use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{self, is_within, member_at, sums};
-use polyarch_model::Change;
+use polyarch_model::model::write_set::Change;
 
 use crate::cell::Form;
 use crate::documents::{is_addition, shown, value_path};

@@ -5,7 +5,7 @@
 
 use polyarch_crdt::expiry::{self, Expiry, NEVER};
 use polyarch_crdt::{Dot, Record, Sibling};
-use polyarch_model::Change;
+use polyarch_model::model::write_set::Change;
 use polyarch_redis::{Part, has_expired};
 
 use crate::cell::{Stamp, is_deadline};

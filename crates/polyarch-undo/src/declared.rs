@@ -14,7 +14,7 @@ use polyarch_crdt::document::{
 };
 use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{Field, FieldPath, Record, expiry};
-use polyarch_model::edit::Action;
+use polyarch_model::api::edit::Action;
 use serde_json::Value;
 
 use crate::cell::{Cell, UNKNOWN, Values, differing, is_deadline};

@@ -1,6 +1,6 @@
 //! The marks of the offline store. A device reads from its mark which uploads were applied, so an undo must not revert one.
 
-use polyarch_model::Change;
+use polyarch_model::model::write_set::Change;
 
 const UUID_BYTES: usize = 36;
 

@@ -6,7 +6,7 @@ use polyarch_crdt::document::{
     self, ArrayForm, EMPTY_OBJECT, FieldEdit, StoredForm, defaults, elements, is_within, sums,
 };
 use polyarch_crdt::{Field, FieldPath, Record, Sibling};
-use polyarch_model::Change;
+use polyarch_model::model::write_set::Change;
 use serde_json::Value;
 
 use crate::cell::{Cell, Form, Stamp, UNKNOWN, Wanted, differing};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use polyarch_crdt::document::{self, elements, member_at, sums};
 use polyarch_crdt::{FieldPath, Record};
-use polyarch_model::Change;
+use polyarch_model::model::write_set::Change;
 use polyarch_redis::STREAM;
 use serde_json::Value;
 

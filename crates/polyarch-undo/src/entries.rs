@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::document;
-use polyarch_model::{Change, KeyspaceId, WriteSet};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, WriteSet};
 
 use crate::history::{self, History};
 use crate::keyspaces::Dropped;

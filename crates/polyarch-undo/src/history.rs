@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_model::client::KeyspaceView;
-use polyarch_model::{SnapshotRecord, WriteSet};
+use polyarch_model::api::KeyspaceView;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::snapshot::SnapshotRecord;
 
 /// A history, and the node at which it ends. It can be larger than memory, so a replay reads it several times.
 #[expect(async_fn_in_trait, reason = "a replay stays on one thread")]

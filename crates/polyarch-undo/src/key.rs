@@ -8,7 +8,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{Dot, FieldPath, Origin, Record, Sibling};
-use polyarch_model::{Change, Effect};
+use polyarch_model::model::write_set::{Change, Effect};
 use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Source, SourcePage, Transaction};
 
 use crate::cell::{Cell, Form, Stamp, UNKNOWN, is_deadline, is_reset_mark, is_total, totals};

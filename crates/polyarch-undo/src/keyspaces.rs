@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Record};
-use polyarch_model::catalog::{Catalog, KeyspaceKind, keyspace_key};
-use polyarch_model::ownership::Ownership;
-use polyarch_model::range::{Owner, RoutingPolicy};
-use polyarch_model::schema::{created_keyspace, dropped_keyspace};
-use polyarch_model::{Change, KeyspaceId, RecordKey, SnapshotRecord, WriteSet, plural};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind, keyspace_key};
+use polyarch_model::cluster::ownership::Ownership;
+use polyarch_model::cluster::schema::{created_keyspace, dropped_keyspace};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::range::{Owner, RoutingPolicy};
+use polyarch_model::model::write_set::{Change, WriteSet};
+use polyarch_model::replication::snapshot::SnapshotRecord;
+use polyarch_model::text::plural;
 
 use crate::cell::Form;
 use crate::history::{self, History, ReplayError};

@@ -8,8 +8,10 @@
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_model::commit::Commit;
-use polyarch_model::{ChainHash, Change, KeyspaceId, WriteSet};
+use polyarch_model::api::commit::Commit;
+use polyarch_model::model::chain::ChainHash;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, WriteSet};
 use polyarch_redis::{Part, Place};
 
 pub(crate) const KEY_SUFFIX: &[u8] = b"\0polyarch-undo";

@@ -3,8 +3,8 @@
 use polyarch_crdt::document::{Required, sums};
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{FieldPath, Record, Sibling, counter, document, lww};
-use polyarch_model::client::{RecordView, SiblingView};
-use polyarch_model::split_element;
+use polyarch_model::api::{RecordView, SiblingView};
+use polyarch_model::model::keyspace::split_element;
 use polyarch_redis::{Invocation, Transaction, Value};
 
 use crate::cell::Form;

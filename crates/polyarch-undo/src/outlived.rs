@@ -9,7 +9,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::{FieldWrite, sums};
 use polyarch_crdt::outlived::marked_path;
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Record, expiry};
-use polyarch_model::{Change, Effect};
+use polyarch_model::model::write_set::{Change, Effect};
 use polyarch_redis::{Part, Place, has_expired};
 
 use crate::cell::{Form, is_deadline, is_reset_mark};

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use polyarch_crdt::document::is_within;
 use polyarch_crdt::{Dot, FieldPath};
-use polyarch_model::{ChainHash, Change};
+use polyarch_model::model::chain::ChainHash;
+use polyarch_model::model::write_set::Change;
 
 use crate::cell::{Form, is_deadline};
 use crate::documents::{is_addition, value_path};

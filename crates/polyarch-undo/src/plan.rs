@@ -4,7 +4,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling};
-use polyarch_model::edit::Action;
+use polyarch_model::api::edit::Action;
 use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Sum};
 
 use crate::cell::{Cell, Form, Values, differing, first};
@@ -318,7 +318,8 @@ fn replace(form: Form, difference: Option<&Difference<'_>>, deadlines: Deadlines
 
 fn set(differences: &[Difference<'_>]) -> Revert {
     let element = |one: &Difference<'_>| {
-        polyarch_model::split_element(one.record_key).map(|(_, element)| Bytes::copy_from_slice(element))
+        polyarch_model::model::keyspace::split_element(one.record_key)
+            .map(|(_, element)| Bytes::copy_from_slice(element))
     };
     let added: Vec<Bytes> = differences.iter().filter(|one| one.live.is_empty()).filter_map(element).collect();
     let removed: Vec<Bytes> = differences.iter().filter(|one| one.wanted.is_empty()).filter_map(element).collect();

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Sibling};
-use polyarch_model::schema::dropped_keyspace;
-use polyarch_model::{Change, Effect, KeyspaceId, SnapshotRecord, WriteSet, client_key};
+use polyarch_model::cluster::schema::dropped_keyspace;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, Effect, WriteSet};
+use polyarch_model::replication::snapshot::SnapshotRecord;
+use polyarch_model::watch::client_key;
 use polyarch_redis::Place;
 
 use crate::cell::Form;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
 use polyarch_crdt::expiry::NEVER;
-use polyarch_model::client::Supersede;
-use polyarch_model::commit::{Check, Commit, Condition, KeyExpiry};
-use polyarch_model::edit::{Action, Edit};
+use polyarch_model::api::Supersede;
+use polyarch_model::api::commit::{Check, Commit, Condition, KeyExpiry};
+use polyarch_model::api::edit::{Action, Edit};
 use polyarch_redis::Invocation;
 
 use crate::cell::Form;

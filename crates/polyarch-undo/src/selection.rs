@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use polyarch_crdt::document::{is_whole_object, member_path};
 use polyarch_crdt::{Dot, FieldPath, Hlc};
-use polyarch_model::Change;
+use polyarch_model::model::write_set::Change;
 use polyarch_redis::{HASH, Place};
 
 use crate::cell::Form;

@@ -11,7 +11,7 @@ use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document::{defaults, sums};
 use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Origin, Record, Sibling};
-use polyarch_model::Change;
+use polyarch_model::model::write_set::Change;
 
 use crate::cell::{Stamp, UNKNOWN};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::Dot;
-use polyarch_model::certification::CERTIFIED_SERVER_ID;
-use polyarch_model::{Change, WriteSet};
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::model::write_set::{Change, WriteSet};
 
 use crate::cell::Form;
 use crate::replay::KeyName;

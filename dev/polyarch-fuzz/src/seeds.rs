@@ -1,6 +1,6 @@
 //! The initial inputs: the golden bytes of the formats, and text from the documentation.
 
-use polyarch_protocol::client::{ClientRequest, ClientResponse};
+use polyarch_model::api::{ClientRequest, ClientResponse};
 use polyarch_store::files::simulated::SplitMix64;
 
 use crate::corpus::from_hex;

@@ -3,7 +3,8 @@
 //! Almost no random input passes a checksum. Here the numbers in headers and frames are choices, and the checksums are
 //! still valid unless a choice selects otherwise.
 
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::LogPosition;
 
 use crate::script::Script;
 

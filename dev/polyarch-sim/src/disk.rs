@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use polyarch_protocol::{Frontier, LogPosition};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::storage::LogPosition;
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::log::{LogError, LogReader};

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::LogPosition;
+use polyarch_model::storage::LogPosition;
 
 use crate::registers::Written;
 

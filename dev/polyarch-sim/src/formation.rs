@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use polyarch_protocol::Topology;
+use polyarch_model::cluster::topology::Topology;
 
 use crate::invariants::links_are_as_planned::Pair;
 use crate::rng::Rng;

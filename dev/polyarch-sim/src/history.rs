@@ -3,8 +3,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, Origin};
-use polyarch_protocol::catalog::{self, KeyspaceKind, MemberStatus, SystemRecord};
-use polyarch_protocol::{ChainHash, ChainHeads, Change, Durability, KeyspaceId, RecordKey, Topology, WriteSet};
+use polyarch_model::cluster::catalog::{self, KeyspaceKind, MemberStatus, SystemRecord};
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::model::chain::{ChainHash, ChainHeads};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, WriteSet};
+use polyarch_protocol::Durability;
 
 use crate::invariants::no_resurrection::Supersessions;
 use crate::invariants::{

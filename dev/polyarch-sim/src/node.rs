@@ -7,11 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record};
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::{
-    Bases, BucketKeys, BucketReader, BucketsWanted, ChainHeads, Feed, Input, KeyspaceId, LedgerNotes, LinkId,
-    LogPosition, Now, RecordKey, Records, Replica, ReplicaConfig, RequestTag, ScanPage, Storage, StorageError,
-};
+use polyarch_model::cluster::bases::Bases;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::ledger::pending::LedgerNotes;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::replication::digest_diff::{BucketKeys, BucketReader, BucketsWanted};
+use polyarch_model::scan::ScanPage;
+use polyarch_model::storage::{LogPosition, Records, Storage, StorageError};
+use polyarch_protocol::{Feed, Input, LinkId, Now, Replica, ReplicaConfig, RequestTag};
 use polyarch_store::state::{ScanBudget, ScanRange};
 use polyarch_store::{OpenError, StateReport, StoreConfig};
 

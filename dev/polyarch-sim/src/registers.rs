@@ -9,7 +9,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, Record};
-use polyarch_protocol::{Change, KeyspaceId, RecordKey};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::Change;
 
 /// The address of a register: a record and a field. The field of an opaque value has no name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

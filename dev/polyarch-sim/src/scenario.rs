@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_protocol::{Durability, Limits};
+use polyarch_model::limits::Limits;
+use polyarch_protocol::Durability;
 
 use crate::coordination;
 use crate::formation::{self, Formation};
@@ -461,7 +462,7 @@ pub(crate) fn swarm<T: Copy>(rng: &mut Rng, items: &[(T, u64)], permille: u64) -
 
 #[cfg(test)]
 mod tests {
-    use polyarch_protocol::Topology;
+    use polyarch_model::cluster::topology::Topology;
 
     use super::*;
 

@@ -20,7 +20,7 @@
 
 use std::fmt::Write;
 
-use polyarch_protocol::catalog::MemberChange;
+use polyarch_model::cluster::catalog::MemberChange;
 
 use crate::invariants::Violation;
 use crate::trace::Sink;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::thread;
 
-use polyarch_protocol::Topology;
+use polyarch_model::cluster::topology::Topology;
 
 use crate::invariants::Violation;
 use crate::invariants::links_are_as_planned::Pair;

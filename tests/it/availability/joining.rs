@@ -26,7 +26,7 @@ fn a_new_node_serves_no_data_until_it_has_received_the_clusters() {
     assert_serves_no_data(&cluster, 2, &token, "has not yet received its cluster's data", "LOADING");
     let backup = cluster.directory().join("backup");
     cluster.at(2, &format!("backup {}", backup.display())).exits(3).says("has not yet received");
-    assert!(!cluster.at(2, "status").ok().text().contains("upgrade finish"));
+    assert!(!cluster.at(2, "status").ok().text().contains("upgrade status"));
     cluster.at(2, "upgrade status").exits(3).says("has not yet received");
 
     cluster.node(1).serve();

@@ -13,16 +13,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use polyarch_client::{Client, Error, KeyspaceKind, Supersede};
+use polyarch_model::api::Refusal;
+use serde_json::Value;
+use tokio::task::JoinSet;
+
 use crate::support::history::{Write, WriteHistory};
 use crate::support::programs::SHELL;
 use crate::support::writers::{Rng, Writers, size};
 use crate::support::{Cluster, bytes_of, eventually};
 use disk::SmallDisk;
 use namespace::{run_isolated, run_isolated_with};
-use polyarch_client::{Client, Error, KeyspaceKind, Supersede};
-use polyarch_protocol::client::Refusal;
-use serde_json::Value;
-use tokio::task::JoinSet;
 
 /// The size of node 1's disk.
 const DISK_MIB: u64 = 48;

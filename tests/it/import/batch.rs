@@ -61,6 +61,7 @@ fn a_rejected_change_is_named_by_line_and_key() {
         (change("increment", "lww", json!(1)), "line 4: key `k`"),
         (change("put", "doc", json!("oops")), "line 4: key `k`"),
         (change("put", "counter", json!("oops")), "line 4: key `k`"),
+        (json!({"op": "put", "keyspace": "lww", "key": "k".repeat(5_000), "value": "v"}), "line 4: key `kkk"),
     ] {
         node.run("batch -", format!("{valid}{last}")).exits(3).says(place);
     }

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use polyarch_client::MemberStatus;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Request};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{ClientRequest, ClientResponse, Request};
 use polyarch_transport::{Alpn, Credentials, Endpoint, Expect, Holding, TransportConfig};
 
 use crate::support::placements::HELD_WITHIN;
@@ -114,7 +114,7 @@ async fn forge_record(cluster: &Cluster, server_id: u32) {
     let connection = endpoint.connect(address, Expect::AnyNode, Alpn::Client).await.unwrap();
     let (mut requests, mut responses) = connection.open_bi().await.unwrap();
     let command = Command::Advertise { placement: "eu".to_owned(), status: Some(MemberStatus::Active) };
-    let request = Request::Administer { command, timeout_ms: 0 };
+    let request = Request::command(command, 0);
     requests.queue(&ClientRequest { id: 1, wait_ms: 0, token: None, request }.encode());
     requests.flush().await.unwrap();
     let response = ClientResponse::decode(&responses.next(1 << 20).await.unwrap().unwrap()).unwrap();

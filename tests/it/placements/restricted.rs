@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use polyarch_client::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_model::replication::pubsub::PUBSUB_STREAM_HEADER;
 use polyarch_protocol::call::{CALL_STREAM_HEADER, Call, CallBody, Report, ScriptCall, SentinelNotice};
 use polyarch_protocol::peer::{
     ClockReply, ClusterId, FeedGroup, Heartbeat, HeartbeatDelta, Hello, PeerMessage, Refuse, RefuseReason, Subscribe,
     Twin,
 };
-use polyarch_protocol::pubsub::PUBSUB_STREAM_HEADER;
 use polyarch_protocol::{LinkState, PackedProgress};
 use polyarch_rogue::{BOTH_USES, RawCaller, RawIdentity, uri};
 

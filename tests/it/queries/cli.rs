@@ -196,7 +196,10 @@ async fn the_rust_client_pages_across_nodes_within_its_session() {
     assert_eq!(second.find("orders", of_ada()).sum("total").await.unwrap(), "350.1");
     assert_eq!(second.find("orders", Filter::new().equal("total", json!({"gt": 0}))).count().await.unwrap(), 0);
     let error = second.find("orders", of_ada()).skip(100_001).next_page().await.unwrap_err();
-    assert!(matches!(error.refusal(), Some(Refusal::Malformed(text)) if text.ends_with("[query-limit]")), "{error:?}");
+    assert!(
+        matches!(error.refusal(), Some(Refusal::Query { fault: polyarch_client::QueryFault::Limit, .. })),
+        "{error:?}"
+    );
     assert_ne!(second.indexes("orders").await.unwrap()[0].state, IndexState::Dropped);
 
     let mut watch = second.watch_matching("orders", "", Filter::new().absent("shop"), None).await.unwrap();

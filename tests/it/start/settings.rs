@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use polyarch::node::{ConfigSource, DurabilityConfig, NodeSettings};
+use polyarch_node::{ConfigSource, DurabilityConfig, NodeSettings};
 
 use super::Replicas;
 use crate::support::finish;

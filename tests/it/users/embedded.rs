@@ -1,9 +1,10 @@
 //! A node in the test's process, and short forms of its requests.
 
-use polyarch_node::api::{
-    Action, Edit, EditRequest, Grant, KeyspaceKind, Refusal, Request, Response, Role, Supersede, UserChange,
-    WatchRequest,
-};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::users::{Grant, Role, UserChange};
+use polyarch_model::api::watch::WatchRequest;
+use polyarch_model::api::{Admin, Read, Refusal, Request, Response, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_node::{AuthError, LocalConnection, Login, Node, NodeSettings, Principal};
 
 use crate::support::Cluster;
@@ -23,7 +24,7 @@ impl Embedded {
         polyarch_node::init(&settings.config).await.unwrap();
         let this = Self { node: Node::builder().start_with(&settings).unwrap(), cluster };
         for (name, kind) in [("mv", KeyspaceKind::Mv), ("set", KeyspaceKind::Set), ("other", KeyspaceKind::Mv)] {
-            this.admin(Request::CreateKeyspace { name: name.into(), kind }).await;
+            this.admin(Request::from(Admin::CreateKeyspace { name: name.into(), kind })).await;
         }
         this
     }
@@ -33,7 +34,7 @@ impl Embedded {
     }
 
     pub(crate) async fn change(&self, name: &str, change: UserChange) -> Response {
-        self.admin(Request::ChangeUser { name: name.into(), change: change.into() }).await
+        self.admin(Request::from(Admin::ChangeUser { name: name.into(), change: change.into() })).await
     }
 
     /// Creates a user, and returns the id and the text of a token.
@@ -67,14 +68,14 @@ pub(crate) fn edits(keyspace: &str, keys: &[&'static str], value: &'static str) 
 }
 
 pub(crate) fn put(keyspace: &str, keys: &[&'static str], value: &'static str) -> Request {
-    EditRequest { edits: edits(keyspace, keys, value) }.into()
+    edits(keyspace, keys, value).into()
 }
 
 /// A watch that waits for the next change.
 pub(crate) async fn watch(connection: &LocalConnection, keyspace: &str) -> Box<WatchRequest> {
     let mut request = Box::<WatchRequest>::default();
     (request.keyspace, request.wait_ms) = (keyspace.into(), 60_000);
-    let Ok(Response::Changes(page)) = connection.call(Request::Watch(request.clone())).await else {
+    let Ok(Response::Changes(page)) = connection.call(Request::from(Read::Watch(request.clone()))).await else {
         panic!("no cursor")
     };
     request.after = Some(page.cursor);

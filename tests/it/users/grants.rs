@@ -1,16 +1,20 @@
 //! What each role and grant allows, and what listings show.
 
+use polyarch_client::{Access, Bytes, Grant, KeyspaceKind, Role, UserChange};
 use polyarch_client::{ConflictOrder, ConflictQuery, Dot, Origin, ReviewAction, ReviewRequest};
-use polyarch_node::api::*;
-use polyarch_protocol::client::BucketScan;
-use polyarch_protocol::conflict::ConflictValueQuery;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::{Check, Commit, Condition, KeyExpiry};
+use polyarch_model::api::conflict::ConflictValueQuery;
+use polyarch_model::api::ranges::IdRequest;
+use polyarch_model::api::watch::WatchRequest;
+use polyarch_model::api::{Admin, BucketScan, Read, Refusal, Report, Request, Response, ScanRequest, Write};
 
 use crate::users::embedded::{Embedded, edits, is_forbidden, put, watch};
 
 const KEYS: [&str; 6] = ["a/1", "a/2", "b/hidden", "c/1", "c/2", "d/hidden"];
 
 fn scan(keyspace: &str, limit: u32) -> ScanRequest {
-    ScanRequest { keyspace: keyspace.into(), prefix: Bytes::new(), after: None, limit }
+    ScanRequest { keyspace: keyspace.into(), prefix: Bytes::new(), after: None, limit, ..ScanRequest::default() }
 }
 
 fn conflicts(keyspace: Option<&str>, key: Option<&'static str>) -> ConflictQuery {
@@ -22,37 +26,42 @@ fn conflicts(keyspace: Option<&str>, key: Option<&'static str>) -> ConflictQuery
 fn reads(name: &str, text: &'static str) -> Vec<Request> {
     let (keyspace, key, dot) = (|| name.to_owned(), || Bytes::from(text), Dot::new(Origin::new(1, 1), 1));
     vec![
-        Request::Get { keyspace: keyspace(), key: key() },
-        Request::StaleGet { keyspace: keyspace(), key: key() },
-        Request::Explain { keyspace: keyspace(), key: key() },
-        Request::Lifetime { keyspace: keyspace(), key: key() },
-        Request::Conflicts(conflicts(Some(name), Some(text))),
-        Request::ConflictValue(ConflictValueQuery { keyspace: keyspace(), key: key(), field: Default::default(), dot }),
+        Request::from(Read::Get { keyspace: keyspace(), key: key(), is_stale: false }),
+        Request::from(Read::Get { keyspace: keyspace(), key: key(), is_stale: true }),
+        Request::from(Read::Explain { keyspace: keyspace(), key: key() }),
+        Request::from(Read::Lifetime { keyspace: keyspace(), key: key() }),
+        Request::from(Report::Conflicts(Box::new(conflicts(Some(name), Some(text))))),
+        Request::from(Report::ConflictValue(Box::new(ConflictValueQuery {
+            keyspace: keyspace(),
+            key: key(),
+            field: Default::default(),
+            dot,
+        }))),
     ]
 }
 
 /// The writes that involve one key, most of them after a granted key.
 fn writes(keyspace: &str, key: &'static str) -> Vec<Request> {
     let granted = edits("mv", &["a/0"], "v");
-    let both = EditRequest { edits: [granted.clone(), edits(keyspace, &[key], "v")].concat() };
+    let both = [granted.clone(), edits(keyspace, &[key], "v")].concat();
     let (mut expiry, mut condition) = (Commit::from(granted.clone()), Commit::from(granted));
     expiry.expiries.push(KeyExpiry { keyspace: keyspace.into(), key: key.into(), ttl_ms: None });
     condition.conditions.push(Condition { keyspace: keyspace.into(), key: key.into(), check: Check::Absent });
     let review = ReviewRequest { keyspace: keyspace.into(), key: key.into(), action: ReviewAction::Release };
-    let commits = [both.edits.clone().into(), expiry, condition].map(|commit| Request::Commit(Box::new(commit)));
-    [commits, [both.clone().into(), Request::Edit(both), Request::Review(review)]].concat()
+    let commits = [both.clone().into(), expiry, condition].map(Request::from);
+    [&commits[..], &[both.into(), Write::Review(Box::new(review)).into()]].concat()
 }
 
 fn keyspace_reads(name: &str) -> Vec<Request> {
     let mut watch = Box::<WatchRequest>::default();
     watch.keyspace = name.into();
     vec![
-        Request::Scan(scan(name, 1)),
-        Request::StaleScan(scan(name, 1)),
-        Request::Watch(watch),
-        Request::Conflicts(conflicts(Some(name), None)),
-        Request::GetFieldRules { keyspace: name.into() },
-        Request::Ranges { keyspace: name.into() },
+        Request::from(Read::Scan(scan(name, 1))),
+        Request::from(Read::Scan(ScanRequest { is_stale: true, ..scan(name, 1) })),
+        Request::from(Read::Watch(watch)),
+        Request::from(Report::Conflicts(Box::new(conflicts(Some(name), None)))),
+        Request::from(Read::FieldRules { keyspace: name.into() }),
+        Request::from(Report::Ranges { keyspace: name.into() }),
     ]
 }
 
@@ -69,24 +78,42 @@ async fn each_request_is_allowed_to_exactly_its_users() {
         ('a', node.user("root", Some(Role::Admin), &[]).await),
         ('?', node.node.connector().connect(&node.node.connector().anonymous(Access::Read))),
     ];
-    let Response::Keyspaces(all) = node.admin(Request::ListKeyspaces).await else { panic!("no keyspaces") };
+    let Response::Keyspaces(all) = node.admin(Request::from(Read::Keyspaces)).await else { panic!("no keyspaces") };
     let [mv, other] = ["mv", "other"].map(|name| all.iter().find(|it| it.name == name).unwrap().id.to_string());
-    let ids = |name: &str| vec![Request::NextIds(IdRequest::new(name.into(), 1).into())];
-    let buckets = Request::ScanBuckets(BucketScan { buckets: Vec::new(), from: Bytes::new(), limit: 1 });
+    let ids = |name: &str| vec![Request::from(Write::NextIds(IdRequest::new(name.into(), 1).into()))];
+    let buckets = Request::from(Read::Buckets(BucketScan { buckets: Vec::new(), from: Bytes::new(), limit: 1 }));
     let table = [
         ("rw*a?", [reads("mv", "a/1"), reads(&mv, "a/1"), keyspace_reads("mv"), keyspace_reads(&mv)].concat()),
         ("*a?", [reads("mv", "a"), reads("other", "a/1"), reads(&other, "a/1"), keyspace_reads("other")].concat()),
-        ("*a?", vec![Request::KeyspaceStats { keyspace: "mv".into(), after: None }]),
+        ("*a?", vec![Request::from(Read::KeyspaceStats { keyspace: "mv".into(), after: None })]),
         ("r*a?", reads("mv2", "a/1")),
         ("w*a", [writes("mv", "a/1"), writes(&mv, "a/1")].concat()),
         ("*a", [ids("mv"), ids(&mv)].concat()),
         ("*a", [writes("mv", "b/1"), writes("other", "a/1"), writes(&other, "a/1"), ids("other")].concat()),
-        ("nrw*oa?", vec![Request::Status, Request::ListKeyspaces, Request::ConflictRates]),
-        ("oa?", vec![Request::Events { limit: 1 }, Request::Alarms, Request::Digest, Request::Condition, buckets]),
-        ("oa", vec![Request::CutLink { server_id: 2 }, Request::RetryOrigin { origin: None }]),
-        ("a", vec![Request::Users, Request::ChangeUser { name: "x".into(), change: UserChange::Remove.into() }]),
-        ("a", vec![Request::Administer { command: Command::Drop { keyspace: "mv".into() }, timeout_ms: 0 }]),
-        ("a", vec![Request::CreateKeyspace { name: "mv".into(), kind: KeyspaceKind::Mv }]),
+        (
+            "nrw*oa?",
+            vec![Request::from(Report::Status), Request::from(Read::Keyspaces), Request::from(Report::ConflictRates)],
+        ),
+        (
+            "oa?",
+            vec![
+                Request::from(Report::Events { limit: 1 }),
+                Request::from(Report::Alarms),
+                Request::from(Report::Digest),
+                Request::from(Report::Condition),
+                buckets,
+            ],
+        ),
+        ("oa", vec![Request::from(Admin::CutLink { server_id: 2 }), Request::from(Admin::RetryOrigin(None))]),
+        (
+            "a",
+            vec![
+                Request::from(Report::Users),
+                Request::from(Admin::ChangeUser { name: "x".into(), change: UserChange::Remove.into() }),
+            ],
+        ),
+        ("a", vec![Request::command(Command::Drop { keyspace: "mv".into() }, 0)]),
+        ("a", vec![Request::from(Admin::CreateKeyspace { name: "mv".into(), kind: KeyspaceKind::Mv })]),
     ];
     for (allowed, requests) in table {
         for request in requests {
@@ -108,8 +135,10 @@ async fn pages_and_their_positions_show_only_granted_keys() {
     }
     for (keyspace, limit) in [("mv", 1), ("mv", 9), ("set", 1), ("set", 3), ("set", 9)] {
         let (mut request, mut keys) = (scan(keyspace, limit), Vec::new());
-        while let Response::Page { records, next, .. } = user.call(Request::Scan(request.clone())).await.unwrap() {
-            keys.extend(records.iter().flat_map(|(key, record)| record.siblings.iter().map(|_| key.clone())));
+        while let Response::Page((records, next), _) =
+            user.call(Request::from(Read::Scan(request.clone()))).await.unwrap()
+        {
+            keys.extend(records.iter().flat_map(|(key, record)| record.view.siblings.iter().map(|_| key.clone())));
             let Some(next) = next else { break };
             assert!(Some(&next) > request.after.as_ref() && !format!("{next:?}").contains("hidden"), "{next:?}");
             request.after = Some(next);
@@ -117,25 +146,29 @@ async fn pages_and_their_positions_show_only_granted_keys() {
         assert_eq!(keys, ["a/1", "a/1", "a/2", "a/2", "c/1", "c/1", "c/2", "c/2"], "{keyspace} by {limit}");
     }
     let (mut query, mut keys) = (conflicts(None, None), Vec::new());
-    while let Response::Conflicts(page) = user.call(Request::Conflicts(query.clone())).await.unwrap() {
+    while let Response::Conflicts(page) =
+        user.call(Request::from(Report::Conflicts(Box::new(query.clone())))).await.unwrap()
+    {
         keys.extend(page.conflicts.into_iter().map(|conflict| conflict.key));
         let Some(next) = page.next else { break };
         assert!(!next.ends_with(keys.last().unwrap()), "the position is not encrypted");
         query.after = Some(next);
     }
     assert_eq!(keys, ["a/1", "a/2", "c/1", "c/2"]);
-    assert_eq!(user.call(Request::ConflictRates).await, Ok(Response::ConflictRates(Vec::new())));
+    assert_eq!(user.call(Request::from(Report::ConflictRates)).await, Ok(Response::ConflictRates(Vec::new())));
 }
 
 #[tokio::test]
 async fn a_watch_shows_only_granted_keys_and_follows_only_granted_keyspaces() {
     let node = Embedded::start("").await;
     let user = node.user("u", None, &[Grant::new(Access::Read, "mv*", "c/")]).await;
-    let Ok(Response::Keyspaces(listed)) = user.call(Request::ListKeyspaces).await else { panic!("no keyspaces") };
+    let Ok(Response::Keyspaces(listed)) = user.call(Request::from(Read::Keyspaces)).await else {
+        panic!("no keyspaces")
+    };
     assert!(listed.iter().map(|keyspace| &keyspace.name).eq(["mv"]), "{listed:?}");
 
     let mut request = watch(&user, "mv").await;
-    let waiting = user.send(Request::Watch(request.clone())).await;
+    let waiting = user.send(Request::from(Read::Watch(request.clone()))).await;
     node.admin(put("mv", &["b/hidden"], "x")).await;
     node.admin(put("mv", &KEYS, "x")).await;
     let Ok(Response::Changes(page)) = waiting.await else { panic!("no changes") };
@@ -144,9 +177,9 @@ async fn a_watch_shows_only_granted_keys_and_follows_only_granted_keyspaces() {
 
     let mut foreign = watch(&node.node.connect("admin"), "other").await;
     foreign.keyspace = "mv-unknown".into();
-    assert!(is_forbidden(&user.call(Request::Watch(foreign)).await));
+    assert!(is_forbidden(&user.call(Request::from(Read::Watch(foreign))).await));
 
-    node.admin(Request::Administer { command: Command::Drop { keyspace: "mv".into() }, timeout_ms: 0 }).await;
+    node.admin(Request::command(Command::Drop { keyspace: "mv".into() }, 0)).await;
     request.keyspace = listed[0].id.to_string();
-    assert_eq!(user.call(Request::Watch(request)).await, Err(Refusal::KeyspaceDropped("mv".into())));
+    assert_eq!(user.call(Request::from(Read::Watch(request))).await, Err(Refusal::KeyspaceDropped("mv".into())));
 }

@@ -1,7 +1,8 @@
 //! Tokens and passwords, and the end of their validity.
 
 use futures_util::future::join_all;
-use polyarch_node::api::{Access, Grant, Refusal, Request, UserChange};
+use polyarch_model::api::users::{Access, Grant, UserChange};
+use polyarch_model::api::{Admin, Read, Refusal, Report, Request};
 use polyarch_node::{AuthError, Login};
 use tokio::time::timeout;
 
@@ -39,12 +40,12 @@ async fn a_withdrawn_credential_fails_on_open_connections_and_waiting_watches() 
         };
         let principal = node.login(name, secret).await.unwrap();
         let connection = node.node.connector().connect(&principal);
-        let waiting = connection.send(Request::Watch(watch(&connection, "mv").await)).await;
+        let waiting = connection.send(Request::from(Read::Watch(watch(&connection, "mv").await))).await;
         let queued = connection.send(put("mv", &["k"], "v")).await;
         node.change(name, change).await;
         assert_eq!(timeout(EQUAL_MAX, waiting).await.unwrap(), Err(Refusal::Unauthenticated), "{name}");
         assert_eq!(queued.await, Err(Refusal::Unauthenticated), "{name}");
-        assert_eq!(connection.call(Request::Status).await, Err(Refusal::Unauthenticated), "{name}");
+        assert_eq!(connection.call(Request::from(Report::Status)).await, Err(Refusal::Unauthenticated), "{name}");
         assert!(!principal.is_valid() && principal.permissions().grants().is_empty());
         assert_eq!(node.login(name, secret).await, Err(AuthError::Rejected), "{name}");
     }
@@ -70,7 +71,10 @@ async fn only_failures_are_limited_and_only_for_their_user_and_address() {
 #[tokio::test]
 async fn a_forbidden_request_within_the_process_is_audited() {
     let mut node = Embedded::start("").await;
-    let create = Request::CreateKeyspace { name: "new\nline".into(), kind: polyarch_node::api::KeyspaceKind::Mv };
+    let create = Request::from(Admin::CreateKeyspace {
+        name: "new\nline".into(),
+        kind: polyarch_model::cluster::catalog::KeyspaceKind::Mv,
+    });
     assert!(node.node.connect("guest").call(create).await.is_err());
     let line = std::fs::read_to_string(node.cluster.node(1).data_dir().join("audit-rejections.jsonl")).unwrap();
     let entry: serde_json::Value = serde_json::from_str(&line).unwrap();

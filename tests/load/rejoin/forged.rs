@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use polyarch_crdt::{Dot, Hlc, Origin};
-use polyarch_protocol::{Change, Dependencies, Storage, WriteSet};
+use polyarch_model::model::write_set::{Change, Dependencies, WriteSet};
+use polyarch_model::storage::Storage;
 use polyarch_store::{DiskStore, StoreConfig};
 
 /// The origin of a server that has the most write sets in a data directory, and their number.

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use polyarch_client::{Client, KeyspaceId};
 use polyarch_crdt::FieldPath;
-use polyarch_protocol::{Change, Effect};
+use polyarch_model::model::write_set::{Change, Effect};
 
 use super::forged::{append, newest_of};
 use super::load::{all, cluster, count, put};

@@ -1,8 +1,10 @@
 //! A write set that members reject. Each member quarantines its origin until an operator retries it.
 
 use polyarch_crdt::{Dot, FieldPath};
-use polyarch_protocol::catalog::{BaseDefinition, SystemRecord, base_key};
-use polyarch_protocol::{ChainHash, ChainHead, Change, Effect, KeyspaceId};
+use polyarch_model::cluster::catalog::{BaseDefinition, SystemRecord, base_key};
+use polyarch_model::model::chain::{ChainHash, ChainHead};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, Effect};
 
 use super::forged::{append, newest_of};
 use super::load::{all, cluster, count, put};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use polyarch_client::{ConflictOrder, ConflictQuery, KeyspaceKind, Supersede};
-use polyarch_protocol::client::{ClientRequest, Request};
+use polyarch_model::api::{ClientRequest, Read, Report, Request};
 use polyarch_rogue::{RawCaller, RawIdentity};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -51,10 +51,10 @@ async fn a_client_that_ignores_limits_uses_bounded_memory_and_loses_its_connecti
     let ends = testbed.under("half requests", windows + REQUESTS_MIB, of_many(target, &eve, half_requests)).await;
     assert!(ends.iter().any(|end| end.contains("stalled for 1s")), "{ends:#?}");
 
-    let long = Request::Get { keyspace: "k".to_owned(), key: "long".into() };
+    let long = Request::from(Read::Get { keyspace: "k".to_owned(), key: "long".into(), is_stale: false });
     // A digest response has 64 KiB, and comes from the driver instead of the disk. The conflict ledger is read on
     // separate threads.
-    let conflicts = Request::Conflicts(ConflictQuery {
+    let conflicts = Request::from(Report::Conflicts(Box::new(ConflictQuery {
         keyspace: None,
         key: None,
         states: Vec::new(),
@@ -62,8 +62,9 @@ async fn a_client_that_ignores_limits_uses_bounded_memory_and_loses_its_connecti
         limit: 1_000,
         order: ConflictOrder::Newest,
         after: None,
-    });
-    let unread = [("unread answers", long), ("unread digests", Request::Digest), ("unread conflicts", conflicts)];
+    })));
+    let unread =
+        [("unread answers", long), ("unread digests", Request::from(Report::Digest)), ("unread conflicts", conflicts)];
     for (name, request) in unread {
         let unread = |caller| unread_answers(caller, request.clone());
         let ends = testbed.under(name, windows + ANSWERS_MIB, of_many(target, &app, unread)).await;

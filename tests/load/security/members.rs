@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use polyarch_client::KeyspaceId;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::limits::wire;
+use polyarch_model::limits::wire;
+use polyarch_model::model::chain::{ChainHash, ChainHead};
 use polyarch_protocol::peer::{ClusterId, PeerMessage, RefuseReason, Subscribe};
-use polyarch_protocol::{ChainHash, ChainHead};
 use polyarch_transport::Credentials;
 use serde_json::Value;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use polyarch_client::KeyspaceId;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin};
-use polyarch_protocol::limits::wire;
+use polyarch_model::limits::wire;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
 use polyarch_protocol::peer::{ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, Subscribe};
-use polyarch_protocol::{Change, Dependencies, Effect, WriteSet};
 use polyarch_transport::{Alpn, Connection, Credentials, Endpoint, Expect, FrameReader, FrameWriter, TransportConfig};
 use tokio::time::timeout;
 

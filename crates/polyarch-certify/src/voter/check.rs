@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use polyarch_crdt::seeded_bug;
-use polyarch_model::voter::{VoterRole, VoterStatus};
+use polyarch_model::api::voter::{VoterRole, VoterStatus};
 use tokio::time::Instant;
 
 use super::{Phase, TICK, Voter};

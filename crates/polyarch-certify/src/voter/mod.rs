@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use polyarch_crdt::{AppliedSet, seeded_bug};
-use polyarch_model::voter::{FromVoter, Group, ToVoter, VoterChange, VoterRole, VoterStatus};
+use polyarch_model::api::voter::{FromVoter, Group, ToVoter, VoterChange, VoterRole, VoterStatus};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

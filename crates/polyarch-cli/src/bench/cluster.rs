@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use polyarch_client::{
     Client, ClientSettings, KeyspaceKind, MemberStatus, NodeAddress, Profile, Refusal, StatusView, Topology,
 };
-use polyarch_protocol::plural;
+use polyarch_model::text::plural;
 use serde::Serialize;
 use tempfile::TempDir;
 use tokio::time::sleep;

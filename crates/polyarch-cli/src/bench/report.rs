@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use polyarch_protocol::plural;
+use polyarch_model::text::plural;
 
 use super::figures::{
     ArrivalFigures, ClusterFigures, CpuFigures, Footprint, IdleFigures, LagFigures, LatencyFigures, LoadFigures,

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use polyarch_client::{Dot, Origin};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::model::chain::{ChainHead, ChainHeads};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
 use polyarch_node::{NodeIdentity, Restored};
-use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::{ChainHead, ChainHeads, Change, Dependencies, Effect, KeyspaceId, WriteSet};
 use polyarch_store::{BackupChain, BackupManifest, BackupReport, LogEntry, Problem, RepairReport, VerifyReport};
 use serde::Serialize;
 
@@ -401,7 +403,7 @@ mod tests {
         let secret = SystemRecord::ClusterKey(polyarch_crdt::ClusterKey { id: 1, secret: [b'S'; 32] });
         let change = |value: &[u8]| Change {
             keyspace: KeyspaceId::SYSTEM,
-            key: polyarch_protocol::catalog::cluster_key_key(1),
+            key: polyarch_model::cluster::catalog::cluster_key_key(1),
             field: polyarch_crdt::FieldPath::opaque(),
             supersedes: Vec::new(),
             effect: Effect::Put(Bytes::copy_from_slice(value)),

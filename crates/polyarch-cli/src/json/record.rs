@@ -116,7 +116,7 @@ impl RecordObject {
     }
 
     /// The same for a record of a backup.
-    pub(crate) fn exported_view(key: &[u8], view: &polyarch_node::api::RecordView) -> Self {
+    pub(crate) fn exported_view(key: &[u8], view: &polyarch_model::api::RecordView) -> Self {
         let context = view.context.as_ref().map(|context| BASE64.encode(context.as_bytes()));
         Self { context, ..Self::of(key, &view.siblings) }
     }

@@ -1,7 +1,11 @@
 //! Requests for backups.
 
 use polyarch_crdt::AppliedSet;
-use polyarch_model::{ChainHeads, IncrementFetch, Resume, SnapshotFetch, UndoFilter};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::replication::increment::IncrementFetch;
+use polyarch_model::replication::snapshot::Resume;
+use polyarch_model::replication::snapshot_transfer::SnapshotFetch;
+use polyarch_model::replication::undo_filter::UndoFilter;
 
 use super::snapshot::{Fetch, SnapshotStream};
 use crate::address::NodeAddress;

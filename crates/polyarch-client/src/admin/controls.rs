@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use polyarch_crdt::document;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::KeyspaceSchema;
-use polyarch_model::client::{Refusal, RequestV3, ResponseV3, Written};
-use polyarch_model::commit::Lifetime;
-use polyarch_model::controls::{Controls, HistoryEntry, HistorySetting, Login};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::Lifetime;
+use polyarch_model::api::controls::{Controls, HistoryEntry, HistorySetting, Login};
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::api::{Refusal, Report, Response, Written};
 use polyarch_schema::Schema;
 
 use crate::batch::{Batch, written};
@@ -99,8 +99,8 @@ impl Client {
     }
 
     pub(super) async fn keyspace_schema(&self, keyspace: &str) -> Result<Box<KeyspaceSchema>, Error> {
-        let schema = |response| if let ResponseV3::Schema(schema) = response { Some(schema) } else { None };
-        let found = self.read(RequestV3::Schema { keyspace: keyspace.to_owned() }, schema).await?;
+        let schema = |response| if let Response::Schema(schema) = response { Some(schema) } else { None };
+        let found = self.call(Report::Schema { keyspace: keyspace.to_owned() }, schema).await?;
         found.ok_or_else(|| Error::Refused(Refusal::UnknownKeyspace(keyspace.to_owned())))
     }
 }

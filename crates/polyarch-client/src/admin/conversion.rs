@@ -1,8 +1,8 @@
 //! The conversion of a Redis database into a certified one.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{Refusal, Request, Written};
-use polyarch_model::redis::DatabaseId;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::{Refusal, Request, Written};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -37,7 +37,7 @@ impl Client {
     ) -> Result<Written, Error> {
         let mut command = Command::CertifyDatabase(database);
         loop {
-            let request = Request::Administer { command: command.clone(), timeout_ms: PROGRESS_MS };
+            let request = Request::command(command.clone(), PROGRESS_MS);
             let mut result = self.call(request, written).await;
             // An election or a commit can take longer than the interval.
             if matches!(result, Err(Error::Refused(Refusal::NoQuorum { .. } | Refusal::Undecided | Refusal::Busy))) {

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use polyarch_model::admin::Command;
-use polyarch_model::client::{Refusal, RequestV3, ResponseV3, Written};
-use polyarch_model::sequence::Sequence;
-use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::survey::{Survey, SurveyPage, SurveySubject};
+use polyarch_model::api::{Refusal, Report, Response, Written};
+use polyarch_model::model::sequence::Sequence;
 
 use crate::batch::written;
 use crate::client::Client;
@@ -61,10 +61,10 @@ impl Client {
     /// As [`Client::get`].
     pub async fn required(&self, keyspace: &str) -> Result<Vec<String>, Error> {
         let members = |response| match response {
-            ResponseV3::Required(members) => Some(members),
+            Response::Required(members) => Some(members),
             _ => None,
         };
-        self.read(RequestV3::Required { keyspace: keyspace.to_owned() }, members).await
+        self.call(Report::Required { keyspace: keyspace.to_owned() }, members).await
     }
 
     /// Replaces the required fields of a `doc` keyspace. Requires the role `admin`.
@@ -183,10 +183,10 @@ impl Client {
 
     async fn survey_page(&self, survey: &Survey) -> Result<SurveyPage, Error> {
         let page = |response| match response {
-            ResponseV3::Survey(page) => Some(*page),
+            Response::Survey(page) => Some(*page),
             _ => None,
         };
-        self.read(RequestV3::Survey(Box::new(survey.clone())), page).await
+        self.call(Report::Survey(Box::new(survey.clone())), page).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! A node's disk use.
 
-use polyarch_model::client::{Request, RequestV3, Response, ResponseV3};
-use polyarch_model::disk::{DiskView, ShortHistory};
+use polyarch_model::api::disk::{DiskView, ShortHistory};
+use polyarch_model::api::{Report, Response};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -17,7 +17,7 @@ impl Client {
             Response::Disk(view) => Some(*view),
             _ => None,
         };
-        self.call(Request::Disk, view).await.map(Some)
+        self.call(Report::Disk, view).await.map(Some)
     }
 
     /// Returns how far the node's log reaches back, if segments were deleted before `log_hours_min`.
@@ -25,7 +25,7 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`].
     pub async fn short_history(&self) -> Result<Option<ShortHistory>, Error> {
-        let history = |response| if let ResponseV3::ShortHistory(history) = response { Some(history) } else { None };
-        self.read(RequestV3::ShortHistory, history).await
+        let history = |response| if let Response::ShortHistory(history) = response { Some(history) } else { None };
+        self.call(Report::ShortHistory, history).await
     }
 }

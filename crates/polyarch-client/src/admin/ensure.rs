@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::FieldRules;
-use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Refusal, Request, Response};
+use polyarch_model::cluster::catalog::FieldRules;
 use polyarch_schema::{Cluster, Ensured, FILE_BYTES_MAX, Schema, SchemaError};
 
 use crate::batch::written;
@@ -84,8 +84,8 @@ pub fn read_schema(path: impl AsRef<Path>) -> Result<Schema, SchemaError> {
 impl Cluster for Client {
     type Error = Error;
 
-    async fn read(&self, request: RequestV3) -> Result<ResponseV3, Error> {
-        Self::read(self, request, Some).await
+    async fn read(&self, request: Request) -> Result<Response, Error> {
+        self.call(request, Some).await
     }
 
     async fn run(&self, command: Command) -> Result<(), Error> {

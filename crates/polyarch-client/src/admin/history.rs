@@ -1,8 +1,8 @@
 //! Searches of a node's log and of its audit trail.
 
-use polyarch_model::ChainHeads;
-use polyarch_model::client::{RequestV3, Response, ResponseV3};
-use polyarch_model::history::{AuditPage, AuditQuery, LogPage, LogQuery};
+use polyarch_model::api::history::{AuditPage, AuditQuery, LogPage, LogQuery};
+use polyarch_model::api::{Admin, Report, Response};
+use polyarch_model::model::chain::ChainHeads;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -16,10 +16,10 @@ impl Client {
     /// As for [`Client::get`]. A search cannot continue on another node or after a restart.
     pub async fn find_writes(&self, query: &LogQuery) -> Result<LogPage, Error> {
         let page = |response| match response {
-            ResponseV3::FoundWrites(page) => Some(*page),
+            Response::FoundWrites(page) => Some(*page),
             _ => None,
         };
-        self.read(RequestV3::FindWrites(Box::new(query.clone())), page).await
+        self.call(Report::FindWrites(Box::new(query.clone())), page).await
     }
 
     /// Reads one node's audit trail, which has the requests that this node received. It needs the role `operate` or
@@ -29,10 +29,10 @@ impl Client {
     /// As for [`Client::get`].
     pub async fn audit_trail(&self, query: &AuditQuery) -> Result<AuditPage, Error> {
         let page = |response| match response {
-            ResponseV3::Audit(page) => Some(page),
+            Response::Audit(page) => Some(page),
             _ => None,
         };
-        self.read(RequestV3::Audit(Box::new(query.clone())), page).await
+        self.call(Report::Audit(Box::new(query.clone())), page).await
     }
 
     /// The chain heads after which one node's log has every write set. [`Client::increment_of`] returns those write
@@ -43,10 +43,10 @@ impl Client {
     #[doc(hidden)]
     pub async fn log_start(&self) -> Result<ChainHeads, Error> {
         let heads = |response| match response {
-            ResponseV3::LogStart(heads) => Some(*heads),
+            Response::LogStart(heads) => Some(*heads),
             _ => None,
         };
-        self.read(RequestV3::LogStart, heads).await
+        self.call(Report::LogStart, heads).await
     }
 
     /// Records in one node's audit trail that an undo begins. It needs the role `admin`.
@@ -55,7 +55,7 @@ impl Client {
     /// As for [`Client::get`].
     #[doc(hidden)]
     pub async fn audit_undo(&self, description: &str) -> Result<(), Error> {
-        let done = |response| (response == ResponseV3::Frozen(Response::Done)).then_some(());
-        self.read(RequestV3::AuditUndo(description.to_owned()), done).await
+        let done = |response| (response == Response::Done).then_some(());
+        self.call(Admin::AuditUndo(description.to_owned()), done).await
     }
 }

@@ -1,8 +1,8 @@
 //! The indexes of document keyspaces.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{RequestV3, ResponseV3, Written};
-use polyarch_model::query::{IndexReport, IndexView};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::query::{IndexReport, IndexView};
+use polyarch_model::api::{Report, Response, Written};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -35,7 +35,7 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`].
     pub async fn indexes(&self, keyspace: &str) -> Result<Vec<IndexView>, Error> {
-        Ok(self.read(RequestV3::Indexes { keyspace: Some(keyspace.to_owned()) }, report).await?.indexes)
+        Ok(self.call(Report::Indexes { keyspace: Some(keyspace.to_owned()) }, report).await?.indexes)
     }
 
     /// Lists the indexes of all keyspaces on the current node, and the indexes that its queries were missing. It needs the
@@ -44,7 +44,7 @@ impl Client {
     /// # Errors
     /// As for [`Client::indexes`].
     pub async fn index_report(&self) -> Result<IndexReport, Error> {
-        self.read(RequestV3::Indexes { keyspace: None }, report).await
+        self.call(Report::Indexes { keyspace: None }, report).await
     }
 }
 
@@ -52,9 +52,9 @@ fn pointers(paths: &[impl AsRef<str>]) -> Vec<String> {
     paths.iter().map(|path| pointer(path.as_ref())).collect()
 }
 
-fn report(response: ResponseV3) -> Option<IndexReport> {
+fn report(response: Response) -> Option<IndexReport> {
     match response {
-        ResponseV3::Indexes(report) => Some(report),
+        Response::Indexes(report) => Some(report),
         _ => None,
     }
 }

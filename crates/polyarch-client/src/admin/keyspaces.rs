@@ -1,7 +1,7 @@
 //! Creating and listing keyspaces.
 
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{KeyspaceView, Refusal, Request, Response, Written};
+use polyarch_model::api::{Admin, KeyspaceView, Read, Refusal, Response, Written};
+use polyarch_model::cluster::catalog::KeyspaceKind;
 
 use crate::batch::written;
 use crate::client::Client;
@@ -15,7 +15,7 @@ impl Client {
     /// As [`Client::put`]. [`Refusal::KeyspaceExists`] if the name is in use.
     pub async fn create_keyspace(&self, name: &str, kind: KeyspaceKind) -> Result<Written, Error> {
         let name = name.to_owned();
-        self.call(Request::CreateKeyspace { name, kind }, written).await
+        self.call(Admin::CreateKeyspace { name, kind }, written).await
     }
 
     /// Creates a keyspace unless it exists, as an application does at each start.
@@ -39,7 +39,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn keyspaces(&self) -> Result<Vec<KeyspaceView>, Error> {
-        let keyspaces = self.call(Request::ListKeyspaces, |response| match response {
+        let keyspaces = self.call(Read::Keyspaces, |response| match response {
             Response::Keyspaces(keyspaces) => Some(keyspaces),
             _ => None,
         });

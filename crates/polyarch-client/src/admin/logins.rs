@@ -1,8 +1,8 @@
 //! The heaviest logins of a node, and blocks of the holders of JWTs.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{RequestV3, ResponseV3, Written};
-use polyarch_model::logins::LoginReport;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::logins::LoginReport;
+use polyarch_model::api::{Report, Response, Written};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -15,8 +15,8 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`].
     pub async fn logins(&self) -> Result<LoginReport, Error> {
-        let report = |response| if let ResponseV3::Logins(report) = response { Some(report) } else { None };
-        self.read(RequestV3::Logins, report).await
+        let report = |response| if let Response::Logins(report) = response { Some(report) } else { None };
+        self.call(Report::Logins, report).await
     }
 
     /// Makes all nodes reject the JWTs of a login such as `jwt:ada`, or accept them again. It needs the root's `admin` role.

@@ -1,10 +1,10 @@
 //! Members and their links.
 
 use polyarch_crdt::Origin;
-use polyarch_model::Topology;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::MemberChange;
-use polyarch_model::client::{Request, Response, Written};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Admin, Response, Written};
+use polyarch_model::cluster::catalog::MemberChange;
+use polyarch_model::cluster::topology::Topology;
 
 use crate::address::NodeAddress;
 use crate::batch::written;
@@ -27,7 +27,7 @@ impl Client {
     /// # Errors
     /// As [`Client::put`]. [`Refusal::Topology`](crate::Refusal::Topology) if the topology is invalid for the current members.
     pub async fn set_topology(&self, topology: &Topology) -> Result<Written, Error> {
-        self.call(Request::SetTopology(topology.clone()), written).await
+        self.call(Admin::SetTopology(topology.clone()), written).await
     }
 
     /// Drains, removes or readmits a member. The call returns once the change is written. [`Client::status`] shows the
@@ -36,7 +36,7 @@ impl Client {
     /// # Errors
     /// As [`Client::put`]. [`Refusal::MemberChange`](crate::Refusal::MemberChange) if the member's status does not allow the change.
     pub async fn change_member(&self, server_id: u32, change: MemberChange) -> Result<Written, Error> {
-        self.call(Request::ChangeMember { server_id, change }, written).await
+        self.call(Admin::ChangeMember { server_id, change }, written).await
     }
 
     /// Disconnects `node` from the member `server_id` until the link is healed or the node restarts.
@@ -46,7 +46,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`]. The call is safe to repeat.
     pub async fn cut_link(&self, node: &NodeAddress, server_id: u32) -> Result<(), Error> {
-        self.only(node).call(Request::CutLink { server_id }, done).await
+        self.only(node).call(Admin::CutLink { server_id }, done).await
     }
 
     /// Allows `node` to reconnect to the member `server_id` after [`Client::cut_link`].
@@ -54,7 +54,7 @@ impl Client {
     /// # Errors
     /// As [`Client::cut_link`].
     pub async fn heal_link(&self, node: &NodeAddress, server_id: u32) -> Result<(), Error> {
-        self.only(node).call(Request::HealLink { server_id }, done).await
+        self.only(node).call(Admin::HealLink { server_id }, done).await
     }
 
     /// Resumes the quarantined feed of `origin` on `node`, or all quarantined feeds if `origin` is `None`. Returns the
@@ -69,6 +69,6 @@ impl Client {
             Response::Retried(origins) => Some(origins),
             _ => None,
         };
-        self.only(node).call(Request::RetryOrigin { origin }, retried).await
+        self.only(node).call(Admin::RetryOrigin(origin), retried).await
     }
 }

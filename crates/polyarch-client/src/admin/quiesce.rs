@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_model::admin::MemberReport;
-use polyarch_model::admin::{BarrierView, Command, Release};
-use polyarch_model::client::{Refusal, Response, Written};
+use polyarch_model::api::admin::{BarrierView, Command, MemberReport, Release};
+use polyarch_model::api::{Refusal, Response, Written};
 
 use crate::batch::written;
 use crate::client::Client;

@@ -1,9 +1,9 @@
 //! Owned key ranges.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{Request, Response, Written};
-use polyarch_model::range::{KeyRange, RoutingPolicy};
-use polyarch_model::ranges::RangesView;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::ranges::RangesView;
+use polyarch_model::api::{Report, Response, Written};
+use polyarch_model::model::range::{KeyRange, RoutingPolicy};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -80,7 +80,7 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`].
     pub async fn ranges(&self, keyspace: &str) -> Result<RangesView, Error> {
-        self.call(Request::Ranges { keyspace: keyspace.to_owned() }, ranges_view).await
+        self.call(Report::Ranges { keyspace: keyspace.to_owned() }, ranges_view).await
     }
 
     /// Waits until every member has what the node has applied, and the node has what they had.

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::{FieldRule, RuleDefinition};
-use polyarch_model::client::{RequestV3, ResponseV3, Written};
-use polyarch_model::rules::{RuleCheck, RuleQuery, RuleReport, RuleTrial, StoredRuleView};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::rules::{RuleCheck, RuleQuery, RuleReport, RuleTrial, StoredRuleView};
+use polyarch_model::api::{Report, Response, Written};
+use polyarch_model::cluster::catalog::{FieldRule, RuleDefinition};
 use serde_json::Value;
 
 use crate::batch::written;
@@ -78,10 +78,10 @@ impl Client {
     /// As [`Client::get`].
     pub async fn stored_merge_rules(&self) -> Result<Vec<StoredRuleView>, Error> {
         let list = |response| match response {
-            ResponseV3::Rules(RuleReport::List(rules)) => Some(rules),
+            Response::Rules(RuleReport::List(rules)) => Some(rules),
             _ => None,
         };
-        self.read(RequestV3::Rules(RuleQuery::List), list).await
+        self.call(Report::Rules(Box::new(RuleQuery::List)), list).await
     }
 
     /// Runs the rule check with generated values, `samples` and, optionally, values from a keyspace. Returns
@@ -99,10 +99,10 @@ impl Client {
         let (rule, source) = rule.into_parts();
         let query = RuleQuery::Check { rule, source, samples: texts(samples), keyspace: keyspace.map(str::to_owned) };
         let check = |response| match response {
-            ResponseV3::Rules(RuleReport::Check(check)) => Some(check),
+            Response::Rules(RuleReport::Check(check)) => Some(check),
             _ => None,
         };
-        self.read(RequestV3::Rules(query), check).await
+        self.call(Report::Rules(Box::new(query)), check).await
     }
 
     /// Returns a rule's result for concurrent values, of which the last is the latest. Writes nothing.
@@ -113,10 +113,10 @@ impl Client {
     pub async fn try_rule(&self, rule: RuleRef<'_>, values: &[Value]) -> Result<RuleTrial, Error> {
         let (rule, source) = rule.into_parts();
         let trial = |response| match response {
-            ResponseV3::Rules(RuleReport::Try(trial)) => Some(trial),
+            Response::Rules(RuleReport::Try(trial)) => Some(trial),
             _ => None,
         };
-        self.read(RequestV3::Rules(RuleQuery::Try { rule, source, values: texts(values) }), trial).await
+        self.call(Report::Rules(Box::new(RuleQuery::Try { rule, source, values: texts(values) })), trial).await
     }
 
     /// Assigns a rule to fields of a `doc` keyspace, and keeps the other assignments. It replaces an assignment with the

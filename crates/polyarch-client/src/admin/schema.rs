@@ -1,8 +1,8 @@
 //! Schema changes, keyspace statistics, confirmation and the upgrade gate.
 
-use polyarch_model::admin::{Command, CoordinationView, KeyspaceStats};
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{Request, RequestV3, Response, ResponseV3, Written};
+use polyarch_model::api::admin::{Command, CoordinationView, KeyspaceStats};
+use polyarch_model::api::{Read, Report, Request, Response, Written};
+use polyarch_model::cluster::catalog::KeyspaceKind;
 
 use crate::batch::written;
 use crate::call::UNTIL_DEADLINE;
@@ -18,8 +18,8 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn sequence(&self, keyspace: &str) -> Result<crate::Sequence, Error> {
-        let settings = |response| if let ResponseV3::Sequence(settings) = response { Some(settings) } else { None };
-        self.read(RequestV3::Sequence { keyspace: keyspace.to_owned() }, settings).await
+        let settings = |response| if let Response::Sequence(settings) = response { Some(settings) } else { None };
+        self.call(Report::Sequence { keyspace: keyspace.to_owned() }, settings).await
     }
 
     /// Removes a keyspace. Its name is free immediately, and its records are deleted in the background. Writes that other
@@ -92,8 +92,7 @@ impl Client {
         };
         let (mut total, mut after) = (KeyspaceStats::default(), None);
         loop {
-            let (stats, next) =
-                self.call(Request::KeyspaceStats { keyspace: keyspace.to_owned(), after }, page).await?;
+            let (stats, next) = self.call(Read::KeyspaceStats { keyspace: keyspace.to_owned(), after }, page).await?;
             total += stats;
             progress(&total);
             if next.is_none() {
@@ -137,7 +136,7 @@ impl Client {
             Response::Coordination(view) => Some(*view),
             _ => None,
         };
-        self.call(Request::Coordination, view).await.map(Some)
+        self.call(Report::Coordination, view).await.map(Some)
     }
 
     pub(crate) async fn administer<T: Send + Sync>(
@@ -145,6 +144,6 @@ impl Client {
         command: Command,
         extract: fn(Response) -> Option<T>,
     ) -> Result<T, Error> {
-        self.call(Request::Administer { command, timeout_ms: UNTIL_DEADLINE }, extract).await
+        self.call(Request::command(command, UNTIL_DEADLINE), extract).await
     }
 }

@@ -1,9 +1,9 @@
 //! Sites: their reports over the links, their invitations and their certificates.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{ClientRequest, RequestV3, ResponseV3, Written};
-use polyarch_model::enrolment::{Renewal, Restriction, SiteRecord};
-use polyarch_model::sites::{Gaps, SiteRequest, SiteResponse, SiteRow, SiteView, UpgradeView};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::sites::{Gaps, SiteRequest, SiteResponse, SiteRow, SiteView, UpgradeView};
+use polyarch_model::api::{ClientRequest, Request, Response, Written};
+use polyarch_model::cluster::enrolment::{Renewal, Restriction, SiteRecord};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -16,7 +16,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn sites(&self) -> Result<Vec<SiteView>, Error> {
-        self.read(RequestV3::Sites(SiteRequest::List { is_fresh: true }), list).await
+        self.call(SiteRequest::List { is_fresh: true }, list).await
     }
 
     /// Like [`Client::sites`], with the state of each, and with the sites that were invited or removed.
@@ -38,7 +38,7 @@ impl Client {
     async fn table(&self, is_fresh: bool) -> Result<Vec<SiteRow>, Error> {
         let rows = |response| if let SiteResponse::Table(rows) = of_sites(response)? { Some(rows) } else { None };
         let request = if is_fresh { SiteRequest::Table } else { SiteRequest::KnownTable };
-        self.read(RequestV3::Sites(request), rows).await
+        self.call(request, rows).await
     }
 
     #[doc(hidden)]
@@ -54,7 +54,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn changes_of(&self, server_id: u32) -> Result<Vec<String>, Error> {
         let keys = |response| if let SiteResponse::Changes(keys) = of_sites(response)? { Some(keys) } else { None };
-        self.read(RequestV3::Sites(SiteRequest::Changes(server_id)), keys).await
+        self.call(SiteRequest::Changes(server_id), keys).await
     }
 
     /// Lets the node fetch the writes of the other holders of this client's placement, for up to 5 s. If the result is
@@ -64,27 +64,27 @@ impl Client {
     /// As [`Client::get`].
     pub async fn gaps(&self) -> Result<Gaps, Error> {
         let gaps = |response| if let SiteResponse::Gaps(gaps) = of_sites(response)? { Some(gaps) } else { None };
-        self.read(RequestV3::Sites(SiteRequest::Gaps), gaps).await
+        self.call(SiteRequest::Gaps, gaps).await
     }
 
     #[doc(hidden)]
     pub async fn gateway_hosts(&self) -> Result<Vec<String>, Error> {
         let hosts = |response| if let SiteResponse::Hosts(hosts) = of_sites(response)? { Some(hosts) } else { None };
-        self.read(RequestV3::Sites(SiteRequest::Hosts), hosts).await
+        self.call(SiteRequest::Hosts, hosts).await
     }
 
     /// How far the upgrade to the node's release is. In a star, only a hub responds.
     #[doc(hidden)]
     pub async fn upgrade(&self) -> Result<UpgradeView, Error> {
         let view = |response| if let SiteResponse::Upgrade(view) = of_sites(response)? { Some(view) } else { None };
-        self.read(RequestV3::Sites(SiteRequest::Upgrade), view).await
+        self.call(SiteRequest::Upgrade, view).await
     }
 
     /// The certificate that the cluster delivers for a key, as PEM.
     #[doc(hidden)]
     pub async fn renewal(&self, key_sha256: [u8; 32]) -> Result<Option<String>, Error> {
         let pem = |response| if let SiteResponse::Renewal(pem) = of_sites(response)? { Some(pem) } else { None };
-        self.read(RequestV3::Sites(SiteRequest::Renewal(key_sha256)), pem).await
+        self.call(SiteRequest::Renewal(key_sha256), pem).await
     }
 
     #[doc(hidden)]
@@ -102,7 +102,7 @@ impl Client {
     /// # Errors
     /// As [`Client::sites`].
     pub async fn known_sites(&self) -> Result<Vec<SiteView>, Error> {
-        self.read(RequestV3::Sites(SiteRequest::List { is_fresh: false }), list).await
+        self.call(SiteRequest::List { is_fresh: false }, list).await
     }
 
     /// A client whose [`status`](Client::status), [`alarms`](Client::alarms), [`events`](Client::events) and similar
@@ -131,20 +131,20 @@ impl Client {
         }
         let secret =
             |response| if let SiteResponse::Secret(secret) = of_sites(response)? { Some(secret) } else { None };
-        session.read(RequestV3::Sites(SiteRequest::Secret { invitation, claim, placement }), secret).await
+        session.call(SiteRequest::Secret { invitation, claim, placement }, secret).await
     }
 
-    pub(crate) fn relayed(&self, request: RequestV3) -> RequestV3 {
+    pub(crate) fn relayed(&self, request: Request) -> Request {
         let Some(to) = self.reported.filter(|_| request.can_be_relayed()) else { return request };
-        let frame = ClientRequest { id: 0, wait_ms: 0, token: None, request }.encode_v3();
-        RequestV3::Sites(SiteRequest::Relay { to, frame: frame.into() })
+        let frame = ClientRequest::from(request).encode();
+        SiteRequest::Relay { to, frame: frame.into() }.into()
     }
 }
 
-fn of_sites(response: ResponseV3) -> Option<SiteResponse> {
-    if let ResponseV3::Sites(response) = response { Some(*response) } else { None }
+fn of_sites(response: Response) -> Option<SiteResponse> {
+    if let Response::Sites(response) = response { Some(*response) } else { None }
 }
 
-fn list(response: ResponseV3) -> Option<Vec<SiteView>> {
+fn list(response: Response) -> Option<Vec<SiteView>> {
     if let SiteResponse::List(sites) = of_sites(response)? { Some(sites) } else { None }
 }

@@ -1,7 +1,7 @@
 //! The size limits of Redis databases.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{RequestV3, ResponseV3, Written};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Report, Response, Written};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -24,9 +24,9 @@ impl Client {
     /// As for [`Client::get`]. The keyspace must be a Redis database.
     pub async fn size_limit(&self, keyspace: &str) -> Result<Option<u64>, Error> {
         let limit = |response| match response {
-            ResponseV3::SizeLimit(bytes) => Some(bytes),
+            Response::SizeLimit(bytes) => Some(bytes),
             _ => None,
         };
-        self.read(RequestV3::SizeLimit { keyspace: keyspace.to_owned() }, limit).await
+        self.call(Report::SizeLimit { keyspace: keyspace.to_owned() }, limit).await
     }
 }

@@ -5,7 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_model::codec::CodecError;
 use polyarch_model::limits::wire::LARGE_FRAME_BYTES_MAX;
-use polyarch_model::{IncrementFetch, SnapshotFetch, SnapshotPart, UndoFilter, decompress_part};
+use polyarch_model::replication::increment::IncrementFetch;
+use polyarch_model::replication::snapshot::SnapshotPart;
+use polyarch_model::replication::snapshot_transfer::{SnapshotFetch, decompress_part};
+use polyarch_model::replication::undo_filter::UndoFilter;
 use polyarch_transport::{Connection, FrameReader, StreamError};
 
 use crate::address::NodeAddress;
@@ -48,7 +51,9 @@ impl Fetch {
             Self::Snapshot(fetch) => fetch.encode(),
             Self::Increment(fetch) => fetch.encode(),
             Self::ForUndo(fetch, Some(filter)) => [filter.encode(), fetch.encode()].concat(),
-            Self::ForUndo(fetch, None) => [&polyarch_model::UNDO_READ_HEADER[..], &fetch.encode()].concat(),
+            Self::ForUndo(fetch, None) => {
+                [&polyarch_model::replication::increment::UNDO_READ_HEADER[..], &fetch.encode()].concat()
+            }
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Reports about one node.
 
 use polyarch_crdt::Dot;
-use polyarch_model::client::{AlarmView, BucketPage, BucketScan, EventView, Request, Response, StatusView};
-use polyarch_model::condition::ConditionView;
-use polyarch_model::conflict_rate::ConflictRateView;
-use polyarch_model::{ChainHash, PeerDigest};
+use polyarch_model::api::conflict_rate::ConflictRateView;
+use polyarch_model::api::health::ConditionView;
+use polyarch_model::api::{AlarmView, BucketPage, BucketScan, EventView, Read, Report, Response, StatusView};
+use polyarch_model::model::chain::ChainHash;
+use polyarch_model::replication::digest_diff::PeerDigest;
 
 use crate::address::NodeAddress;
 use crate::client::Client;
@@ -25,7 +26,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn status_with_node(&self) -> Result<(NodeAddress, StatusView), Error> {
-        let status = self.call_any(Request::Status, |response| match response {
+        let status = self.call_any(Report::Status, |response| match response {
             Response::Status(status) => Some(*status),
             _ => None,
         });
@@ -47,7 +48,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn condition(&self) -> Result<Option<ConditionView>, Error> {
-        let condition = self.call(Request::Condition, |response| match response {
+        let condition = self.call(Report::Condition, |response| match response {
             Response::Condition(condition) => Some(*condition),
             _ => None,
         });
@@ -59,7 +60,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn alarms(&self) -> Result<Option<Vec<AlarmView>>, Error> {
-        let alarms = self.call(Request::Alarms, |response| match response {
+        let alarms = self.call(Report::Alarms, |response| match response {
             Response::Alarms(alarms) => Some(alarms),
             _ => None,
         });
@@ -71,7 +72,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn conflict_rates(&self) -> Result<Option<Vec<ConflictRateView>>, Error> {
-        let rates = self.call(Request::ConflictRates, |response| match response {
+        let rates = self.call(Report::ConflictRates, |response| match response {
             Response::ConflictRates(rates) => Some(rates),
             _ => None,
         });
@@ -87,7 +88,7 @@ impl Client {
             Response::Events(events) => Some(events),
             _ => None,
         };
-        self.call(Request::Events { limit }, events).await
+        self.call(Report::Events { limit }, events).await
     }
 
     /// Returns the current node's digest for each bucket, with the applied-set that it covers. Nodes with equal
@@ -100,7 +101,7 @@ impl Client {
             Response::Digest(digest) => Some(*digest),
             _ => None,
         };
-        self.call(Request::Digest, digest).await
+        self.call(Report::Digest, digest).await
     }
 
     /// Returns one page of the records in the given digest buckets, from all keyspaces and without values.
@@ -115,7 +116,7 @@ impl Client {
             Response::Buckets(page) => Some(page),
             _ => None,
         };
-        self.call(Request::ScanBuckets(scan), page).await
+        self.call(Read::Buckets(scan), page).await
     }
 
     /// Returns the hash of an origin's history up to the write set `dot`. Requires the role `admin`.
@@ -130,6 +131,6 @@ impl Client {
             Response::ChainHash(hash) => Some(hash),
             _ => None,
         };
-        self.call(Request::ChainHash { dot }, hash).await
+        self.call(Report::ChainHash(dot), hash).await
     }
 }

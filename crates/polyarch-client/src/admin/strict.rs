@@ -1,7 +1,7 @@
 //! Strict keyspaces.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::Written;
+use polyarch_model::api::Written;
+use polyarch_model::api::admin::Command;
 
 use crate::batch::written;
 use crate::client::Client;

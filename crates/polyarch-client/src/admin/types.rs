@@ -1,8 +1,8 @@
 //! The declared types of a document keyspace.
 
 use polyarch_crdt::document::ValueType;
-use polyarch_model::catalog::FieldRule;
-use polyarch_model::query::Misfits;
+use polyarch_model::api::query::Misfits;
+use polyarch_model::cluster::catalog::FieldRule;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -1,7 +1,7 @@
 //! The management of users. All calls need the role `admin`.
 
-use polyarch_model::client::{Refusal, Request, Response, Written};
-use polyarch_model::users::{NewToken, UserChange, UserView};
+use polyarch_model::api::users::{NewToken, UserChange, UserView};
+use polyarch_model::api::{Admin, Refusal, Report, Response, Written};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -18,7 +18,7 @@ impl Client {
             Response::Users(users) => Some(users),
             _ => None,
         };
-        self.call(Request::Users, users).await
+        self.call(Report::Users, users).await
     }
 
     /// Creates, changes or removes a user. Each member enforces the change when it has applied this write.
@@ -41,7 +41,7 @@ impl Client {
         if matches!(change, UserChange::CreateToken { .. }) {
             return Err(Error::Refused(Refusal::InvalidUserChange("create tokens with `create_token`".to_owned())));
         }
-        self.call(Request::ChangeUser { name: name.to_owned(), change: change.into() }, written).await
+        self.call(Admin::ChangeUser { name: name.to_owned(), change: change.into() }, written).await
     }
 
     /// Generates a token for a user. The cluster stores only its hash.
@@ -54,6 +54,6 @@ impl Client {
             _ => None,
         };
         let change = UserChange::CreateToken { label: label.to_owned() }.into();
-        self.call(Request::ChangeUser { name: name.to_owned(), change }, token).await
+        self.call(Admin::ChangeUser { name: name.to_owned(), change }, token).await
     }
 }

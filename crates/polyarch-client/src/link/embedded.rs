@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use polyarch_model::client::{ClientRequest, ClientResponse, Refusal, ResponseV3};
+use polyarch_model::api::{ClientRequest, ClientResponse, Refusal, Response, WireLayout};
 use polyarch_transport::PlacementName;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -27,7 +27,7 @@ pub trait EmbeddedConnection: Send + Sync {
 }
 
 /// The future response to a request that was queued.
-pub type EmbeddedResponse = BoxFuture<'static, Result<ResponseV3, Refusal>>;
+pub type EmbeddedResponse = BoxFuture<'static, Result<Response, Refusal>>;
 
 /// Fails the pending requests when the link's task ends, as at the shutdown of its runtime.
 struct Running(Arc<Requests>);
@@ -44,7 +44,7 @@ impl Link {
                 () = running.receive(pending) => {}
             }
         });
-        Self { requests, connection: None, server_id }
+        Self { requests, connection: None, server_id, layout: WireLayout::Current }
     }
 }
 

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use polyarch_model::client::{ClientRequest, ClientResponse, Refusal, RequestV3, Response, ResponseV3};
+use polyarch_model::api::{ClientRequest, ClientResponse, Refusal, Response, WireLayout};
 use polyarch_model::limits::wire::{FRAME_BYTES_MAX, LARGE_FRAME_BYTES_MAX};
 use polyarch_transport::{CloseCode, CloseReason, Connection, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -50,10 +50,11 @@ pub(crate) struct Link {
     /// `None` for a node in this process.
     connection: Option<Connection>,
     server_id: Option<u32>,
+    layout: WireLayout,
 }
 
 /// A node's response to a request.
-pub(crate) type Answer<R = Response> = Result<R, Refusal>;
+pub(crate) type Answer = Result<Response, Refusal>;
 
 /// Why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +81,8 @@ impl Link {
         tokio::spawn(write_requests(writer, Arc::clone(&requests)));
         tokio::spawn(read_answers(reader, Ender(Arc::clone(&requests), connection.clone())));
         let server_id = connection.identity().server_id();
-        Ok(Self { requests, server_id, connection: Some(connection) })
+        let layout = WireLayout::of_protocol(connection.version());
+        Ok(Self { requests, server_id, layout, connection: Some(connection) })
     }
 
     /// Whether the link accepts requests.
@@ -91,19 +93,17 @@ impl Link {
     /// Assigns the request an id, sends it and waits for the response. Dropping the future cancels an unsent request.
     pub(crate) async fn call(
         &self,
-        request: &mut ClientRequest<RequestV3>,
+        request: &mut ClientRequest,
         deadline: &mut Deadline,
-    ) -> Result<Answer<ResponseV3>, Unanswered> {
+    ) -> Result<Answer, Unanswered> {
         request.id = self.requests.next_id.fetch_add(1, Ordering::Relaxed);
-        self.exchange(request.id, request.encode_v3(), deadline).await
+        match request.encode_as(self.layout) {
+            Ok(frame) => self.exchange(request.id, frame, deadline).await,
+            Err(refusal) => Ok(Err(refusal)),
+        }
     }
 
-    async fn exchange(
-        &self,
-        id: u64,
-        frame: Vec<u8>,
-        deadline: &mut Deadline,
-    ) -> Result<Answer<ResponseV3>, Unanswered> {
+    async fn exchange(&self, id: u64, frame: Vec<u8>, deadline: &mut Deadline) -> Result<Answer, Unanswered> {
         if frame.len() > FRAME_BYTES_MAX {
             return Err(Unanswered::TooLong(frame.len()));
         }
@@ -232,7 +232,7 @@ struct Entry {
     id: u64,
     permits: u32,
     bytes: usize,
-    caller: oneshot::Sender<Result<Answer<ResponseV3>, Unanswered>>,
+    caller: oneshot::Sender<Result<Answer, Unanswered>>,
 }
 
 /// How a link ended.
@@ -309,7 +309,7 @@ impl Requests {
     }
 
     /// Delivers responses to their callers. Fails if a response is out of order.
-    fn answer(&self, answers: &mut Vec<ClientResponse<ResponseV3>>) -> Result<(), Arc<str>> {
+    fn answer(&self, answers: &mut Vec<ClientResponse>) -> Result<(), Arc<str>> {
         let mut callers = Vec::with_capacity(answers.len());
         let mut failure = None;
         {
@@ -433,12 +433,12 @@ async fn read_answers(mut reader: FrameReader, ender: Ender) {
 fn read_batch(
     reader: &mut FrameReader,
     first: Result<Option<bytes::Bytes>, StreamError>,
-    answers: &mut Vec<ClientResponse<ResponseV3>>,
+    answers: &mut Vec<ClientResponse>,
 ) -> Result<(), End> {
     let mut frame =
         first.map_err(|error| stream_end(&error))?.ok_or_else(|| End::Lost("the node closed the stream".into()))?;
     loop {
-        let answer = ClientResponse::decode_v3(&frame)
+        let answer = ClientResponse::decode(&frame)
             .map_err(|error| End::Garbled(format!("invalid response: {error}").into()))?;
         answers.push(answer);
         if answers.len() >= ANSWERS_PER_BATCH {

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use polyarch_model::client::{Refusal, RefusalKind};
+use polyarch_model::api::{Refusal, RefusalKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use polyarch_model::client::RefusalKind;
-use polyarch_model::commit::Lifetime;
+use polyarch_model::api::RefusalKind;
+use polyarch_model::api::commit::Lifetime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until};

@@ -5,8 +5,9 @@ use std::fmt;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use polyarch_model::catalog::MemberStatus;
-use polyarch_model::client::{Refusal, RetryAdvice, StatePosition, StateRequest};
+use polyarch_model::api::state::{StatePosition, StateRequest};
+use polyarch_model::api::{Refusal, RetryAdvice};
+use polyarch_model::cluster::catalog::MemberStatus;
 use polyarch_transport::Obstacle;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;

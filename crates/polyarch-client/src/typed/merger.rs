@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{ArrayForm, Declarations, Form, member_path};
 use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, Merged, is_field_result, merge_by_type};
-use polyarch_model::catalog::{FieldRule, FieldSetting, FieldSettings, Setting};
+use polyarch_model::cluster::catalog::{FieldRule, FieldSetting, FieldSettings, Setting};
 use serde_json::Value;
 
 use crate::error::Error;

@@ -22,8 +22,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_model::client::{Refusal, Supersede, Written};
-use polyarch_model::edit::Action;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::{Refusal, Supersede, Written};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::Value;

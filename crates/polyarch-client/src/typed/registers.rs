@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::merge::Candidate;
-use polyarch_model::client::{StateRequest, Supersede, Written};
-use polyarch_model::commit::Check;
+use polyarch_model::api::commit::Check;
+use polyarch_model::api::state::StateRequest;
+use polyarch_model::api::{Supersede, Written};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

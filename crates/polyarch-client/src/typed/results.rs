@@ -4,7 +4,7 @@ use std::any::type_name;
 use std::str::FromStr;
 
 use bigdecimal::BigDecimal;
-use polyarch_model::query::GroupTotal;
+use polyarch_model::api::query::GroupTotal;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::Candidate;
-use polyarch_model::client::SiblingView;
+use polyarch_model::api::SiblingView;
 use serde::de::DeserializeOwned;
 
 use super::decode_error;

@@ -5,8 +5,8 @@ use std::sync::{Mutex, PoisonError};
 
 use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::member_path;
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{RequestV3, ResponseV3};
+use polyarch_model::api::{Report, Response};
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use serde_json::Value;
 
 use super::decoding::values_in;
@@ -58,8 +58,8 @@ pub(super) async fn warn_of_mixing(client: &Client, keyspace: &str, model: Model
     if enums.is_empty() {
         return;
     }
-    let schema = |response| if let ResponseV3::Schema(schema) = response { Some(schema) } else { None };
-    let Ok(Some(schema)) = client.read(RequestV3::Schema { keyspace: keyspace.to_owned() }, schema).await else {
+    let schema = |response| if let Response::Schema(schema) = response { Some(schema) } else { None };
+    let Ok(Some(schema)) = client.call(Report::Schema { keyspace: keyspace.to_owned() }, schema).await else {
         return;
     };
     let declared = schema.fields.declarations();

@@ -5,7 +5,7 @@ use polyarch_client::{
     Action, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictView, CountersView, Dot,
     Error, Hlc, MemberStatus, PeerView, Refusal, ReviewAction, SealedContext, StatusView, Supersede, Topology,
 };
-use polyarch_model::client::{Request, Response};
+use polyarch_model::api::{Read, Report, Request, Response, Write};
 
 use crate::support::{Cluster, Node, Stream, dot, in_time, record, seen, token, written};
 
@@ -36,7 +36,7 @@ fn page(first: u64, next: Option<&'static str>) -> Result<Response, Refusal> {
 /// Responds to the request for one value.
 async fn respond_with_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) {
     let request = stream.next().await;
-    let Request::ConflictValue(query) = &request.request else { panic!("{request:?}") };
+    let Request::Read(Read::Report(Report::ConflictValue(query))) = &request.request else { panic!("{request:?}") };
     assert_eq!((query.keyspace.as_str(), &query.key[..], query.dot), ("k", &b"a"[..], dot));
     let known = value.map(|value| (Hlc::new(1, 0), Bytes::from(value)));
     stream.answer(&request, Ok(Response::ConflictValue { known, token: token(&[]) })).await;
@@ -45,7 +45,7 @@ async fn respond_with_value(stream: &mut Stream, dot: Dot, value: Option<&'stati
 /// Responds to the request for the list of members.
 async fn respond_with_members(stream: &mut Stream, others: &[Node]) {
     let request = stream.next().await;
-    assert_eq!(request.request, Request::Status);
+    assert_eq!(request.request, Request::from(Report::Status));
     let peer = |(node, server_id): (&Node, u32)| PeerView {
         server_id,
         name: String::new(),
@@ -66,6 +66,7 @@ async fn respond_with_members(stream: &mut Stream, others: &[Node]) {
         server_id: 1,
         version: String::new(),
         writes_refused: None,
+        write_stop: None,
         name: String::new(),
         status: Some(MemberStatus::Active),
         topology: Topology::Mesh,
@@ -83,7 +84,7 @@ async fn expect_restore(stream: &mut Stream, value: &'static str) {
     let request = stream.next().await;
     stream.answer(&request, record(&["now"], &[])).await;
     let request = stream.next().await;
-    let Request::Review(review) = &request.request else { panic!("{request:?}") };
+    let Request::Write(Write::Review(review)) = &request.request else { panic!("{request:?}") };
     let shown = Supersede::Shown(SealedContext::from_bytes(b"now".to_vec()));
     assert_eq!(review.action, ReviewAction::Resolve { action: Action::Put(value.into()), supersede: shown });
     stream.answer(&request, written(dot(1, 9))).await;
@@ -106,7 +107,7 @@ async fn a_value_of_any_page_is_rewritten_and_replaces_the_current_values() {
         let pages = [(None, page(5, Some("on"))), (Some("on"), page(6, None))];
         for (after, page) in pages {
             let request = stream.next().await;
-            let Request::Conflicts(query) = &request.request else { panic!("{request:?}") };
+            let Request::Read(Read::Report(Report::Conflicts(query))) = &request.request else { panic!("{request:?}") };
             assert_eq!((query.order, &query.after), (ConflictOrder::Ledger, &after.map(Bytes::from)));
             stream.answer(&request, page).await;
         }
@@ -190,7 +191,7 @@ async fn a_missing_value_is_requested_from_the_other_members_once_and_a_failed_m
         respond_with_members(&mut asked, &cluster.nodes[1..]).await;
         let (mut old, mut other) = tokio::join!(cluster.nodes[1].accept(), cluster.nodes[2].accept());
         let request = old.next().await;
-        old.answer(&request, Err(Refusal::Malformed("it is of an earlier version".to_owned()))).await;
+        old.answer(&request, Err(Refusal::Malformed("it is of an earlier version".into()))).await;
         respond_with_value(&mut other, dot(2, 5), None).await;
 
         respond_with_value(&mut asked, dot(2, 6), None).await;
@@ -222,7 +223,7 @@ async fn the_newest_are_those_of_the_whole_ledger_without_gaps() {
         let pages = [(None, [9, 7], true, Some("on")), (Some("on"), [8, 6], false, None)];
         for (after, times, has_more, next) in [pages, pages].concat() {
             let request = stream.next().await;
-            let Request::Conflicts(query) = &request.request else { panic!("{request:?}") };
+            let Request::Read(Read::Report(Report::Conflicts(query))) = &request.request else { panic!("{request:?}") };
             assert_eq!((query.order, &query.after), (ConflictOrder::Newest, &after.map(Bytes::from)));
             let conflicts = times.map(|time| {
                 let mut conflict = conflict(time);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use polyarch_client::{Client, Error, MemberStatus, NodeAddress, Obstacle, Refusal};
-use polyarch_model::client::Request;
+use polyarch_model::api::Request;
 use polyarch_transport::certs::{self, CertificateOptions};
 use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
@@ -180,9 +180,9 @@ async fn an_edit_or_a_bulk_put_whose_response_is_lost_is_resent_with_the_same_ke
                 _ => shop.put_many([("lamp", serde_json::json!({}))]).await,
             }
         });
-        let key = |request| match request {
-            Request::Commit(commit) => commit.idempotency.map(|one| (one.key, one.home)).unwrap(),
-            other => panic!("{call} has no idempotency key: {other:?}"),
+        let key = |request: Request| match request.commit() {
+            Some(commit) => commit.idempotency.map(|one| (one.key, one.home)).unwrap(),
+            None => panic!("{call} has no idempotency key: {request:?}"),
         };
         let mut stream = cluster.nodes[0].accept().await;
         if call != "put_many" {
@@ -272,8 +272,8 @@ async fn a_request_for_one_node_goes_to_that_node() {
     let call = tokio::spawn(async move { client.cut_link(&second, 1).await });
     let mut stream = cluster.nodes[1].accept().await;
     let request = stream.next().await;
-    assert_eq!(request.request, polyarch_model::client::Request::CutLink { server_id: 1 });
-    stream.answer(&request, Ok(polyarch_model::client::Response::Done)).await;
+    assert_eq!(request.request, polyarch_model::api::Admin::CutLink { server_id: 1 }.into());
+    stream.answer(&request, Ok(polyarch_model::api::Response::Done)).await;
     in_time(call).await.unwrap().unwrap();
 }
 

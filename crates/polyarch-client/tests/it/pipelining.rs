@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use polyarch_client::{Error, Refusal};
-use polyarch_model::client::ClientResponse;
+use polyarch_model::api::ClientResponse;
 use tokio::task::JoinSet;
 
 use crate::support::{Cluster, dot, in_time, key_of, record, written};

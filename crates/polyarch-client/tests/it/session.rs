@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use polyarch_client::Action;
 use polyarch_client::{Client, Error, KeyspaceKind, Refusal, Supersede};
-use polyarch_model::client::{Request, Response};
+use polyarch_model::api::{Read, Request, Response};
 use tokio::time::Instant;
 
 use crate::support::{Cluster, dot, in_time, record, seen, token, view, written};
@@ -135,7 +136,7 @@ async fn an_invalid_token_is_rejected_on_both_sides() {
     let mut stream = cluster.nodes[0].accept().await;
     let request = stream.next().await;
     let token = Bytes::from_static(b"no token");
-    stream.answer(&request, Ok(Response::Record { record: view(&["v"]), token })).await;
+    stream.answer(&request, Ok(Response::Record(view(&["v"]).into(), token))).await;
     let error = in_time(call).await.unwrap().unwrap_err();
     assert!(matches!(&error, Error::Protocol { cause, .. } if cause.contains("token")), "{error}");
     assert!(stream.ends().await);
@@ -158,10 +159,12 @@ async fn a_record_has_its_values_and_the_context_that_replaces_them() {
         let request = stream.next().await;
         stream.answer(&request, record(&["x", "y"], &[])).await;
         let context = view(&["x", "y"]).context.unwrap();
-        for (put, supersede) in [(Some("xy".into()), Supersede::Shown(context)), (None, Supersede::Nothing)] {
+        for (action, supersede) in
+            [(Action::Put("xy".into()), Supersede::Shown(context)), (Action::Delete, Supersede::Nothing)]
+        {
             let request = stream.next().await;
-            let Request::Write(write) = &request.request else { panic!("{request:?}") };
-            assert_eq!((&write.changes[0].put, &write.changes[0].supersede), (&put, &supersede));
+            let edit = &request.request.batch().expect("it is a write").edits()[0];
+            assert_eq!((&edit.action, &edit.supersede), (&action, &supersede));
             stream.answer(&request, written(dot(1, 3))).await;
         }
     };
@@ -169,11 +172,8 @@ async fn a_record_has_its_values_and_the_context_that_replaces_them() {
 }
 
 fn page(keys: &[&str], next: Option<&str>) -> Result<Response, Refusal> {
-    Ok(Response::Page {
-        records: keys.iter().map(|key| (Bytes::copy_from_slice(key.as_bytes()), view(&[key]))).collect(),
-        next: next.map(|next| Bytes::copy_from_slice(next.as_bytes())),
-        token: token(&[]),
-    })
+    let reads = keys.iter().map(|key| (Bytes::copy_from_slice(key.as_bytes()), view(&[key]).into())).collect();
+    Ok(Response::Page((reads, next.map(|next| Bytes::copy_from_slice(next.as_bytes()))), token(&[])))
 }
 
 #[tokio::test]
@@ -202,7 +202,7 @@ async fn a_scan_continues_after_the_last_page_and_survives_a_rejected_page() {
         ];
         for (after, answer) in script {
             let request = stream.next().await;
-            let Request::Scan(scan) = &request.request else { panic!("{request:?}") };
+            let Request::Read(Read::Scan(scan)) = &request.request else { panic!("{request:?}") };
             assert_eq!(
                 (scan.prefix.as_ref(), scan.after.as_deref(), scan.limit),
                 (&b"a"[..], Some(after.as_bytes()), 2)

@@ -13,7 +13,7 @@ use polyarch_client::{
     Builder, Client, Dot, Hlc, NodeAddress, Origin, Profile, Refusal, SealedContext, SiblingView, Written,
 };
 use polyarch_crdt::SessionToken;
-use polyarch_model::client::{ClientRequest, ClientResponse, RecordView, Request, Response};
+use polyarch_model::api::{ClientRequest, ClientResponse, Read, RecordView, Request, Response};
 use polyarch_model::limits::wire::FRAME_BYTES_MAX;
 use polyarch_transport::certs::{self, CertificateOptions};
 use polyarch_transport::{CloseCode, Connection, Credentials, Endpoint, FrameReader, FrameWriter, TransportConfig};
@@ -165,7 +165,7 @@ pub(crate) fn view(values: &[&str]) -> RecordView {
 }
 
 pub(crate) fn record(values: &[&str], seen: &[Dot]) -> Result<Response, Refusal> {
-    Ok(Response::Record { record: view(values), token: token(seen) })
+    Ok(Response::Record(view(values).into(), token(seen)))
 }
 
 pub(crate) fn written(dot: Dot) -> Result<Response, Refusal> {
@@ -174,8 +174,8 @@ pub(crate) fn written(dot: Dot) -> Result<Response, Refusal> {
 
 pub(crate) fn key_of(request: &ClientRequest) -> String {
     let key = match &request.request {
-        Request::Get { key, .. } => key,
-        Request::Write(write) => &write.changes[0].key,
+        Request::Read(Read::Get { key, .. }) => key,
+        write if let Some(batch) = write.batch() => &batch.edits()[0].key,
         other => panic!("no key in {other:?}"),
     };
     String::from_utf8(key.to_vec()).unwrap()

@@ -32,7 +32,7 @@ pub struct Required {
 }
 
 /// Why a list of required fields is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RequiredError {
     /// A pattern does not name a member.

@@ -12,7 +12,7 @@ use crate::merge::PathPattern;
 use crate::query::instant;
 
 /// The type of the values at a path. Each also allows `null` and absence.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum ValueType {
     /// A JSON number or a decimal string. Queries compare and add exact values.

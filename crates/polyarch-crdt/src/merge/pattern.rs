@@ -10,7 +10,7 @@ use crate::document::{FIELD_BYTES_MAX, parts};
 pub struct PathPattern(String);
 
 /// The text is not a valid pattern.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error(
     "`{0}` is not a field pattern; expected a pattern such as `/price`, `/items/*/price`, `/items/**`, or `**` \
     for all fields"

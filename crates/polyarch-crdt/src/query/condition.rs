@@ -101,7 +101,6 @@ const NAMES: [(&str, Operator); 15] = [
 
 impl Operator {
     /// The operator with this name in JSON, such as `lte`.
-    #[doc(hidden)]
     pub fn named(name: &str) -> Option<Self> {
         NAMES.into_iter().find(|(own, _)| *own == name).map(|(_, operator)| operator)
     }

@@ -11,7 +11,7 @@ use super::{Condition, Document, DocumentSource, Element, Evaluation, Parser, Qu
 use crate::document::{Declarations, printable};
 
 /// Why a query or an index is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum QueryError {
     /// The text is not a path.

@@ -1,8 +1,8 @@
 //! Parts of a node's status, conflict rates and key ranges.
 
-use polyarch_model::client::{CountersView, FeedView, PeerView};
-use polyarch_model::conflict_rate::{HotKey, WriteCounts};
-use polyarch_model::range::{KeyRange, Owner};
+use polyarch_model::api::conflict_rate::{HotKey, WriteCounts};
+use polyarch_model::api::{CountersView, FeedView, PeerView};
+use polyarch_model::model::range::{KeyRange, Owner};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -1,6 +1,6 @@
 //! Entries of the conflict ledger.
 
-use polyarch_model::conflict::{Claim, ConflictValue, ConflictView, Settler};
+use polyarch_model::api::conflict::{Claim, ConflictValue, ConflictView, Settler};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -84,7 +84,7 @@ impl From<&ConflictValue> for ConflictValueObject {
 mod tests {
     use bytes::Bytes;
     use polyarch_crdt::{Dot, Hlc, Origin};
-    use polyarch_model::conflict::ConflictState;
+    use polyarch_model::api::conflict::ConflictState;
 
     use super::*;
 

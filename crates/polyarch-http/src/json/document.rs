@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::document::{self, Remnant};
 use polyarch_crdt::{Field, Sibling};
-use polyarch_model::client::{OpenConflict, RecordRead, SiblingView};
+use polyarch_model::api::SiblingView;
+use polyarch_model::api::documents::{OpenConflict, RecordRead};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;

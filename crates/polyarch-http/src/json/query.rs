@@ -1,6 +1,6 @@
 //! Totals, reports and indexes.
 
-use polyarch_model::query::{Aggregate, GroupTotal, IndexView, Measured, ReportRequest, ReportRow};
+use polyarch_model::api::query::{Aggregate, GroupTotal, IndexView, Measured, ReportRequest, ReportRow};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_model::catalog::FieldRule;
-use polyarch_model::client::{FieldRulesView, SiblingView};
-use polyarch_model::edit::{ExplainedField, FieldOutcome};
+use polyarch_model::api::edit::{ExplainedField, FieldOutcome};
+use polyarch_model::api::{FieldRulesView, SiblingView};
+use polyarch_model::cluster::catalog::FieldRule;
 use serde::Serialize;
 use utoipa::ToSchema;
 

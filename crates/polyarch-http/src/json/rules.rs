@@ -1,7 +1,7 @@
 //! Stored merge rules, and the results of checking and trying a rule.
 
 use polyarch_crdt::document;
-use polyarch_model::rules::{RuleCheck, RuleTrial, StoredRuleView};
+use polyarch_model::api::rules::{RuleCheck, RuleTrial, StoredRuleView};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;

@@ -1,6 +1,6 @@
 //! The table of sites.
 
-use polyarch_model::sites::{SiteRow, SiteView};
+use polyarch_model::api::sites::{SiteRow, SiteView};
 use serde::Serialize;
 use utoipa::ToSchema;
 

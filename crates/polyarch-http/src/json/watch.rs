@@ -2,7 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
-use polyarch_model::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
+use polyarch_model::api::state::StateCursor;
+use polyarch_model::api::watch::{Cursor, KeyChange, Operation, WriteEvent};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -8,7 +8,8 @@ use axum::body::Body;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt as _};
-use polyarch_model::client::{Refusal, Request, WatchRequest};
+use polyarch_model::api::watch::WatchRequest;
+use polyarch_model::api::{Read, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{sleep, timeout};
 use utoipa::OpenApi;
@@ -232,7 +233,7 @@ fn watch_request(keyspace: String, prefix: Bytes, cursor: Option<&str>) -> Resul
 /// JSON and cursors contain no line break.
 async fn next_changes(call: &Call, request: &mut WatchRequest, wait: Duration) -> Result<String, Problem> {
     request.wait_ms = wait.as_millis() as u32;
-    let page = fetch!(call, Request::Watch(Box::new(request.clone())), Changes);
+    let page = fetch!(call, Read::Watch(Box::new(request.clone())), Changes);
     let mut text = String::new();
     if wait.is_zero() {
         let start = cursor_text(request.after.as_ref().unwrap_or(&page.cursor));

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_model::Edge;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::{MemberChange, MemberStatus};
-use polyarch_model::client::{AlarmView, EventView, Request, RequestV3, ResponseV3, StatusView};
-use polyarch_model::sites::{SiteRequest, SiteResponse};
-use polyarch_model::voter::CertificationView;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::sites::{SiteRequest, SiteResponse};
+use polyarch_model::api::voter::CertificationView;
+use polyarch_model::api::{Admin, AlarmView, EventView, Report, Request, Response, StatusView};
+use polyarch_model::cluster::catalog::{MemberChange, MemberStatus};
+use polyarch_model::cluster::topology::Edge;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -88,9 +88,9 @@ impl From<CertificationView> for Raft {
 /// Get the node's status and its view of the cluster
 #[utoipa::path(get, path = "/v1/status", tag = "cluster", responses((status = 200, body = Status)))]
 async fn get_status(call: Call) -> Reply {
-    let view = *fetch!(call, Request::Status, Status);
+    let view = *fetch!(call, Report::Status, Status);
     let may_inspect = call.caller()?.permissions().may_inspect();
-    let coordination = if may_inspect { Some(fetch!(call, Request::Coordination, Coordination)) } else { None };
+    let coordination = if may_inspect { Some(fetch!(call, Report::Coordination, Coordination)) } else { None };
     json(&Status {
         topology: Topology::of(&view),
         cluster_id: view.cluster_id,
@@ -142,7 +142,7 @@ impl Topology {
 /// Get the topology and the links
 #[utoipa::path(get, path = "/v1/topology", tag = "cluster", responses((status = 200, body = Topology)))]
 async fn get_topology(call: Call) -> Reply {
-    let view = fetch!(call, Request::Status, Status);
+    let view = fetch!(call, Report::Status, Status);
     json(&Topology::of(&view))
 }
 
@@ -161,19 +161,19 @@ struct TopologyInput {
 )]
 async fn set_topology(call: Call) -> Reply {
     let input: TopologyInput = call.json()?;
-    write(&call, Request::SetTopology(parse("topology", input.topology.as_bytes())?)).await
+    write(&call, Request::from(Admin::SetTopology(parse("topology", input.topology.as_bytes())?))).await
 }
 
 /// Cut this node's link to a member, until it is healed or the node restarts
 #[utoipa::path(post, path = "/v1/links/{server_id}/cut", tag = "cluster", responses((status = 204)))]
 async fn cut_link(call: Call) -> Reply {
-    write(&call, Request::CutLink { server_id: call.path("server_id")? }).await
+    write(&call, Request::from(Admin::CutLink { server_id: call.path("server_id")? })).await
 }
 
 /// Heal a link that was cut on this node
 #[utoipa::path(post, path = "/v1/links/{server_id}/heal", tag = "cluster", responses((status = 204)))]
 async fn heal_link(call: Call) -> Reply {
-    write(&call, Request::HealLink { server_id: call.path("server_id")? }).await
+    write(&call, Request::from(Admin::HealLink { server_id: call.path("server_id")? })).await
 }
 
 #[derive(Serialize, ToSchema)]
@@ -188,7 +188,7 @@ struct Member {
 /// List all members, including this node
 #[utoipa::path(get, path = "/v1/members", tag = "cluster", responses((status = 200, body = List<Member>)))]
 async fn list_members(call: Call) -> Reply {
-    let StatusView { server_id, name, status, peers, .. } = *fetch!(call, Request::Status, Status);
+    let StatusView { server_id, name, status, peers, .. } = *fetch!(call, Report::Status, Status);
     let mut members = vec![Member { server_id, name, status: status.map(MemberStatus::as_str), reachable: true }];
     members.extend(peers.into_iter().map(|peer| Member {
         server_id: peer.server_id,
@@ -225,7 +225,7 @@ async fn rejoin_member(call: Call) -> Reply {
 }
 
 async fn change_member(call: &Call, change: MemberChange) -> Reply {
-    write(call, Request::ChangeMember { server_id: call.path("server_id")?, change }).await
+    write(call, Request::from(Admin::ChangeMember { server_id: call.path("server_id")?, change })).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -260,8 +260,8 @@ struct Alarm {
 /// The node asks them over its links, so the list covers sites behind NAT.
 #[utoipa::path(get, path = "/v1/sites", tag = "cluster", responses((status = 200, body = List<SiteObject>)))]
 async fn list_sites(call: Call) -> Reply {
-    let response = call.send_v3(RequestV3::Sites(SiteRequest::Table)).await?;
-    if let ResponseV3::Sites(response) = response
+    let response = call.send(SiteRequest::Table).await?;
+    if let Response::Sites(response) = response
         && let SiteResponse::Table(sites) = *response
     {
         return list(sites.into_iter().map(SiteObject::from));
@@ -272,7 +272,7 @@ async fn list_sites(call: Call) -> Reply {
 /// List the node's alarms
 #[utoipa::path(get, path = "/v1/alarms", tag = "cluster", responses((status = 200, body = List<Alarm>)))]
 async fn list_alarms(call: Call) -> Reply {
-    let views = fetch!(call, Request::Alarms, Alarms);
+    let views = fetch!(call, Report::Alarms, Alarms);
     list(views.into_iter().map(|AlarmView { name, since_ms, text, holds }| Alarm { name, since_ms, holds, text }))
 }
 
@@ -290,7 +290,7 @@ struct Event {
     responses((status = 200, body = List<Event>)),
 )]
 async fn list_events(call: Call) -> Reply {
-    let views = fetch!(call, Request::Events { limit: call.number("limit", 1..=1_000)?.unwrap_or(100) }, Events);
+    let views = fetch!(call, Report::Events { limit: call.number("limit", 1..=1_000)?.unwrap_or(100) }, Events);
     list(views.into_iter().map(|EventView { time_ms, alarm, text }| Event { time_ms, alarm, text }))
 }
 
@@ -310,7 +310,7 @@ struct ConflictRate {
     responses((status = 200, body = List<ConflictRate>)),
 )]
 async fn list_conflict_rates(call: Call) -> Reply {
-    list(fetch!(call, Request::ConflictRates, ConflictRates).into_iter().map(|view| ConflictRate {
+    list(fetch!(call, Report::ConflictRates, ConflictRates).into_iter().map(|view| ConflictRate {
         keyspace: view.keyspace,
         alarm: view.is_alarm,
         minute: view.minute.into(),

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use polyarch_crdt::query::Expression;
-use polyarch_model::query::{Condition, Operator, QueryFault};
+use polyarch_model::api::query::{Condition, Operator, QueryFault};
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};

@@ -9,14 +9,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{Dot, FieldPath, Hlc};
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{Refusal, Request, Response, Supersede};
-use polyarch_model::conflict::{
+use polyarch_model::api::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValueQuery, ConflictView, NewestConflicts,
     ReviewAction, ReviewRequest,
 };
-use polyarch_model::edit::Action;
-use polyarch_model::users::Access;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::users::Access;
+use polyarch_model::api::{Refusal, Report, Request, Response, Supersede, Write};
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_redis::Component;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -103,7 +103,7 @@ async fn list_conflicts(call: Call) -> Reply {
         after: call.after()?,
     };
     let page = match call.query::<String>("order")?.as_deref() {
-        Some("ledger") => *fetch!(call, Request::Conflicts(query.clone()), Conflicts),
+        Some("ledger") => *fetch!(call, Report::Conflicts(Box::new(query.clone())), Conflicts),
         None | Some("newest") if query.after.is_none() => newest(&call, query.clone()).await?,
         _ => return Err(invalid("order", "expected `ledger`, or `newest` without `after`")),
     };
@@ -288,7 +288,7 @@ async fn written_by(
         || Problem::not_found(format!("this node has no conflicting value of {dot}; another node may have it"));
     let (mut query, mut fields) = (query_of(place, states), Fields::new());
     loop {
-        let page = *fetch!(call, Request::Conflicts(query.clone()), Conflicts);
+        let page = *fetch!(call, Report::Conflicts(Box::new(query.clone())), Conflicts);
         for ConflictView { field, values, .. } in page.conflicts {
             let is_wanted = only.is_none_or(|only| only == field.as_str()) && !fields.contains_key(&field);
             let Some(value) = values.into_iter().find(|value| is_wanted && value.dot == dot) else { continue };
@@ -321,7 +321,7 @@ async fn newest(call: &Call, mut query: ConflictQuery) -> Result<ConflictPage, P
     query.order = ConflictOrder::Newest;
     let mut newest = NewestConflicts::new(query.limit, VALUE_BYTES_MAX);
     loop {
-        query.after = newest.add(*fetch!(call, Request::Conflicts(query.clone()), Conflicts));
+        query.after = newest.add(*fetch!(call, Report::Conflicts(Box::new(query.clone())), Conflicts));
         if query.after.is_none() {
             return Ok(newest.into_page());
         }
@@ -335,14 +335,17 @@ async fn look_up(
     dot: Dot,
 ) -> Result<Option<(Hlc, Bytes)>, Problem> {
     let KeyspaceKey { keyspace, key } = place.clone();
-    match call.send(Request::ConflictValue(ConflictValueQuery { keyspace, key, field: field.clone(), dot })).await? {
+    match call
+        .send(Report::ConflictValue(Box::new(ConflictValueQuery { keyspace, key, field: field.clone(), dot })))
+        .await?
+    {
         Response::ConflictValue { known, .. } => Ok(known),
         _ => Err(Problem::unexpected()),
     }
 }
 
 async fn review(call: &Call, KeyspaceKey { keyspace, key }: KeyspaceKey, action: ReviewAction) -> Reply {
-    write(call, Request::Review(ReviewRequest { keyspace, key, action })).await
+    write(call, Request::from(Write::Review(Box::new(ReviewRequest { keyspace, key, action })))).await
 }
 
 fn query_of(place: &KeyspaceKey, states: &[ConflictState]) -> ConflictQuery {
@@ -372,6 +375,8 @@ fn writable_place(call: &Call) -> Result<KeyspaceKey, Problem> {
     let (place, caller) = (place(call)?, call.caller()?);
     match caller.permissions().allows(&place.keyspace, &place.key, Access::Write) {
         true => Ok(place),
-        false => Err(Refusal::Forbidden { name: caller.name().to_owned(), verb: "write".to_owned() }.into()),
+        false => {
+            Err(Refusal::Forbidden { name: caller.name().to_owned(), verb: "write".to_owned(), placement: None }.into())
+        }
     }
 }

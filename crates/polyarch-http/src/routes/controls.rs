@@ -1,7 +1,7 @@
 //! The history and the guards of a keyspace.
 
-use polyarch_model::client::{Refusal, RequestV3, ResponseV3};
-use polyarch_model::controls::{Controls, Guard};
+use polyarch_model::api::controls::{Controls, Guard};
+use polyarch_model::api::{Refusal, Report, Response};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -61,7 +61,7 @@ impl GuardObject {
 )]
 async fn get_controls(call: Call) -> Reply {
     let keyspace = call.keyspace()?;
-    let ResponseV3::Schema(schema) = call.send_v3(RequestV3::Schema { keyspace: keyspace.clone() }).await? else {
+    let Response::Schema(schema) = call.send(Report::Schema { keyspace: keyspace.clone() }).await? else {
         return Err(Problem::unexpected());
     };
     let Controls { history, guards, history_of, .. } = schema.ok_or(Refusal::UnknownKeyspace(keyspace))?.controls;

@@ -1,8 +1,8 @@
 //! The required fields of a document keyspace, and the conversion of documents to their declared forms.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{Refusal, Request, RequestV3, ResponseV3};
-use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::survey::{Survey, SurveyPage, SurveySubject};
+use polyarch_model::api::{Refusal, Report, Request, Response, Write};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -27,8 +27,8 @@ struct RequiredMembers {
     responses((status = 200, body = RequiredMembers)),
 )]
 async fn get_required(call: Call) -> Reply {
-    match call.send_v3(RequestV3::Required { keyspace: call.keyspace()? }).await? {
-        ResponseV3::Required(members) => json(&RequiredMembers { members }),
+    match call.send(Report::Required { keyspace: call.keyspace()? }).await? {
+        Response::Required(members) => json(&RequiredMembers { members }),
         _ => Err(Problem::unexpected()),
     }
 }
@@ -95,7 +95,7 @@ async fn convert(call: Call) -> Reply {
     survey.after = edits::position(after.as_deref())?;
     if !force && survey.after.is_none() {
         // Without the permission for a barrier, only the node's links show an unreachable member.
-        let barrier = Request::Administer { command: Command::Barrier { keyspace: None }, timeout_ms: call.timeout_ms };
+        let barrier = Request::command(Command::Barrier { keyspace: None }, call.timeout_ms);
         match call.send(barrier).await {
             Ok(_) | Err(Refusal::Forbidden { .. }) => {}
             Err(refusal) => return Err(refusal.into()),
@@ -107,7 +107,7 @@ async fn convert(call: Call) -> Reply {
     }
     let mut converted = 0;
     for request in page.conversions {
-        match call.send(Request::Review(request)).await {
+        match call.send(Write::Review(Box::new(request))).await {
             Ok(_) => converted += 1,
             Err(refusal) if SurveyPage::skips(&refusal) => {}
             Err(refusal) => return Err(refusal.into()),
@@ -121,8 +121,8 @@ async fn convert(call: Call) -> Reply {
 }
 
 async fn survey_page(call: &Call, survey: &Survey) -> Result<SurveyPage, Problem> {
-    match call.send_v3(RequestV3::Survey(Box::new(survey.clone()))).await? {
-        ResponseV3::Survey(page) => Ok(*page),
+    match call.send(Report::Survey(Box::new(survey.clone()))).await? {
+        Response::Survey(page) => Ok(*page),
         _ => Err(Problem::unexpected()),
     }
 }

@@ -1,8 +1,8 @@
 //! The types, lengths and deadlines of keys, without their values.
 
 use bytes::Bytes;
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

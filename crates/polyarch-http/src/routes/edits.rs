@@ -7,7 +7,7 @@ use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
 use polyarch_crdt::document::{Directive, DocumentError, FieldEdit, sums};
-use polyarch_model::client::Refusal;
+use polyarch_model::api::Refusal;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;

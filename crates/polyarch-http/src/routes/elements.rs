@@ -3,9 +3,9 @@
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::element_key;
-use polyarch_model::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::element_key;
 use polyarch_redis::{NAME_BYTES_MAX, Value};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

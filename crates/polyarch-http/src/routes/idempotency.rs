@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use polyarch_model::client::Refusal;
-use polyarch_model::commit::Idempotency;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::Idempotency;
 
 use crate::call::{Call, invalid, parse};
 use crate::openapi::{DECIDING_MEMBER, FIRST_ATTEMPT, IDEMPOTENCY};

@@ -1,7 +1,7 @@
 //! The indexes of a document keyspace.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::{RequestV3, ResponseV3};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Report, Response};
 use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -22,8 +22,8 @@ pub(super) fn router() -> OpenApiRouter {
     responses((status = 200, body = List<IndexObject>)),
 )]
 async fn list_indexes(call: Call) -> Reply {
-    match call.send_v3(RequestV3::Indexes { keyspace: Some(call.keyspace()?) }).await? {
-        ResponseV3::Indexes(report) => list(report.indexes.iter().map(IndexObject::from)),
+    match call.send(Report::Indexes { keyspace: Some(call.keyspace()?) }).await? {
+        Response::Indexes(report) => list(report.indexes.iter().map(IndexObject::from)),
         _ => Err(Problem::unexpected()),
     }
 }

@@ -1,11 +1,11 @@
 //! Keyspaces and their ids.
 
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{KeyspaceView, Refusal, Request, Response};
-use polyarch_model::ranges::IdRequest;
-use polyarch_model::redis::DatabaseId;
-use polyarch_model::sequence::Sequence;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::ranges::IdRequest;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::{KeyspaceView, Read, Refusal, Response, Write};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::sequence::Sequence;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -52,7 +52,7 @@ impl Keyspace {
 /// List keyspaces
 #[utoipa::path(get, path = "/v1/keyspaces", tag = "keyspaces", responses((status = 200, body = List<Keyspace>)))]
 async fn list_keyspaces(call: Call) -> Reply {
-    let mut views = fetch!(call, Request::ListKeyspaces, Keyspaces);
+    let mut views = fetch!(call, Read::Keyspaces, Keyspaces);
     views.sort_by(|one, other| one.name.cmp(&other.name));
     list(views.into_iter().map(|view| Keyspace::of(&call, view)))
 }
@@ -82,7 +82,7 @@ pub(super) async fn layout(call: &Call, name: &str) -> Result<Layout, Problem> {
             return Ok(Layout::Redis(database));
         }
         // The node reports whether the keyspace is unknown or not granted.
-        call.send(Request::GetFieldRules { keyspace: name.to_owned() }).await?;
+        call.send(Read::FieldRules { keyspace: name.to_owned() }).await?;
         return Err(Refusal::UnknownKeyspace(name.to_owned()).into());
     };
     let database = DatabaseId::named(&view.name).filter(|_| view.by_name && view.id.is_redis());
@@ -91,7 +91,7 @@ pub(super) async fn layout(call: &Call, name: &str) -> Result<Layout, Problem> {
 
 /// The keyspace with this name or id, if the caller may see it.
 async fn find(call: &Call, name: &str) -> Result<Option<KeyspaceView>, Problem> {
-    let views = fetch!(call, Request::ListKeyspaces, Keyspaces);
+    let views = fetch!(call, Read::Keyspaces, Keyspaces);
     Ok(views.into_iter().find(|view| (view.by_name && view.name == name) || view.id.to_string() == name))
 }
 
@@ -169,7 +169,7 @@ async fn database_creation(call: &Call, name: String, input: &KeyspaceInput) -> 
         return Err(Problem::malformed("a keyspace of kind `redis` has no `id_increment` or `id_span`"));
     }
     // The creation of an existing database is rejected, whereas its conversion would succeed.
-    let exists = fetch!(call, Request::ListKeyspaces, Keyspaces).iter().any(|keyspace| keyspace.name == name);
+    let exists = fetch!(call, Read::Keyspaces, Keyspaces).iter().any(|keyspace| keyspace.name == name);
     Ok(if input.certified && !exists { Command::CertifyDatabase(database) } else { Command::CreateDatabase(database) })
 }
 
@@ -247,7 +247,7 @@ async fn next_ids(call: Call) -> Reply {
         }
         _ => refusal.into(),
     };
-    match call.send(Request::NextIds(Box::new(request))).await.map_err(explain)? {
+    match call.send(Write::NextIds(Box::new(request))).await.map_err(explain)? {
         Response::Ids { ids, .. } => json(&Ids { ids: ids.iter().map(u64::to_string).collect() }),
         _ => Err(Problem::unexpected()),
     }

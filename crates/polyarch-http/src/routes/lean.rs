@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_model::client::RecordRead;
+use polyarch_model::api::documents::RecordRead;
 use serde::Serialize;
 
 use super::json_text;

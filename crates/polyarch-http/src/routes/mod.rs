@@ -33,8 +33,8 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::IntoResponse;
 use axum::routing::get;
-use polyarch_model::admin::Command;
-use polyarch_model::client::{Request, Response};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Request, Response};
 use serde::Serialize;
 use utoipa::openapi::{KnownFormat, ObjectBuilder, OpenApi, RefOr, Schema, SchemaFormat, Type};
 use utoipa::{OpenApi as _, PartialSchema, ToSchema};
@@ -56,7 +56,7 @@ type Reply = Result<axum::response::Response, Problem>;
 macro_rules! fetch {
     ($call:expr, $request:expr, $variant:ident) => {
         match $call.send($request).await? {
-            polyarch_model::client::Response::$variant(content) => content,
+            polyarch_model::api::Response::$variant(content) => content,
             _ => return Err($crate::problem::Problem::unexpected()),
         }
     };
@@ -119,7 +119,7 @@ struct Written {
 }
 
 impl Written {
-    fn of(written: &polyarch_model::client::Written, unresolved: Vec<Unresolved>) -> Self {
+    fn of(written: &polyarch_model::api::Written, unresolved: Vec<Unresolved>) -> Self {
         Self { gtid: written.dot.map(|dot| dot.to_string()), hlc: written.hlc.map(|hlc| hlc.to_string()), unresolved }
     }
 }
@@ -175,5 +175,5 @@ async fn write(call: &Call, request: Request) -> Reply {
 }
 
 async fn administer(call: &Call, command: Command) -> Reply {
-    write(call, Request::Administer { command, timeout_ms: call.timeout_ms }).await
+    write(call, Request::command(command, call.timeout_ms)).await
 }

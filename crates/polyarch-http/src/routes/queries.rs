@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-use polyarch_model::client::{RequestV3, ResponseV3, StateOptions};
-use polyarch_model::query::{Query, QueryFault, QueryPage, QueryWarning, ReportRequest, Totals};
+use polyarch_model::api::Read;
+use polyarch_model::api::Response;
+use polyarch_model::api::query::{Query, QueryFault, QueryPage, QueryWarning, ReportRequest, Totals};
+use polyarch_model::api::state::StateOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::{OpenApi, ToSchema};
@@ -315,8 +317,8 @@ async fn report_documents(call: Call) -> Reply {
 }
 
 pub(super) async fn send(call: &Call, query: Query) -> Result<QueryPage, Problem> {
-    match call.send_v3(RequestV3::Query(Box::new(query))).await? {
-        ResponseV3::Query(page) => Ok(*page),
+    match call.send(Read::Query(Box::new(query))).await? {
+        Response::Query(page) => Ok(*page),
         _ => Err(Problem::unexpected()),
     }
 }

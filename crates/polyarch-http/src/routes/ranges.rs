@@ -1,8 +1,8 @@
 //! The owners of key ranges.
 
-use polyarch_model::admin::Command;
-use polyarch_model::client::Request;
-use polyarch_model::range::{KeyOrder, KeyRange, RoutingPolicy};
+use polyarch_model::api::Report;
+use polyarch_model::api::admin::Command;
+use polyarch_model::model::range::{KeyOrder, KeyRange, RoutingPolicy};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -32,7 +32,7 @@ struct Ranges {
 /// Get the key ranges and their owners
 #[utoipa::path(get, path = "/v1/keyspaces/{keyspace}/ranges", tag = "ranges", responses((status = 200, body = Ranges)))]
 async fn get_ranges(call: Call) -> Reply {
-    let view = fetch!(call, Request::Ranges { keyspace: call.keyspace()? }, Ranges);
+    let view = fetch!(call, Report::Ranges { keyspace: call.keyspace()? }, Ranges);
     let ranges = view.ranges.iter().map(RangeObject::from).collect();
     json(&Ranges { order: view.order.map(KeyOrder::as_str), policy: view.policy.as_str(), ranges })
 }

@@ -5,9 +5,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{AppendHeaders, IntoResponse};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_model::client::{RecordRead, RecordView, Refusal, Request, Response, SiblingView};
-use polyarch_model::commit::Lifetime;
-use polyarch_model::edit::Explanation;
+use polyarch_model::api::commit::Lifetime;
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::api::edit::Explanation;
+use polyarch_model::api::{Read, RecordView, Refusal, Response, SiblingView};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -246,13 +247,13 @@ impl Budget {
 
 pub(super) async fn get(call: &Call, place: &KeyspaceKey, is_stale: bool) -> Result<RecordRead, Problem> {
     let KeyspaceKey { keyspace, key } = place.clone();
-    let request = if is_stale { Request::StaleGet { keyspace, key } } else { Request::Get { keyspace, key } };
-    call.read(request).await?.into_record().ok_or_else(Problem::unexpected)
+    let request = Read::Get { keyspace, key, is_stale };
+    call.send(request).await?.into_record().ok_or_else(Problem::unexpected)
 }
 
 pub(super) async fn explain(call: &Call, place: &KeyspaceKey) -> Result<Explanation, Problem> {
     let KeyspaceKey { keyspace, key } = place.clone();
-    Ok(*fetch!(call, Request::Explain { keyspace, key }, Explained))
+    Ok(*fetch!(call, Read::Explain { keyspace, key }, Explained))
 }
 
 /// The deadline of a key that was just read.
@@ -265,7 +266,7 @@ pub(super) async fn deadline(call: &Call, place: &KeyspaceKey, view: &RecordView
     let response = if call.connector().is_certified(&keyspace) {
         call.connection()?.stale_lifetime(keyspace, key).await
     } else {
-        call.send(Request::Lifetime { keyspace, key }).await
+        call.send(Read::Lifetime { keyspace, key }).await
     };
     match response {
         Ok(Response::Lifetime { lifetime: Lifetime::Limited { deadline_ms, .. }, .. }) => Ok(Some(deadline_ms)),

@@ -1,10 +1,10 @@
 //! Merge rules in Lua, and the assignment of rules to the fields of keyspaces.
 
 use bytes::Bytes;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::{FieldRule, FieldRules, RuleDefinition};
-use polyarch_model::client::{Request, RequestV3, Response, ResponseV3};
-use polyarch_model::rules::{RuleCheck, RuleQuery, RuleReport, StoredRuleView};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::rules::{RuleCheck, RuleQuery, RuleReport, StoredRuleView};
+use polyarch_model::api::{Admin, Read, Report, Request, Response};
+use polyarch_model::cluster::catalog::{FieldRule, FieldRules, RuleDefinition};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -31,7 +31,7 @@ pub(super) fn router() -> OpenApiRouter {
     responses((status = 200, body = FieldRulesObject)),
 )]
 async fn get_rules(call: Call) -> Reply {
-    json(&FieldRulesObject::from(&*fetch!(call, Request::GetFieldRules { keyspace: call.keyspace()? }, FieldRules)))
+    json(&FieldRulesObject::from(&*fetch!(call, Read::FieldRules { keyspace: call.keyspace()? }, FieldRules)))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -69,7 +69,7 @@ impl From<RuleInput> for FieldRule {
 )]
 async fn set_rules(call: Call) -> Reply {
     let rules = FieldRules { rules: call.json::<RulesInput>()?.rules.into_iter().map(FieldRule::from).collect() };
-    write(&call, Request::SetFieldRules { keyspace: call.keyspace()?, rules }).await
+    write(&call, Request::from(Admin::SetFieldRules { keyspace: call.keyspace()?, rules })).await
 }
 
 /// Assign a merge rule to fields
@@ -147,8 +147,7 @@ async fn define_rule(call: Call) -> Reply {
         result => (result?, None),
     };
     let command = Command::DefineRule { rule: call.path("rule")?, definition };
-    let Response::Written(written) = call.send(Request::Administer { command, timeout_ms: call.timeout_ms }).await?
-    else {
+    let Response::Written(written) = call.send(Request::command(command, call.timeout_ms)).await? else {
         return Err(Problem::unexpected());
     };
     let gtid = written.dot.map(|dot| dot.to_string());
@@ -232,8 +231,8 @@ async fn stored_rules(call: &Call) -> Result<Vec<StoredRuleView>, Problem> {
 }
 
 async fn query(call: &Call, query: RuleQuery) -> Result<RuleReport, Problem> {
-    match call.send_v3(RequestV3::Rules(query)).await? {
-        ResponseV3::Rules(report) => Ok(report),
+    match call.send(Report::Rules(Box::new(query))).await? {
+        Response::Rules(report) => Ok(report),
         _ => Err(Problem::unexpected()),
     }
 }

@@ -5,10 +5,11 @@ use std::num::NonZeroU32;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{PageRead, RecordRead, Request, RequestV3, ScanRequest, SiblingView};
-use polyarch_model::element_key;
-use polyarch_model::query::Query;
+use polyarch_model::api::documents::{PageRead, RecordRead};
+use polyarch_model::api::query::Query;
+use polyarch_model::api::{Read, ScanRequest, SiblingView};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::element_key;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -261,7 +262,8 @@ pub(super) async fn elements(
     after: Option<Bytes>,
     limit: u32,
 ) -> Result<(Vec<SiblingView>, Option<Bytes>), Problem> {
-    let request = ScanRequest { keyspace: set.keyspace.clone(), prefix: set.key.clone(), after, limit };
+    let request =
+        ScanRequest { keyspace: set.keyspace.clone(), prefix: set.key.clone(), after, limit, ..ScanRequest::default() };
     let (records, next) = scan(call, request, false).await?;
     // Sets with longer keys follow.
     let own = records.partition_point(|(key, _)| *key == set.key);
@@ -291,16 +293,15 @@ async fn is_set(call: &Call) -> Result<bool, Problem> {
 
 fn scan_request(call: &Call, prefix: Bytes) -> Result<ScanRequest, Problem> {
     let limit = call.number("limit", 1..=LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
-    Ok(ScanRequest { keyspace: call.keyspace()?, prefix, after: call.after()?, limit })
+    Ok(ScanRequest { keyspace: call.keyspace()?, prefix, after: call.after()?, limit, ..ScanRequest::default() })
 }
 
 async fn scan(call: &Call, scan: ScanRequest, is_stale: bool) -> Result<PageRead, Problem> {
-    let request = if is_stale { Request::StaleScan(scan) } else { Request::Scan(scan) };
-    call.read(request).await?.into_page().ok_or_else(Problem::unexpected)
+    call.send(Read::Scan(ScanRequest { is_stale, ..scan })).await?.into_page().ok_or_else(Problem::unexpected)
 }
 
 async fn reverse_scan(call: &Call, scan: ScanRequest, is_stale: bool) -> Result<PageRead, Problem> {
-    call.send_v3(RequestV3::ReverseScan { scan, is_stale }).await?.into_page().ok_or_else(Problem::unexpected)
+    self::scan(call, ScanRequest { is_reverse: true, ..scan }, is_stale).await
 }
 
 /// A scan of documents without their contexts.

@@ -1,8 +1,8 @@
 //! The schema that a program declares at each start.
 
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::FieldRules;
-use polyarch_model::client::{Refusal, Request, RequestV3, ResponseV3};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Admin, Refusal, Request, Response};
+use polyarch_model::cluster::catalog::FieldRules;
 use polyarch_schema::{Cluster, Ensured, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -74,16 +74,16 @@ fn parse(SchemaInput { keyspace, model, file }: SchemaInput) -> Result<Schema, P
 impl Cluster for Call {
     type Error = Refusal;
 
-    async fn read(&self, request: RequestV3) -> Result<ResponseV3, Refusal> {
-        self.send_v3(request).await
+    async fn read(&self, request: Request) -> Result<Response, Refusal> {
+        self.send(request).await
     }
 
     async fn run(&self, command: Command) -> Result<(), Refusal> {
-        self.send(Request::Administer { command, timeout_ms: self.timeout_ms }).await.map(drop)
+        self.send(Request::command(command, self.timeout_ms)).await.map(drop)
     }
 
     async fn set_fields(&self, keyspace: &str, rules: FieldRules) -> Result<(), Refusal> {
-        self.send(Request::SetFieldRules { keyspace: keyspace.to_owned(), rules }).await.map(drop)
+        self.send(Admin::SetFieldRules { keyspace: keyspace.to_owned(), rules }).await.map(drop)
     }
 
     fn refused(refusal: Refusal) -> Refusal {

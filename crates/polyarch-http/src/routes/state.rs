@@ -5,7 +5,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StatePosition, StateProgress, StateRequest};
+use polyarch_model::api::state::{StateCursor, StatePosition, StateProgress, StateRequest};
+use polyarch_model::api::{Read, Response};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -86,7 +87,7 @@ impl StateStream {
     /// The text of the next page. JSON and cursors contain no line break.
     pub(super) async fn next(&mut self, call: &Call, wait: Duration) -> Result<String, Problem> {
         self.request.wait_ms = wait.as_millis() as u32;
-        let ResponseV3::State(page) = call.send_v3(RequestV3::State(Box::new(self.request.clone()))).await? else {
+        let Response::State(page) = call.send(Read::State(Box::new(self.request.clone()))).await? else {
             return Err(Problem::unexpected());
         };
         self.request.advance(&page);

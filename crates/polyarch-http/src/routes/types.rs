@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::document::ValueType;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::FieldRule;
-use polyarch_model::client::{Request, Response};
-use polyarch_model::query::{Condition, Misfits, Operator, Query, Totals};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::query::{Condition, Misfits, Operator, Query, Totals};
+use polyarch_model::api::{Read, Response};
+use polyarch_model::cluster::catalog::FieldRule;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -32,7 +32,7 @@ struct TypeList {
     responses((status = 200, body = TypeList)),
 )]
 async fn get_types(call: Call) -> Reply {
-    let Response::FieldRules(view) = call.send(Request::GetFieldRules { keyspace: call.keyspace()? }).await? else {
+    let Response::FieldRules(view) = call.send(Read::FieldRules { keyspace: call.keyspace()? }).await? else {
         return Err(Problem::unexpected());
     };
     json(&TypeList { types: view.rules.types().map(|(path, name)| (path.to_string(), name.to_string())).collect() })

@@ -3,8 +3,8 @@
 //! Such a write skips the fields that equal its read, so writing back a conflicting value resolves nothing.
 
 use bytes::Bytes;
-use polyarch_model::client::{Request, Supersede, Written};
-use polyarch_model::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::conflict::ReviewAction;
+use polyarch_model::api::{Request, Supersede, Write, Written};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -35,11 +35,11 @@ pub(super) fn documents_of(call: &Call, request: &Request) -> Vec<KeyspaceKey> {
         }
     };
     match request {
-        Request::Write(write) => write.changes.iter().for_each(|one| add(&one.keyspace, &one.key, &one.supersede)),
-        Request::Edit(edit) => edit.edits.iter().for_each(|one| add(&one.keyspace, &one.key, &one.supersede)),
-        Request::Commit(commit) => commit.edits.iter().for_each(|one| add(&one.keyspace, &one.key, &one.supersede)),
-        Request::Review(ReviewRequest { keyspace, key, action: ReviewAction::Resolve { supersede, .. } }) => {
-            add(keyspace, key, supersede);
+        Request::Write(Write::Batch(batch)) => {
+            batch.edits().iter().for_each(|edit| add(&edit.keyspace, &edit.key, &edit.supersede));
+        }
+        Request::Write(Write::Review(review)) if let ReviewAction::Resolve { supersede, .. } = &review.action => {
+            add(&review.keyspace, &review.key, supersede);
         }
         _ => {}
     }

@@ -1,7 +1,7 @@
 //! Users, their grants and their credentials.
 
-use polyarch_model::client::{Refusal, Request};
-use polyarch_model::users::{Access, Grant, Role, TokenView, UserChange, UserView};
+use polyarch_model::api::users::{Access, Grant, Role, TokenView, UserChange, UserView};
+use polyarch_model::api::{Admin, Refusal, Report, Request};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -108,14 +108,14 @@ impl GrantObject {
 /// List users
 #[utoipa::path(get, path = "/v1/users", tag = "users", responses((status = 200, body = List<User>)))]
 async fn list_users(call: Call) -> Reply {
-    list(fetch!(call, Request::Users, Users).into_iter().map(User::from))
+    list(fetch!(call, Report::Users, Users).into_iter().map(User::from))
 }
 
 /// Get a user
 #[utoipa::path(get, path = "/v1/users/{user}", tag = "users", responses((status = 200, body = User)))]
 async fn get_user(call: Call) -> Reply {
     let name: String = call.path("user")?;
-    let view = fetch!(call, Request::Users, Users).into_iter().find(|view| view.name == name);
+    let view = fetch!(call, Report::Users, Users).into_iter().find(|view| view.name == name);
     json(&User::from(view.ok_or(Refusal::NoSuchUser(name))?))
 }
 
@@ -223,5 +223,5 @@ async fn revoke_token(call: Call) -> Reply {
 }
 
 fn request(call: &Call, change: UserChange) -> Result<Request, Problem> {
-    Ok(Request::ChangeUser { name: call.path("user")?, change: Box::new(change) })
+    Ok(Request::from(Admin::ChangeUser { name: call.path("user")?, change: Box::new(change) }))
 }

@@ -4,9 +4,9 @@ use std::num::NonZeroU32;
 
 use axum::http::StatusCode;
 use polyarch_crdt::document::{Directive, FieldEdit};
-use polyarch_model::client::{Request, Supersede};
-use polyarch_model::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
-use polyarch_model::edit::{Action, Edit, EditRequest};
+use polyarch_model::api::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Request, Supersede};
 use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -297,9 +297,10 @@ fn request(commit: Commit) -> Request {
     let has_options = commit.concern.is_some()
         || commit.idempotency.is_some()
         || commit.edits.iter().any(|edit| edit.action.read_id().is_some());
-    match has_options || !commit.conditions.is_empty() || !commit.expiries.is_empty() {
-        true => Request::Commit(Box::new(commit)),
-        false => EditRequest { edits: commit.edits }.into(),
+    if has_options || !commit.conditions.is_empty() || !commit.expiries.is_empty() {
+        commit.into()
+    } else {
+        commit.edits.into()
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_model::client::{Refusal, Verb};
+use polyarch_model::api::{Refusal, Verb};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 

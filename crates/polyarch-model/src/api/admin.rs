@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::certificates::Revocation;
 use crate::api::controls::{Guard, HistorySetting, Login};
-use crate::api::previous;
 use crate::api::redis::DatabaseId;
 use crate::api::voter::CertificationView;
 use crate::cluster::catalog::{FieldRule, KeyspaceKind, MemberStatus, RuleDefinition};
@@ -23,7 +22,7 @@ pub enum Command {
     /// Finishes the upgrade, even if a member postpones it. Nodes of older releases can no longer link.
     FinishUpgrade {
         /// The restricted sites that need not have reported this release.
-        #[serde(with = "previous::absent")]
+        #[serde(deserialize_with = "crate::codec::changes")]
         without: Vec<u32>,
     },
     /// Waits until this process is confirmed: it has every write that any member had when the process started.
@@ -267,7 +266,7 @@ pub enum Command {
         claim: [u8; 16],
     },
     /// Delivers new certificates to the members that have their keys.
-    Renew(#[serde(deserialize_with = "codec::changes")] Vec<crate::enrolment::Renewal>),
+    Renew(#[serde(deserialize_with = "codec::changes")] Vec<crate::cluster::enrolment::Renewal>),
     /// Starts, changes or ends the history of a document keyspace. A new history keyspace must exist, and be empty.
     SetHistory {
         /// The keyspace.
@@ -299,13 +298,13 @@ pub enum Command {
         is_strict: bool,
     },
     /// Records the last key of a site, for the table of sites.
-    RecordSite(Box<crate::enrolment::SiteRecord>),
+    RecordSite(Box<crate::cluster::enrolment::SiteRecord>),
     /// Records that a machine has dialled with a revoked key. A node sends it to itself.
-    RecordRevokedMachine(Box<crate::enrolment::RevokedMachine>),
+    RecordRevokedMachine(Box<crate::cluster::enrolment::RevokedMachine>),
     /// Gives up the unsent writes of this server's revoked machines and copies.
     AbandonMachines(u32),
     /// Makes a server a restricted site, or begins its conversion.
-    Restrict(Box<crate::enrolment::Restriction>),
+    Restrict(Box<crate::cluster::enrolment::Restriction>),
     /// Records the status that a restricted site has in a placement. A node sends it to itself.
     AdvertiseSite {
         /// The placement.
@@ -406,7 +405,7 @@ pub struct MemberReport {
 }
 
 impl MemberReport {
-    #[doc(hidden)]
+    /// A value with these fields.
     pub fn new(server_id: u32, applied: AppliedSet, digest: u128, is_quiesced: bool, clock_ms: u64) -> Self {
         Self { server_id, applied, digest, is_quiesced, clock_ms }
     }
@@ -430,7 +429,6 @@ pub struct CoordinationView {
     /// The Raft group and the certified keyspaces.
     pub certification: CertificationView,
     /// The size limits.
-    #[serde(skip)]
     pub eviction: EvictionView,
 }
 
@@ -461,7 +459,7 @@ pub struct QuiesceView {
 }
 
 impl QuiesceView {
-    #[doc(hidden)]
+    /// A value with these fields.
     pub fn new(gtid: Dot, keyspace: Option<String>, until_ms: u64) -> Self {
         Self { gtid, keyspace, until_ms }
     }

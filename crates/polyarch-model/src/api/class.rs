@@ -2,12 +2,10 @@
 
 use std::fmt;
 
-use crate::api::Request;
 use crate::api::admin::Command;
-use crate::api::commit::Commit;
 use crate::api::redis::Commands;
 use crate::api::sites::SiteRequest;
-use crate::api::v3::RequestV3;
+use crate::api::{Admin, Batch, Read, Report, Request, Write};
 use crate::model::grant::Access;
 
 /// The permission that a request needs. Each includes the earlier ones.
@@ -118,16 +116,19 @@ impl RequestClass {
         Self { reads_values: true, ..self }
     }
 
-    const fn stale(self) -> Self {
-        Self { is_stale: true, ..self }
+    const fn stale_if(self, is_stale: bool) -> Self {
+        Self { is_stale, ..self }
     }
 
     const fn bulk(self) -> Self {
         Self { is_bulk: true, ..self }
     }
 
-    fn of_commit(commit: &Commit) -> Self {
-        Self::new(Verb::Write, Execution::Routed).write_if(!commit.edits.is_empty() || !commit.expiries.is_empty())
+    fn of_batch(batch: &Batch) -> Self {
+        // Other users must not be able to fill the audit trail.
+        let verb = if batch.audit_note.is_some() { Verb::Administer } else { Verb::Write };
+        let only_waits = batch.commit().is_some_and(|commit| commit.edits.is_empty() && commit.expiries.is_empty());
+        Self::new(verb, Execution::Routed).write_if(!only_waits)
     }
 
     fn of_command(command: &Command) -> Self {
@@ -188,8 +189,7 @@ impl RequestClass {
         }
     }
 
-    /// The class of [`Request::Commands`].
-    #[doc(hidden)]
+    /// The class of [`Request::Redis`].
     pub fn of_commands(commands: &Commands) -> Self {
         let class = if commands.writes() {
             Self::new(Verb::Write, Execution::Routed).write()
@@ -206,109 +206,82 @@ impl Request {
     /// The request's class.
     #[inline]
     pub fn class(&self) -> RequestClass {
-        use Execution::{Deferred, Direct, Published, Routed};
-        use Verb::{Administer, Read, Write};
-        let class = RequestClass::new;
+        let routed = RequestClass::new(Verb::Write, Execution::Routed);
         match self {
-            Self::Get { .. } | Self::Explain { .. } | Self::Lifetime { .. } => class(Read, Published).values(),
-            Self::StaleGet { .. } => class(Read, Published).values().stale(),
-            Self::Scan(_) => class(Read, Published).values().bulk(),
-            Self::StaleScan(_) => class(Read, Published).values().bulk().stale(),
-            Self::GetFieldRules { .. } | Self::ListKeyspaces | Self::KeyspaceStats { .. } => class(Read, Published),
-            Self::ScanBuckets(_) => class(Read, Published).bulk().operation(),
-
-            Self::Write(_) | Self::Edit(_) | Self::Review(_) => class(Write, Routed).write(),
-            Self::Commit(commit) => RequestClass::of_commit(commit),
+            Self::Read(read) => read.class(),
+            Self::Write(Write::Batch(batch)) => RequestClass::of_batch(batch),
+            Self::Write(Write::Review(_)) => routed.write(),
             // Ids whose response is lost are only a gap.
-            Self::NextIds(_) => class(Write, Routed),
-            Self::Commands(commands) => RequestClass::of_commands(commands),
-
-            Self::Status | Self::ConflictRates => class(Read, Deferred).without_data(),
-            Self::ConflictValue(_) | Self::Ranges { .. } => class(Read, Deferred),
-            Self::Conflicts(_) | Self::Watch(_) => class(Read, Deferred).bulk(),
-            Self::Condition | Self::Alarms | Self::Events { .. } => class(Read, Deferred).operation(),
-            Self::Digest => class(Read, Deferred).bulk().operation(),
-            Self::Certificates | Self::Coordination | Self::Disk => class(Read, Deferred).operation(),
-
-            // It reads much of the log.
-            Self::ChainHash { .. } => class(Administer, Deferred).operation(),
-            // It takes a second of CPU time.
-            Self::CheckMergeRule { .. } => class(Administer, Deferred),
-            // The rules are first checked against the keyspace's values.
-            Self::SetFieldRules { .. } => class(Administer, Deferred).write(),
-            Self::Users => class(Administer, Deferred),
-            Self::ChangeUser { .. } => class(Administer, Deferred).write(),
-
-            Self::CreateKeyspace { .. } => class(Administer, Direct).write(),
-            Self::ChangeMember { .. } => class(Administer, Direct).write().without_data(),
-            Self::SetTopology(_) => class(Administer, Direct).write().operation(),
-            // These are idempotent, and always go to the same node.
-            Self::CutLink { .. } | Self::HealLink { .. } | Self::RetryOrigin { .. } => {
-                class(Administer, Direct).operation()
-            }
-            Self::Administer { command, .. } => RequestClass::of_command(command),
-        }
-    }
-
-    /// The request in its general form: [`Request::Edit`] for a plain write, and [`Request::Get`] or
-    /// [`Request::Scan`] for a stale read. Only the class of the original request records that the read is stale.
-    #[must_use]
-    pub fn normalized(self) -> Self {
-        match self {
-            Self::Write(write) => Self::Edit(write.into()),
-            Self::StaleGet { keyspace, key } => Self::Get { keyspace, key },
-            Self::StaleScan(scan) => Self::Scan(scan),
-            request => request,
+            Self::Write(Write::NextIds(_)) => routed,
+            Self::Redis(commands) => RequestClass::of_commands(commands),
+            Self::Admin(admin) => admin.class(),
         }
     }
 }
 
-impl RequestV3 {
-    /// The request's class.
+impl Read {
     #[inline]
-    pub fn class(&self) -> RequestClass {
-        use Execution::{Deferred, Published};
-        use Verb::{Administer, Read};
-        let class = RequestClass::new;
+    fn class(&self) -> RequestClass {
+        let published = RequestClass::new(Verb::Read, Execution::Published);
         match self {
-            Self::Frozen(request) => request.class(),
-            Self::ReverseScan { is_stale, .. } => {
-                RequestClass { is_stale: *is_stale, ..class(Read, Published).values().bulk() }
-            }
-            Self::Query(query) => RequestClass { is_stale: query.is_stale, ..class(Read, Published).values().bulk() },
-            // Other users must not be able to fill the audit trail.
-            Self::AuditedCommit(audited) => {
-                RequestClass { verb: Administer, ..RequestClass::of_commit(&audited.commit) }
-            }
-
-            Self::Placements => class(Read, Deferred).without_data(),
-            Self::State(_) | Self::FindWrites(_) | Self::Survey(_) => class(Read, Deferred).bulk(),
-            // The list of all indexes is part of a status, which a node without data reports too.
-            Self::Indexes { keyspace: None } | Self::SizeLimit { .. } | Self::ShortHistory => {
-                class(Read, Deferred).operation()
-            }
-            Self::Schema { .. } | Self::Sequence { .. } | Self::Required { .. } | Self::Indexes { .. } => {
-                class(Read, Deferred)
-            }
-
-            Self::Rules(_) | Self::LogStart | Self::AuditUndo(_) => class(Administer, Deferred),
-            Self::Audit(_) => class(Administer, Deferred).bulk().operation(),
-            Self::Logins => class(Administer, Deferred).operation(),
-
-            Self::Sites(SiteRequest::Secret { .. } | SiteRequest::Changes(_) | SiteRequest::Renewal(_)) => {
-                class(Administer, Deferred)
-            }
-            Self::Sites(SiteRequest::Gaps) => class(Read, Deferred),
-            Self::Sites(_) => class(Read, Deferred).operation(),
+            Self::Get { is_stale, .. } => published.values().stale_if(*is_stale),
+            Self::Explain { .. } | Self::Lifetime { .. } => published.values(),
+            Self::Scan(scan) => published.values().bulk().stale_if(scan.is_stale),
+            Self::Query(query) => published.values().bulk().stale_if(query.is_stale),
+            Self::FieldRules { .. } | Self::Keyspaces | Self::KeyspaceStats { .. } => published,
+            Self::Buckets(_) => published.bulk().operation(),
+            Self::Watch(_) | Self::State(_) => RequestClass::new(Verb::Read, Execution::Deferred).bulk(),
+            Self::Report(report) => report.class(),
         }
     }
+}
 
-    /// As [`Request::normalized`].
-    #[must_use]
-    pub fn normalized(self) -> Self {
+impl Report {
+    fn class(&self) -> RequestClass {
+        let read = RequestClass::new(Verb::Read, Execution::Deferred);
+        let administer = RequestClass::new(Verb::Administer, Execution::Deferred);
         match self {
-            Self::Frozen(request) => Self::Frozen(request.normalized()),
-            request => request,
+            Self::Status | Self::ConflictRates | Self::Placements => read.without_data(),
+            Self::Condition | Self::Alarms | Self::Events { .. } => read.operation(),
+            Self::Certificates | Self::Coordination | Self::Disk => read.operation(),
+            // The list of all indexes is part of a status, which a node without data reports too.
+            Self::Indexes { keyspace: None } | Self::SizeLimit { .. } | Self::ShortHistory => read.operation(),
+            Self::Digest => read.bulk().operation(),
+            Self::ConflictValue(_) | Self::Ranges { .. } | Self::Indexes { .. } => read,
+            Self::Schema { .. } | Self::Sequence { .. } | Self::Required { .. } => read,
+            Self::Conflicts(_) | Self::FindWrites(_) | Self::Survey(_) => read.bulk(),
+
+            // It reads much of the log.
+            Self::ChainHash(_) => administer.operation(),
+            // They take a second of CPU time.
+            Self::CheckMergeRule { .. } | Self::Rules(_) => administer,
+            Self::Users | Self::LogStart => administer,
+            Self::Logins => administer.operation(),
+            Self::Audit(_) => administer.bulk().operation(),
+
+            Self::Sites(request) => match **request {
+                SiteRequest::Secret { .. } | SiteRequest::Changes(_) | SiteRequest::Renewal(_) => administer,
+                SiteRequest::Gaps => read,
+                _ => read.operation(),
+            },
+        }
+    }
+}
+
+impl Admin {
+    fn class(&self) -> RequestClass {
+        let direct = RequestClass::new(Verb::Administer, Execution::Direct);
+        let deferred = RequestClass::new(Verb::Administer, Execution::Deferred);
+        match self {
+            Self::Command { command, .. } => RequestClass::of_command(command),
+            // The rules are first checked against the keyspace's values, and a password is hashed.
+            Self::SetFieldRules { .. } | Self::ChangeUser { .. } => deferred.write(),
+            Self::AuditUndo(_) => deferred,
+            Self::CreateKeyspace { .. } => direct.write(),
+            Self::ChangeMember { .. } => direct.write().without_data(),
+            Self::SetTopology(_) => direct.write().operation(),
+            // These are idempotent, and always go to the same node.
+            Self::CutLink { .. } | Self::HealLink { .. } | Self::RetryOrigin(_) => direct.operation(),
         }
     }
 }

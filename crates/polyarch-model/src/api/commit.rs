@@ -33,23 +33,8 @@ pub struct Commit {
     pub timeout_ms: u32,
     /// Makes the commit take effect once, however often it is sent.
     pub idempotency: Option<Idempotency>,
-}
-
-/// A commit that the node records in its audit trail.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct AuditedCommit {
-    /// The write.
-    pub commit: Commit,
-    /// The purpose of the write, for the audit entry.
-    pub note: String,
-}
-
-impl AuditedCommit {
-    /// A commit with its note.
-    pub fn new(commit: Commit, note: String) -> Self {
-        Self { commit, note }
-    }
+    /// Whether an error that some of the edits cause is wrapped in [`Refusal::InBatch`](crate::api::Refusal::InBatch).
+    pub names_edits: bool,
 }
 
 /// The idempotency key of a commit.
@@ -74,27 +59,22 @@ impl From<Vec<Edit>> for Commit {
 
 impl Commit {
     /// The bytes 6 and 7 of the idempotency keys of `polyarch undo`. They give it version 8, so no UUIDv7 has them.
-    #[doc(hidden)]
     pub const UNDO_MARK: [u8; 2] = [0x8e, 0xd0];
 
     /// The same bytes for `polyarch import`, where an exported value contradicts a declaration.
-    #[doc(hidden)]
     pub const IMPORT_MARK: [u8; 2] = [0x8e, 0xd1];
 
     /// Whether it restores values, which need not fit their declarations. That needs the role `admin`.
-    #[doc(hidden)]
     pub fn restores(&self) -> bool {
         self.is_undo() || self.idempotency.is_some_and(|one| one.key.to_be_bytes()[6..8] == Self::IMPORT_MARK)
     }
 
     /// Whether an undo writes it.
-    #[doc(hidden)]
     pub fn is_undo(&self) -> bool {
         self.idempotency.is_some_and(|idempotency| idempotency.key.to_be_bytes()[6..8] == Self::UNDO_MARK)
     }
 
     /// Whether the commit can only remove data.
-    #[doc(hidden)]
     #[inline]
     pub fn only_deletes(&self) -> bool {
         self.expiries.is_empty() && self.edits.iter().all(Edit::only_deletes)

@@ -1,4 +1,4 @@
-//! Requests and responses of the conflict ledger ([`crate::Settled`]).
+//! Requests and responses of the conflict ledger ([`crate::ledger::Settled`]).
 
 use std::cmp::Reverse;
 
@@ -40,7 +40,6 @@ pub struct ConflictQuery {
 
 impl ConflictQuery {
     /// The first page of all conflicts in some states, in ledger order.
-    #[doc(hidden)]
     pub fn in_states(states: &[ConflictState], limit: u32) -> Self {
         let order = ConflictOrder::Ledger;
         Self { keyspace: None, key: None, states: states.to_vec(), since_ms: 0, limit, order, after: None }
@@ -278,7 +277,6 @@ impl ConflictView {
     }
 
     /// The state of a resolved conflict, given the values that are known now.
-    #[doc(hidden)]
     pub fn settled_state(&self) -> ConflictState {
         if self.is_remnant() { ConflictState::Settled } else { ConflictState::of_settled(&self.values) }
     }

@@ -1,4 +1,4 @@
-//! Reads with the open conflicts of documents, for which the frozen responses have no field.
+//! Records with the open conflicts and the remnants of documents.
 
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;
@@ -39,7 +39,7 @@ pub struct RecordRead {
     pub conflicts: Option<Vec<OpenConflict>>,
     /// The parts of a document that are omitted because they are missing a required field. Only the read of a single
     /// key has them.
-    #[serde(skip)]
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub remnants: Vec<Remnant>,
 }
 

@@ -5,17 +5,9 @@ use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{Directive, FieldEdit, ReadId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Request, SiblingView, Supersede, WriteChange, WriteRequest};
+use crate::api::{SiblingView, Supersede};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
-
-/// Changes that are applied atomically.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EditRequest {
-    /// The edits. No two can change the same field.
-    #[serde(deserialize_with = "codec::changes")]
-    pub edits: Vec<Edit>,
-}
 
 /// A client's change of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +24,6 @@ pub struct Edit {
 
 impl Edit {
     /// Whether the edit can only remove data.
-    #[doc(hidden)]
     pub fn only_deletes(&self) -> bool {
         matches!(self.action, Action::Delete | Action::Remove(_))
     }
@@ -77,7 +68,6 @@ impl Action {
     }
 
     /// The action's name in error messages.
-    #[doc(hidden)]
     pub fn name(&self) -> &'static str {
         match self {
             Self::Put(_) => "a put",
@@ -90,7 +80,6 @@ impl Action {
     }
 
     /// A lower bound on the number of changes, known before any read.
-    #[doc(hidden)]
     pub fn changes(&self) -> usize {
         match self {
             Self::Add(elements) | Self::Remove(elements) => elements.len(),
@@ -100,7 +89,6 @@ impl Action {
     }
 
     /// The size of the action's largest value, in bytes.
-    #[doc(hidden)]
     pub fn value_bytes(&self) -> usize {
         match self {
             Self::Put(value) | Self::Patch(value) => value.len(),
@@ -109,32 +97,6 @@ impl Action {
             }
             Self::Add(_) | Self::Remove(_) | Self::Delete | Self::Increment(_) => 0,
         }
-    }
-}
-
-impl From<WriteChange> for Edit {
-    fn from(WriteChange { keyspace, key, put, supersede }: WriteChange) -> Self {
-        Self { keyspace, key, action: put.map_or(Action::Delete, Action::Put), supersede }
-    }
-}
-
-impl From<WriteRequest> for EditRequest {
-    fn from(WriteRequest { changes }: WriteRequest) -> Self {
-        Self { edits: changes.into_iter().map(Edit::from).collect() }
-    }
-}
-
-impl From<EditRequest> for Request {
-    /// Converts to the request form that all versions support, if possible.
-    fn from(EditRequest { edits }: EditRequest) -> Self {
-        if !edits.iter().all(|edit| matches!(edit.action, Action::Put(_) | Action::Delete)) {
-            return Self::Edit(EditRequest { edits });
-        }
-        let change = |Edit { keyspace, key, action, supersede }| {
-            let put = if let Action::Put(value) = action { Some(value) } else { None };
-            WriteChange { keyspace, key, put, supersede }
-        };
-        Self::Write(WriteRequest { changes: edits.into_iter().map(change).collect() })
     }
 }
 

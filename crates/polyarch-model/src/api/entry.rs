@@ -79,14 +79,12 @@ impl HistoryEntry {
     }
 
     /// The same with the time and the GTID as text.
-    #[doc(hidden)]
     pub fn key_of_texts(document: &[u8], time: &str, counter: u16, gtid: &str) -> Bytes {
         [document, b"@", time.as_bytes(), format!("-{counter:04x}-").as_bytes(), gtid.as_bytes()].concat().into()
     }
 
     /// A key directly after that of an entry: `KEY@TIME-COUNTER~NUMBER-GTID`, with that entry's time and counter. It stays
     /// before every later timestamp. `None` if `earlier` is not the key of an entry.
-    #[doc(hidden)]
     pub fn key_after(earlier: &[u8], gtid: &str) -> Option<Bytes> {
         let timestamp_end = Self::document_of(earlier)?.len() + "@1970-01-01T00:00:00.000Z-0000".len();
         let (start, rest) = earlier.split_at_checked(timestamp_end)?;
@@ -103,7 +101,6 @@ impl HistoryEntry {
     }
 
     /// Whether a prefix selects only entries of documents that have it. `ada@` also selects those of `ada`.
-    #[doc(hidden)]
     pub fn is_prefix_of_documents(prefix: &[u8]) -> bool {
         let Some(document) = Self::document_of(prefix) else { return true };
         let mut rest = prefix[document.len() + 1..].iter().zip(b"0000-00-00T");
@@ -111,13 +108,11 @@ impl HistoryEntry {
     }
 
     /// The opposite of [`HistoryEntry::time_of`].
-    #[doc(hidden)]
     pub fn unix_ms_of(time: &str) -> Option<u64> {
         u64::try_from(time.parse::<Timestamp>().ok()?.as_millisecond()).ok()
     }
 
     /// A time as entries have it.
-    #[doc(hidden)]
     pub fn time_of(unix_ms: u64) -> String {
         let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         format!("{:.3}", time.unwrap_or(Timestamp::MAX))

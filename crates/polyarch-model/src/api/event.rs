@@ -159,7 +159,7 @@ pub enum Event {
         /// The keyspace.
         keyspace: String,
         /// Both changes.
-        change: Box<crate::catalog::LostChange>,
+        change: Box<crate::cluster::catalog::LostChange>,
     },
     /// Alarm: a stored or custom merge rule failed.
     RuleFailed {

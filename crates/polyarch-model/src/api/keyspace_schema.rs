@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Refusal;
 use crate::api::controls::{Controls, GUARDS_MAX, check_new_guard};
-use crate::api::query::{INDEXES_MAX, index_paths};
+use crate::api::query::INDEXES_MAX;
 use crate::api::redis::DatabaseId;
 use crate::cluster::catalog::field_changes::{disables, satisfies};
 use crate::cluster::catalog::{
     Aspect, Catalog, FieldSetting, FieldSettings, KeyspaceKind, ModelFields, Setting, StoredControls,
 };
+use crate::model::index::index_paths;
 use crate::model::sequence::Sequence;
 
 /// The most objects, maps and arrays of a model.
@@ -40,8 +41,7 @@ pub struct KeyspaceSchema {
     pub model: ModelFields,
     /// The history and the guards.
     pub controls: Controls,
-    /// Whether it is strict. A message carries that beside the other settings.
-    #[serde(skip)]
+    /// Whether it is strict.
     pub is_strict: bool,
 }
 
@@ -178,7 +178,7 @@ impl KeyspaceSchema {
 
     /// The error for settings that a keyspace cannot get.
     pub fn refusal(name: &str, cause: &str) -> Refusal {
-        Refusal::FieldRules(format!("the schema of keyspace `{}` is unchanged: {cause}", name.escape_debug()))
+        Refusal::FieldRules(format!("the schema of keyspace `{}` is unchanged: {cause}", name.escape_debug()).into())
     }
 
     /// Checks these settings as the successors of `before`, which concurrent additions can have taken past a limit.
@@ -227,7 +227,7 @@ impl KeyspaceSchema {
         } else if self.controls.history_of.is_some() && (!self.required.is_empty() || !self.controls.is_empty()) {
             Some("a history keyspace cannot have required fields, guards or a history")
         } else if history
-            .is_some_and(|history| history.into == name || !crate::catalog::is_keyspace_name(&history.into))
+            .is_some_and(|history| history.into == name || !crate::cluster::catalog::is_keyspace_name(&history.into))
         {
             Some("a history needs the name of another keyspace")
         } else if self.is_certified && history.is_some_and(|history| history.keep_ms.is_some()) {

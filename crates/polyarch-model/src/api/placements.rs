@@ -1,4 +1,4 @@
-//! The placements that a node knows: the response to [`RequestV3::Placements`](crate::client::RequestV3::Placements).
+//! The placements that a node knows: the response to [`Report::Placements`](crate::api::Report::Placements).
 
 use serde::{Deserialize, Serialize};
 

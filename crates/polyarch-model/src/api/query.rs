@@ -1,11 +1,9 @@
 //! Queries of documents by their content, and the indexes that serve them.
 
 use bytes::Bytes;
-use polyarch_crdt::query::QueryPath;
 pub use polyarch_crdt::query::{Condition, Operator};
 use serde::{Deserialize, Serialize};
 
-use crate::api::causes::IndexError;
 use crate::api::documents::RecordRead;
 pub use crate::api::query_fault::QueryFault;
 pub use crate::api::query_warning::{QueryWarning, WarningCause};
@@ -16,8 +14,6 @@ use crate::codec;
 pub const PAGE_DOCUMENTS_MAX: u32 = 1_000;
 /// The most documents that a query can skip.
 pub const SKIP_MAX: u32 = 100_000;
-/// The most paths of an index.
-pub const INDEX_PATHS_MAX: usize = 4;
 /// The most indexes that can be added to a keyspace.
 pub const INDEXES_MAX: usize = 32;
 
@@ -53,11 +49,9 @@ pub struct Query {
     pub after: Option<Bytes>,
     /// Whether a certified keyspace is read without contacting the leader.
     pub is_stale: bool,
-    /// A frame has these separately.
-    #[serde(skip)]
+    /// The options.
     pub options: QueryOptions,
-    /// Asks for a report instead of documents or totals. A frame has it separately.
-    #[serde(skip)]
+    /// Asks for a report instead of documents or totals.
     pub report: Option<Box<ReportRequest>>,
 }
 
@@ -150,11 +144,11 @@ pub struct QueryPage {
     pub examined: u64,
     /// A session token for reads that must include this page.
     pub token: Bytes,
-    /// What this request could not compare or add. A frame has these separately.
-    #[serde(skip)]
+    /// What this request could not compare or add.
+    #[serde(deserialize_with = "crate::codec::changes")]
     pub warnings: Vec<QueryWarning>,
-    /// On the last page of a report: its rows. A frame has these separately.
-    #[serde(skip)]
+    /// On the last page of a report: its rows.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub rows: Vec<ReportRow>,
 }
 
@@ -253,25 +247,6 @@ pub struct IndexSuggestion {
     pub examined: u64,
 }
 
-/// Parses the paths of an index.
-///
-/// # Errors
-/// If no index can have them.
-pub fn index_paths(paths: &[String]) -> Result<Vec<QueryPath>, IndexError> {
-    if !(1..=INDEX_PATHS_MAX).contains(&paths.len()) {
-        return Err(IndexError::PathCount { len: paths.len(), max: INDEX_PATHS_MAX });
-    }
-    let parsed: Result<Vec<QueryPath>, _> = paths.iter().map(|path| QueryPath::parse(path)).collect();
-    let parsed = parsed?;
-    if parsed.iter().filter(|path| path.has_wildcard()).count() > 1 {
-        return Err(IndexError::SeveralWildcards);
-    }
-    if paths.iter().enumerate().any(|(at, path)| paths[..at].contains(path)) {
-        return Err(IndexError::RepeatedPath);
-    }
-    Ok(parsed)
-}
-
 /// The shell command that adds an index.
 pub fn index_command(keyspace: &str, paths: &[String]) -> String {
     format!("polyarch index add{}", shell_words(std::iter::once(keyspace).chain(paths.iter().map(String::as_str))))
@@ -285,7 +260,7 @@ pub(super) fn shell_words<'a>(words: impl IntoIterator<Item = &'a str>) -> Strin
         if !word.is_empty() && word.chars().all(is_plain) {
             command += &format!(" {word}");
         } else {
-            command += &format!(" '{}'", crate::one_line(word).replace('\'', r"'\''"));
+            command += &format!(" '{}'", crate::text::one_line(word).replace('\'', r"'\''"));
         }
     }
     command
@@ -294,6 +269,7 @@ pub(super) fn shell_words<'a>(words: impl IntoIterator<Item = &'a str>) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::index::index_paths;
 
     fn owned(paths: &[&str]) -> Vec<String> {
         paths.iter().map(|path| (*path).to_owned()).collect()

@@ -25,17 +25,14 @@ pub enum QueryFault {
 impl QueryFault {
     /// The fault that an error reports, if it is one of a query.
     pub fn of(refusal: &Refusal) -> Option<Self> {
-        let text = match refusal {
-            Refusal::Query { fault, .. } => return Some(*fault),
-            Refusal::Malformed(text) => text,
+        match refusal {
+            Refusal::Query { fault, .. } => Some(*fault),
             Refusal::Report(ReportError::UnknownZone(_) | ReportError::SeparateLists(..) | ReportError::InvalidTop) => {
-                return Some(Self::Invalid);
+                Some(Self::Invalid)
             }
-            Refusal::Report(_) => return Some(Self::Limit),
-            _ => return None,
-        };
-        let (_, code) = text.strip_suffix(']')?.rsplit_once('[')?;
-        [Self::Invalid, Self::Cursor, Self::MissingIndex, Self::Limit].into_iter().find(|one| one.code() == code)
+            Refusal::Report(_) => Some(Self::Limit),
+            _ => None,
+        }
     }
 
     /// Its stable name.
@@ -48,14 +45,9 @@ impl QueryFault {
         }
     }
 
-    /// The error with this fault, as a node returns it.
+    /// The error with this fault.
     pub fn refusal(self, cause: impl Display) -> Refusal {
         Refusal::Query { fault: self, cause: cause.to_string() }
-    }
-
-    /// The same error as released programs expect it: a [`Refusal::Malformed`] whose text ends with the code in brackets.
-    pub fn because(self, cause: impl Display) -> Refusal {
-        Refusal::Malformed(format!("{cause} [{}]", self.code()))
     }
 }
 

@@ -28,7 +28,7 @@ pub struct RangesView {
 }
 
 impl RangesView {
-    #[doc(hidden)]
+    /// A value with these fields.
     pub fn new(keyspace: KeyspaceId, ownership: &Ownership, counts: RoutingCounts) -> Self {
         Self { keyspace, order: ownership.order(), policy: ownership.policy(), ranges: ownership.ranges(), counts }
     }
@@ -68,7 +68,6 @@ pub struct IdRequest {
     /// How long the node may wait for other members, in milliseconds.
     pub timeout_ms: u32,
     /// Whether a node that is not confirmed returns large random ids instead of an error.
-    #[serde(skip)]
     pub allows_random: bool,
 }
 

@@ -76,7 +76,6 @@ impl RedisLimit {
 
 impl Refusal {
     /// The text for a Redis client. The advice of a native write, to split it, does not apply to every command.
-    #[doc(hidden)]
     pub fn for_redis(&self) -> String {
         match self {
             Self::TooManyChanges { len, max } => format!(

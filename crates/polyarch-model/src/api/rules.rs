@@ -1,4 +1,4 @@
-//! Listing, checking and trying merge rules: [`RequestV3::Rules`](crate::client::RequestV3::Rules) and its response.
+//! Listing, checking and trying merge rules: [`Report::Rules`](crate::api::Report::Rules) and its response.
 
 use std::fmt;
 

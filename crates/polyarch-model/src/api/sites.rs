@@ -4,11 +4,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::admin::Command;
-use crate::api::previous;
-use crate::api::v3::RequestV3;
-use crate::api::{ClientRequest, Request};
+use crate::api::{Admin, ClientRequest, Request};
+pub use crate::cluster::enrolment::SiteState;
 use crate::codec;
-pub use crate::enrolment::SiteState;
 
 /// A request about sites. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +19,7 @@ pub enum SiteRequest {
     },
     /// The node's own report.
     Own,
-    /// A request that [can be relayed](RequestV3::can_be_relayed), for another member. The response is that member's.
+    /// A request that [can be relayed](Request::can_be_relayed), for another member. The response is that member's.
     Relay {
         /// The member.
         to: u32,
@@ -214,10 +212,10 @@ pub struct SiteReport {
     #[serde(deserialize_with = "codec::changes")]
     pub alarms: Vec<String>,
     /// The newest upgrade level that it supports. 0 in a report of 0.9.0.
-    #[serde(default, with = "previous::absent")]
+    #[serde(default)]
     pub level_max: u32,
     /// Whether it has `cluster.finish_upgrades = false`.
-    #[serde(default, with = "previous::absent")]
+    #[serde(default)]
     pub postpones_upgrades: bool,
 }
 
@@ -225,34 +223,9 @@ impl SiteRequest {
     /// The member and the command, if the request relays one.
     pub fn relayed_command(&self) -> Option<(u32, Command)> {
         let Self::Relay { to, frame } = self else { return None };
-        match ClientRequest::decode_v3(frame).ok()?.request {
-            RequestV3::Frozen(Request::Administer { command, .. }) => Some((*to, command)),
+        match ClientRequest::decode(frame).ok()?.request {
+            Request::Admin(Admin::Command { command, .. }) => Some((*to, *command)),
             _ => None,
         }
-    }
-}
-
-impl RequestV3 {
-    /// Whether a member runs the request for another member. These requests concern one node, and return no values.
-    pub fn can_be_relayed(&self) -> bool {
-        matches!(
-            self,
-            Self::Placements
-                | Self::ShortHistory
-                | Self::Indexes { keyspace: None }
-                | Self::Audit(_)
-                | Self::Sites(SiteRequest::Own | SiteRequest::Hosts | SiteRequest::Linked | SiteRequest::Copies)
-                | Self::Frozen(
-                    Request::Status
-                        | Request::Condition
-                        | Request::Alarms
-                        | Request::Events { .. }
-                        | Request::ConflictRates
-                        | Request::Coordination
-                        | Request::Certificates
-                        | Request::Disk
-                        | Request::Administer { command: Command::ResetTimestamps { .. }, .. }
-                )
-        )
     }
 }

@@ -28,17 +28,14 @@ pub struct StateRequest {
     pub previous: Option<(u32, u64)>,
     /// How long the node may wait for a change, in milliseconds; at most a minute.
     pub wait_ms: u32,
-    /// Only documents for which all of these hold. A frame has them separately.
-    #[serde(skip)]
+    /// Only documents for which all of these hold.
+    #[serde(deserialize_with = "crate::codec::changes")]
     pub conditions: Vec<Condition>,
-    /// A frame has these separately.
-    #[serde(skip)]
+    /// The options.
     pub options: StateOptions,
     /// The position of an incomplete copy, which replaces `after`.
-    #[serde(skip)]
     pub position: Option<StatePosition>,
     /// Whether large differences may arrive in several pages, as a listing does.
-    #[serde(skip)]
     pub is_in_parts: bool,
 }
 
@@ -101,11 +98,9 @@ pub struct StatePage {
     pub cursor: Option<StateCursor>,
     /// A session token for reads that must include this page.
     pub token: Bytes,
-    /// With a limit: all keys of the copy in their order, if that has changed. It is encoded separately.
-    #[serde(skip)]
+    /// With a limit: all keys of the copy in their order, if that has changed.
     pub order: Option<Vec<Bytes>>,
-    /// The position of the copy after this page, if the copy is incomplete. A frame has it separately.
-    #[serde(skip)]
+    /// The position of the copy after this page, if the copy is incomplete.
     pub position: Option<StatePosition>,
 }
 
@@ -157,7 +152,6 @@ pub struct StateCursor {
 
 impl StateCursor {
     /// The cursor of a copy that includes the write sets of `log`, and no others than those in `applied`.
-    #[doc(hidden)]
     pub fn new(log: Cursor, applied: &AppliedSet, selection: u64, clock_ms: u64) -> Self {
         let ahead = applied.beyond_base().since(&log.passed.rest);
         Self { log, ahead, selection, clock_ms }
@@ -168,23 +162,22 @@ impl StateCursor {
         self.log.keyspace
     }
 
-    #[doc(hidden)]
+    /// The position in the log.
     pub fn log(&self) -> &Cursor {
         &self.log
     }
 
-    #[doc(hidden)]
+    /// The fingerprint of the selection.
     pub fn selection(&self) -> u64 {
         self.selection
     }
 
-    #[doc(hidden)]
+    /// The node's clock at that position, in Unix milliseconds.
     pub fn clock_ms(&self) -> u64 {
         self.clock_ms
     }
 
     /// Whether a node with this applied-set has every write that the copy may include.
-    #[doc(hidden)]
     pub fn is_included_in(&self, applied: &AppliedSet) -> bool {
         let passed = &self.log.passed;
         passed.base.is_none_or(|base| applied.includes(base))
@@ -208,17 +201,14 @@ impl StateCursor {
 #[non_exhaustive]
 pub struct StatePosition {
     /// The cursor of the copy, apart from the rest of `pass` and from deadlines.
-    #[doc(hidden)]
     pub cursor: StateCursor,
     /// The copy may not reflect the deadlines after this time, in Unix milliseconds.
-    #[doc(hidden)]
     pub known_at_ms: u64,
-    #[doc(hidden)]
+    /// The position within an unfinished pass.
     pub pass: Option<PassPosition>,
 }
 
 /// How far a client has received the keys that differ between two positions of the log.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PassPosition {

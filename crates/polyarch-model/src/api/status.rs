@@ -5,8 +5,34 @@ use std::collections::BTreeSet;
 use polyarch_crdt::{Dot, Origin};
 use serde::{Deserialize, Serialize};
 
+use crate::api::Refusal;
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::topology::{Edge, Topology};
+
+/// Why a node rejects writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum WriteStop {
+    /// It has not yet received its cluster's data.
+    NotJoined,
+    /// Its storage has failed, so it needs a restart.
+    StorageFailed,
+    /// Its disk is full.
+    DiskFull,
+}
+
+impl StatusView {
+    /// Records why the node rejects writes.
+    pub fn set_refusal(&mut self, refusal: &Refusal) {
+        self.writes_refused = Some(refusal.to_string());
+        self.write_stop = match refusal {
+            Refusal::NotJoined => Some(WriteStop::NotJoined),
+            Refusal::WritesStopped(_) => Some(WriteStop::StorageFailed),
+            Refusal::DiskFull { .. } => Some(WriteStop::DiskFull),
+            _ => None,
+        };
+    }
+}
 
 /// The status of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +45,8 @@ pub struct StatusView {
     pub version: String,
     /// The reason that the node rejects writes; `None` if it accepts them.
     pub writes_refused: Option<String>,
+    /// The kind of that reason, if it is one that needs its own response.
+    pub write_stop: Option<WriteStop>,
     /// The node's display name.
     pub name: String,
     /// The node's member status; `None` until the node has announced its membership.
@@ -123,7 +151,7 @@ pub struct EventView {
 /// An active alarm, or an alarm of the last day whose cause the node cannot check again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlarmView {
-    /// The alarm's name ([`Event::name`](crate::Event::name)). `docs/reference/alarms.md` gives the remedy for each
+    /// The alarm's name ([`Event::name`](crate::api::event::Event::name)). `docs/reference/alarms.md` gives the remedy for each
     /// name.
     pub name: String,
     /// When the node last logged the alarm, in Unix milliseconds; `None` if the event log no longer has the entry.

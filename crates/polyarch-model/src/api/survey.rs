@@ -36,7 +36,7 @@ pub enum SurveySubject {
     /// The same documents, with the writes that convert them.
     Conversions,
     /// Those with a value that would not fit the types among these settings.
-    Mistyped(crate::catalog::FieldSettings),
+    Mistyped(crate::cluster::catalog::FieldSettings),
 }
 
 /// The result of a part of a [`Survey`], or the sum of several.

@@ -99,7 +99,7 @@ pub struct UserView {
     #[serde(deserialize_with = "crate::codec::large_items")]
     pub tokens: Vec<TokenView>,
     /// Its groups.
-    #[serde(skip)]
+    #[serde(deserialize_with = "crate::codec::changes")]
     pub groups: Vec<String>,
 }
 

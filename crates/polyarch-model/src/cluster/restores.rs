@@ -6,7 +6,7 @@
 
 use polyarch_crdt::{AppliedSet, Dot};
 
-/// The key of the system record [`Restore`](crate::catalog::SystemRecord::Restore).
+/// The key of the system record [`Restore`](crate::cluster::catalog::SystemRecord::Restore).
 pub const RESTORE_KEY: &[u8] = b"restore";
 
 /// The write sets that mark the latest restores. A mark implies the marks that it has superseded.

@@ -155,7 +155,6 @@ impl Topology {
 
     /// The order in which `me` dials unreachable members. Members that are more likely to become its planned neighbours
     /// come first, so that fewer links have to be dropped later.
-    #[doc(hidden)]
     pub fn preference(&self, me: u32, members: &BTreeSet<u32>) -> Vec<u32> {
         let others = || members.iter().copied().filter(|id| *id != me);
         match self {

@@ -74,7 +74,11 @@ mod tests {
     use proptest::sample::subsequence;
 
     use super::*;
-    use crate::{Dependencies, Effect, Frontier, KeyspaceId, LedgerNotes, RecordKey, Records, StorageError};
+    use crate::frontier::Frontier;
+    use crate::ledger::pending::LedgerNotes;
+    use crate::model::keyspace::{KeyspaceId, RecordKey};
+    use crate::model::write_set::{Dependencies, Effect};
+    use crate::storage::{Records, StorageError};
 
     const PATHS: [&str; 20] = [
         "",

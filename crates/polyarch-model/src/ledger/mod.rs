@@ -9,7 +9,7 @@
 //! partition made a hundred writes, the other side sees each of them meet its own value, and a third node sees only
 //! one.)
 //!
-//! Ledger entries are read as records in dedicated keyspaces, which sort after all others. [`crate::Frontier::apply`]
+//! Ledger entries are read as records in dedicated keyspaces, which sort after all others. [`crate::frontier::Frontier::apply`]
 //! records them in the same step as the change that causes them, and they are published with that change. Checkpoints,
 //! snapshots and recovery therefore treat them like other records. They are not replicated, because each node derives
 //! the same entries, and no digest includes them.
@@ -45,7 +45,7 @@
 //! conflict, under the write's own dot.
 
 pub mod outlived;
-pub(crate) mod pending;
+pub mod pending;
 pub(crate) mod recent_values;
 pub mod remnants;
 pub mod review;

@@ -17,7 +17,7 @@ const RETAINED_CAPACITY_BYTES: usize = 1 << 20;
 const CACHE_LINE_BYTES: usize = 64;
 const PREFETCHED_BYTES_MAX: usize = 512;
 
-/// The ledger state that a storage lends to [`Frontier::apply`](crate::Frontier::apply).
+/// The ledger state that a storage lends to [`Frontier::apply`](crate::frontier::Frontier::apply).
 #[derive(Debug, Default)]
 pub struct LedgerNotes {
     /// The fields that were resolved since the storage last emptied this list.
@@ -25,7 +25,7 @@ pub struct LedgerNotes {
     pub(crate) replaced: RecentValues,
 }
 
-/// The part of an [entry](crate::Settled) that concerns one field. An entry is the [union](crate::Settled::union) of
+/// The part of an [entry](crate::ledger::Settled) that concerns one field. An entry is the [union](crate::ledger::Settled::union) of
 /// all parts with its record and write set. Adding a part therefore needs no read, and is idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SettledField<'a> {
@@ -37,7 +37,7 @@ pub struct SettledField<'a> {
     pub hlc: Hlc,
     /// The field.
     pub path: &'a FieldPath,
-    /// As in [`Settled::values`](crate::Settled::values).
+    /// As in [`Settled::values`](crate::ledger::Settled::values).
     pub values: &'a [SiblingRef<'a>],
 }
 

@@ -39,7 +39,7 @@ impl KeyspaceId {
     /// The built-in system keyspace: members, keyspace definitions and cluster keys.
     pub const SYSTEM: Self = Self { dot: Dot::new(Origin::new(0, 0), 0), index: 0 };
 
-    /// Claims and resolutions of conflicts ([`crate::Review`]).
+    /// Claims and resolutions of conflicts ([`crate::ledger::review::Review`]).
     pub const REVIEWS: Self = Self { index: 1, ..Self::SYSTEM };
     /// How far each server has reserved ids.
     pub const IDS: Self = Self { index: 2, ..Self::SYSTEM };
@@ -56,19 +56,18 @@ impl KeyspaceId {
     pub const BYTES: usize = 18;
 
     /// The id of a keyspace with this name and these settings. `generation` counts the earlier ones.
-    #[doc(hidden)]
     pub fn derived(name: &str, settings: &str, generation: u64) -> Self {
         let hash = blake3::hash(format!("{name}/{settings}/{generation}").as_bytes());
         let seq = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes"));
         Self { dot: Dot::new(Self::SYSTEM.dot.origin, seq.max(1)), index: 0 }
     }
 
-    #[doc(hidden)]
+    /// The id of a Redis database.
     pub fn derived_redis(name: &str, generation: u64) -> Self {
         Self { index: 1, ..Self::derived(name, "redis", generation) }
     }
 
-    #[doc(hidden)]
+    /// The id of a certified Redis database.
     pub fn derived_certified_redis(name: &str, generation: u64) -> Self {
         Self { index: 1, ..Self::derived(name, "certified,redis", generation) }
     }
@@ -79,7 +78,7 @@ impl KeyspaceId {
         self.index == 1 && self.is_derived()
     }
 
-    #[doc(hidden)]
+    /// Whether the id is derived from a name.
     #[inline]
     pub fn is_derived(self) -> bool {
         self.dot.origin == Self::SYSTEM.dot.origin && self.is_of_clients()

@@ -4,6 +4,7 @@ pub mod chain;
 pub mod cluster_id;
 pub mod digest;
 pub mod grant;
+pub mod index;
 pub mod keyspace;
 pub mod range;
 pub mod sequence;

@@ -161,13 +161,11 @@ impl KeyRange {
     }
 
     /// The first position in the range.
-    #[doc(hidden)]
     pub fn start(&self) -> &Bytes {
         &self.start
     }
 
     /// The first position after the range, if there is one.
-    #[doc(hidden)]
     pub fn end(&self) -> Option<&Bytes> {
         self.end.as_ref()
     }
@@ -178,7 +176,6 @@ impl KeyRange {
     }
 
     /// Validates a range, also one that a client has encoded.
-    #[doc(hidden)]
     pub fn checked(self) -> Result<Self, RangeError> {
         let lengths = [self.start.len(), self.end.as_ref().unwrap_or(&self.start).len()];
         match self.order {

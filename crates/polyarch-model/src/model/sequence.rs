@@ -43,7 +43,6 @@ impl Sequence {
     }
 
     /// The server and the index of an id, if any server has it.
-    #[doc(hidden)]
     pub fn position(self, id: u64) -> Option<(u32, u64)> {
         let group = id.checked_sub(1)?.checked_div(self.span)?;
         let within_span = (id - 1) % self.span;

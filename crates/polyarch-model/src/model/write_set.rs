@@ -101,17 +101,17 @@ impl Effect {
 }
 
 impl Change {
-    #[doc(hidden)]
+    /// The change that writes one field.
     pub fn of_field(keyspace: KeyspaceId, key: Bytes, FieldWrite { path, supersedes, put }: FieldWrite) -> Self {
         Self { keyspace, key, field: path, supersedes, effect: put.map_or(Effect::Delete, Effect::Put) }
     }
 
-    #[doc(hidden)]
+    /// The change without its key.
     pub fn into_field_write(self) -> FieldWrite {
         FieldWrite { put: self.effect.value().cloned(), path: self.field, supersedes: self.supersedes }
     }
 
-    #[doc(hidden)]
+    /// The same, borrowed.
     #[inline]
     pub fn as_field_change(&self) -> FieldChange<'_> {
         FieldChange { path: &self.field, supersedes: &self.supersedes, put: self.effect.value() }
@@ -155,7 +155,6 @@ pub enum WriteSetError {
 
 impl WriteSet {
     /// Whether the timestamps of its server start again from this write set's.
-    #[doc(hidden)]
     pub fn resets_timestamps(&self) -> bool {
         matches!(&self.changes[..], [only] if only.keyspace == KeyspaceId::SYSTEM && only.key.starts_with(b"clock-reset/"))
     }

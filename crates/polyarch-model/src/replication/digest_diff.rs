@@ -37,7 +37,7 @@ pub struct PeerDigest {
 pub struct BucketsWanted {
     /// The applied-set.
     pub applied: AppliedSet,
-    /// The buckets, in order, at most [`BUCKETS_COMPARED_MAX`](crate::BUCKETS_COMPARED_MAX).
+    /// The buckets, in order, at most [`BUCKETS_COMPARED_MAX`](crate::limits::wire::BUCKETS_COMPARED_MAX).
     pub buckets: Vec<u16>,
 }
 

@@ -2,8 +2,8 @@
 //! backups, the comparison of digests, and pub/sub packets.
 
 pub mod digest_diff;
-pub(crate) mod increment;
+pub mod increment;
 pub mod pubsub;
-pub(crate) mod snapshot;
-pub(crate) mod snapshot_transfer;
-pub(crate) mod undo_filter;
+pub mod snapshot;
+pub mod snapshot_transfer;
+pub mod undo_filter;

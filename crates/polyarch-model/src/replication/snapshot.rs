@@ -154,7 +154,7 @@ pub struct Resume {
 pub enum KeysHeld {
     /// The records up to this key, the bytes of a [`RecordKey`]; `None` for no records.
     Through(Option<Bytes>),
-    /// All. The log is sent from V on, without [`SnapshotFetch::log_held`](crate::SnapshotFetch::log_held).
+    /// All. The log is sent from V on, without [`SnapshotFetch::log_held`](crate::replication::snapshot_transfer::SnapshotFetch::log_held).
     All,
 }
 
@@ -172,7 +172,7 @@ impl SnapshotRequest {
         codec::decode(Kind::SnapshotRequest, frame)
     }
 
-    /// Whether a frame requests a snapshot, in this form or as a [`SnapshotFetch`](crate::SnapshotFetch).
+    /// Whether a frame requests a snapshot, in this form or as a [`SnapshotFetch`](crate::replication::snapshot_transfer::SnapshotFetch).
     pub fn is_kind(frame: &[u8]) -> bool {
         frame.first().is_some_and(|kind| [Kind::SnapshotRequest as u8, Kind::SnapshotFetch as u8].contains(kind))
     }
@@ -215,8 +215,8 @@ impl Frontier {
     ///
     /// # Errors
     /// When both have the same seq of an origin but different histories of it.
-    pub fn join(&self, other: &FrontierOutline, digest: crate::Digest) -> Result<Self, ForkedOrigin> {
-        let mut heads: BTreeMap<Origin, crate::ChainHead> = self.heads.iter().collect();
+    pub fn join(&self, other: &FrontierOutline, digest: crate::model::digest::Digest) -> Result<Self, ForkedOrigin> {
+        let mut heads: BTreeMap<Origin, crate::model::chain::ChainHead> = self.heads.iter().collect();
         for (origin, theirs) in other.heads.iter() {
             let ours = heads.entry(origin).or_insert(theirs);
             if ours.seq == theirs.seq && ours.hash != theirs.hash {

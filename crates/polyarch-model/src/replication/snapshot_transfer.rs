@@ -1,6 +1,6 @@
 //! Snapshot requests and framing since peer protocol 3 and client protocol 2.
 //!
-//! The parts are those of [`SnapshotPart`](crate::SnapshotPart). They may be compressed on the wire; the receiver
+//! The parts are those of [`SnapshotPart`](crate::replication::snapshot::SnapshotPart). They may be compressed on the wire; the receiver
 //! decompresses them before it stores them, so the files of snapshots and backups are the same in all versions.
 
 use bytes::Bytes;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::users::{Access, PasswordHash};
+use polyarch_model::api::users::{Access, PasswordHash};
+use polyarch_model::cluster::catalog::Catalog;
 use tokio::sync::watch;
 
 use super::admission::Client;

@@ -1,8 +1,8 @@
 //! Who may receive and publish keyspace notifications. Access to a key decides, not a grant on the channel.
 
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::redis::DatabaseId;
-use polyarch_protocol::users::Access;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::users::Access;
 use polyarch_redis::{EventChannel, Invocation};
 
 use super::permissions::Permissions;

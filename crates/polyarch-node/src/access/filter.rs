@@ -1,7 +1,8 @@
 //! The restriction of listings and watches to the keys that a user may read.
 
-use polyarch_protocol::client::{Response, WriteEvent};
-use polyarch_protocol::users::Access;
+use polyarch_model::api::Response;
+use polyarch_model::api::users::Access;
+use polyarch_model::api::watch::WriteEvent;
 
 use super::permissions::Permissions;
 use super::roles::Verb;

@@ -13,8 +13,8 @@ pub(crate) mod usage;
 
 use std::sync::Arc;
 
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::users::{Secret, UserChange, UserUpdate};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::users::{Secret, UserChange, UserUpdate};
 
 use crate::security::audit::AuditTrail;
 use crate::security::certificates::Certificates;

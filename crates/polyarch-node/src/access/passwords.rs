@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use parking_lot::Mutex;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::users::{PasswordHash, Secret};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::users::{PasswordHash, Secret};
 use tokio::time::timeout;
 use tracing::warn;
 

@@ -3,18 +3,18 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::{Refusal, RequestClass, WatchRequest};
-use polyarch_protocol::controls::{HistoryEntry, Login};
-use polyarch_protocol::redis::Commands;
-use polyarch_protocol::sites::SiteRequest;
-use polyarch_protocol::users::{Access, Account, Grant, Role};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::controls::{HistoryEntry, Login};
+use polyarch_model::api::redis::Commands;
+use polyarch_model::api::sites::SiteRequest;
+use polyarch_model::api::users::{Access, Account, Grant, Role};
+use polyarch_model::api::watch::WatchRequest;
+use polyarch_model::api::{Admin, Batch, Read, Refusal, Report, Request, RequestClass, Write};
+use polyarch_model::cluster::catalog::Catalog;
 use polyarch_redis::{CHANNELS, Invocation, KeySpec};
 
 use super::admission::Client;
 use super::roles::Verb;
-use crate::request::{Admin, Batch, Read, Report, Request, Write};
 use crate::security::jwt::{Bearer, JWT_NAME_PREFIX};
 
 /// What a [`Principal`](crate::Principal) may do at one moment. Cheap to clone.
@@ -186,10 +186,10 @@ impl Permissions {
 
     fn check_read(&self, read: &Read, class: RequestClass) -> Result<(), Refusal> {
         match read {
-            Read::Get { keyspace, key } | Read::Explain { keyspace, key } | Read::Lifetime { keyspace, key } => {
+            Read::Get { keyspace, key, .. } | Read::Explain { keyspace, key } | Read::Lifetime { keyspace, key } => {
                 self.require(keyspace, key, Access::Read)
             }
-            Read::Scan(scan) | Read::ReverseScan(scan) => self.require_some(&scan.keyspace, Access::Read),
+            Read::Scan(scan) => self.require_some(&scan.keyspace, Access::Read),
             Read::Buckets(_) => self.check_class(class),
             Read::KeyspaceStats { keyspace, .. } => self.require(keyspace, b"", Access::Read),
             Read::FieldRules { keyspace } => self.require_some(keyspace, Access::Read),
@@ -338,7 +338,7 @@ impl Permissions {
             Some(ignored) => format!("{} ({ignored})", action()),
             None => action(),
         };
-        Err(Refusal::Forbidden { name: self.client.name.clone(), verb })
+        Err(Refusal::Forbidden { name: self.client.name.clone(), verb, placement: None })
     }
 
     fn own_grants(&self) -> impl Iterator<Item = &Grant> {

@@ -1,6 +1,6 @@
 //! Access tokens: a fixed prefix and 256 random bits in hexadecimal. They cannot be guessed, so a fast hash suffices.
 
-use polyarch_protocol::users::{Secret, Token};
+use polyarch_model::api::users::{Secret, Token};
 
 use crate::config::derived::now;
 use crate::random::random_u128;

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use polyarch_protocol::Event;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::logins::{LoginReport, LoginView};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::logins::{LoginReport, LoginView};
+use polyarch_model::cluster::catalog::Catalog;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::admission::{Client, Clients};

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::mem;
 
+use polyarch_model::api::{Refusal, Response};
 use polyarch_protocol::RequestTag;
-use polyarch_protocol::client::{Refusal, Response};
 use tokio::sync::mpsc;
 
 const RESERVED_ANSWERS_MAX: usize = 64;

@@ -10,11 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use polyarch_crdt::Dot;
-use polyarch_protocol::admin::CoordinationCounters;
+use polyarch_model::api::admin::CoordinationCounters;
+use polyarch_model::api::voter::{Group, ToVoter};
+use polyarch_model::storage::Storage;
 use polyarch_protocol::call::{Call, CallBody, CallRoutes, ScriptCall};
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::voter::{Group, ToVoter};
-use polyarch_protocol::{LinkId, LinkState, Replica, Storage};
+use polyarch_protocol::{LinkId, LinkState, Replica};
 use tokio::sync::mpsc::{Sender, UnboundedSender, WeakUnboundedSender};
 
 use super::calls::CallQueue;

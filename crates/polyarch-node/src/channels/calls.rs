@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use polyarch_model::limits::wire;
 use polyarch_protocol::call::Call;
-use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::PeerMessage;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 

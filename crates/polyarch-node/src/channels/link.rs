@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use polyarch_protocol::catalog::Member;
+use polyarch_model::cluster::catalog::Member;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{Feed, FeedExtension};
 use polyarch_transport::Connection;

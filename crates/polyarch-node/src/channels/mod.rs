@@ -10,9 +10,10 @@ mod sentinels;
 use std::sync::mpsc;
 
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response};
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{Event, Input, LinkId, RequestTag};
+use polyarch_protocol::{Input, LinkId, RequestTag};
 use polyarch_store::Pin;
 use polyarch_store::files::Directory;
 use serde::{Deserialize, Serialize};

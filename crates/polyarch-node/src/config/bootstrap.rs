@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use polyarch_protocol::Topology;
-use polyarch_protocol::certification::VOTERS_MAX;
-use polyarch_protocol::users::ANONYMOUS;
+use polyarch_model::api::users::ANONYMOUS;
+use polyarch_model::cluster::certification::VOTERS_MAX;
+use polyarch_model::cluster::topology::Topology;
 use polyarch_store::state::StateBackend;
 use polyarch_transport::ClientName;
 use serde::de::Error as _;

@@ -1,7 +1,7 @@
 //! Texts in which `{name}` stands for a claim of a JWT, the grants that are made of them, and conditions on claims.
 
-use polyarch_protocol::catalog::is_keyspace_name;
-use polyarch_protocol::users::{Access, Grant};
+use polyarch_model::api::users::{Access, Grant};
+use polyarch_model::cluster::catalog::is_keyspace_name;
 
 /// A text with claims, such as `{org}/teams/{team}/`.
 pub(crate) struct ClaimTemplate {

@@ -4,10 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::users::Access;
+use polyarch_model::limits::RedisLimits;
 use polyarch_protocol::INDEX_BYTES_DEFAULT;
-use polyarch_protocol::limits::RedisLimits;
-use polyarch_protocol::redis::DatabaseId;
-use polyarch_protocol::users::Access;
 use polyarch_redis::EventFlags;
 use polyarch_transport::CredentialsError;
 use polyarch_transport::tcp::ServerCertificate;

@@ -1,6 +1,6 @@
 //! The defaults that depend on the data directory, or on the memory of the machine or container.
 
-use polyarch_protocol::Frontier;
+use polyarch_model::frontier::Frontier;
 use polyarch_store::state::StateBackend;
 use polyarch_store::{DiskStore, OpenError, OpenReport, StoreConfig};
 use toml::Table;

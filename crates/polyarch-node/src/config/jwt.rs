@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use polyarch_protocol::users::Access;
+use polyarch_model::api::users::Access;
 use polyarch_transport::PlacementName;
 use serde::Deserialize;
 

@@ -25,7 +25,8 @@ mod validate;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use polyarch_protocol::{Durability, FeedTimings, Limits, LinkTimings, Timings};
+use polyarch_model::limits::Limits;
+use polyarch_protocol::{Durability, FeedTimings, LinkTimings, Timings};
 use polyarch_transport::CredentialFiles;
 use serde::Deserialize;
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use polyarch_certify::VoterConfig;
+use polyarch_model::limits::RedisLimits;
 use polyarch_protocol::CoordinationConfig;
-use polyarch_protocol::limits::RedisLimits;
 use polyarch_transport::CongestionControl;
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer, ValueDeserializer};
@@ -67,7 +67,7 @@ pub struct NodeSettings {
     pub host: HostConfig,
     /// `[certificates]`
     pub certificates: CertificatesConfig,
-    /// `[redis]`. `polyarch serve` runs the gateways; a [`Node`](crate::Node) alone does not.
+    /// `[redis]`. `polyarch start` runs the gateways; a [`Node`](crate::Node) alone does not.
     pub redis: GatewayConfig,
     /// `[http]`
     pub http: GatewayConfig,

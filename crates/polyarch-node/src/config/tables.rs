@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use polyarch_protocol::{Limits, Timings};
+use polyarch_model::limits::Limits;
+use polyarch_protocol::Timings;
 use polyarch_store::CheckpointConfig;
 use polyarch_store::log::LogConfig;
 use polyarch_store::state::{StateBackend, StateConfig};

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use polyarch_protocol::limits::wire;
+use polyarch_model::limits::wire;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use polyarch_crdt::Hlc;
-use polyarch_protocol::conflict::{ConflictQuery, ConflictValue, ConflictView};
-use polyarch_protocol::response_size::RECORD_BYTES_MAX;
+use polyarch_model::api::conflict::{ConflictQuery, ConflictValue, ConflictView};
+use polyarch_model::api::response_size::RECORD_BYTES_MAX;
 
 /// The maximum number of conflicts in one response, and the size of their values at which it ends.
 const CONFLICTS_MAX: usize = 10_000;

@@ -4,10 +4,11 @@ use std::mem;
 use std::sync::Arc;
 
 use polyarch_crdt::{FieldPath, Record, Sibling, document};
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::conflict::{ConflictState, ConflictValue, ConflictView};
-use polyarch_protocol::{RecordKey, Settled};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::conflict::{ConflictState, ConflictValue, ConflictView};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::ledger::Settled;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
 use super::places::logical_value;

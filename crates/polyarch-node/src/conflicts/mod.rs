@@ -26,10 +26,10 @@ mod values;
 
 use std::sync::Arc;
 
-use polyarch_protocol::LedgerScope;
-use polyarch_protocol::client::causes::RequestError;
-use polyarch_protocol::client::{Refusal, Response, Verb};
-use polyarch_protocol::conflict::{ConflictPage, ConflictQuery, ConflictValueQuery};
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::conflict::{ConflictPage, ConflictQuery, ConflictValueQuery};
+use polyarch_model::api::{Refusal, Response, Verb};
+use polyarch_model::ledger::LedgerScope;
 
 use crate::access::cursors::CursorKey;
 use crate::access::permissions::Permissions;

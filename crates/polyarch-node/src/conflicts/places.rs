@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{FieldPath, Hlc};
-use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey};
+use polyarch_model::ledger::LedgerScope;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_redis::{self as redis, COLLECTIONS, CollectionType, Component, Part, element_of_path};
 
 /// Where a value is stored.

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::merge::Merged;
 use polyarch_crdt::{Field, FieldPath, Hlc, Record, document};
-use polyarch_protocol::catalog::{Catalog, KeyspaceDefinition, KeyspaceKind};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::client::causes::RequestError;
-use polyarch_protocol::conflict::{
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::conflict::{
     ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView, REMNANT_RULE, Settler,
 };
-use polyarch_protocol::users::Access;
-use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey, Review, Settled, open_key};
+use polyarch_model::api::users::Access;
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceDefinition, KeyspaceKind};
+use polyarch_model::ledger::review::Review;
+use polyarch_model::ledger::{LedgerScope, Settled, open_key};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_redis as redis;
 use polyarch_store::state::{ScanBudget, ScanRange};
 

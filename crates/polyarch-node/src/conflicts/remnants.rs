@@ -13,10 +13,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_crdt::document::{InPlace, Required};
 use polyarch_crdt::expiry;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::response_size::PAGE_BYTES;
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::response_size::PAGE_BYTES;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
 
 use crate::tasks::blocking;

@@ -1,9 +1,9 @@
 //! Listings of the conflicts that real writes leave.
 
-use polyarch_protocol::client::causes::RequestError;
-use polyarch_protocol::client::{Response, Supersede};
-use polyarch_protocol::conflict::{ConflictOrder, ConflictQuery, ConflictState, ConflictValueQuery};
-use polyarch_protocol::edit::Action;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::conflict::{ConflictOrder, ConflictQuery, ConflictState, ConflictValueQuery};
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::{Response, Supersede};
 
 use super::Conflicts;
 use crate::fixtures::Store;

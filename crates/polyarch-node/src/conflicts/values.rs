@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Sibling, document};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::conflict::{ConflictValue, ConflictView};
-use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Settled, WriteSet};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::conflict::{ConflictValue, ConflictView};
+use polyarch_model::ledger::{LedgerScope, Settled};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, WriteSet};
+use polyarch_model::storage::LogSource;
 use polyarch_redis as redis;
 use polyarch_store::state::ScanRange;
 

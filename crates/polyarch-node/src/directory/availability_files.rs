@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::cluster::catalog::MemberStatus;
 use polyarch_protocol::Replica;
-use polyarch_protocol::catalog::MemberStatus;
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::{DiskStore, REPAIRED_FILE};
 use tracing::{info, warn};

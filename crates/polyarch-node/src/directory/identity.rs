@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use polyarch_model::cluster::level::Level;
+use polyarch_model::text::one_line;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{Level, one_line};
 use polyarch_store::files::{Directory, Files};
 use serde::{Deserialize, Serialize};
 

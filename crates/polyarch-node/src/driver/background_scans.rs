@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use polyarch_protocol::{BackgroundScan, Input, RecordKey};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_protocol::{BackgroundScan, Input};
 use polyarch_store::state::ScanRange;
 use tracing::{error, warn};
 

@@ -1,7 +1,9 @@
 //! Looks up an origin's chain hash at a write set in the log.
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::{ChainHash, ChainHead, LogReadError, LogSource, WriteSet};
+use polyarch_model::model::chain::{ChainHash, ChainHead};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::{LogReadError, LogSource};
 
 /// Bytes of the log that are read at a time.
 const BATCH_BYTES: usize = 1 << 20;

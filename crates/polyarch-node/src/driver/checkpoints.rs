@@ -7,7 +7,8 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use polyarch_protocol::{Event, Input};
+use polyarch_model::api::event::Event;
+use polyarch_protocol::Input;
 use polyarch_store::files::Directory;
 use polyarch_store::state::DiskState;
 use polyarch_store::{CheckpointDone, CheckpointError, RewriteJob};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use polyarch_protocol::{Durability, Input, LogPosition, Now, Replica, Storage};
+use polyarch_model::storage::{LogPosition, Storage};
+use polyarch_protocol::{Durability, Input, Now, Replica};
 use polyarch_store::DiskStore;
 use tokio::runtime::Handle;
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_store::{CheckpointError, DiskStore};
 
 use super::committer::Committer;

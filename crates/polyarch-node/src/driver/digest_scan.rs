@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use polyarch_protocol::{BucketsWanted, Input};
+use polyarch_model::replication::digest_diff::BucketsWanted;
+use polyarch_protocol::Input;
 use tracing::{error, warn};
 
 use super::committer::Committer;

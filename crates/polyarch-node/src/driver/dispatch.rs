@@ -1,10 +1,11 @@
 //! The way of each message to its part of the driver, and of each output of the replica to its receiver.
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::MemberStatus;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{Event, Input, Output, RequestTag};
+use polyarch_protocol::{Input, Output, RequestTag};
 
 use super::Driver;
 use super::chain_hash::chain_hash;
@@ -116,8 +117,10 @@ impl Driver {
             if availability == Availability::Removed {
                 status.status = Some(MemberStatus::Removed);
             }
-            if status.writes_refused.is_none() {
-                status.writes_refused = availability.refusal().map(|refusal| refusal.to_string());
+            if status.writes_refused.is_none()
+                && let Some(refusal) = availability.refusal()
+            {
+                status.set_refusal(&refusal);
             }
         }
         if let Ok(Response::Coordination(view)) = &mut result {

@@ -1,6 +1,6 @@
 //! The text of the alarm `disk-full`: what keeps the node from freeing space, and what an operator can do about it.
 
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_store::SpaceDeficit;
 
 use super::committer::Committer;

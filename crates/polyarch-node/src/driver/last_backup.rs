@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_store::files::{Directory, Files};
 use tracing::debug;
 

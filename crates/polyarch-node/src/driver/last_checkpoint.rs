@@ -4,7 +4,8 @@
 //! With a state store of at least 8 MiB, 64 KiB of log suffice. A kill at that time loses nothing.
 
 use parking_lot::Mutex;
-use polyarch_protocol::{ChainHeads, Replica};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_protocol::Replica;
 use polyarch_store::DiskStore;
 use tracing::{Span, info, warn};
 

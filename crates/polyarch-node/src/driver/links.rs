@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use polyarch_protocol::catalog::MemberStatus;
+use polyarch_model::cluster::catalog::MemberStatus;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{LinkId, Replica};
 use polyarch_store::DiskStore;

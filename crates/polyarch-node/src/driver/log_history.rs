@@ -10,8 +10,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use polyarch_protocol::LogPosition;
-use polyarch_protocol::disk::ShortHistory;
+use polyarch_model::api::disk::ShortHistory;
+use polyarch_model::storage::LogPosition;
 use tracing::debug;
 
 const FILE: &str = "log-ages.json";

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_protocol::peer::ClusterId;
 
 use super::checkpoints::Checkpoints;

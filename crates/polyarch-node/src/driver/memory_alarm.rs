@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_store::state::StateBackend;
 
 use super::committer::Committer;

@@ -44,8 +44,8 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use polyarch_model::storage::Storage;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::storage::Storage;
 use polyarch_protocol::{Durability, Input};
 use polyarch_store::Salvage;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use polyarch_protocol::voter::Quorum;
+use polyarch_model::api::voter::Quorum;
 
 /// The time without a leader that counts as an election: this many heartbeats, and at least the minimum.
 const ELECTION_HEARTBEATS: u32 = 8;

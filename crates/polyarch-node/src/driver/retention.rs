@@ -34,7 +34,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use polyarch_protocol::{ChainHeads, Event, Input, LogPosition, LogSource};
+use polyarch_model::api::event::Event;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogPosition, LogSource};
+use polyarch_protocol::Input;
 use polyarch_store::log::{LogError, SegmentSummary};
 use tracing::info;
 

@@ -10,8 +10,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::condition::SalvageView;
-use polyarch_protocol::{Event, Input, LogPosition, WriteSet};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::health::SalvageView;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::LogPosition;
+use polyarch_protocol::Input;
 use polyarch_store::Salvage;
 use tracing::{info, warn};
 

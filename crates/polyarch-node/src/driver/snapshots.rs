@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use polyarch_protocol::condition::SnapshotView;
+use polyarch_model::api::health::SnapshotView;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{Durability, Input};
 use polyarch_store::JoinError;

@@ -1,6 +1,6 @@
 //! The alarm `disk-low`: the node runs without the disk space for a copy of its state store.
 
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_store::SpaceDeficit;
 
 use super::committer::Committer;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use polyarch_certify::{Host, RestartRule, VoterConfig};
 use polyarch_crdt::Dot;
+use polyarch_model::api::voter::{FromVoter, ToVoter};
 use polyarch_protocol::Input;
-use polyarch_protocol::voter::{FromVoter, ToVoter};
 use polyarch_store::files::Directory;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};

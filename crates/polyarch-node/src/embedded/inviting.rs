@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use polyarch_protocol::Topology;
-use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::enrolment::InvitationName;
+use polyarch_model::cluster::catalog::MemberStatus;
+use polyarch_model::cluster::enrolment::InvitationName;
+use polyarch_model::cluster::topology::Topology;
 use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue};
 use polyarch_transport::{ClusterName, Credentials, Identity};
 

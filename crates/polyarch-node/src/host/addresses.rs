@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_transport::Endpoint;
 use tokio::time::sleep;
 

@@ -10,7 +10,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use polyarch_protocol::disk::DiskView;
+use polyarch_model::api::disk::DiskView;
 use polyarch_store::DiskUsage;
 use polyarch_store::state::StateBackend;
 

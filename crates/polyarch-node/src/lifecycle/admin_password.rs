@@ -1,6 +1,6 @@
 //! The file with the password of a new cluster's first administrator.
 
-use polyarch_protocol::users::Secret;
+use polyarch_model::api::users::Secret;
 
 use crate::access::passwords;
 use crate::config::bootstrap::BootstrapConfig;

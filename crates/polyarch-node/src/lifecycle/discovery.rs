@@ -7,7 +7,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use polyarch_protocol::limits::wire;
+use polyarch_model::limits::wire;
 use polyarch_protocol::peer::{ClusterId, Hello, OUTDATED_PEER, PeerMessage, PeerVersion};
 use polyarch_transport::{
     Alpn, CloseCode, Connection, Credentials, DialError, Endpoint, Expect, FrameReader, Obstacle, StreamError,

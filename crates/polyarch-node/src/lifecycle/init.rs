@@ -4,10 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use polyarch_crdt::ClusterKey;
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::users::{PasswordHash, Role, UserChange, UserUpdate};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::storage::StorageError;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::users::{PasswordHash, Role, UserChange, UserUpdate};
-use polyarch_protocol::{Input, Level, Output, Replica, RequestTag, StorageError, Topology};
+use polyarch_protocol::{Input, Output, Replica, RequestTag};
 use polyarch_store::files::{Directory, Files, is_system_entry};
 use polyarch_store::{DirectoryLock, DiskStore, OpenError};
 use polyarch_transport::Credentials;

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use polyarch_protocol::Level;
+use polyarch_model::cluster::level::Level;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_store::files::{Directory, Files};
 use polyarch_transport::PlacementName;

@@ -3,7 +3,8 @@
 use std::io;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::{LogPosition, LogReadError, WriteSet, WriteSetError};
+use polyarch_model::model::write_set::{WriteSet, WriteSetError};
+use polyarch_model::storage::{LogPosition, LogReadError};
 use polyarch_store::log::LogError;
 use polyarch_store::{
     DirectoryLock, DiskStore, LeftOut, OpenError, Parting, Rebuild, RepairError, RepairReport, Salvage, VerifyConfig,

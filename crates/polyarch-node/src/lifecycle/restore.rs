@@ -9,9 +9,12 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use polyarch_protocol::catalog::Catalog;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::cluster::directory::Directory as PlacementDirectory;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::storage::Storage;
+use polyarch_model::text::plural;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{KeyspaceId, PlacementDirectory, Storage, plural};
 use polyarch_store::files::{Directory, Files, is_system_entry};
 use polyarch_store::{
     AdoptError, BackupChain, BackupLink, BackupManifest, ChainError, DirectoryLock, JoinError, JoinProgress, LockError,

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::QueryFault;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::QueryFault;
 use polyarch_query::Position;
 
 /// The size of all keys and sort values.

@@ -41,7 +41,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use polyarch_protocol::client::{Refusal, StatePage, StatePosition, StateRequest};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::state::{StatePage, StatePosition, StateRequest};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::Field;
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
 
 use super::reader::KeyReader;
 use super::scan::Scan;

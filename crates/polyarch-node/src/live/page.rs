@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use bytes::Bytes;
-use polyarch_protocol::client::{Refusal, StatePage, StatePosition};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::state::{StatePage, StatePosition};
 
 use super::changed::{Cause, memory_bytes};
 use super::reader::{Fetched, KeyReader};
@@ -85,7 +86,7 @@ impl Draft {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_protocol::client::RecordRead;
+    use polyarch_model::api::documents::RecordRead;
 
     use super::*;
 

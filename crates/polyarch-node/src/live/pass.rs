@@ -4,8 +4,10 @@
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
-use polyarch_protocol::Watcher;
-use polyarch_protocol::client::{Cursor, PassPosition, Refusal};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::state::PassPosition;
+use polyarch_model::api::watch::Cursor;
+use polyarch_model::watch::Watcher;
 
 use super::changed::{Cause, ChangedKeys, KEYS_BYTES_MAX};
 use super::reader::KeyReader;

@@ -1,7 +1,7 @@
 //! A scan of the selected keys, in their order.
 
 use bytes::Bytes;
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
 
 use super::reader::KeyReader;
 use super::selection::Selection;

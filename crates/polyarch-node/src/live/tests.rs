@@ -1,6 +1,6 @@
 //! Live state that follows real writes.
 
-use polyarch_protocol::client::{StatePage, StateRequest};
+use polyarch_model::api::state::{StatePage, StateRequest};
 use serde_json::json;
 
 use super::{Follower, LiveViews};

@@ -5,10 +5,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::{Cursor, Refusal, Response, WatchRequest};
-use polyarch_protocol::users::Access;
-use polyarch_protocol::{WatchStep, Watcher};
+use polyarch_model::api::users::Access;
+use polyarch_model::api::watch::{Cursor, WatchRequest};
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::watch::{WatchStep, Watcher};
 use polyarch_query::within;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use polyarch_protocol::admin::CoordinationView;
-use polyarch_protocol::client::{AlarmView, Refusal, Request, Response, StatusView};
-use polyarch_protocol::condition::ConditionView;
-use polyarch_protocol::conflict_rate::ConflictRateView;
-use polyarch_protocol::disk::DiskView;
+use polyarch_model::api::admin::CoordinationView;
+use polyarch_model::api::conflict_rate::ConflictRateView;
+use polyarch_model::api::disk::DiskView;
+use polyarch_model::api::health::ConditionView;
+use polyarch_model::api::{AlarmView, Report, Response, StatusView, WriteStop};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OnceCell, watch};
 use tokio::task::JoinHandle;
@@ -122,7 +122,8 @@ impl Collector {
         }
         let collected = answer.and_then(Result::ok).flatten().map(|answers| {
             let is_stale = answers.status.feeds.iter().any(|feed| feed.behind_ms >= FULL_LAG_MS_MAX);
-            let refusal = answers.status.writes_refused.clone().filter(|message| is_stale || !is_disk_full(message));
+            let is_disk_full = answers.status.write_stop == Some(WriteStop::DiskFull);
+            let refusal = answers.status.writes_refused.clone().filter(|_| is_stale || !is_disk_full);
             let unavailable = || self.service.view.availability.get().refusal().map(|refusal| refusal.to_string());
             let writes_refused = refusal.or_else(unavailable).or_else(|| self.service.access.certificates.rejection());
             Arc::new(Collected { answers, text: OnceCell::new(), writes_refused })
@@ -184,10 +185,6 @@ impl Collector {
     }
 }
 
-fn is_disk_full(message: &str) -> bool {
-    Refusal::is_message_of(|reason| Refusal::DiskFull { reason }, message)
-}
-
 /// The driver's responses.
 struct Answers {
     status: Box<StatusView>,
@@ -203,13 +200,13 @@ struct Answers {
 async fn ask(connections: [LocalConnection; 6]) -> Option<Answers> {
     let [a, b, c, d, e, disk] = &connections;
     let responses = tokio::try_join!(
-        a.call(Request::Status),
-        b.call(Request::Condition),
-        c.call(Request::ConflictRates),
+        a.call(Report::Status),
+        b.call(Report::Condition),
+        c.call(Report::ConflictRates),
         // While a script holds up the driver, the response would come at once and omit the driver's alarms.
-        async { d.call(Request::Condition).await.and(d.call(Request::Alarms).await) },
-        e.call(Request::Coordination),
-        disk.call(Request::Disk),
+        async { d.call(Report::Condition).await.and(d.call(Report::Alarms).await) },
+        e.call(Report::Coordination),
+        disk.call(Report::Disk),
     );
     let (
         Response::Status(status),

@@ -6,15 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use polyarch_protocol::admin::CoordinationView;
-use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::certificates::CertificatesView;
-use polyarch_protocol::client::{AlarmView, PeerView, StatusView};
-use polyarch_protocol::condition::ConditionView;
-use polyarch_protocol::conflict_rate::ConflictRateView;
-use polyarch_protocol::disk::DiskView;
-
-use polyarch_protocol::voter::VoterRole;
+use polyarch_model::api::admin::CoordinationView;
+use polyarch_model::api::certificates::CertificatesView;
+use polyarch_model::api::conflict_rate::ConflictRateView;
+use polyarch_model::api::disk::DiskView;
+use polyarch_model::api::health::ConditionView;
+use polyarch_model::api::voter::VoterRole;
+use polyarch_model::api::{AlarmView, PeerView, StatusView};
+use polyarch_model::cluster::catalog::MemberStatus;
 
 use super::text::Exposition;
 use crate::config::gateway::Gateway;
@@ -424,10 +423,10 @@ mod tests {
     use std::time::Duration;
 
     use polyarch_crdt::Origin;
-    use polyarch_protocol::Topology;
-    use polyarch_protocol::catalog::KeyspaceKind;
-    use polyarch_protocol::client::{CountersView, FeedView};
-    use polyarch_protocol::conflict_rate::{ConflictCause, WriteCounts};
+    use polyarch_model::api::conflict_rate::{ConflictCause, WriteCounts};
+    use polyarch_model::api::{CountersView, FeedView};
+    use polyarch_model::cluster::catalog::KeyspaceKind;
+    use polyarch_model::cluster::topology::Topology;
 
     use super::*;
 
@@ -455,6 +454,7 @@ mod tests {
             server_id: 3,
             version: "0.1.0".to_owned(),
             writes_refused: Some("its disk is full".to_owned()),
+            write_stop: None,
             name: String::new(),
             status: None,
             topology: Topology::Mesh,

@@ -1,6 +1,6 @@
 //! The metrics of the indexes of document keyspaces.
 
-use polyarch_protocol::query::IndexView;
+use polyarch_model::api::query::IndexView;
 
 use super::text::Exposition;
 

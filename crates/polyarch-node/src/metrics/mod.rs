@@ -68,7 +68,7 @@ pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
 ///
 /// # Errors
 /// It completes only if the address cannot be bound.
-pub async fn serve_probes_while_joining(config: &NodeConfig) -> Result<Infallible, StartError> {
+pub(crate) async fn serve_probes_while_joining(config: &NodeConfig) -> Result<Infallible, StartError> {
     serve_probes(config).await
 }
 

@@ -1,6 +1,6 @@
 //! The metrics of all sites, at a hub.
 
-use polyarch_protocol::sites::SiteView;
+use polyarch_model::api::sites::SiteView;
 
 use super::text::Exposition;
 

@@ -7,9 +7,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldChange, Record, expiry};
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::client::{RecordView, SiblingView};
-use polyarch_protocol::{Change, Effect, KeyspaceId, RecordKey, WriteSet, key_change, split_element};
+use polyarch_model::api::{RecordView, SiblingView};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, split_element};
+use polyarch_model::model::write_set::{Change, Effect, WriteSet};
+use polyarch_model::watch::key_change;
 use polyarch_redis::{Invocation, Source, SourcePage, Transaction, Value};
 use polyarch_store::state::{ScanBudget, ScanRange, StateBackend, StateError};
 use polyarch_store::{

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Weak};
 
 use polyarch_client::{Client, EmbeddedConnection, EmbeddedNode, NodeAddress};
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
 use polyarch_transport::PlacementName;
 use tokio::runtime::Handle;
 use tokio::sync::watch;

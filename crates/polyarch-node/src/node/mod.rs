@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use polyarch_crdt::merge::{FieldMerge, MergeRules, RegisterError};
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
 use polyarch_store::DirectoryLock;
 use polyarch_transport::{ClientName, CloseCode};
 use tokio::runtime::Handle;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use tracing::warn;
 
 use crate::config::settings::NodeSettings;

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, OnceLock, mpsc};
 
-use polyarch_protocol::Topology;
-use polyarch_protocol::catalog::Catalog;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::cluster::topology::Topology;
 use polyarch_transport::{CloseCode, Connection, Endpoint, PlacementPattern};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -86,7 +86,10 @@ impl Node {
         let root = Instance::start(&process, None, settings, data, seeds, (driver, inbox))?;
         let service = root.service.clone();
         registry.set_root(service.scope.clone());
-        service.finish_upgrade_if_alone();
+        // A restored directory may not know the members that have joined since.
+        if config.other_peers().is_empty() {
+            service.finish_upgrade_if_alone();
+        }
         let holding = registry.clone();
         endpoint.admit_placements(move |placement| holding.holding(placement));
         let instances = registry.clone();

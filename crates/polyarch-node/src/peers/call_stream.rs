@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_model::codec::CodecError;
+use polyarch_model::limits::wire;
 use polyarch_protocol::LinkId;
 use polyarch_protocol::call::CALL_STREAM_HEADER;
-use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::limits::wire;
 use polyarch_protocol::parts::{Assembly, is_part, next_part};
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_transport::{Connection, FrameReader};

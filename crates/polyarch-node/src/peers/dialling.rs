@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use polyarch_model::limits::wire;
 use polyarch_protocol::REMOVED_DIAL_INTERVAL_MS;
-use polyarch_protocol::limits::wire;
 use polyarch_transport::{Alpn, CloseCode, Connection, Endpoint, Expect, first_success};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

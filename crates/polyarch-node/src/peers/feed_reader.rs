@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::limits::wire;
+use polyarch_model::codec::CodecError;
+use polyarch_model::limits::wire;
 use polyarch_protocol::parts::Assembly;
 use polyarch_protocol::peer::FeedGroup;
 use polyarch_protocol::{Input, LinkId};

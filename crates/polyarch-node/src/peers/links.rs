@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use bytes::Buf;
 use parking_lot::Mutex;
+use polyarch_model::codec::CodecError;
+use polyarch_model::limits::wire;
+use polyarch_model::replication::pubsub::PUBSUB_STREAM_HEADER;
 use polyarch_protocol::call::CALL_STREAM_HEADER;
-use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::limits::wire;
 use polyarch_protocol::parts::next_part;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
-use polyarch_protocol::pubsub::PUBSUB_STREAM_HEADER;
 use polyarch_protocol::{FeedStep, Input, LinkId, PeerStream};
 use polyarch_transport::{CloseCode, Connection, Endpoint, FrameError, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};

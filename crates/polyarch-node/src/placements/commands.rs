@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::client::causes::RequestError;
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::placements::{HolderView, PlacementView};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::placements::{HolderView, PlacementView};
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::MemberStatus;
 use polyarch_transport::PlacementName;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -21,7 +21,7 @@ const RELEASE_MAX: Duration = Duration::from_secs(10);
 
 impl Supervisor {
     pub(super) async fn change(&mut self, command: Command) -> Result<Response, Refusal> {
-        let parse = |name: &str| name.parse().map_err(|error| Refusal::Malformed(format!("{error}")));
+        let parse = |name: &str| name.parse().map_err(|error| Refusal::Malformed(format!("{error}").into()));
         match command {
             Command::CreatePlacement(name) => self.create(&parse(&name)?).await,
             Command::ErasePlacement { placement, force } => self.erase(&parse(&placement)?, force).await,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use polyarch_protocol::catalog::{Catalog, MemberStatus};
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
 use polyarch_transport::PlacementName;
 use tokio::time::Instant;
 

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{Catalog, MemberStatus};
-use polyarch_protocol::client::{Refusal, Request, Response, Verb};
-use polyarch_protocol::placements::{HolderView, PlacementView};
-use polyarch_protocol::{Event, Input};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::placements::{HolderView, PlacementView};
+use polyarch_model::api::{Refusal, Request, Response, Verb};
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
+use polyarch_protocol::Input;
 use polyarch_transport::PlacementName;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
@@ -319,7 +320,7 @@ impl Supervisor {
     pub(super) async fn administer(&self, command: Command) -> Result<Response, Refusal> {
         let client = Principal::trusted(Arc::new(Client::new("placements", Some(Verb::Administer))), &self.root);
         let connection = LocalConnection::open(self.root.clone(), client, &Handle::current());
-        connection.call(Request::Administer { command, timeout_ms: 0 }).await
+        connection.call(Request::command(command, 0)).await
     }
 
     pub(super) async fn close(&mut self, placement: &PlacementName, reason: &str) {

@@ -10,9 +10,9 @@ use std::thread;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_protocol::RecordKey;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::response_size::PAGE_BYTES;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::response_size::PAGE_BYTES;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_query::{Index, Indexer, Source};
 use polyarch_store::state::{ScanBudget, StoredRecord};
 

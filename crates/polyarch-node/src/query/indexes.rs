@@ -18,10 +18,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{IndexState, IndexView};
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{IndexState, IndexView};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_query::{Index, Scans};
 
 use super::Slice;

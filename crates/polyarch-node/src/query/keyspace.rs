@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{IndexState, index_paths};
-use polyarch_protocol::{Event, RecordKey};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::query::IndexState;
+use polyarch_model::model::index::index_paths;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_query::{Index, Indexer};
 
 use super::build::{Build, Progress};

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use polyarch_crdt::document::ValueType;
 use polyarch_crdt::query::{Condition, Operator};
-use polyarch_protocol::query::{INDEX_PATHS_MAX, Query};
+use polyarch_model::api::query::Query;
+use polyarch_model::model::index::INDEX_PATHS_MAX;
 
 use crate::view::Found;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use polyarch_protocol::ChainHeads;
+use polyarch_model::model::chain::ChainHeads;
 
 use super::{IndexCache, Indexes, Slice};
 use crate::tasks::blocking;

@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use polyarch_crdt::query::Filter;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{IndexView, Query, QueryPage};
-use polyarch_protocol::users::Access;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{IndexView, Query, QueryPage};
+use polyarch_model::api::users::Access;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_query::{Run, Selection, proposed_keys, scanned_keys, within};
 
 use crate::access::admission::Client;

@@ -1,9 +1,9 @@
 //! What a node reports about its indexes.
 
-use polyarch_protocol::Event;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{IndexReport, IndexState, IndexView};
-use polyarch_protocol::users::Access;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::query::{IndexReport, IndexState, IndexView};
+use polyarch_model::api::users::Access;
 
 use super::Indexes;
 use crate::access::permissions::Permissions;

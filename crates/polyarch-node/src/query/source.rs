@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling};
-use polyarch_protocol::RecordKey;
-use polyarch_protocol::client::{RecordRead, Refusal};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_query::Source;
 use polyarch_store::state::{ScanBudget, ScanRange, StoredPage, StoredRecord};
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! Queries with indexes that follow real writes.
 
-use polyarch_protocol::client::{Refusal, Supersede};
-use polyarch_protocol::edit::Action;
-use polyarch_protocol::query::{Query, QueryFault, Totals};
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::query::{Query, QueryFault, Totals};
+use polyarch_model::api::{Refusal, Supersede};
 use serde_json::{Value, json};
 
 use crate::fixtures::{Store, condition, names};

@@ -1,10 +1,10 @@
 //! Searches of the log for clients. The client holds the state between pages, so a search holds no memory on the node.
 
-use polyarch_protocol::LogSearch;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::client::causes::RequestError;
-use polyarch_protocol::history::{LogPage, LogQuery};
-use polyarch_protocol::users::Access;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::history::{LogPage, LogQuery};
+use polyarch_model::api::users::Access;
+use polyarch_model::log_search::LogSearch;
 
 use super::Reads;
 use crate::access::cursors::CursorKey;

@@ -25,20 +25,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use polyarch_crdt::document::{self};
 use polyarch_crdt::{Field, Record, expiry};
-use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::causes::ContentsError;
-use polyarch_protocol::client::{BucketScan, FieldRulesView, KeyspaceView, RecordView, Refusal, Response, ScanRequest};
-use polyarch_protocol::commit::Lifetime;
-use polyarch_protocol::edit::Explanation;
+use polyarch_model::api::causes::{ContentsError, RequestError};
+use polyarch_model::api::commit::Lifetime;
+use polyarch_model::api::edit::Explanation;
+use polyarch_model::api::response_size::{RECORD_BYTES_MAX, VIEW_BYTES, bytes_of, check_fits};
+use polyarch_model::api::{BucketScan, FieldRulesView, KeyspaceView, Read, RecordView, Refusal, Response, ScanRequest};
+use polyarch_model::cluster::catalog::{Catalog, FieldRules, KeyspaceKind};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, elements_prefix, split_element};
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::response_size::{RECORD_BYTES_MAX, VIEW_BYTES, bytes_of, check_fits};
-use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
 
 use crate::access::admission::Client;
 use crate::access::permissions::Permissions;
 use crate::access::usage::ScanTurn;
-use crate::request::{Read, Reply, unsupported};
 use crate::rules::check::RuleChecks;
 use crate::rules::lua::ScanPermit;
 use crate::rules::merge::Merging;
@@ -65,7 +64,7 @@ pub(crate) struct Reads {
 /// The outcome of [`Reads::read`].
 pub(crate) enum Step {
     /// The response.
-    Done(Reply),
+    Done(Response),
     /// The request reads a key range: pass it to [`Reads::read_range`].
     Range(RangeRead),
 }
@@ -73,7 +72,6 @@ pub(crate) enum Step {
 /// A read of many records.
 pub(crate) enum RangeRead {
     Scan(ScanRequest),
-    ReverseScan(ScanRequest),
     Buckets(BucketScan),
     Stats(String, Option<Bytes>),
     GetSet(KeyspaceId, Bytes),
@@ -99,9 +97,9 @@ impl Reads {
 
     /// Executes a read, unless it reads a key range.
     pub(crate) fn read(&self, read: Read) -> Result<Step, Refusal> {
-        let done = |response| Step::Done(Reply::Plain(response));
+        let done = |response| Step::Done(response);
         Ok(match read {
-            Read::Get { keyspace, key } => match self.view.resolve(&keyspace)? {
+            Read::Get { keyspace, key, .. } => match self.view.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Step::Range(RangeRead::GetSet(keyspace, key)),
                 found if found.keyspace.is_redis() => Step::Range(RangeRead::GetRedis(found, key)),
                 found => Step::Done(self.get(&found, &key)?),
@@ -118,11 +116,12 @@ impl Reads {
             },
             Read::KeyspaceStats { keyspace, after } => Step::Range(RangeRead::Stats(keyspace, after)),
             Read::Scan(scan) => Step::Range(RangeRead::Scan(scan)),
-            Read::ReverseScan(scan) => Step::Range(RangeRead::ReverseScan(scan)),
             Read::Buckets(scan) => Step::Range(RangeRead::Buckets(scan)),
             Read::Keyspaces => done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
             // The pipeline has other handlers for these.
-            Read::Query(_) | Read::Watch(_) | Read::State(_) | Read::Report(_) => return Err(unsupported()),
+            Read::Query(_) | Read::Watch(_) | Read::State(_) | Read::Report(_) => {
+                return Err(RequestError::Unsupported.into());
+            }
         })
     }
 
@@ -131,27 +130,28 @@ impl Reads {
         self: Arc<Self>,
         read: RangeRead,
         permissions: Permissions,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Response, Refusal> {
         let turn = self.scan_turn(&permissions.client).await;
         let reading = in_turn(turn, move || {
-            let record = |view: RecordView| Reply::Record(view.into(), self.view.published().token);
-            let result = match read {
-                RangeRead::Scan(scan) => return self.granted_scan(&scan, &permissions),
-                RangeRead::ReverseScan(scan) => return self.reverse_scan(&scan, &permissions),
+            let record = |view: RecordView| Response::Record(view.into(), self.view.published().token);
+            match read {
+                RangeRead::Scan(scan) if scan.is_reverse => {
+                    self.reverse_scan(&scan, &permissions).map(without_remnants)
+                }
+                RangeRead::Scan(scan) => self.granted_scan(&scan, &permissions).map(without_remnants),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
                 RangeRead::Stats(keyspace, after) => keyspace_stats(&self.view, &keyspace, after.as_deref()),
-                RangeRead::GetSet(keyspace, key) => return self.get_set(keyspace, &key).map(record),
+                RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key).map(record),
                 RangeRead::ExplainSet(keyspace, key) => self.explain_set(keyspace, &key),
-                RangeRead::GetRedis(found, key) => return self.get_redis(&found, &key).map(record),
+                RangeRead::GetRedis(found, key) => self.get_redis(&found, &key).map(record),
                 RangeRead::ExplainRedis(found, key) => self.explain_redis(&found, &key),
                 RangeRead::RedisLifetime(found, key) => self.redis_lifetime(&found, &key),
-            };
-            result.map(Reply::Plain)
+            }
         });
         reading.await
     }
 
-    fn get(&self, found: &Found, key: &[u8]) -> Result<Reply, Refusal> {
+    fn get(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let stored = match found.kind {
             KeyspaceKind::Doc => self.view.records.get_stored(&record_key),
@@ -161,7 +161,7 @@ impl Reads {
         let Published { token, catalog, .. } = self.view.published();
         let found = Found { catalog, ..*found };
         if let Some(read) = self.renderer(&found).in_place(&record_key, &stored, true) {
-            return Ok(Reply::Record(read, token));
+            return Ok(Response::Record(read, token));
         }
         let record = self.view.records.decode(&record_key, &stored)?;
         let expiry_dots = record.expiry_dots();
@@ -171,7 +171,7 @@ impl Reads {
         if record.fields().iter().any(|field| field.is_in_conflict() && !agrees(field)) {
             self.contested.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(Reply::Record(self.renderer(&found).read(&record_key, &record, &expiry_dots), token))
+        Ok(Response::Record(self.renderer(&found).read(&record_key, &record, &expiry_dots), token))
     }
 
     /// All elements of a set, if they fit in a response.
@@ -273,11 +273,16 @@ fn element_of((key, record): &(RecordKey, Arc<Record>)) -> Option<(&[u8], &Recor
 }
 
 fn keyspaces(catalog: &Catalog) -> Vec<KeyspaceView> {
-    let view = |(id, definition, by_name): (_, &polyarch_protocol::catalog::KeyspaceDefinition, _)| KeyspaceView {
-        id,
-        name: definition.name.clone(),
-        kind: definition.kind,
-        by_name,
+    let view = |(id, definition, by_name): (_, &polyarch_model::cluster::catalog::KeyspaceDefinition, _)| {
+        KeyspaceView { id, name: definition.name.clone(), kind: definition.kind, by_name }
     };
     catalog.keyspaces().map(view).collect()
+}
+
+/// Only the read of a single key returns remnants.
+fn without_remnants(mut response: Response) -> Response {
+    if let Response::Page((reads, _), _) = &mut response {
+        reads.iter_mut().for_each(|(_, read)| read.remnants.clear());
+    }
+    response
 }

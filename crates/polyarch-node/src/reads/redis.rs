@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{FieldPath, Record};
-use polyarch_protocol::admin::KeyspaceStats;
-use polyarch_protocol::client::{RecordRead, RecordView, Refusal, Response, ScanRequest};
-use polyarch_protocol::edit::{ExplainedField, Explanation, FieldOutcome};
-use polyarch_protocol::response_size::{PAGE_BYTES, VIEW_BYTES, check_fits};
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_model::api::admin::KeyspaceStats;
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::api::edit::{ExplainedField, Explanation, FieldOutcome};
+use polyarch_model::api::response_size::{PAGE_BYTES, VIEW_BYTES, check_fits};
+use polyarch_model::api::{RecordView, Refusal, Response, ScanRequest};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_redis::{Aborted, Component, Database, Invocation, Place, Transaction, Value};
 
 use super::redis_source::{PublishedRecords, ReadError, Usage};
 use super::{Reads, lifetime_at, render};
-use crate::request::Reply;
 use crate::view::{Found, View};
 
 impl Reads {
@@ -39,7 +39,7 @@ impl Reads {
         })
     }
 
-    pub(crate) fn scan_redis(&self, found: &Found, scan: &ScanRequest, limit: usize) -> Result<Reply, Refusal> {
+    pub(crate) fn scan_redis(&self, found: &Found, scan: &ScanRequest, limit: usize) -> Result<Response, Refusal> {
         let count = limit.max(1).to_string();
         let mut invocation =
             Invocation::new(["scan", "0", "count", &count].map(str::to_owned)).expect("it is a valid scan");
@@ -63,7 +63,7 @@ impl Reads {
             }
             records.extend((!record.siblings.is_empty()).then_some((key, record.into())));
         }
-        Ok(Reply::Page((records, next), self.view.published().token))
+        Ok(Response::Page((records, next), self.view.published().token))
     }
 }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::redis::ReplyBytes;
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::ReplyBytes;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_redis::{Source, SourcePage};
 use polyarch_store::state::{ScanBudget, ScanRange};
 

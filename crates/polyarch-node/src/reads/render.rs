@@ -13,12 +13,15 @@ use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{
     CausalContext, ClusterKey, ContextSource, Dot, Field, FieldPath, Hlc, Record, Sibling, counter, document, lww, mv,
 };
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::client::{OpenConflict, RecordRead, RecordView, SiblingView};
-use polyarch_protocol::conflict::REMNANT_RULE;
-use polyarch_protocol::edit::{CHANGES_RULE, ExplainedField, FieldOutcome};
+use polyarch_model::api::conflict::REMNANT_RULE;
+use polyarch_model::api::documents::{OpenConflict, RecordRead};
+use polyarch_model::api::edit::{CHANGES_RULE, ExplainedField, FieldOutcome};
+use polyarch_model::api::{RecordView, SiblingView};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::text::plural;
+use polyarch_protocol::context_scope;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{KeyspaceId, RecordKey, context_scope, plural};
 use polyarch_store::state::StoredRecord;
 use serde_json::Value;
 

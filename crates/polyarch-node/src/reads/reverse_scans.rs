@@ -3,17 +3,17 @@
 //! A page lists the last keys of its range, and then reads each of them.
 
 use bytes::Bytes;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{PageRead, Refusal, ScanRequest};
-use polyarch_protocol::response_size::PAGE_BYTES;
-use polyarch_protocol::users::Access;
-use polyarch_protocol::{RecordKey, elements_prefix, sets_prefix, split_element};
+use polyarch_model::api::documents::PageRead;
+use polyarch_model::api::response_size::PAGE_BYTES;
+use polyarch_model::api::users::Access;
+use polyarch_model::api::{Refusal, Response, ScanRequest};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::{RecordKey, elements_prefix, sets_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredPage};
 
 use super::Reads;
 use super::scans::PAGE_RECORDS_MAX;
 use crate::access::permissions::Permissions;
-use crate::request::Reply;
 use crate::view::Found;
 
 /// How many keys are listed at a time.
@@ -21,7 +21,7 @@ const LISTED_KEYS: usize = 64;
 
 impl Reads {
     /// Returns a page from the last granted prefix that has keys left. Like a forward scan, it reads no other key.
-    pub(super) fn reverse_scan(&self, scan: &ScanRequest, permissions: &Permissions) -> Result<Reply, Refusal> {
+    pub(super) fn reverse_scan(&self, scan: &ScanRequest, permissions: &Permissions) -> Result<Response, Refusal> {
         let found = self.view.resolve(&scan.keyspace)?;
         if found.keyspace.is_redis() {
             let keyspace = scan.keyspace.clone();
@@ -43,7 +43,7 @@ impl Reads {
                 break;
             }
         }
-        Ok(Reply::Page(page, self.view.published().token))
+        Ok(Response::Page(page, self.view.published().token))
     }
 
     fn last_page(&self, found: &Found, prefix: &[u8], scan: &ScanRequest) -> Result<PageRead, Refusal> {

@@ -1,18 +1,18 @@
 //! Scans in ascending order, and the rendering of the pages of all scans.
 
 use bytes::Bytes;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{PageRead, RecordRead, Refusal, ScanRequest};
-use polyarch_protocol::response_size::{
+use polyarch_model::api::documents::{PageRead, RecordRead};
+use polyarch_model::api::response_size::{
     PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, bytes_of_document, check_fits, too_long,
 };
-use polyarch_protocol::users::Access;
-use polyarch_protocol::{RecordKey, element_key, sets_prefix, split_element};
+use polyarch_model::api::users::Access;
+use polyarch_model::api::{Refusal, Response, ScanRequest};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::{RecordKey, element_key, sets_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
 
 use super::{Reads, render};
 use crate::access::permissions::Permissions;
-use crate::request::Reply;
 use crate::rules::lua::RuleBudget;
 use crate::view::Found;
 
@@ -22,7 +22,7 @@ pub(super) const PAGE_RECORDS_MAX: usize = 1_000;
 impl Reads {
     /// Returns a page from the first granted prefix that has keys left. Filtering a page of the whole range instead would
     /// read other users' keys, and reveal one as the position of the next page.
-    pub(super) fn granted_scan(&self, scan: &ScanRequest, permissions: &Permissions) -> Result<Reply, Refusal> {
+    pub(super) fn granted_scan(&self, scan: &ScanRequest, permissions: &Permissions) -> Result<Response, Refusal> {
         if permissions.allows(&scan.keyspace, &scan.prefix, Access::Read) {
             return self.scan(scan);
         }
@@ -35,7 +35,7 @@ impl Reads {
         let mut prefixes = prefixes.into_iter().filter(|prefix| prefix.starts_with(&scan.prefix)).peekable();
         while let Some(prefix) = prefixes.next() {
             let mut page = self.scan(&ScanRequest { prefix, ..scan.clone() })?;
-            if let Reply::Page((records, next @ None), _) = &mut page {
+            if let Response::Page((records, next @ None), _) = &mut page {
                 let Some(last) = records.last() else { continue };
                 *next = prefixes.peek().map(|_| position(last));
             }
@@ -44,11 +44,11 @@ impl Reads {
         self.scan(&ScanRequest { limit: 0, ..scan.clone() })
     }
 
-    fn scan(&self, scan: &ScanRequest) -> Result<Reply, Refusal> {
+    fn scan(&self, scan: &ScanRequest) -> Result<Response, Refusal> {
         let found = self.view.resolve(&scan.keyspace)?;
         let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
         if limit == 0 {
-            return Ok(Reply::Page((Vec::new(), None), self.view.published().token));
+            return Ok(Response::Page((Vec::new(), None), self.view.published().token));
         }
         if found.keyspace.is_redis() {
             return self.scan_redis(&found, scan, limit);
@@ -74,7 +74,7 @@ impl Reads {
         }?;
         let token = self.view.published().token;
         let has_more = read.is_full();
-        Ok(Reply::Page(self.render_page(&found, read.records, has_more)?, token))
+        Ok(Response::Page(self.render_page(&found, read.records, has_more)?, token))
     }
 
     /// Renders as many of `records` as fit a response. `has_more`: whether the scan continues after the last of them.

@@ -2,10 +2,10 @@
 
 use polyarch_crdt::document::Split;
 use polyarch_crdt::{Record, counter, document, expiry};
-use polyarch_protocol::admin::KeyspaceStats;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::{RecordKey, split_element};
+use polyarch_model::api::admin::KeyspaceStats;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::{RecordKey, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use super::redis::redis_stats;

@@ -2,13 +2,14 @@
 
 use polyarch_crdt::Record;
 use polyarch_crdt::document::{self, Declarations, Directive, Required};
-use polyarch_protocol::catalog::{FieldSettings, KeyspaceKind};
-use polyarch_protocol::client::{Refusal, Supersede};
-use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
-use polyarch_protocol::edit::Action;
-use polyarch_protocol::response_size::{PAGE_BYTES, bytes_of};
-use polyarch_protocol::survey::{Survey, SurveyPage, SurveySubject};
-use polyarch_protocol::{RecordKey, Review};
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::response_size::{PAGE_BYTES, bytes_of};
+use polyarch_model::api::survey::{Survey, SurveyPage, SurveySubject};
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::cluster::catalog::{FieldSettings, KeyspaceKind};
+use polyarch_model::ledger::review::Review;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use super::Reads;
@@ -33,7 +34,7 @@ pub(crate) fn survey(reads: &Reads, survey: &Survey) -> Result<SurveyPage, Refus
     };
     let mut types = Declarations::NONE;
     if let SurveySubject::Mistyped(fields) = &survey.subject {
-        fields.check(&FieldSettings::default()).map_err(Refusal::FieldRules)?;
+        fields.check(&FieldSettings::default()).map_err(|cause| Refusal::FieldRules(cause.into()))?;
         types = fields.declarations();
     }
     // Entries are always stored whole.

@@ -1,9 +1,8 @@
 //! Scans of real records.
 
-use polyarch_protocol::client::ScanRequest;
+use polyarch_model::api::{Response, ScanRequest};
 
 use crate::fixtures::{Store, names};
-use crate::request::Reply;
 
 #[tokio::test]
 async fn a_scan_in_either_order_pages_through_the_granted_prefixes_and_names_no_other_key() {
@@ -17,10 +16,16 @@ async fn a_scan_in_either_order_pages_through_the_granted_prefixes_and_names_no_
             (super::Reads::granted_scan as fn(_, &_, &_) -> _, ["b1", "b2", "e1"]),
             (super::Reads::reverse_scan, ["e1", "b2", "b1"]),
         ] {
-            let mut scan = ScanRequest { keyspace: keyspace.to_owned(), prefix: "".into(), after: None, limit: 1 };
+            let mut scan = ScanRequest {
+                keyspace: keyspace.to_owned(),
+                prefix: "".into(),
+                after: None,
+                limit: 1,
+                ..ScanRequest::default()
+            };
             let mut keys = Vec::new();
             loop {
-                let Ok(Reply::Page((page, next), _)) = read(&store.reads, &scan, ada.current()) else { panic!() };
+                let Ok(Response::Page((page, next), _)) = read(&store.reads, &scan, ada.current()) else { panic!() };
                 keys.extend(names(&page));
                 let Some(next) = next else { break };
                 assert!(next.starts_with(b"b") || next.starts_with(b"e"), "{next:?}");

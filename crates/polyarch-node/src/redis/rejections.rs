@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use polyarch_protocol::{Event, RedisLimit};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::redis_limit::RedisLimit;
 
 /// The least time between two alarms of one limit.
 const ALARM_INTERVAL: Duration = Duration::from_secs(10);

@@ -11,12 +11,12 @@ use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{self, value_of};
 use polyarch_crdt::merge::law::{self, SAMPLES_MAX};
 use polyarch_crdt::merge::{Candidate, PathPattern, is_built_in};
-use polyarch_protocol::KeyspaceId;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{Catalog, FieldRule, FieldRules, RuleDefinition};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::client::causes::RuleError;
-use polyarch_protocol::rules::RuleCheck;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::causes::RuleError;
+use polyarch_model::api::rules::RuleCheck;
+use polyarch_model::cluster::catalog::{Catalog, FieldRule, FieldRules, RuleDefinition};
+use polyarch_model::model::keyspace::KeyspaceId;
 use polyarch_store::state::{ScanBudget, ScanRange};
 use serde_json::Value;
 
@@ -116,13 +116,14 @@ impl RuleChecks<'_> {
             let samples = [field_values(&stored.definition.samples)?, values].concat();
             return check_lua(rule, &stored.definition.source, &samples);
         }
-        let checked = self.merging.check(&catalog, rule, path, values).map_err(Refusal::FieldRules)?;
+        let checked =
+            self.merging.check(&catalog, rule, path, values).map_err(|cause| Refusal::FieldRules(cause.into()))?;
         checked.map_err(|counterexample| unlawful(rule, &counterexample.to_string()))
     }
 
     /// These values, followed by those of a keyspace's fields that have the rule. If none has it, all fields count.
     fn samples(&self, rule: &str, texts: &[Bytes], keyspace: Option<&str>) -> Result<Samples, Refusal> {
-        RuleDefinition::new("", texts.to_vec()).check_size().map_err(Refusal::FieldRules)?;
+        RuleDefinition::new("", texts.to_vec()).check_size().map_err(|cause| Refusal::FieldRules(cause.into()))?;
         let mut samples = Samples { path: String::new(), values: field_values(texts)? };
         if let Some(keyspace) = keyspace {
             let id = self.view.resolve(keyspace)?.keyspace;
@@ -168,7 +169,7 @@ struct Samples {
 
 /// Checks the size and the syntax of a definition.
 pub(super) fn check_source(rule: &str, definition: &RuleDefinition) -> Result<(), Refusal> {
-    definition.check_size().map_err(Refusal::FieldRules)?;
+    definition.check_size().map_err(|cause| Refusal::FieldRules(cause.into()))?;
     if definition.source.trim().is_empty() {
         return Err(RuleError::EmptySource { rule: rule.to_owned() }.into());
     }
@@ -180,7 +181,7 @@ pub(super) fn check_source(rule: &str, definition: &RuleDefinition) -> Result<()
 pub(super) fn field_values(texts: &[Bytes]) -> Result<Vec<Value>, Refusal> {
     let parse = |(text, number): (&Bytes, usize)| {
         document::parse(text)
-            .map_err(|error| Refusal::FieldRules(format!("value {number} cannot be that of a field: {error}")))
+            .map_err(|error| Refusal::FieldRules(format!("value {number} cannot be that of a field: {error}").into()))
     };
     texts.iter().zip(1..).map(parse).collect()
 }

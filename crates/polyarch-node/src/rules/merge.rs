@@ -19,9 +19,11 @@ use polyarch_crdt::merge::{
     Candidate, FieldMerge, MergeRules, Merged, PREFER_PREFIX, candidates, is_built_in, is_field_result, merge_by_type,
 };
 use polyarch_crdt::{Dot, FieldPath, Sibling};
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::rules::RuleCheck;
-use polyarch_protocol::{Event, FieldMerger, Input, KeyspaceId};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::rules::RuleCheck;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_protocol::{FieldMerger, Input};
 use serde_json::Value;
 
 use super::lua::LuaRules;

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::{is_field_result, law};
-use polyarch_protocol::catalog::{Catalog, RuleDefinition};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::client::causes::RequestError;
-use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial, StoredRuleView};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::rules::{RuleQuery, RuleReport, RuleTrial, StoredRuleView};
+use polyarch_model::cluster::catalog::{Catalog, RuleDefinition};
 
 use super::check::{RuleChecks, check_source, field_values};
 
@@ -38,13 +38,16 @@ impl RuleChecks<'_> {
     ) -> Result<RuleTrial, Refusal> {
         let values = field_values(texts)?;
         if values.windows(2).all(|pair| document::is_same_value(&pair[0], &pair[1])) {
-            return Err(Refusal::FieldRules("a rule runs only for two or more different values".to_owned()));
+            return Err(Refusal::FieldRules("a rule runs only for two or more different values".into()));
         }
         source.map_or(Ok(()), |source| check_source(rule, &RuleDefinition::new(source, Vec::new())))?;
         let candidates = law::candidates(&values);
         let result = match source.or(catalog.stored_rule(rule).map(|stored| stored.definition.source.as_str())) {
             Some(source) => polyarch_lua::rule::run(source, "", &candidates).map_err(|failure| failure.reason),
-            None => self.merging.try_rule(catalog, rule, candidates.clone()).map_err(Refusal::FieldRules)?,
+            None => self
+                .merging
+                .try_rule(catalog, rule, candidates.clone())
+                .map_err(|cause| Refusal::FieldRules(cause.into()))?,
         };
         Ok(match result {
             Ok(Some(value)) if is_field_result(&value, &candidates) => RuleTrial::Merged(document::text(&value)),

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use polyarch_protocol::Event;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::certificates::CertificatesView;
+use polyarch_model::api::certificates::CertificatesView;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::Catalog;
 use polyarch_transport::certs::Renewals;
 use polyarch_transport::tcp::ServerCertificate;
 use polyarch_transport::{

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Refusal, RequestClass};
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::controls::Login;
-use polyarch_protocol::redis::Commands;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::controls::Login;
+use polyarch_model::api::redis::Commands;
+use polyarch_model::api::{Admin, Batch, Read, Refusal, Request, RequestClass, Write};
 
 use super::principal::Principal;
 use crate::access::permissions::Permissions;
 use crate::access::roles::Verb;
-use crate::request::{Admin, Batch, Read, Request, Write};
 use crate::security::jwt::JWT_NAME_PREFIX;
 use crate::service::Service;
 use crate::view::availability::Availability;
@@ -20,12 +19,12 @@ impl Service {
     /// No grant in a placement helps if the keyspace is in the root.
     #[cold]
     fn naming_the_root(&self, request: &Request, refusal: Refusal) -> Refusal {
-        let (Some(placement), Refusal::Forbidden { name, verb }) = (&self.scope.placement, &refusal) else {
+        let (Some(placement), Refusal::Forbidden { name, verb, .. }) = (&self.scope.placement, &refusal) else {
             return refusal;
         };
         let keyspace = match request {
             Request::Read(Read::Get { keyspace, .. } | Read::FieldRules { keyspace }) => keyspace,
-            Request::Read(Read::Scan(scan) | Read::ReverseScan(scan)) => &scan.keyspace,
+            Request::Read(Read::Scan(scan)) => &scan.keyspace,
             Request::Read(Read::Query(query)) => &query.keyspace,
             Request::Read(Read::Watch(watch)) => &watch.keyspace,
             Request::Write(Write::Batch(batch)) if let [edit, ..] = batch.edits() => &edit.keyspace,
@@ -36,8 +35,12 @@ impl Service {
         {
             return refusal;
         }
-        let verb = format!("{verb}, {} `{placement}`", Refusal::OF_THE_ROOT);
-        Refusal::Forbidden { name: name.clone(), verb }
+        Refusal::Forbidden { name: name.clone(), verb: verb.clone(), placement: Some(placement.to_string()) }
+    }
+
+    /// Authorizes a request that bypasses the pipeline.
+    pub(super) fn authorize_direct(&self, permissions: &Permissions, request: &Request) -> Result<(), Refusal> {
+        self.authorize(permissions, request, request.class())
     }
 
     /// Authorizes a request of this class.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Request, Verb};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Request, Verb};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -53,8 +53,7 @@ impl FirstVoters {
         let mut logged = (String::new(), Instant::now());
         while !self.voters.is_empty() && !has_several_voters(&service) {
             let command = Command::SetVoters { voters: self.voters.clone(), is_new_group: false };
-            let Err(refusal) = connection.call(Request::Administer { command, timeout_ms: ATTEMPT_MS_MAX }).await
-            else {
+            let Err(refusal) = connection.call(Request::command(command, ATTEMPT_MS_MAX)).await else {
                 break;
             };
             let reason = refusal.to_string();

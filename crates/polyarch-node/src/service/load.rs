@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use polyarch_protocol::client::{Refusal, Request, Response};
-use polyarch_protocol::conflict_rate::ConflictRateView;
+use polyarch_model::api::conflict_rate::ConflictRateView;
+use polyarch_model::api::{Refusal, Report, Response};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -75,10 +75,9 @@ impl LocalConnection {
     ///
     /// # Errors
     /// If the node serves no data, or the client may not inspect it.
-    #[doc(hidden)]
     pub fn load_history(&self) -> Result<Vec<(SystemTime, LoadSample)>, Refusal> {
         let (service, permissions) = self.direct()?;
-        service.authorized(permissions.lock().current(), Request::Disk)?;
+        service.authorize_direct(permissions.lock().current(), &Report::Disk.into())?;
         Ok(service.meters.load.samples(Instant::now(), SystemTime::now()))
     }
 }
@@ -87,14 +86,14 @@ impl LocalConnection {
 async fn gauges(node: &LocalConnection) -> (LoadSample, Option<u64>) {
     let memory_bytes = MemoryUse::measure().map(|memory| memory.used_bytes);
     let mut sample = LoadSample { memory_bytes, ..LoadSample::default() };
-    if let Ok(Response::Disk(disk)) = node.call(Request::Disk).await {
+    if let Ok(Response::Disk(disk)) = node.call(Report::Disk).await {
         sample.disk_bytes = Some(disk.used_bytes);
     }
-    if let Ok(Response::ConflictRates(rates)) = node.call(Request::ConflictRates).await {
+    if let Ok(Response::ConflictRates(rates)) = node.call(Report::ConflictRates).await {
         let percent = |rate: &ConflictRateView| 100.0 * rate.minute.conflicts as f64 / rate.minute.writes.max(1) as f64;
         sample.conflict_percent = Some(rates.iter().map(percent).fold(0.0, f64::max));
     }
-    let Ok(Response::Status(status)) = node.call(Request::Status).await else { return (sample, None) };
+    let Ok(Response::Status(status)) = node.call(Report::Status).await else { return (sample, None) };
     sample.lag_ms = Some(status.feeds.iter().map(|feed| feed.behind_ms).max().unwrap_or(0));
     (sample, Some(status.counters.received))
 }

@@ -13,46 +13,29 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use polyarch_client::{EmbeddedConnection, EmbeddedResponse};
-use polyarch_protocol::RedisLimit;
-use polyarch_protocol::client::{
-    ClientRequest, Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3,
-};
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::redis::{COMMANDS_MAX, Commands, DatabaseId, LARGE_REQUEST_BYTES_MAX, Replies};
+use polyarch_model::api::redis::{COMMANDS_MAX, Commands, DatabaseId, LARGE_REQUEST_BYTES_MAX, Replies};
+use polyarch_model::api::redis_limit::RedisLimit;
+use polyarch_model::api::{ClientRequest, ClientResponse, Execution, Read, Refusal, Request, RequestClass, Response};
+use polyarch_model::limits::wire;
 use polyarch_redis::Invocation;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Service;
-use super::edge::{self, Outgoing};
 use super::pipeline::{Pipeline, Received, Transport};
 use super::principal::Principal;
 use crate::access::admission::Client;
 use crate::access::credential::CachedPermissions;
 use crate::reads::Step;
 use crate::redis::blocking::KeyWaiter;
-use crate::request;
 use crate::tasks::long_work::work_on;
 
-type Caller = oneshot::Sender<Result<ResponseV3, Refusal>>;
+type Caller = oneshot::Sender<Result<Response, Refusal>>;
 
 /// A connection to a node in this process, from [`Node::connect`](crate::Node::connect).
 ///
 /// Its requests have the same authorization, limits and group commit as those of a QUIC client, and take effect in the
 /// order in which they were sent. Clones share the connection, and it closes when the last one is dropped.
-///
-/// ```no_run
-/// use polyarch_node::api::{Request, Response};
-///
-/// # async fn run(node: polyarch_node::Node) -> Result<(), Box<dyn std::error::Error>> {
-/// let connection = node.connect("admin");
-/// let get = Request::Get { keyspace: "carts".into(), key: "ada".into() };
-/// if let Response::Record { record, .. } = connection.call(get).await? {
-///     println!("{} values", record.siblings.len());
-/// }
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Clone)]
 pub struct LocalConnection {
     client: Arc<Client>,
@@ -65,7 +48,7 @@ pub struct LocalConnection {
 /// The future response to a request that was sent. Dropping it does not cancel the request.
 #[derive(Debug)]
 #[must_use = "the request may be rejected"]
-pub struct PendingResponse(oneshot::Receiver<Result<ResponseV3, Refusal>>);
+pub struct PendingResponse(oneshot::Receiver<Result<Response, Refusal>>);
 
 impl LocalConnection {
     pub(crate) fn open(service: Arc<Service>, principal: Principal, runtime: &Handle) -> Self {
@@ -86,7 +69,6 @@ impl LocalConnection {
     }
 
     /// The number by which the node knows this connection.
-    #[doc(hidden)]
     pub fn number(&self) -> u64 {
         self.number
     }
@@ -96,8 +78,8 @@ impl LocalConnection {
     /// # Errors
     /// The reason why the node rejected the request. After the node has stopped it is [`Refusal::Stopping`]. Only
     /// [`Refusal::StorageFailed`] leaves it unknown whether a write took effect.
-    pub async fn call(&self, request: Request) -> Result<Response, Refusal> {
-        self.send(request).await.await
+    pub async fn call(&self, request: impl Into<Request>) -> Result<Response, Refusal> {
+        self.send(request.into()).await.await
     }
 
     /// Runs one Redis command, or several as `MULTI` and `EXEC` do. Their replies are in [`Replies::values`].
@@ -109,7 +91,7 @@ impl LocalConnection {
         database: DatabaseId,
         commands: impl IntoIterator<Item = Invocation>,
     ) -> Result<Replies, Refusal> {
-        match self.call(Request::Commands(Commands::in_database(database, commands)?)).await? {
+        match self.call(Request::Redis(Commands::in_database(database, commands)?)).await? {
             Response::Replies(replies) => Ok(replies),
             _ => unreachable!("the response to commands has their replies"),
         }
@@ -118,24 +100,21 @@ impl LocalConnection {
     /// Sends a request without waiting for its response, so that several writes can share a sync. Waits while the client
     /// has too many unanswered requests.
     pub async fn send(&self, request: Request) -> PendingResponse {
-        self.submit(ClientRequest { id: 0, wait_ms: 0, token: None, request }).await
+        self.submit(request.into()).await
     }
 
     /// [`send`](Self::send) for Redis commands that need not wait for the client's limits. It moves the request less often.
     ///
     /// # Errors
     /// The request, which must then be passed to `send`.
-    #[doc(hidden)]
     pub fn try_send(&self, request: Request) -> Result<PendingResponse, Box<Request>> {
-        let Request::Commands(mut commands) = request else { return Err(Box::new(request)) };
-        commands.sync_invocations();
+        let Request::Redis(commands) = request else { return Err(Box::new(request)) };
         let permit = admissible_bytes(&commands).and_then(|bytes| self.client.try_reserve(bytes));
         let (Some(permit), Ok(slot)) = (permit, self.requests.try_reserve()) else {
-            return Err(Box::new(Request::Commands(commands)));
+            return Err(Box::new(Request::Redis(commands)));
         };
-        commands.allow_large(true);
         let (caller, response) = oneshot::channel();
-        slot.send((edge::incoming_commands(commands, Some(permit)), caller));
+        slot.send((Received::new(commands.into(), Some(permit)), caller));
         Ok(PendingResponse(response))
     }
 
@@ -149,25 +128,10 @@ impl LocalConnection {
         self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), request }).await
     }
 
-    /// Like [`send_after`](Self::send_after), for any request. It waits for the response.
-    ///
-    /// # Errors
-    /// As for [`call`](Self::call).
-    #[doc(hidden)]
-    pub async fn call_v3_after(&self, request: RequestV3, token: Bytes, wait: Duration) -> Result<ResponseV3, Refusal> {
-        let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        let frame = ClientRequest { id: 0, wait_ms, token: Some(token), request }.encode_v3();
-        let (caller, response) = oneshot::channel();
-        // If the node has stopped, the dropped sender reports that.
-        let _ = self.requests.send((self.admit(&frame).await, caller)).await;
-        response.await.unwrap_or(Err(Refusal::Stopping))
-    }
-
     /// Runs a Redis read of a few records on the calling thread, with the same authorization as any request. It does not
     /// wait for unanswered requests of this connection. Returns `None` if the request must be [sent](Self::send).
     pub fn try_read(&self, request: &mut Request) -> Option<Result<Response, Refusal>> {
-        let Request::Commands(commands) = request else { return None };
-        commands.sync_invocations();
+        let Request::Redis(commands) = request else { return None };
         commands.allow_large(true);
         let class = RequestClass::of_commands(commands);
         let is_read = class.execution == Execution::Published;
@@ -184,19 +148,15 @@ impl LocalConnection {
     ///
     /// # Errors
     /// As for [`call`](Self::call).
-    #[doc(hidden)]
     pub async fn stale_lifetime(&self, keyspace: String, key: Bytes) -> Result<Response, Refusal> {
-        let request = Request::Lifetime { keyspace, key };
+        let read = Read::Lifetime { keyspace, key };
         let (service, permissions) = self.direct()?;
         let permissions = permissions.lock().current().clone();
-        let request::Request::Read(read) = service.authorized(&permissions, request)? else {
-            unreachable!("the request for a lifetime is a read")
-        };
-        let reply = match service.reads.read(read)? {
-            Step::Done(reply) => reply,
-            Step::Range(read) => service.reads.clone().read_range(read, permissions).await?,
-        };
-        Ok(edge::response(reply).into_frozen())
+        service.authorize_direct(&permissions, &read.clone().into())?;
+        match service.reads.read(read)? {
+            Step::Done(response) => Ok(response),
+            Step::Range(read) => service.reads.clone().read_range(read, permissions).await,
+        }
     }
 
     /// Puts a blocking Redis command in the queues of its keys. Its attempts are requests, which are authorized as usual.
@@ -208,7 +168,6 @@ impl LocalConnection {
     }
 
     /// Raises the alarm for a Redis request that a gateway has rejected for its size.
-    #[doc(hidden)]
     pub fn report_large_request(&self, database: DatabaseId, key: &[u8], reason: &str) {
         if let Ok((service, _)) = self.direct() {
             service.report_rejection(RedisLimit::Request.alarm(database, key, reason));
@@ -226,24 +185,19 @@ impl LocalConnection {
         }
     }
 
-    async fn submit(&self, mut request: ClientRequest) -> PendingResponse {
-        if let Request::Commands(commands) = &mut request.request {
-            commands.sync_invocations();
-        }
-        let received = match request.request {
+    async fn submit(&self, request: ClientRequest) -> PendingResponse {
+        let received = match &request.request {
             // Within these bounds members can decode all commands, so they need not be encoded.
-            Request::Commands(commands) if let (None, Some(bytes)) = (&request.token, admissible_bytes(&commands)) => {
-                edge::incoming_commands(commands, self.client.reserve(bytes).await)
+            Request::Redis(commands) if let (None, Some(bytes)) = (&request.token, admissible_bytes(commands)) => {
+                let permit = self.client.reserve(bytes).await;
+                Received::new(request, permit)
             }
-            // The frozen encoding omits one of its options.
-            Request::NextIds(_) => self.admit(&request.map(RequestV3::Frozen).encode_v3()).await,
             _ => self.admit(&request.encode()).await,
         };
         self.enqueue(received).await
     }
 
-    async fn enqueue(&self, mut received: Received) -> PendingResponse {
-        received.allow_large();
+    async fn enqueue(&self, received: Received) -> PendingResponse {
         let (caller, response) = oneshot::channel();
         // If the node has stopped, the dropped sender reports that.
         let _ = self.requests.send((received, caller)).await;
@@ -258,9 +212,9 @@ impl LocalConnection {
             return Received::Rejected(0, Refusal::WriteTooLong { len, max });
         }
         let permit = self.client.reserve(frame.len()).await;
-        match ClientRequest::decode_v3(frame) {
-            Ok(request) => edge::incoming(request, permit),
-            Err(error) => Received::Rejected(0, Refusal::Malformed(error.to_string())),
+        match ClientRequest::decode(frame) {
+            Ok(request) => Received::new(request, permit),
+            Err(error) => Received::Rejected(0, error.into()),
         }
     }
 }
@@ -268,19 +222,15 @@ impl LocalConnection {
 impl EmbeddedConnection for LocalConnection {
     #[expect(clippy::async_yields_async, reason = "the next request is queued before this response arrives")]
     fn send_frame<'a>(&'a self, frame: &'a [u8]) -> BoxFuture<'a, EmbeddedResponse> {
-        async move { self.enqueue(self.admit(frame).await).await.v3().boxed() }.boxed()
+        async move { self.enqueue(self.admit(frame).await).await.boxed() }.boxed()
     }
 }
 
 /// The encoded size of commands, if their number and that size are within the limits.
 fn admissible_bytes(commands: &Commands) -> Option<usize> {
-    let (count_max, bytes_max) = match commands.typed() {
-        Some(_) => (wire::CHANGES_MAX, wire::WRITE_SET_BYTES_MAX),
-        None => (COMMANDS_MAX, LARGE_REQUEST_BYTES_MAX),
-    };
     let invocations = commands.invocations();
     let bytes = work_on(size_of_val(invocations), || commands.encoded_bytes());
-    (invocations.len() <= count_max && bytes <= bytes_max).then_some(bytes)
+    (invocations.len() <= COMMANDS_MAX && bytes <= LARGE_REQUEST_BYTES_MAX).then_some(bytes)
 }
 
 impl fmt::Debug for LocalConnection {
@@ -289,25 +239,12 @@ impl fmt::Debug for LocalConnection {
     }
 }
 
-impl PendingResponse {
-    /// Waits for the response in the form in which documents have their open conflicts. See
-    /// [`ResponseV3::into_record`] and [`ResponseV3::into_page`].
-    ///
-    /// # Errors
-    /// As for [`LocalConnection::call`].
-    pub async fn v3(self) -> Result<ResponseV3, Refusal> {
-        self.0.await.unwrap_or(Err(Refusal::Stopping))
-    }
-}
-
 impl Future for PendingResponse {
     type Output = Result<Response, Refusal>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // A pipeline answers each request that it has started, so one that was dropped had no effect.
-        Pin::new(&mut self.0)
-            .poll(context)
-            .map(|result| result.unwrap_or(Err(Refusal::Stopping)).map(ResponseV3::into_frozen))
+        Pin::new(&mut self.0).poll(context).map(|result| result.unwrap_or(Err(Refusal::Stopping)))
     }
 }
 
@@ -343,7 +280,7 @@ impl Transport for Channel {
         Ok(self.requests.try_recv().ok().map(|request| self.accept(request)))
     }
 
-    fn queue(&mut self, response: Outgoing) {
+    fn queue(&mut self, response: ClientResponse) {
         if let Some(caller) = self.callers.pop_front() {
             // The caller may have dropped its future.
             let _ = caller.send(response.result);

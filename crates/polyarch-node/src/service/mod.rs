@@ -1,14 +1,12 @@
 //! Client requests: reads from the published state, writes through the driver.
 //!
-//! All requests pass through a [`pipeline`], whether they come over [`quic`] or from this process ([`local`]). Both
-//! convert them at the [`edge`].
+//! All requests pass through a [`pipeline`], whether they come over [`quic`] or from this process ([`local`]).
 //!
 //! The service hands each request to the part that runs it. Most parts are in folders of lower layers, and none of those
 //! receives the service.
 
 mod authorization;
 pub(crate) mod connector;
-mod edge;
 pub(crate) mod first_voters;
 pub(crate) mod load;
 pub(crate) mod local;
@@ -18,6 +16,7 @@ pub(crate) mod principal;
 mod quic;
 pub(crate) mod read_barrier;
 pub(crate) mod redis;
+mod relay;
 mod repetition;
 pub(crate) mod scope;
 pub(crate) mod sites;

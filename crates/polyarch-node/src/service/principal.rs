@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use polyarch_protocol::users::Role;
+use polyarch_model::api::users::Role;
 use polyarch_transport::PlacementName;
 
 use super::Service;
@@ -65,7 +65,6 @@ impl Principal {
     }
 
     /// The time until the client's JWT expires, which is zero afterwards. `None` for any other credential.
-    #[doc(hidden)]
     pub fn expires_in(&self) -> Option<Duration> {
         self.bearer.as_ref().map(|bearer| Duration::from_millis(bearer.expires_ms.saturating_sub(now().wall_ms)))
     }
@@ -84,13 +83,11 @@ impl Principal {
     }
 
     /// The same object for all connections of the login.
-    #[doc(hidden)]
     pub fn usage(&self) -> &LoginUsage {
         &self.client.usage
     }
 
     /// Counts a request that has exceeded a share, and raises the alarm.
-    #[doc(hidden)]
     pub fn report_rejection(&self, share: &'static str) {
         if let Some(alarm) = self.client.note_rejection(share)
             && let Some(service) = self.scope.service.upgrade()

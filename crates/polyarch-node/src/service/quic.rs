@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::client::{ClientRequest, Refusal};
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{IncrementFetch, SnapshotRequest, UNDO_READ_HEADER, UndoFilter};
+use polyarch_model::api::{ClientRequest, ClientResponse, WireLayout};
+use polyarch_model::limits::wire;
+use polyarch_model::replication::increment::{IncrementFetch, UNDO_READ_HEADER};
+use polyarch_model::replication::snapshot::SnapshotRequest;
+use polyarch_model::replication::undo_filter::UndoFilter;
 use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, StreamError};
 use tracing::warn;
 
 use super::Service;
-use super::edge::{self, Outgoing};
 use super::pipeline::{End, Pipeline, Received, Transport};
 use super::principal::Principal;
 use crate::access::admission::{Client, RequestPermit};
@@ -68,7 +69,10 @@ impl Service {
                 self.back_up(&client, &frame, writer).await;
                 Ok(())
             }
-            first => Pipeline::new(self, client, QuicStream { first, requests, writer }).run().await,
+            first => {
+                let layout = WireLayout::of_protocol(writer.connection().version());
+                Pipeline::new(self, client, QuicStream { first, requests, writer, layout }).run().await
+            }
         }
     }
 
@@ -129,11 +133,12 @@ struct QuicStream {
     first: Option<(Bytes, RequestPermit)>,
     requests: RequestReader,
     writer: FrameWriter,
+    layout: WireLayout,
 }
 
 impl Transport for QuicStream {
     async fn next(&mut self) -> Result<Option<Received>, String> {
-        self.requests.next().await?.map(decode).transpose()
+        self.requests.next().await?.map(|frame| decode(frame, self.layout)).transpose()
     }
 
     fn try_next(&mut self) -> Result<Option<Received>, String> {
@@ -141,11 +146,11 @@ impl Transport for QuicStream {
             None => self.requests.try_next().map_err(|error| error.to_string())?,
             first => first,
         };
-        frame.map(decode).transpose()
+        frame.map(|frame| decode(frame, self.layout)).transpose()
     }
 
-    fn queue(&mut self, response: Outgoing) {
-        self.writer.queue(&response.encode_v3());
+    fn queue(&mut self, response: ClientResponse) {
+        self.writer.queue(&response.encode_as(self.layout));
     }
 
     fn is_full(&self) -> bool {
@@ -174,16 +179,15 @@ impl Transport for QuicStream {
 }
 
 /// Decodes a request. A malformed one gets an error response if its id is readable, and otherwise ends the connection.
-fn decode((frame, permit): (Bytes, RequestPermit)) -> Result<Received, String> {
-    match ClientRequest::decode_v3(&frame) {
-        Ok(request) => {
-            let mut received = edge::incoming(request, permit);
-            received.allow_large();
-            Ok(received)
+fn decode((frame, permit): (Bytes, RequestPermit), layout: WireLayout) -> Result<Received, String> {
+    match ClientRequest::decode(&frame) {
+        Ok(mut sent) => {
+            layout.interpret(&mut sent.request);
+            Ok(Received::new(sent, permit))
         }
         Err(error) => {
             let id = ClientRequest::peek_id(&frame).ok_or_else(|| error.to_string())?;
-            Ok(Received::Rejected(id, Refusal::Malformed(error.to_string())))
+            Ok(Received::Rejected(id, error.into()))
         }
     }
 }

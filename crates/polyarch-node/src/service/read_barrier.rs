@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_model::api::{Read, Refusal, Response};
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use super::pipeline::missing;
 use super::streams::Streams;
 use crate::channels::{ToDriver, ToDriverSender};
-use crate::request::Read;
 use crate::telemetry::stalls::Deadline;
 use crate::view::View;
 
@@ -51,7 +50,7 @@ impl ReadBarrier {
         let name = match read {
             _ if !self.view.routes_writes() => return false,
             Read::Get { keyspace, .. } | Read::Lifetime { keyspace, .. } => keyspace,
-            Read::Scan(scan) | Read::ReverseScan(scan) => &scan.keyspace,
+            Read::Scan(scan) => &scan.keyspace,
             Read::Query(query) => &query.keyspace,
             Read::Explain { .. }
             | Read::Buckets(_)

@@ -2,13 +2,13 @@
 
 use polyarch_crdt::document::{self, Basis, Draft, Operation, WritingNode, sums};
 use polyarch_crdt::{Dot, Origin, Record};
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::{RecordKey, context_scope};
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Supersede, Write};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_protocol::context_scope;
 
 use crate::reads::Reads;
-use crate::request::Write;
 
 /// Selects the member that decides the save of a read.
 pub(super) fn select_deciding_member(reads: &Reads, write: &mut Write) {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use polyarch_protocol::catalog::Catalog;
+use polyarch_model::cluster::catalog::Catalog;
 use polyarch_transport::{Connection, PlacementName};
 use tokio::sync::{mpsc, watch};
 

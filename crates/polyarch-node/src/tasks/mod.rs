@@ -3,7 +3,7 @@
 pub(crate) mod boxed;
 pub(crate) mod long_work;
 
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
 use tokio::task::spawn_blocking;
 
 /// Runs work on a blocking thread.

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use polyarch_protocol::Event;
-use polyarch_protocol::client::{AlarmView, EventView};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{AlarmView, EventView};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::cluster::catalog::MemberStatus;
 
 /// The requests that a node serves at one moment. From [`Connector::availability`](crate::Connector::availability).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use polyarch_protocol::client::{BucketPage, BucketScan, RecordOutline, Refusal};
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{BucketKeys, BucketReader, BucketsWanted, DIGEST_BUCKETS, Digest, RecordKey};
+use polyarch_model::api::{BucketPage, BucketScan, RecordOutline, Refusal};
+use polyarch_model::limits::wire::{self, DIGEST_BUCKETS};
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::replication::digest_diff::{BucketKeys, BucketReader, BucketsWanted};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError};
 use tracing::warn;
 
@@ -87,7 +89,7 @@ fn range_of(scan: &BucketScan) -> Result<ScanRange, Refusal> {
         true => Ok(ScanRange::everything()),
         false => RecordKey::from_bytes(scan.from.clone())
             .map(|from| ScanRange::everything().from(from))
-            .ok_or_else(|| Refusal::Malformed("a bucket scan must start at a complete record key".to_owned())),
+            .ok_or_else(|| Refusal::Malformed("a bucket scan must start at a complete record key".into())),
     }
 }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use polyarch_crdt::document::Declarations;
-use polyarch_protocol::KeyspaceId;
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::model::keyspace::KeyspaceId;
 
 use super::View;
 

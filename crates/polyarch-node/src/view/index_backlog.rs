@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use tokio::sync::Notify;
 
 /// The memory of a keyspace's backlog. Beyond it, the keyspace's indexes are built again.

@@ -15,9 +15,10 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use polyarch_crdt::{AppliedSet, Dot, Record, SessionToken, expiry};
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::disk::ShortHistory;
-use polyarch_protocol::{CorrectedTime, LogPosition};
+use polyarch_model::api::disk::ShortHistory;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::storage::LogPosition;
+use polyarch_protocol::CorrectedTime;
 use tokio::sync::{Semaphore, watch};
 
 use crate::redis::blocking::Waiters;

@@ -4,7 +4,8 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use polyarch_protocol::{Durability, Replica, Storage};
+use polyarch_model::storage::Storage;
+use polyarch_protocol::{Durability, Replica};
 use polyarch_store::DiskStore;
 
 use super::index_backlog::IndexBacklog;

@@ -15,10 +15,9 @@
 //! the clock lasts until the clock has passed it. (Rejected: registering each process through Raft, which needs a
 //! second mechanism for the same purpose.)
 
+use polyarch_model::api::redis::Commands;
+use polyarch_model::codec;
 use serde::{Deserialize, Serialize};
-
-use crate::api::redis::Commands;
-use crate::codec;
 
 /// Identifies the keys that one connection watches. A later watch has a greater id, as far as clocks agree.
 pub(crate) type WatchId = u128;
@@ -31,7 +30,7 @@ pub struct Batch {
     /// Whether an earlier copy may have run, or may still run.
     pub(crate) is_repeat: bool,
     /// Each with the watch that it starts, extends or checks.
-    #[serde(deserialize_with = "crate::api::adapter::batched_commands")]
+    #[serde(deserialize_with = "polyarch_model::api::redis::forms::batched_commands")]
     pub(crate) requests: Vec<(Commands, Option<WatchId>)>,
     /// Watches of any connection of the sender that the leader can discard.
     #[serde(deserialize_with = "codec::link_states")]

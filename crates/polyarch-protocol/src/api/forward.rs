@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::{Commit, WriteConcern};
+use polyarch_model::api::conflict::ReviewRequest;
+use polyarch_model::api::controls::Login;
+use polyarch_model::api::ranges::IdRequest;
+use polyarch_model::api::redis::Commands;
+use polyarch_model::api::{Refusal, WireLayout, Written};
+use polyarch_model::codec;
 use polyarch_redis::Reply;
 use serde::{Deserialize, Serialize};
 
-use crate::api::admin::Command;
 use crate::api::batch::Batch;
-use crate::api::commit::{Commit, WriteConcern};
-use crate::api::conflict::ReviewRequest;
-use crate::api::controls::Login;
-use crate::api::ranges::IdRequest;
-use crate::api::redis::Commands;
-use crate::api::{Refusal, Written};
-use crate::codec;
-pub(crate) use crate::codec::encode_unframed as encode;
-use crate::model::range::KeyRange;
+pub(crate) use polyarch_model::codec::encode_unframed as encode;
+use polyarch_model::model::range::KeyRange;
 
 /// A client's request, with what is needed to forward it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub enum Work {
         timeout_ms: u32,
     },
     /// Redis commands. Commands that use a watch are forwarded only in a batch.
-    Commands(#[serde(deserialize_with = "crate::api::adapter::forwarded_commands")] Commands),
+    Commands(#[serde(deserialize_with = "polyarch_model::api::redis::forms::forwarded_commands")] Commands),
     /// Redis commands for certified databases, which the client's node has sent to the leader. They are forwarded from
     /// level 4 on.
     ///
@@ -167,6 +167,14 @@ pub(crate) struct ForwardedReplies {
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Some(value),
+        _ => None,
+    }
+}
+
+/// Reads a value that [`WireLayout::encode`] wrote.
+pub(crate) fn decode_any_layout<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
+    match WireLayout::take_from_bytes(bytes) {
+        Some((value, [])) => Some(value),
         _ => None,
     }
 }

@@ -13,10 +13,10 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_model::cluster::topology::{self, Edge};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::flood::{self, Entry, FloodUpdate, Flooded};
-use crate::cluster::topology::{self, Edge};
 
 /// In [`LinkState::linked`], the mark of a server that does not relay.
 const NO_RELAY: u32 = 0;

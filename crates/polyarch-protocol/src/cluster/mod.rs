@@ -1,8 +1,6 @@
-//! The cluster records of [`polyarch_model`], and the flooded link state and progress of each member.
+//! The flooded link state and progress of each member.
 
 pub(crate) mod flood;
 pub(crate) mod link_state;
 pub(crate) mod packed_progress;
 pub(crate) mod progress;
-
-pub(crate) use polyarch_model::cluster::*;

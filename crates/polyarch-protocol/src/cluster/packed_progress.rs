@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_model::cluster::bases::BasedSet;
+use polyarch_model::codec;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::bases::BasedSet;
 use crate::cluster::progress::MemberProgress;
-use crate::codec;
 
 /// The entries of one of [`Progress::messages`](crate::Progress::messages).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

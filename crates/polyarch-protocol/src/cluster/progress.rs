@@ -13,11 +13,11 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::cluster::bases::{BasedSet, Bases};
+use polyarch_model::limits::wire;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::bases::{BasedSet, Bases};
 use crate::cluster::flood::{self, Entry, FloodUpdate, Flooded};
-use crate::limits::wire;
 
 /// What one server reports that it has durably applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,11 +4,12 @@
 //! are therefore derived from the current state on request. (Rejected: a list of logged alarms from which other events
 //! remove entries. Not every cause ends with an event, and after a restart the list and the state can disagree.)
 
+use polyarch_model::api::event::{Event, LostEpoch};
+use polyarch_model::api::health::RegainedView;
+use polyarch_model::cluster::catalog::MemberStatus;
+use polyarch_model::storage::Storage;
+
 use super::{Now, Replica};
-use crate::api::event::{Event, LostEpoch};
-use crate::api::health::RegainedView;
-use crate::cluster::catalog::MemberStatus;
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// The alarms whose cause is present. One-time alarms, such as that for one absurd timestamp, leave no state and

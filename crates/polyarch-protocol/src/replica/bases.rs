@@ -25,15 +25,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
+use polyarch_model::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
+use polyarch_model::limits::wire;
+use polyarch_model::model::chain::ChainHead;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::Storage;
 
 use super::write::catalog::system_change;
 use super::{Now, Replica};
-use crate::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
-use crate::limits::wire;
-use crate::model::chain::ChainHead;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::WriteSet;
-use crate::storage::Storage;
 
 /// The maximum size of an epoch in the record of a base.
 const CLOSED_EPOCH_BYTES: usize = 5 + 5 + 10 + 32;

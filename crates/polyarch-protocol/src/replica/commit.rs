@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::frontier::ApplySummary;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::{LogPosition, Storage, StorageError};
 
 use super::{Now, Replica};
-use crate::api::event::Event;
-use crate::cluster::certification::CERTIFIED_SERVER_ID;
-use crate::frontier::ApplySummary;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::WriteSet;
-use crate::storage::{LogPosition, Storage, StorageError};
 
 /// The state that survives a power cut.
 #[derive(Debug, Default)]

@@ -1,6 +1,7 @@
 //! The configuration of a replica.
 
-use crate::limits::Limits;
+use polyarch_model::limits::Limits;
+
 use crate::replication::peer::ClusterId;
 use crate::replication::plan::{FeedTimings, LinkTimings};
 

@@ -4,15 +4,15 @@
 //! so do the feeds and the voter, which deliver the deletes of other members.
 
 use polyarch_crdt::document::sums;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, WriteSet};
+use polyarch_model::storage::{ReserveUse, Storage, StorageError};
 
 use super::{Now, Output, Replica};
-use crate::api::Refusal;
-use crate::api::event::Event;
-use crate::cluster::catalog::Catalog;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::{Change, WriteSet};
 use crate::replication::LinkId;
-use crate::storage::{ReserveUse, Storage, StorageError};
 
 /// Whether a write set has only deletes, their receipts, and changes of the catalog such as a truncation.
 pub(super) fn adds_no_data(write_set: &WriteSet, catalog: &Catalog) -> bool {

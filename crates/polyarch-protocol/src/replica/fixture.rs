@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, Record, Sibling};
+use polyarch_model::api::admin::CoordinationCounters;
+use polyarch_model::cluster::catalog::{
+    self, Catalog, KeyspaceDefinition, KeyspaceKind, Member, MemberStatus, SystemRecord,
+};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 use super::peers::Peers;
 use super::{Now, ReplicaConfig};
-use crate::api::admin::CoordinationCounters;
-use crate::cluster::catalog::{self, Catalog, KeyspaceDefinition, KeyspaceKind, Member, MemberStatus, SystemRecord};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replication::peer::ClusterId;
 
 /// Member 1 of three active members, without links.

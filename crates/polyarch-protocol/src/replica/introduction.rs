@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::cluster::catalog::{MemberStatus, member_key};
+use polyarch_model::storage::Storage;
 
 use super::Replica;
-use crate::cluster::catalog::{MemberStatus, member_key};
-use crate::storage::Storage;
 
 /// The witnesses of a joining member, each with what it had applied when it first reported the member's record.
 #[derive(Debug, Default)]

@@ -4,27 +4,27 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, Origin};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::conflict::ReviewRequest;
+use polyarch_model::api::controls::Login;
+use polyarch_model::api::edit::Edit;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::users::UserUpdate;
+use polyarch_model::api::voter::{FromVoter, ToVoter};
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::codec::CodecError;
+use polyarch_model::replication::digest_diff::{BucketKeys, BucketsWanted};
+use polyarch_model::storage::LogPosition;
 
-use crate::api::admin::Command;
-use crate::api::commit::Commit;
-use crate::api::conflict::ReviewRequest;
-use crate::api::controls::Login;
-use crate::api::edit::EditRequest;
-use crate::api::event::Event;
-use crate::api::forward::Submission;
-use crate::api::users::UserUpdate;
-use crate::api::voter::{FromVoter, ToVoter};
-use crate::api::{Refusal, Response, WriteRequest};
+use crate::api::forward::{Submission, Work};
 use crate::background_scan::{BackgroundScan, Scanned};
-use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
-use crate::cluster::level::Level;
-use crate::cluster::topology::Topology;
-use crate::codec::CodecError;
 use crate::replication::LinkId;
-use crate::replication::digest_diff::{BucketKeys, BucketsWanted};
 use crate::replication::feed::{Feed, FeedExtension};
 use crate::replication::peer::{PeerMessage, PeerVersion};
-use crate::storage::LogPosition;
 
 /// A member whose driver serves no input for this long is no longer used as a relay.
 pub const BLOCKED_MS: u64 = 8_000;
@@ -57,14 +57,9 @@ pub enum Input {
     RaiseLevel(Level),
     /// Writes the mark of a restore. A node that cannot write ignores it.
     MarkRestore,
-    /// A client's write.
-    Write(RequestTag, WriteRequest),
-    /// A client's changes of any kind.
-    Edit(RequestTag, EditRequest),
-    /// The same from a login.
-    EditAs(RequestTag, EditRequest, Arc<Login>),
-    /// A client's write with conditions, expiry or a write concern.
-    Commit(RequestTag, Box<Commit>),
+    /// A client's plain edits. They are a [`Submit`](Self::Submit) without its allocation and its session. A login of `None`
+    /// stands for [`Login::NONE`].
+    Edit(RequestTag, Vec<Edit>, Option<Arc<Login>>),
     /// A client's request with its session, which may be forwarded to the owner of its keys.
     Submit(RequestTag, Box<Submission>),
     /// The waiting commands of this connection for certified databases are not sent again, and wait for no leader.
@@ -175,6 +170,11 @@ pub enum Input {
 }
 
 impl Input {
+    /// A commit without a session or a login.
+    pub fn commit(tag: RequestTag, commit: Commit) -> Self {
+        Self::Submit(tag, Box::new(Work::Commit(commit).into()))
+    }
+
     /// Whether the input may cause work that a tick must handle soon. Queries do not, and a heartbeat does only if it
     /// has changed.
     pub(super) fn is_activity(&self) -> bool {

@@ -8,19 +8,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, seeded_bug};
+use polyarch_model::api::causes::MemberObstacle;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::{self, Catalog, Member, MemberChange, MemberStatus, SystemRecord};
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::range::Owner;
+use polyarch_model::storage::{Storage, StorageError};
 
 use super::introduction::Witnesses;
 use super::write::catalog::change_events;
 use super::{Now, Replica};
-use crate::api::event::Event;
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::{self, Catalog, Member, MemberChange, MemberStatus, SystemRecord};
-use crate::cluster::topology::Topology;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::range::Owner;
 use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
-use crate::storage::{Storage, StorageError};
 
 /// Time between the dials of a removed node. It dials at all because it may have been readmitted.
 pub const REMOVED_DIAL_INTERVAL_MS: u64 = 60_000;
@@ -124,17 +125,17 @@ impl<S: Storage> Replica<S> {
         let is_last = change != MemberChange::Rejoin && !self.catalog.members().any(|other| takes_writes(&other));
         let needs_no_ranges = matches!(change, MemberChange::Drain | MemberChange::Remove { force: false });
         let changed = match member.status.changed(change) {
-            Ok(status) if is_last && status != member.status => Err("no other member would be left to accept writes"),
-            Ok(status) if status != member.status && needs_no_ranges && self.owns_ranges(server_id) => Err(
-                "it owns key ranges (`polyarch node list`); move them first with `polyarch ranges move` or `polyarch keyspace pin`",
-            ),
+            Ok(status) if is_last && status != member.status => Err(MemberObstacle::LastWriter),
+            Ok(status) if status != member.status && needs_no_ranges && self.owns_ranges(server_id) => {
+                Err(MemberObstacle::OwnsRanges)
+            }
             changed if changed != Ok(member.status) && needs_no_ranges && self.is_voter(server_id) => {
-                Err(MemberChange::VOTER_REMEDY)
+                Err(MemberObstacle::Voter)
             }
             Ok(status) if status != member.status && needs_no_ranges && self.catalog.directory().needs(server_id) => {
-                Err(MemberChange::HOLDER_REMEDY)
+                Err(MemberObstacle::HoldsPlacements)
             }
-            changed => changed,
+            changed => changed.map_err(MemberObstacle::from),
         };
         // A restricted site has nothing to hand over, and nobody to catch up with.
         let changed = changed.map(|status| match status {
@@ -145,9 +146,7 @@ impl<S: Storage> Replica<S> {
         match changed {
             Ok(status) if status == member.status && status != MemberStatus::Removed => Ok(self.nothing_written()),
             Ok(status) => self.write_system(&SystemRecord::Member(Member { status, ..member.clone() }), now),
-            Err(instead) => {
-                Err(Refusal::MemberChange { server_id, status: member.status, instead: instead.to_owned() })
-            }
+            Err(instead) => Err(Refusal::MemberChange { server_id, status: member.status, instead }),
         }
     }
 

@@ -44,17 +44,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
+use polyarch_model::api::controls::Login;
+use polyarch_model::api::edit::Edit;
+use polyarch_model::api::{CountersView, Response};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::sequence::Sequence;
+use polyarch_model::replication::digest_diff::PeerDigest;
+use polyarch_model::storage::{Storage, StorageError};
 
-use crate::api::controls::Login;
-use crate::api::edit::EditRequest;
 use crate::api::forward::{Submission, Work};
-use crate::api::{CountersView, Response};
-use crate::cluster::catalog::Catalog;
-use crate::frontier::Frontier;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::sequence::Sequence;
-use crate::replication::digest_diff::PeerDigest;
-use crate::storage::{Storage, StorageError};
 use commit::Durable;
 pub use config::{CoordinationConfig, Durability, ReplicaConfig, Timings};
 use conflicts::Conflicts;
@@ -186,10 +186,7 @@ impl<S: Storage> Replica<S> {
             Input::Found(key, level) => self.found(key, level, now),
             Input::MarkRestore => self.mark_restore(now),
             Input::RaiseLevel(level) => _ = self.raise_level(level, now),
-            Input::Write(tag, request) => self.answer_edit(tag, request.into(), None, now),
-            Input::Edit(tag, request) => self.answer_edit(tag, request, None, now),
-            Input::EditAs(tag, request, login) => self.answer_edit(tag, request, Some(login), now),
-            Input::Commit(tag, commit) => self.submit(tag, Work::Commit(*commit).into(), now),
+            Input::Edit(tag, edits, login) => self.answer_edit(tag, edits, login, now),
             Input::Submit(tag, submission) => self.submit(tag, *submission, now),
             Input::StopRetries(connection) => self.stop_retries(connection, now),
             Input::Ranges(tag, keyspace) => {
@@ -302,11 +299,11 @@ impl<S: Storage> Replica<S> {
         debug_assert_eq!(self.validate(), Ok(()));
     }
 
-    fn answer_edit(&mut self, tag: RequestTag, request: EditRequest, login: Option<Arc<Login>>, now: Now) {
+    fn answer_edit(&mut self, tag: RequestTag, edits: Vec<Edit>, login: Option<Arc<Login>>, now: Now) {
         if self.routes_writes() {
-            return self.submit(tag, Submission { login, ..Work::Commit(request.edits.into()).into() }, now);
+            return self.submit(tag, Submission { login, ..Work::Commit(edits.into()).into() }, now);
         }
-        let result = self.edit(request, login.as_deref().unwrap_or(Login::NONE), now);
+        let result = self.edit(edits, login.as_deref().unwrap_or(Login::NONE), now);
         if !seeded_bug("write-waits-for-a-peer") || self.peers.established().next().is_some() {
             self.answer(tag, result.map(Response::Written));
         }

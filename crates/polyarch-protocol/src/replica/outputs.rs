@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use polyarch_crdt::seeded_bug;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::storage::{LogPosition, Storage};
 
 use super::{Durability, Output, Replica, Requester};
-use crate::api::event::Event;
-use crate::api::{Refusal, Response};
 use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
-use crate::storage::{LogPosition, Storage};
 
 /// The outputs that the driver has not polled yet.
 #[derive(Debug, Default)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Origin;
+use polyarch_model::api::health::ConditionView;
+use polyarch_model::api::{FeedView, PeerView, StatusView};
+use polyarch_model::cluster::catalog::Member;
+use polyarch_model::storage::Storage;
 
 use super::peers::progress::missing;
 use super::{Now, Replica};
-use crate::api::health::ConditionView;
-use crate::api::{FeedView, PeerView, StatusView};
-use crate::cluster::catalog::Member;
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// The number of this node's write sets that another member has reported. It serves only for [`PeerView::ahead`].
@@ -129,11 +129,12 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn status(&self, now: Now) -> StatusView {
-        StatusView {
+        let mut view = StatusView {
             cluster_id: self.config.cluster_id.to_string(),
             server_id: self.config.server_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            writes_refused: self.writes_refused().map(|refusal| refusal.to_string()),
+            writes_refused: None,
+            write_stop: None,
             name: self.config.name.clone(),
             status: self.own_status(),
             topology: self.catalog.topology().clone(),
@@ -142,7 +143,11 @@ impl<S: Storage> Replica<S> {
             peers: self.peer_views(),
             feeds: self.feed_views(now),
             counters: self.counters.clone(),
+        };
+        if let Some(refusal) = self.writes_refused() {
+            view.set_refusal(&refusal);
         }
+        view
     }
 
     pub(super) fn condition(&self) -> ConditionView {

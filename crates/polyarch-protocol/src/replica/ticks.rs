@@ -3,8 +3,9 @@
 //! Wakeups are most of an idle node's CPU time, so the replica schedules its own ticks (`tick_due_ms`). It ticks every
 //! 100 ms during activity and for 2 s afterwards, and then at least every 400 ms.
 
+use polyarch_model::storage::Storage;
+
 use super::{Now, Replica};
-use crate::storage::Storage;
 
 /// The time between ticks during activity, and for [`IDLE_AFTER_MS`] after it.
 const TICK_MS: u64 = 100;

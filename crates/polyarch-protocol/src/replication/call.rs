@@ -6,9 +6,10 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
-pub use crate::api::admin::MemberReport;
-use crate::codec::Kind;
-use crate::model::keyspace::KeyspaceId;
+pub use polyarch_model::api::admin::MemberReport;
+use polyarch_model::codec::Kind;
+use polyarch_model::model::keyspace::KeyspaceId;
+
 use crate::replication::LinkId;
 
 /// The first frame of the stream that carries a link's calls in one direction. Each further frame is a

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-
-use crate::model::write_set::{Change, WriteSet};
+use polyarch_model::model::write_set::{Change, WriteSet};
 
 /// The write sets of one link that arrived before one of their dependencies.
 ///
@@ -117,10 +116,10 @@ pub(crate) fn is_due(write_set: &WriteSet, applied: &AppliedSet) -> bool {
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{FieldPath, Hlc};
+    use polyarch_model::model::keyspace::KeyspaceId;
+    use polyarch_model::model::write_set::{Dependencies, Effect};
 
     use super::*;
-    use crate::model::keyspace::KeyspaceId;
-    use crate::model::write_set::{Dependencies, Effect};
 
     const A: Origin = Origin::new(1, 1);
     const B: Origin = Origin::new(2, 1);

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin, seeded_bug};
+use polyarch_model::limits::wire;
+use polyarch_model::model::chain::{ChainHead, ChainHeads};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::{LogPosition, LogReadError, LogSource};
 
-use crate::limits::wire;
-use crate::model::chain::{ChainHead, ChainHeads};
-use crate::model::write_set::WriteSet;
 use crate::replication::peer::{FeedGroup, Refuse, RefuseReason, Subscribe};
-use crate::storage::{LogPosition, LogReadError, LogSource};
 
 /// Serves one subscription from a log.
 #[derive(Debug)]

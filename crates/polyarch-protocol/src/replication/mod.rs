@@ -8,8 +8,6 @@ pub mod peer;
 pub(crate) mod plan;
 pub mod pubsub;
 
-pub(crate) use polyarch_model::replication::digest_diff;
-
 /// The driver's number for a link. A process never reuses a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);

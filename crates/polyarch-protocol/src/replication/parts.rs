@@ -1,6 +1,6 @@
 //! The transfer of a feed group or a call in several frames, on links of peer protocol 5.
 //!
-//! Frame of a part: kind (1), version (1), whether it is [compressed](crate::compression) (1), the bytes that remain of the
+//! Frame of a part: kind (1), version (1), whether it is [compressed](polyarch_model::compression) (1), the bytes that remain of the
 //! message including this part (4, little endian), then the next bytes of the message.
 //!
 //! The receiver reserves address space for the message at its first part. Whole calls can come between the parts. A
@@ -9,10 +9,9 @@
 use std::borrow::Cow;
 
 use bytes::{Buf, Bytes};
-
-use crate::codec::{self, CodecError, Kind};
-use crate::compression::{compress, decompress};
-use crate::limits::wire;
+use polyarch_model::codec::{self, CodecError, Kind};
+use polyarch_model::compression::{compress, decompress};
+use polyarch_model::limits::wire;
 
 /// The most bytes of the message in one part.
 const PART_BYTES: usize = 256 << 10;

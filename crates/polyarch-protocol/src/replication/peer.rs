@@ -7,19 +7,20 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin};
+use polyarch_model::cluster::bases::{BasedSet, Bases};
+use polyarch_model::codec::{self, CodecError, Kind};
+use polyarch_model::compression::{compress, decompress};
+use polyarch_model::limits::wire;
+use polyarch_model::model::chain::ChainHead;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::bases::{BasedSet, Bases};
 use crate::cluster::link_state::LinkState;
 use crate::cluster::packed_progress::PackedProgress;
 use crate::cluster::progress::MemberProgress;
-use crate::codec::{self, CodecError, Kind};
-use crate::compression::{compress, decompress};
-use crate::limits::wire;
-use crate::model::chain::ChainHead;
-pub use crate::model::cluster_id::ClusterId;
+pub use polyarch_model::model::cluster_id::ClusterId;
+use polyarch_model::replication::digest_diff::{BucketKeys, PeerDigest};
+
 use crate::replication::call::Call;
-use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
 /// Why a link with [`PeerVersion::Outdated`] is closed.
 pub const OUTDATED_PEER: &str =
@@ -135,7 +136,7 @@ pub struct Hello {
 pub struct Heartbeat {
     /// What it has durably applied.
     pub applied: AppliedSet,
-    /// The [`crate::Digest::total`] at exactly that applied-set, if it was known.
+    /// The [`polyarch_model::model::digest::Digest::total`] at exactly that applied-set, if it was known.
     pub digest: Option<u128>,
     /// Its wall clock, Unix milliseconds.
     pub clock_ms: u64,

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-pub use polyarch_model::pubsub::*;
-
 use crate::replication::LinkId;
 
 /// The links on which packets leave a node, from [`Replica::packet_routes`](crate::Replica::packet_routes).

@@ -1,7 +1,7 @@
 //! A server that lost its own write sets logs the loss, and later the recovery.
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::{Event, LostEpoch};
+use polyarch_model::api::event::{Event, LostEpoch};
 
 use crate::support::{Cluster, Node, foreign};
 

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use polyarch_crdt::{AppliedSet, Base, ClosedEpoch, Dot, FieldPath, Origin, SessionToken};
-use polyarch_protocol::catalog::{BaseDefinition, SystemRecord, base_key};
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::condition::{PauseCause, PausedView};
+use polyarch_model::api::Supersede;
+use polyarch_model::api::health::{PauseCause, PausedView};
+use polyarch_model::cluster::bases::BasedSet;
+use polyarch_model::cluster::catalog::{BaseDefinition, SystemRecord, base_key};
+use polyarch_model::model::chain::{ChainHash, ChainHead, ChainHeads};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
 use polyarch_protocol::peer::{BasedHeartbeat, PeerMessage};
-use polyarch_protocol::{
-    BasedSet, ChainHash, ChainHead, ChainHeads, Change, Dependencies, Effect, Input, KeyspaceId, LinkId,
-    MemberProgress, WriteSet,
-};
+use polyarch_protocol::{Input, LinkId, MemberProgress};
 use proptest::prelude::*;
 
 use crate::support::{Cluster, Node, change, foreign, heartbeat};

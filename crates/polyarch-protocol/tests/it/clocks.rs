@@ -1,8 +1,9 @@
 //! Wrong wall clocks: which nodes raise alarms, and that no HLC timestamp is issued twice.
 
 use polyarch_crdt::{Dot, Hlc, Origin};
+use polyarch_model::api::event::Event;
 use polyarch_protocol::peer::{ClockReply, PeerMessage};
-use polyarch_protocol::{Event, Input, LinkId};
+use polyarch_protocol::{Input, LinkId};
 use proptest::prelude::*;
 
 use crate::support::{Cluster, Node, foreign, heartbeat};

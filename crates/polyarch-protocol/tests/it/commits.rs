@@ -1,10 +1,10 @@
 //! Conditions and expiry in the write path, and the sweep of expired values.
 
 use polyarch_crdt::{CausalContext, expiry};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::{Check, Commit, Condition};
-use polyarch_protocol::edit::Action;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::{Check, Commit, Condition};
+use polyarch_model::api::edit::Action;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 
 use crate::support::{Cluster, Node, commit_of, put_of, split, with_ttl};
 
@@ -73,7 +73,7 @@ fn values_are_compared_as_their_kind_reads_them() {
         assert!(holds(&mut node, key, Check::Value(equal.into())), "{key}");
         assert!(!holds(&mut node, key, Check::Value("2".into())), "{key}");
     }
-    node.put_over("m/k", "2", polyarch_protocol::client::Supersede::Nothing).expect("it is writable");
+    node.put_over("m/k", "2", polyarch_model::api::Supersede::Nothing).expect("it is writable");
     assert!(!holds(&mut node, "m/k", Check::Value("1".into())), "it has a conflicting value");
 }
 

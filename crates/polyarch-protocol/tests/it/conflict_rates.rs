@@ -1,12 +1,13 @@
 //! Conflict rates: when they raise an alarm, and the reported cause.
 
 use polyarch_crdt::{Dot, Hlc, Origin};
-use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
+use polyarch_model::api::Supersede;
+use polyarch_model::api::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{FieldRule, FieldRules, KeyspaceKind};
+use polyarch_protocol::Input;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{Event, Input};
 
 use crate::support::{Cluster, Node, change, foreign, heartbeat};
 
@@ -197,7 +198,7 @@ fn both_write_stock(node: &mut Node, seq: u64) {
     let (key, action) = (format!("k{seq}"), Action::Put(format!("{{\"stock\": {seq}}}").into()));
     let place = node.place(&format!("d/{key}")).expect("the keyspace is known here");
     let edit = Edit { keyspace: "d".to_owned(), key: key.into(), action, supersede: Supersede::Held };
-    let request = node.ask(|tag| Input::Edit(tag, EditRequest { edits: vec![edit] }));
+    let request = node.ask(|tag| Input::Edit(tag, vec![edit], None));
     node.written(request).expect("it is writable");
     let mut write_set = foreign(Dot::new(THEIRS, seq), &[], "0");
     let theirs = &mut write_set.changes[0];

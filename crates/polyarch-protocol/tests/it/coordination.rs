@@ -1,11 +1,12 @@
 //! Routed calls and what is built on them: barriers, write concern and confirmation.
 
-use polyarch_protocol::admin::Command;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::{Check, Commit, Condition, WriteConcern};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response};
 use polyarch_protocol::call::{Call, CallBody};
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::commit::{Check, Commit, Condition, WriteConcern};
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{Durability, Event, Input};
+use polyarch_protocol::{Durability, Input};
 
 use crate::support::{Cluster, Node, TIMEOUT_MS, put_of};
 
@@ -183,7 +184,7 @@ fn a_node_with_configured_peers_and_no_other_member_is_not_confirmed() {
 }
 
 fn revoke(key: u8, holder: &str) -> Command {
-    Command::Revoke(polyarch_protocol::certificates::Revocation { key_sha256: [key; 32], holder: holder.to_owned() })
+    Command::Revoke(polyarch_model::api::certificates::Revocation { key_sha256: [key; 32], holder: holder.to_owned() })
 }
 
 #[test]

@@ -2,10 +2,14 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin, SealedContext};
-use polyarch_protocol::catalog::{KeyspaceKind, SystemRecord, member_key};
-use polyarch_protocol::client::{Refusal, Response, Supersede, WriteRequest};
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{Dependencies, Durability, Event, Input, KeyspaceId, Limits, RecordKey, Storage, WriteSet};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response, Supersede};
+use polyarch_model::cluster::catalog::{KeyspaceKind, SystemRecord, member_key};
+use polyarch_model::limits::{Limits, wire};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Dependencies, WriteSet};
+use polyarch_model::storage::Storage;
+use polyarch_protocol::{Durability, Input};
 
 use crate::support::{Cluster, Node, change, config, foreign};
 
@@ -177,7 +181,7 @@ fn pipelined_writes_supersede_one_another_and_nothing_is_sent_before_the_sync() 
     node.syncs = false;
     let asked = |node: &mut Node, i: usize| {
         let changes = vec![change("k", Some(&i.to_string()), Supersede::Held)];
-        node.ask(|tag| Input::Write(tag, WriteRequest { changes }))
+        node.ask(|tag| Input::Edit(tag, changes, None))
     };
     let requests: Vec<u64> = (0..64).map(|i| asked(&mut node, i)).collect();
     node.run_ms(3_000);
@@ -196,7 +200,8 @@ fn pipelined_writes_supersede_one_another_and_nothing_is_sent_before_the_sync() 
 }
 
 fn all_of(node: &Node) -> polyarch_protocol::peer::Subscribe {
-    let origins = node.applied().iter().map(|dot| (dot.origin, polyarch_protocol::ChainHead::NONE)).collect();
+    let origins =
+        node.applied().iter().map(|dot| (dot.origin, polyarch_model::model::chain::ChainHead::NONE)).collect();
     polyarch_protocol::peer::Subscribe { subscription: 1, origins }
 }
 
@@ -345,7 +350,7 @@ fn a_disk_failure_is_returned_to_all_waiting_clients_and_nothing_else_is_sent() 
     node.forget();
     node.syncs = false;
     let changes = vec![change("k", Some("lost"), Supersede::Held)];
-    let waiting = node.ask(|tag| Input::Write(tag, WriteRequest { changes }));
+    let waiting = node.ask(|tag| Input::Edit(tag, changes, None));
     node.feed(1, &[foreign(Dot::new(Origin::new(2, 9), 1), &[], "x")]);
     node.run_ms(1_000);
     node.handle(Input::StorageFailed("no space".to_owned()));
@@ -401,21 +406,21 @@ fn a_system_record_counts_only_under_the_key_that_names_it() {
     let dot = Dot::new(Origin::new(2, 9), 1);
     node.receive_applied(1, &[dot]);
     let mut forged = foreign(dot, &[], "");
-    let imposter = polyarch_protocol::catalog::Member {
+    let imposter = polyarch_model::cluster::catalog::Member {
         server_id: 1,
         name: "imposter".to_owned(),
         addresses: vec!["elsewhere:1".to_owned()],
-        status: polyarch_protocol::catalog::MemberStatus::Active,
+        status: polyarch_model::cluster::catalog::MemberStatus::Active,
     };
-    let definition = polyarch_protocol::catalog::KeyspaceDefinition {
+    let definition = polyarch_model::cluster::catalog::KeyspaceDefinition {
         name: "sys".to_owned(),
         kind: KeyspaceKind::Mv,
         created: forged.hlc,
     };
-    let change = |key: Bytes, record: SystemRecord| polyarch_protocol::Change {
+    let change = |key: Bytes, record: SystemRecord| polyarch_model::model::write_set::Change {
         keyspace: KeyspaceId::SYSTEM,
         key,
-        effect: polyarch_protocol::Effect::Put(record.encode()),
+        effect: polyarch_model::model::write_set::Effect::Put(record.encode()),
         ..foreign(dot, &[], "").changes.swap_remove(0)
     };
     forged.changes = vec![

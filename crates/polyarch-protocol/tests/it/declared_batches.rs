@@ -1,9 +1,9 @@
 //! Batches of new documents in a keyspace with declarations.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, KeyspaceKind};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::edit::{Action, Edit};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::cluster::catalog::{FieldRule, KeyspaceKind};
 
 use crate::support::{Node, commit_of};
 

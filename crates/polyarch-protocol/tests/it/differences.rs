@@ -1,8 +1,11 @@
 //! Two members with equal applied-sets and different records find the differing keys and log them.
 
 use polyarch_crdt::FieldPath;
+use polyarch_model::api::event::Event;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::replication::digest_diff::HeldBy;
+use polyarch_model::storage::{Records, Storage};
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{Digest, Event, HeldBy, Records, Storage};
 
 use crate::support::{Cluster, Node};
 

@@ -1,8 +1,10 @@
 //! A full disk: what is rejected, what is deferred, and what continues.
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::client::{Refusal, Supersede};
-use polyarch_protocol::{Dependencies, Event, ReserveUse};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::model::write_set::Dependencies;
+use polyarch_model::storage::ReserveUse;
 
 use crate::support::{Node, change, foreign};
 
@@ -116,8 +118,7 @@ fn previously_staged_writes_are_synced_and_acknowledged() {
     let mut node = Node::founded(1);
     node.syncs = false;
     let changes = vec![change("k", Some("1"), Supersede::Held)];
-    let write = polyarch_protocol::client::WriteRequest { changes };
-    let waiting = node.ask(|tag| polyarch_protocol::Input::Write(tag, write));
+    let waiting = node.ask(|tag| polyarch_protocol::Input::Edit(tag, changes, None));
     set_full(&mut node, true);
     node.syncs = true;
     assert_eq!(node.put("k", "2"), Err(full()));

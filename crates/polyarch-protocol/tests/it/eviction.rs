@@ -1,8 +1,8 @@
 //! Size limits in the replica: writes between the steps of an eviction, large collections, and the alarm.
 
-use polyarch_protocol::admin::{Command, Release};
-use polyarch_protocol::client::Response;
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::Response;
+use polyarch_model::api::admin::{Command, Release};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
 use polyarch_protocol::{Input, Work};
 use polyarch_redis::Value::Integer;
 use polyarch_redis::{Invocation, Value};

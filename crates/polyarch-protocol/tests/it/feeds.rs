@@ -1,10 +1,13 @@
 //! The sending side of a feed: catch-up, live, gaps, forks, a log that is gone.
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::limits::wire;
+use polyarch_model::api::Supersede;
+use polyarch_model::limits::wire;
+use polyarch_model::model::chain::{ChainHash, ChainHead, ChainHeads};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::LogSource;
 use polyarch_protocol::peer::{FeedGroup, Refuse, RefuseReason, Subscribe};
-use polyarch_protocol::{ChainHash, ChainHead, ChainHeads, Feed, FeedStep, LogSource, WriteSet};
+use polyarch_protocol::{Feed, FeedStep};
 
 use crate::support::{Node, SEGMENT_WRITE_SETS, change, foreign};
 
@@ -100,9 +103,9 @@ fn a_feed_that_caught_up_continues_with_new_write_sets_once_they_are_durable() {
     };
     assert_eq!(drain(&mut feed, &node), []);
     node.syncs = false;
-    let _ = node.ask(|tag| polyarch_protocol::Input::Write(tag, Default::default()));
+    let _ = node.ask(|tag| polyarch_protocol::Input::Edit(tag, Vec::new(), None));
     let changes = vec![change("k", Some("later"), Supersede::Held)];
-    node.ask(|tag| polyarch_protocol::Input::Write(tag, polyarch_protocol::client::WriteRequest { changes }));
+    node.ask(|tag| polyarch_protocol::Input::Edit(tag, changes, None));
     assert_eq!(drain(&mut feed, &node), [], "it is staged only");
     node.sync();
     assert_eq!(drain(&mut feed, &node), [Dot::new(own.origin, own.seq + 1)]);

@@ -1,8 +1,10 @@
 //! Levels, and the data and members of older releases.
 
+use polyarch_model::cluster::level::Level;
 use polyarch_model::cluster::schema::level_key;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_protocol::peer::{OUTDATED_PEER, PeerVersion, UPGRADE_FINISHED};
-use polyarch_protocol::{Input, Level, LinkId, WriteSet};
+use polyarch_protocol::{Input, LinkId};
 
 use crate::support::Node;
 

@@ -8,17 +8,24 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::commit::Idempotency;
+use polyarch_model::api::watch::Cursor;
+use polyarch_model::api::{ClientRequest, ClientResponse, Response};
+use polyarch_model::cluster::catalog::{KeyspaceKind, SystemRecord};
+use polyarch_model::codec::CodecError;
+use polyarch_model::ledger::review::Review;
+use polyarch_model::model::chain::{ChainHash, ChainHead};
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::digest_diff::PeerDigest;
+use polyarch_model::replication::increment::IncrementFetch;
+use polyarch_model::replication::snapshot::{KeysHeld, Resume, SnapshotId, SnapshotPart, SnapshotRequest};
+use polyarch_model::replication::snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
 use polyarch_protocol::call::CALL_STREAM_HEADER;
-use polyarch_protocol::catalog::{KeyspaceKind, SystemRecord};
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor, Response};
-use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::commit::Idempotency;
 use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage};
-use polyarch_protocol::{
-    ChainHash, ChainHead, Digest, IncrementFetch, KeysHeld, KeyspaceId, PeerDigest, RecordKey, Resume, Review,
-    SnapshotFetch, SnapshotId, SnapshotPart, SnapshotRequest, Submission, Work, WriteSet, compress_part,
-    decompress_part,
-};
+use polyarch_protocol::{Submission, Work};
 
 use crate::coordination_samples;
 use crate::samples::{
@@ -55,6 +62,37 @@ pub(crate) fn check<T: PartialEq + Debug, E: Debug>(
     assert_eq!(lines.len(), samples.len(), "each line has its sample");
 }
 
+/// As [`check`] for the previous layout of the client protocol, in which some messages have two forms. The samples that
+/// `is_read_only` selects have the form that is not written.
+fn check_previous<T: PartialEq + Debug>(
+    fixture: &str,
+    samples: &[(&str, T)],
+    is_read_only: fn(&str) -> bool,
+    encode: fn(&T) -> Vec<u8>,
+    decode: fn(&[u8]) -> Result<T, CodecError>,
+) {
+    let lines: Vec<(&str, &str)> = fixture.lines().filter_map(|line| line.split_once(' ')).collect();
+    assert_eq!(lines.len(), samples.len(), "each line has its sample");
+    for ((name, sample), (of, frozen)) in samples.iter().zip(lines) {
+        assert_eq!(*name, of, "lines are in the order of the samples");
+        assert_eq!(decode(&unhex(frozen)).as_ref(), Ok(sample), "{name} is read as ever");
+        assert_eq!(hex(&encode(sample)) != frozen, is_read_only(name), "{name} is written as ever");
+    }
+}
+
+pub(crate) fn check_requests(fixture: &str, samples: &[(&str, ClientRequest)]) {
+    let is_read_only =
+        |name: &str| ["put-held", "put-nothing", "delete-shown"].contains(&name) || name.starts_with("commands");
+    let encode = |request: &ClientRequest| request.encode_as(WireLayout::Previous).expect("0.9.0 has it");
+    check_previous(fixture, samples, is_read_only, encode, ClientRequest::decode);
+}
+
+pub(crate) fn check_responses(fixture: &str, samples: &[(&str, ClientResponse)]) {
+    let is_read_only = |name: &str| ["coordination", "users"].contains(&name);
+    let encode = |response: &ClientResponse| response.clone().encode_as(WireLayout::Previous);
+    check_previous(fixture, samples, is_read_only, encode, ClientResponse::decode);
+}
+
 #[test]
 fn peer_messages() {
     let fixture = include_str!("../fixtures/peer_message.v1.hex");
@@ -78,7 +116,7 @@ fn feed_groups() {
 #[test]
 fn client_requests() {
     let fixture = include_str!("../fixtures/client_request.v1.hex");
-    check(fixture, &request_samples(), ClientRequest::encode, ClientRequest::decode);
+    check_requests(fixture, &request_samples());
 }
 
 #[test]
@@ -99,7 +137,7 @@ fn the_number_of_a_request_is_read_even_if_the_rest_is_unreadable() {
 #[test]
 fn client_responses() {
     let fixture = include_str!("../fixtures/client_response.v1.hex");
-    check(fixture, &response_samples(), ClientResponse::encode, ClientResponse::decode);
+    check_responses(fixture, &response_samples());
 }
 
 #[test]
@@ -143,7 +181,7 @@ fn digests() {
     assert!(peer.encode() == frame && PeerMessage::decode(&frame) == Ok(peer));
     let answer = ClientResponse { id: 5, result: Ok(Response::Digest(Box::new(drawn))) };
     let frame = [&[b'A', 1, 5, 0, 9][..], &body].concat();
-    assert!(answer.encode() == frame && ClientResponse::decode(&frame) == Ok(answer));
+    assert!(answer.clone().encode_as(WireLayout::Previous) == frame && ClientResponse::decode(&frame) == Ok(answer));
     assert_eq!(ClientResponse::decode(&frame[..frame.len() - 1]), Err(CodecError::Malformed));
     let short = [&[b'P', 1, 8, 0, 0xff, 0xff, 0x03][..], &buckets[1..]].concat();
     assert_eq!(PeerMessage::decode(&short), Err(CodecError::Malformed), "not as many buckets as a digest has");
@@ -211,7 +249,7 @@ fn an_older_snapshot_request_is_a_fetch_without_compression() {
 #[test]
 fn a_wrong_version_and_a_wrong_kind_are_different_errors() {
     let [mut bytes, request] = [peer_samples()[0].1.encode(), request_samples()[0].1.encode()];
-    assert_eq!(PeerMessage::decode(&request), Err(CodecError::Kind(b'Q')));
+    assert_eq!(PeerMessage::decode(&request), Err(CodecError::Kind(b'T')));
     bytes[1] = 2;
     assert_eq!(PeerMessage::decode(&bytes), Err(CodecError::Version(2)));
     assert_eq!(PeerMessage::decode(b"P"), Err(CodecError::Kind(b'P')), "too short for a version");
@@ -296,13 +334,13 @@ fn system_records_since_peer_protocol_3() {
 #[test]
 fn coordination_requests() {
     let requests = coordination_samples::requests();
-    check(include_str!("../fixtures/client_request.v2.hex"), &requests, ClientRequest::encode, ClientRequest::decode);
+    check_requests(include_str!("../fixtures/client_request.v2.hex"), &requests);
 }
 
 #[test]
 fn coordination_responses() {
     let fixture = include_str!("../fixtures/client_response.v2.hex");
-    check(fixture, &coordination_samples::responses(), ClientResponse::encode, ClientResponse::decode);
+    check_responses(fixture, &coordination_samples::responses());
 }
 
 #[test]

@@ -2,15 +2,17 @@
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
-use polyarch_protocol::admin::Command;
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::{Check, Commit, Condition, Idempotency};
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::ranges::IdRequest;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::range::RoutingPolicy;
 use polyarch_protocol::call::{Call, CallBody};
-use polyarch_protocol::client::{Refusal, Written};
-use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency};
-use polyarch_protocol::edit::Action;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::range::RoutingPolicy;
-use polyarch_protocol::ranges::IdRequest;
-use polyarch_protocol::{Input, KeyspaceId, RequestTag, Submission, Work};
+use polyarch_protocol::{Input, RequestTag, Submission, Work};
 
 use crate::coordination_samples::forward;
 use crate::support::{Cluster, TIMEOUT_MS, commit_of, move_of, pin, put_of, split};
@@ -95,7 +97,7 @@ fn route_waits_for_an_unreachable_owner_as_long_as_the_request_allows() {
     let node = &mut cluster.nodes[0];
     let long = node.submit(waiting(put_of("m/k", "long"), 10_000));
     let other = RequestTag { connection: 2, request: 1 << 40 };
-    node.handle(Input::Commit(other, Box::new(put_of("l/k", "v"))));
+    node.handle(Input::commit(other, put_of("l/k", "v")));
     assert_eq!(writer(node.written(other.request)), 1, "another connection waits for nobody");
     cluster.heal();
     assert_eq!(writer(cluster.nodes[0].written(long)), 2);
@@ -273,7 +275,7 @@ fn results_of(cluster: &mut Cluster, body: CallBody) -> Option<Vec<Result<Writte
         .filter_map(|(_, sent)| if let PeerMessage::Call(call) = sent { Some(&call.body) } else { None });
     let body =
         bodies.filter_map(|body| if let CallBody::Forwarded(results) = body { Some(results) } else { None }).next()?;
-    Some(postcard::from_bytes::<(_, Option<AppliedSet>)>(body).expect("it has the specified layout").0)
+    Some(WireLayout::take_from_bytes::<(_, Option<AppliedSet>)>(body).expect("it has the specified layout").0.0)
 }
 
 #[test]

@@ -3,14 +3,16 @@
 use bytes::Bytes;
 use polyarch_crdt::document::STORED_FIELD_BYTES_MAX;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Origin};
-use polyarch_protocol::catalog::{self, MemberChange, MemberStatus, SystemRecord};
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Supersede};
-use polyarch_protocol::limits::wire;
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::{ClientRequest, ClientResponse, Refusal, Supersede};
+use polyarch_model::cluster::catalog::{self, MemberChange, MemberStatus, SystemRecord};
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::limits::wire;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Effect, WriteSet, WriteSetError};
+use polyarch_model::replication::snapshot::{SnapshotPart, SnapshotRecord, SnapshotRequest};
 use polyarch_protocol::peer::{FeedGroup, Hello, PeerMessage};
-use polyarch_protocol::{
-    Change, Effect, FeedStep, Input, KeyspaceId, LinkId, RecordKey, SnapshotPart, SnapshotRecord, SnapshotRequest,
-    Topology, WriteSet, WriteSetError,
-};
+use polyarch_protocol::{FeedStep, Input, LinkId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -35,8 +37,13 @@ fn check<T: PartialEq + std::fmt::Debug, E>(
 
 fn check_all(bytes: &[u8]) -> Result<(), TestCaseError> {
     check(bytes, PeerMessage::decode, PeerMessage::encode)?;
-    check(bytes, ClientRequest::decode, ClientRequest::encode)?;
-    check(bytes, ClientResponse::decode, ClientResponse::encode)?;
+    if WireLayout::of_frame(bytes) == WireLayout::Current {
+        check(bytes, ClientRequest::decode, ClientRequest::encode)?;
+        check(bytes, ClientResponse::decode, ClientResponse::encode)?;
+    } else {
+        // Not every form of the previous layout is written.
+        _ = (ClientRequest::decode(bytes), ClientResponse::decode(bytes));
+    }
     check(bytes, SystemRecord::decode, |r| r.encode().to_vec())?;
     check(bytes, SnapshotRequest::decode, SnapshotRequest::encode)?;
     check(bytes, SnapshotPart::decode, SnapshotPart::encode)?;
@@ -64,8 +71,10 @@ proptest! {
         prop_assert_eq!(PeerMessage::decode(&peer.encode()), Ok(peer));
         prop_assert_eq!(FeedGroup::decode(&group.encode().into()), Ok(group));
         prop_assert_eq!(WriteSet::decode(&write_set.encode()), Ok(write_set));
-        prop_assert_eq!(ClientRequest::decode(&request.encode()), Ok(request));
-        prop_assert_eq!(ClientResponse::decode(&response.encode()), Ok(response));
+        for layout in [WireLayout::Previous, WireLayout::Current] {
+            prop_assert_eq!(ClientRequest::decode(&request.encode_as(layout).unwrap()), Ok(request.clone()));
+            prop_assert_eq!(ClientResponse::decode(&response.clone().encode_as(layout)), Ok(response.clone()));
+        }
         prop_assert_eq!(SystemRecord::decode(&record.encode()), Ok(record));
     }
 
@@ -117,7 +126,7 @@ fn a_write_set_that_breaks_a_rule_of_the_format_is_rejected() {
         ("only the first is whole", |w| w.dot.seq = 1),
         ("it depends on itself", |w| {
             let own: AppliedSet = [Dot::new(w.dot.origin, 1)].into_iter().collect();
-            w.dependencies = polyarch_protocol::Dependencies::Changed(own);
+            w.dependencies = polyarch_model::model::write_set::Dependencies::Changed(own);
         }),
         ("no changes", |w| w.changes.clear()),
         ("a key too long", |w| w.changes[0].key = vec![0; wire::KEY_BYTES_MAX + 1].into()),
@@ -132,8 +141,10 @@ fn a_write_set_that_breaks_a_rule_of_the_format_is_rejected() {
         assert!(matches!(refused, Err(WriteSetError::Malformed(_))), "{what}: {refused:?}");
     }
     let mut many = good.clone();
-    let change =
-        |i: usize| polyarch_protocol::Change { key: i.to_be_bytes().to_vec().into(), ..good.changes[0].clone() };
+    let change = |i: usize| polyarch_model::model::write_set::Change {
+        key: i.to_be_bytes().to_vec().into(),
+        ..good.changes[0].clone()
+    };
     many.changes = (0..=wire::CHANGES_MAX).map(change).collect();
     assert!(WriteSet::decode(&many.encode()).is_ok());
     let long = vec![0; wire::LARGE_WRITE_SET_BYTES_MAX + 1];

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::WriteConcern;
+use polyarch_model::api::ranges::{IDS_MAX, IdRequest};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::range::{KeyOrder, KeyRange};
+use polyarch_model::model::sequence::{SNOWFLAKE_EPOCH_MS, Sequence};
 use polyarch_protocol::Work;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::WriteConcern;
-use polyarch_protocol::range::{KeyOrder, KeyRange};
-use polyarch_protocol::ranges::{IDS_MAX, IdRequest};
-use polyarch_protocol::sequence::{SNOWFLAKE_EPOCH_MS, Sequence};
 use proptest::prelude::*;
 
 use crate::support::{Cluster, Node, TIMEOUT_MS, ids_in, put_of};

@@ -6,10 +6,12 @@ use bytes::Bytes;
 use polyarch_crdt::document::{self, FieldEdit};
 use polyarch_crdt::merge::{MergeRules, Merged};
 use polyarch_crdt::{CausalContext, FieldPath, SealedContext, Sibling};
-use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::{Refusal, Supersede, Written};
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
-use polyarch_protocol::{Event, Input, Limits};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Supersede, Written};
+use polyarch_model::cluster::catalog::{FieldRule, FieldRules, KeyspaceKind};
+use polyarch_model::limits::Limits;
+use polyarch_protocol::Input;
 use serde_json::{Value, json};
 
 use crate::support::{Cluster, Node, config, split};
@@ -325,7 +327,7 @@ fn under_review_a_conflicting_field_is_removed_only_with_its_document() {
         Action::Put(r#"{"note": {"text": "door"}}"#.into()),
     ] {
         let result = edit(&mut node, "d/k", action, Supersede::Held);
-        assert!(matches!(&result, Err(Refusal::Document(text)) if text.contains("`review`")), "{result:?}");
+        assert!(matches!(&result, Err(Refusal::Document(text)) if text.to_string().contains("`review`")), "{result:?}");
         assert_eq!(values(&mut node, "/note"), ["nuts", "door"]);
     }
     edit(&mut node, "d/k", Action::Delete, Supersede::Held).expect("it is writable");
@@ -364,7 +366,7 @@ fn heal(cluster: &mut Cluster) {
 fn edit(node: &mut Node, key: &str, action: Action, supersede: Supersede) -> Result<Written, Refusal> {
     let (keyspace, key) = split(key);
     let edit = Edit { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_bytes()), action, supersede };
-    let request = node.ask(|tag| Input::Edit(tag, EditRequest { edits: vec![edit] }));
+    let request = node.ask(|tag| Input::Edit(tag, vec![edit], None));
     node.written(request)
 }
 
@@ -411,7 +413,7 @@ fn a_document_does_not_grow_beyond_what_one_write_can_delete_and_put_again() {
         supersede: Supersede::Held,
     };
     let edits = (0..7).map(|at| put(&format!("/f{at}/{}", "x".repeat(60)))).collect();
-    let request = node.ask(|tag| Input::Edit(tag, EditRequest { edits }));
+    let request = node.ask(|tag| Input::Edit(tag, edits, None));
     let refused = node.written(request);
     assert!(matches!(refused, Err(Refusal::Document(_))), "all edits of a batch count: {refused:?}");
 }

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::{
-    Change, Dependencies, Effect, Frontier, KeyspaceId, LedgerNotes, RecordKey, Records, Settled, StorageError,
-    WriteSet, element_key,
-};
+use polyarch_model::api::Supersede;
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::ledger::Settled;
+use polyarch_model::ledger::pending::LedgerNotes;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, element_key};
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::storage::{Records, StorageError};
 use proptest::prelude::*;
 
 use crate::support::Node;

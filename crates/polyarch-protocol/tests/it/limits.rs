@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::CausalContext;
 use polyarch_crdt::document::{self, Directive, FieldEdit, ReadId, member_path};
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, KeyspaceKind};
-use polyarch_protocol::client::{Refusal, Supersede};
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::controls::HistorySetting;
-use polyarch_protocol::edit::Action;
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
-use polyarch_protocol::{Work, WriteSet};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::controls::HistorySetting;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::cluster::catalog::{FieldRule, KeyspaceKind};
+use polyarch_model::limits::wire;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_protocol::Work;
 use polyarch_redis::Invocation;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -68,7 +69,7 @@ fn a_name_is_measured_in_its_escaped_form() {
     for commit in [put(&document), patch(&document), set_field("", Some(&document))] {
         let refusal = node.commit(commit).unwrap_err();
         assert!(
-            matches!(&refusal, Refusal::Document(text) if text.contains("4097 bytes, the limit is 4096")),
+            matches!(&refusal, Refusal::Document(text) if text.to_string().contains("4097 bytes, the limit is 4096")),
             "{refusal}"
         );
     }

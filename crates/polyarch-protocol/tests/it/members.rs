@@ -1,10 +1,11 @@
 //! Members join, and are drained, removed and readmitted, concurrently with other changes.
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::catalog::{MemberChange, MemberStatus};
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{MemberChange, MemberStatus};
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{Event, Input, LinkId, LinkState};
+use polyarch_protocol::{Input, LinkId, LinkState};
 
 use crate::support::{Cluster, Node, foreign};
 

@@ -1,8 +1,10 @@
 //! Concurrent changes of declarations, by operators and by programs.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, KeyspaceSchema};
-use polyarch_protocol::{Event, Input};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::cluster::catalog::{FieldRule, FieldRules, KeyspaceKind};
+use polyarch_protocol::Input;
 
 use crate::support::{Cluster, Node};
 

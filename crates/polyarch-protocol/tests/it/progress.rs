@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::catalog::MemberChange;
+use polyarch_model::cluster::bases::BasedSet;
+use polyarch_model::cluster::catalog::MemberChange;
+use polyarch_protocol::MemberProgress;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{BasedSet, MemberProgress};
 
 use crate::support::{Cluster, Node};
 

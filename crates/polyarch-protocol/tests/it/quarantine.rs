@@ -1,10 +1,11 @@
 //! Quarantined feeds: how they are reported and resumed, and how other members bypass them.
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::condition::{ForkMember, ForkSide, PauseCause};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::health::{ForkMember, ForkSide, PauseCause};
+use polyarch_protocol::LinkId;
 use polyarch_protocol::peer::{Heartbeat, PeerMessage, Refuse, RefuseReason};
-use polyarch_protocol::{Event, LinkId};
 
 use crate::support::{Cluster, Node, foreign, heartbeat};
 

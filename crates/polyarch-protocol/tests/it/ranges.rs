@@ -1,10 +1,10 @@
 //! Key ranges: their text, and the commands that give them owners.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::MemberChange;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::range::KeyOrder::{Bytes, Integer};
-use polyarch_protocol::range::{BOUND_BYTES_MAX, KeyOrder, KeyRange, Owner, RoutingPolicy};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::cluster::catalog::MemberChange;
+use polyarch_model::model::range::KeyOrder::{self, Bytes, Integer};
+use polyarch_model::model::range::{BOUND_BYTES_MAX, KeyRange, Owner, RoutingPolicy};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -30,7 +30,7 @@ fn problem(node: &mut Node, command: Command) -> String {
     let result = node.command(command);
     assert_eq!(node.applied(), before);
     match result {
-        Err(Refusal::InvalidRange(problem)) => problem,
+        Err(Refusal::InvalidRange(problem)) => problem.to_string(),
         other => panic!("unexpected result {other:?}"),
     }
 }

@@ -1,11 +1,11 @@
 //! Writes with an idempotency key, and the sweep of their receipts.
 
 use polyarch_crdt::SessionToken;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::{Commit, Idempotency};
-use polyarch_protocol::edit::Action;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::{Commit, Idempotency};
+use polyarch_model::api::edit::Action;
+use polyarch_model::cluster::catalog::{KeyspaceKind, MemberStatus};
 use polyarch_protocol::{Input, Submission, Work};
 
 use crate::support::{Cluster, Node, commit_of, move_of, pin};

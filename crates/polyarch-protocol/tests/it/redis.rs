@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, Written};
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
-use polyarch_protocol::{Durability, Work, admin};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode, Replies};
+use polyarch_model::api::{ClientRequest, Refusal, Request, Response, Written, admin};
+use polyarch_protocol::{Durability, Work};
 use polyarch_redis::Reply::{Done, Integer};
 use polyarch_redis::{
     Command, ExpireIf, Expiry, HASH, Invocation, KeyFilter, Operation, Part, Reply, SET, SetOperator, Value,
@@ -43,7 +43,7 @@ fn add(key: &str, members: std::ops::Range<u32>) -> Command {
 
 fn ask(node: &mut Node, mode: Mode, commands: impl IntoIterator<Item = Command>) -> u64 {
     let commands = commands.into_iter().map(|command| (DatabaseId::default(), command)).collect();
-    node.submit(Work::Commands(Commands::new(mode, commands)).into())
+    node.submit(Work::Commands(crate::coordination_samples::typed(mode, commands)).into())
 }
 
 fn result(node: &mut Node, request: u64) -> Result<Replies, Refusal> {
@@ -339,9 +339,9 @@ fn object_is_forwarded() {
 #[test]
 fn argument_lists_and_their_values_have_frozen_bytes() {
     let commands = argument_lists(Mode::Transaction, &["GET k"]);
-    let request = ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Commands(commands.clone()) };
+    let request = ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Redis(commands.clone()) };
     let frame = b"Q\x01\x00\x00\x00\x28\x05\x01\x01\x00\x02\x03GET\x01k\x00\x00\x00\x00\x00";
-    assert_eq!(request.encode(), frame);
+    assert_eq!(postcard::to_vec(&commands).unwrap(), frame[6..]);
     assert_eq!(ClientRequest::decode(frame), Ok(request));
     for first_letter in *b"XS" {
         let mut invalid = *frame;
@@ -350,12 +350,9 @@ fn argument_lists_and_their_values_have_frozen_bytes() {
     }
 
     let replies = commands.replies(vec![Value::bulk("v")], Written { dot: None, hlc: None, token: Bytes::new() });
-    let frame = ClientResponse { id: 0, result: Ok(Response::Replies(replies.clone())) }.encode();
-    assert!(frame.ends_with(b"\x1d\x01\x02\x01\x03\x03\x01v\x00\x00\x00\x00"), "{frame:?}");
-    let Ok(ClientResponse { result: Ok(Response::Replies(decoded)), .. }) = ClientResponse::decode(&frame) else {
-        panic!("the response does not decode");
-    };
-    assert_eq!(decoded.with_decoded_values(), replies);
+    let encoded = postcard::to_vec(&replies).unwrap();
+    assert_eq!(encoded, b"\x01\x02\x01\x03\x03\x01v\x00\x00\x00\x00");
+    assert_eq!(postcard::from_bytes::<Replies>(&encoded).unwrap().with_decoded_values(), replies);
 }
 
 #[test]

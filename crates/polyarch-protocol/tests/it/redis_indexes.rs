@@ -1,7 +1,7 @@
 //! Indexed collections in the replica: construction in slices, batched trims and discarded transactions.
 
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::{Refusal, Response};
 use polyarch_protocol::{INDEX_BYTES_DEFAULT, Input, RequestTag, Work};
 use polyarch_redis::Value::Integer;
 use polyarch_redis::{Invocation, Value};

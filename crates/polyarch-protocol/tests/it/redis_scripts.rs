@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::{Refusal, Response};
 use polyarch_protocol::{INDEX_BYTES_DEFAULT, Work};
 use polyarch_redis::{Host, Invocation, Script, ScriptGrants, ScriptTexts, Scripts, Stop, Value};
 

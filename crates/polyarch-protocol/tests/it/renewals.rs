@@ -1,12 +1,14 @@
 //! Expired values that stay for a renewal: what the ledger, watches, conditions and limits make of them.
 
 use polyarch_crdt::CausalContext;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Operation, Response, Supersede};
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::edit::Action;
-use polyarch_protocol::redis::{Commands, DatabaseId};
-use polyarch_protocol::{Work, open_entry};
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::redis::{Commands, DatabaseId};
+use polyarch_model::api::watch::Operation;
+use polyarch_model::api::{Response, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::ledger::open_entry;
+use polyarch_protocol::Work;
 use polyarch_redis::{Invocation, Value};
 
 use crate::ledger::settled_in_log_of;

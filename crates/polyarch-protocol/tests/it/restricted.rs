@@ -1,11 +1,12 @@
 //! Restricted sites: what a hub takes from one, its conversion, and the return of its placement.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{MemberChange, MemberStatus};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::enrolment::Restriction;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{MemberChange, MemberStatus};
+use polyarch_model::cluster::enrolment::Restriction;
+use polyarch_protocol::LinkId;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{Event, LinkId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

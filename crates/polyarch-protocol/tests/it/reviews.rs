@@ -1,12 +1,13 @@
 //! Reviews of conflicts: which client may resolve those of a key, and which review records no node may write.
 
 use bytes::Bytes;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Refusal, Supersede, Written};
-use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
-use polyarch_protocol::edit::Action;
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{Input, KeyspaceId};
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::{Refusal, Supersede, Written};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::limits::wire;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_protocol::Input;
 
 use crate::ledger::settled_in_log_of;
 use crate::support::{Cluster, Node, commit_of, config, with_ttl};

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::catalog::{MemberChange, MemberStatus};
-use polyarch_protocol::{Input, LinkId, WriteSet};
+use polyarch_model::cluster::catalog::{MemberChange, MemberStatus};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_protocol::{Input, LinkId};
 
 use crate::support::{Cluster, Node, foreign};
 

@@ -1,11 +1,13 @@
 //! Schema changes and their alarms, and the time limit of a quiesce.
 
-use polyarch_protocol::admin::{Command, Release};
-use polyarch_protocol::catalog::KeyspaceKind::{self, Counter, Doc, Lww, Mv, Set};
-use polyarch_protocol::catalog::{FieldRule, FieldRules, MemberChange};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::{Event, Input, KeyspaceId};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::{Command, Release};
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::KeyspaceKind::{self, Counter, Doc, Lww, Mv, Set};
+use polyarch_model::cluster::catalog::{FieldRule, FieldRules, MemberChange};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_protocol::Input;
 
 use crate::support::{Cluster, Node, with_ttl};
 

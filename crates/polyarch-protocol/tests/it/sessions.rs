@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, Origin};
-use polyarch_protocol::catalog::Member;
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::codec::CodecError;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::Member;
+use polyarch_model::codec::CodecError;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::Storage;
 use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage, Refuse, RefuseReason};
-use polyarch_protocol::{Event, Input, LinkId, Storage, WriteSet};
+use polyarch_protocol::{Input, LinkId};
 
 use crate::support::{CLUSTER, Cluster, Node, config, foreign, heartbeat};
 
@@ -325,7 +328,8 @@ fn equal_sets_with_different_digests_are_an_alarm_once() {
     assert_eq!(node.events.iter().filter(|e| **e == mismatch).count(), 1);
     // Staged writes make no false alarm: what is durable is compared.
     node.syncs = false;
-    let _ = node.ask(|tag| Input::CreateKeyspace(tag, "n".to_owned(), polyarch_protocol::catalog::KeyspaceKind::Mv));
+    let _ =
+        node.ask(|tag| Input::CreateKeyspace(tag, "n".to_owned(), polyarch_model::cluster::catalog::KeyspaceKind::Mv));
     beat.digest = Some(ours);
     node.receive(1, PeerMessage::Heartbeat(beat));
     node.sync();

@@ -1,9 +1,9 @@
 //! The states of sites, and machines that dial with a revoked key.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{MemberChange, MemberStatus};
-use polyarch_protocol::certificates::Revocation;
-use polyarch_protocol::enrolment::{InvitationName, RevokedMachine, SiteRecord};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::certificates::Revocation;
+use polyarch_model::cluster::catalog::{MemberChange, MemberStatus};
+use polyarch_model::cluster::enrolment::{InvitationName, RevokedMachine, SiteRecord};
 
 use crate::support::Cluster;
 use crate::twins::twin_of;

@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Record};
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::{
-    ChainHeads, KeysHeld, KeyspaceId, LogPosition, RecordKey, Records, Resume, SnapshotBegin, SnapshotId, SnapshotPart,
-    SnapshotSource, SnapshotStep, compress_part, decompress_part,
+use polyarch_model::api::Supersede;
+use polyarch_model::codec::CodecError;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::replication::snapshot::{
+    KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep,
 };
+use polyarch_model::replication::snapshot_transfer::{compress_part, decompress_part};
+use polyarch_model::storage::{LogPosition, Records};
 
 use crate::support::{CLUSTER, Fetched, MemoryStorage, Node, change, digest_of};
 
@@ -92,7 +95,7 @@ fn scan_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
         id: SnapshotId(7),
         cluster_id: CLUSTER,
         donor: 1,
-        start: polyarch_protocol::FrontierOutline { heads: start, ..Default::default() },
+        start: polyarch_model::replication::snapshot::FrontierOutline { heads: start, ..Default::default() },
     };
     let mut source = SnapshotSource::new(begin, storage.durable_end());
     let (mut parts, mut fetched) = (Vec::new(), Fetched::default());
@@ -305,9 +308,8 @@ fn records_read_ahead_of_the_disk_are_sent_with_the_log_once_it_is_durable() {
     let (begin, position) = begin(&mut donor);
     donor.syncs = false;
     let tag = polyarch_protocol::RequestTag { connection: 9, request: 1 };
-    let request =
-        polyarch_protocol::client::WriteRequest { changes: vec![change("a", Some("staged"), Supersede::Held)] };
-    donor.handle(polyarch_protocol::Input::Write(tag, request));
+    let request = vec![change("a", Some("staged"), Supersede::Held)];
+    donor.handle(polyarch_protocol::Input::Edit(tag, request, None));
     let mut source = SnapshotSource::new(begin, position);
     let mut sent = Vec::new();
     loop {

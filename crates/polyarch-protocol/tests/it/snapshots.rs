@@ -4,13 +4,18 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin, SealedContext};
-use polyarch_protocol::catalog::{KeyspaceKind, MemberChange, MemberStatus};
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::peer::{PeerMessage, Refuse, RefuseReason, Subscribe};
-use polyarch_protocol::{
-    ChainHash, ChainHead, ChainHeads, Dependencies, Event, FeedStep, ForkedOrigin, Frontier, FrontierOutline, Input,
-    LinkId, SnapshotBegin, SnapshotId, SnapshotSource, SnapshotStep, Topology, WriteSet,
+use polyarch_model::api::Supersede;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{KeyspaceKind, MemberChange, MemberStatus};
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::{ChainHash, ChainHead, ChainHeads};
+use polyarch_model::model::write_set::{Dependencies, WriteSet};
+use polyarch_model::replication::snapshot::{
+    ForkedOrigin, FrontierOutline, SnapshotBegin, SnapshotId, SnapshotSource, SnapshotStep,
 };
+use polyarch_protocol::peer::{PeerMessage, Refuse, RefuseReason, Subscribe};
+use polyarch_protocol::{FeedStep, Input, LinkId};
 
 use crate::support::{CLUSTER, Cluster, Fetched, Node, Oracle, change, config, foreign, heartbeat};
 

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::voter::{FromVoter, VoterRole, VoterStatus};
-use polyarch_protocol::{Event, Input};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::voter::{FromVoter, VoterRole, VoterStatus};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_protocol::Input;
 
 use crate::support::{Node, foreign, put_of};
 

@@ -1,9 +1,9 @@
 //! Stored merge rules, and changes of single assignments.
 
-use polyarch_protocol::Event;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, KeyspaceKind, RuleDefinition};
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{FieldRule, KeyspaceKind, RuleDefinition};
 
 use crate::support::{Cluster, Node, config};
 
@@ -79,7 +79,10 @@ fn an_invalid_change_of_rules_is_rejected_and_writes_nothing() {
         (unassign("/b"), "no merge rule with the pattern"),
     ] {
         let result = node.command(command);
-        assert!(matches!(&result, Err(Refusal::FieldRules(text)) if text.contains(reason)), "{reason}: {result:?}");
+        assert!(
+            matches!(&result, Err(Refusal::FieldRules(text)) if text.to_string().contains(reason)),
+            "{reason}: {result:?}"
+        );
     }
     assert_eq!(node.applied(), before);
 }

@@ -1,9 +1,9 @@
 //! Strict keyspaces.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Refusal, Supersede};
-use polyarch_protocol::commit::{Check, Condition};
-use polyarch_protocol::edit::Action;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::{Check, Condition};
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::{Refusal, Supersede};
 
 use crate::support::{Cluster, commit_of, put_of};
 

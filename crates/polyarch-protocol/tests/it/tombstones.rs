@@ -1,9 +1,10 @@
 //! In the keyspace of a model, no fragment of a removed object is returned, and no new object is hidden.
 
 use polyarch_crdt::document;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{KeyspaceKind, KeyspaceSchema};
-use polyarch_protocol::edit::Action;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use serde_json::{Value, json};
 
 use crate::support::{Cluster, Node, commit_of, with_ttl};

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::{
-    Distances, Edge, LinkPlan, LinkPlanInput, LinkState, LinkStateUpdate, LinkStates, LinkTimings, Topology,
-};
+use polyarch_model::cluster::topology::{Edge, Topology};
+use polyarch_protocol::{Distances, LinkPlan, LinkPlanInput, LinkState, LinkStateUpdate, LinkStates, LinkTimings};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 

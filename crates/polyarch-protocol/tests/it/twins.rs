@@ -1,9 +1,10 @@
 //! Two running processes with one server id, and restarts that resemble them.
 
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{Event, Input, LinkId};
+use polyarch_protocol::{Input, LinkId};
 
 use crate::support::{Cluster, Node};
 

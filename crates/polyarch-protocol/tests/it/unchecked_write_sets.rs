@@ -2,11 +2,11 @@
 
 use polyarch_crdt::document::member_path;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::edit::Action;
-use polyarch_protocol::{Change, Effect, WriteSet};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::edit::Action;
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::write_set::{Change, Effect, WriteSet};
 use serde_json::json;
 
 use crate::limits::{KEY, patch, put, read, set_field};

@@ -1,10 +1,10 @@
 //! Users: the merge of concurrent changes, and the limits.
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::users::Access::{Read, Write};
+use polyarch_model::api::users::UserUpdate::{self, Change, Password};
+use polyarch_model::api::users::{Account, Grant, PasswordHash, Role, Token, User, UserChange};
 use polyarch_protocol::Input;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::users::Access::{Read, Write};
-use polyarch_protocol::users::UserUpdate::{Change, Password};
-use polyarch_protocol::users::{Account, Grant, PasswordHash, Role, Token, User, UserChange, UserUpdate};
 
 use crate::support::{Cluster, Node};
 

@@ -1,12 +1,13 @@
 //! Cursors and the scan of the log for a watch.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Cursor, Operation, Refusal, WatchPage, WatchRequest};
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::edit::Action;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::watch::{Cursor, Operation, WatchPage, WatchRequest};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::watch::{WatchStep, Watcher};
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{WatchStep, Watcher};
 
 use crate::support::{CLUSTER, Cluster, Node, SEGMENT_WRITE_SETS, commit_of, put_of, with_ttl};
 

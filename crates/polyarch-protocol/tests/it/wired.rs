@@ -1,8 +1,10 @@
 //! Topologies on running replicas: setting, switching and concurrent settings, and the traffic on each link.
 
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{Event, Input, Topology};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::limits::wire;
+use polyarch_protocol::Input;
 
 use crate::support::{Cluster, Node};
 

@@ -1,9 +1,9 @@
 //! Layout 2 of write sets, beside the layout of all releases.
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{Change, Effect, WriteSet, WriteSetError};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::limits::wire;
+use polyarch_model::model::write_set::{Change, Effect, WriteSet, WriteSetError};
 use proptest::prelude::*;
 
 use crate::messages::{mutated, write_set};

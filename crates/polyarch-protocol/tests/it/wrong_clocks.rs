@@ -2,12 +2,15 @@
 
 use polyarch_crdt::Dot;
 use polyarch_crdt::expiry::{self, NEVER};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::Idempotency;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::SystemRecord;
 use polyarch_model::cluster::clocks::{SuspectClock, suspect_key};
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::Idempotency;
-use polyarch_protocol::{Change, Dependencies, Effect, Event, Input, KeyspaceId, WriteSet};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_protocol::Input;
 
 use crate::support::{Cluster, put_of, with_ttl};
 

@@ -2,10 +2,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
+use polyarch_model::replication::snapshot::{SnapshotBegin, SnapshotId, SnapshotRequest, SnapshotSource, SnapshotStep};
+use polyarch_model::storage::LogPosition;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
-use polyarch_protocol::{
-    FeedStep, Input, LinkId, LogPosition, SnapshotBegin, SnapshotId, SnapshotRequest, SnapshotSource, SnapshotStep,
-};
+use polyarch_protocol::{FeedStep, Input, LinkId};
 
 use super::node::{CLUSTER, Node};
 use super::snapshots::Fetched;

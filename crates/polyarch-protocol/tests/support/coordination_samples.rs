@@ -5,27 +5,33 @@
 use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, SealedContext};
-use polyarch_protocol::admin::{Command, Release};
-use polyarch_protocol::call::{Call, CallBody, MemberReport, Report};
-use polyarch_protocol::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord};
-use polyarch_protocol::certificates::Revocation;
-use polyarch_protocol::certification::{Leader, VoterSet};
-use polyarch_protocol::client::{
-    ClientRequest, ClientResponse, Cursor, Operation, Refusal, Request, Response, ScanRequest, Supersede, Written,
-};
-use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, Lifetime, WriteConcern};
-use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
-use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::ownership::Boundary;
-use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
-use polyarch_protocol::schema::Quiesce;
-use polyarch_protocol::sequence::Sequence;
-use polyarch_protocol::users::{
+use polyarch_model::api;
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::admin::EvictionView;
+use polyarch_model::api::admin::{Command, Release};
+use polyarch_model::api::certificates::Revocation;
+use polyarch_model::api::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, Lifetime, WriteConcern};
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode, Replies};
+use polyarch_model::api::users::{
     Access, Account, Grant, NewToken, PasswordHash, Role, Token, UserChange, UserPart, UserRecord,
 };
-use polyarch_protocol::{BasedSet, KeyspaceId, Work};
+use polyarch_model::api::watch::{Cursor, Operation};
+use polyarch_model::api::{
+    Admin, ClientRequest, ClientResponse, Read, Refusal, Request, Response, ScanRequest, Supersede, Write, Written,
+};
+use polyarch_model::cluster::bases::BasedSet;
+use polyarch_model::cluster::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord};
+use polyarch_model::cluster::certification::{Leader, VoterSet};
+use polyarch_model::cluster::ownership::Boundary;
+use polyarch_model::cluster::schema::Quiesce;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
+use polyarch_model::model::sequence::Sequence;
+use polyarch_protocol::Work;
+use polyarch_protocol::call::{Call, CallBody, MemberReport, Report};
+use polyarch_protocol::peer::PeerMessage;
 use polyarch_redis::{self as redis, CommandError, ExpireIf, KeyFilter, Page, Reply, SetOperator, Type};
 use serde_json::json;
 
@@ -68,12 +74,10 @@ fn set_voters() -> Command {
 }
 
 fn encoded(value: &impl serde::Serialize) -> Bytes {
-    let mut bytes = Vec::new();
-    polyarch_crdt::append_encoded(value, &mut bytes);
-    bytes.into()
+    WireLayout::Previous.encode(value)
 }
 
-/// A group of requests of one client, encoded as the wire format specifies it.
+/// A group of requests of one client, encoded as 0.9.0 does.
 pub(crate) fn forward(after: AppliedSet, client: &str, requests: &[Work]) -> CallBody {
     let requests: Vec<Bytes> = requests.iter().map(|work| encoded(&(client, 4_000_u32, 100_u32, work))).collect();
     CallBody::Forward(encoded(&(after, requests)))
@@ -164,11 +168,11 @@ fn full_commit(concern: WriteConcern) -> Commit {
 }
 
 pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
-    let administer = |command| Request::Administer { command, timeout_ms: 5_000 };
-    let commit = |concern| Request::Commit(Box::new(full_commit(concern)));
-    let user = |change| Request::ChangeUser { name: "u".into(), change: Box::new(change) };
+    let administer = |command| Request::command(command, 5_000);
+    let commit = |concern| Request::from(full_commit(concern));
+    let user = |change| Request::from(Admin::ChangeUser { name: "u".into(), change: Box::new(change) });
     let open_range = KeyRange::bytes("m", "").expect("the last bound is open");
-    let ids = build!("keyspace": name(), "is_snowflake": true, "count": 300, "concern": "All", "timeout_ms": 5_000);
+    let ids = build!("keyspace": name(), "is_snowflake": true, "count": 300, "concern": "All", "timeout_ms": 5_000, "allows_random": false);
     let requests = [
         ("commit", commit(WriteConcern::Members(2))),
         ("commit-majority", commit(WriteConcern::Majority)),
@@ -184,20 +188,23 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("release-keyspace", administer(Command::Release(Release::Keyspace(name())))),
         ("release-one", administer(Command::Release(Release::One(DOT)))),
         ("barrier", administer(Command::Barrier { keyspace: Some(name()) })),
-        ("coordination", Request::Coordination),
-        ("keyspace-stats", Request::KeyspaceStats { keyspace: name(), after: Some("k".into()) }),
-        ("lifetime", Request::Lifetime { keyspace: name(), key: "k".into() }),
-        ("watch", Request::Watch(build!("keyspace": name(), "prefix": "k", "after": cursor(), "wait_ms": 5_000))),
+        ("coordination", Request::from(api::Report::Coordination)),
+        ("keyspace-stats", Request::from(Read::KeyspaceStats { keyspace: name(), after: Some("k".into()) })),
+        ("lifetime", Request::from(Read::Lifetime { keyspace: name(), key: "k".into() })),
+        (
+            "watch",
+            Request::from(Read::Watch(build!("keyspace": name(), "prefix": "k", "after": cursor(), "wait_ms": 5_000))),
+        ),
         ("create", administer(Command::Create { name: name(), kind: KeyspaceKind::Mv, sequence: SEQUENCE })),
         ("set-ranges", administer(Command::SetRanges { keyspace: name(), ranges: vec![(integers(), 2)] })),
         ("move-range", administer(Command::MoveRange { keyspace: name(), range: open_range, to: 2, force: true })),
         ("set-policy", administer(Command::SetPolicy { keyspace: name(), policy: RoutingPolicy::Prefer })),
         ("pin", administer(Command::Pin { keyspace: name(), to: Some(2) })),
         ("skip-ids", administer(Command::SkipIds { keyspace: name(), count: 1_000 })),
-        ("ranges", Request::Ranges { keyspace: name() }),
-        ("next-ids", Request::NextIds(ids)),
+        ("ranges", Request::from(api::Report::Ranges { keyspace: name() })),
+        ("next-ids", Request::from(Write::NextIds(ids))),
         ("revoke", administer(Command::Revoke(revocation()))),
-        ("users", Request::Users),
+        ("users", Request::from(api::Report::Users)),
         ("user-add", user(UserChange::Add { role: Some(Role::Operate), grants: grants() })),
         ("user-set", user(UserChange::Set { role: None, grants: grants() })),
         ("user-grant", user(UserChange::Grant { role: None, grants: grants() })),
@@ -206,29 +213,31 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("user-revoke-token", user(UserChange::RevokeToken { id: "i".into() })),
         ("user-password", user(UserChange::SetPassword(Some("s".into())))),
         ("user-remove", user(UserChange::Remove)),
-        ("certificates", Request::Certificates),
-        ("disk", Request::Disk),
+        ("certificates", Request::from(api::Report::Certificates)),
+        ("disk", Request::from(api::Report::Disk)),
         (
             "create-certified",
             administer(Command::CreateCertified { name: name(), kind: KeyspaceKind::Lww, sequence: SEQUENCE }),
         ),
         ("set-voters", administer(set_voters())),
-        ("stale-get", Request::StaleGet { keyspace: name(), key: "k".into() }),
+        ("stale-get", Request::from(Read::Get { keyspace: name(), key: "k".into(), is_stale: true })),
         (
             "stale-scan",
-            Request::StaleScan(ScanRequest {
+            Request::from(Read::Scan(ScanRequest {
                 keyspace: "users".to_owned(),
                 prefix: Bytes::from_static(b"k"),
                 after: Some(Bytes::from_static(b"key")),
                 limit: 300,
-            }),
+                is_reverse: false,
+                is_stale: true,
+            })),
         ),
         ("create-database", administer(Command::CreateDatabase(database()))),
-        ("commands", Request::Commands(all_commands())),
-        ("commands-single", Request::Commands(flush(Mode::Single))),
-        ("commands-watched", Request::Commands(flush(Mode::Watched))),
-        ("commands-watch", Request::Commands(Commands::new(Mode::Watch, Vec::new()))),
-        ("commands-watch-more", Request::Commands(Commands::new(Mode::WatchMore, Vec::new()))),
+        ("commands", Request::Redis(all_commands())),
+        ("commands-single", Request::Redis(flush(Mode::Single))),
+        ("commands-watched", Request::Redis(flush(Mode::Watched))),
+        ("commands-watch", Request::Redis(typed(Mode::Watch, Vec::new()))),
+        ("commands-watch-more", Request::Redis(typed(Mode::WatchMore, Vec::new()))),
     ];
     requests.map(|(name, request)| (name, ClientRequest { id: 300, wait_ms: 0, token: None, request })).into()
 }
@@ -304,7 +313,7 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
     });
     let view = build!(
         "is_upgraded": true, "is_confirmed": false, "excused": [2], "quiesces": quiesces, "counters": counters,
-        "certification": certification,
+        "certification": certification, "eviction": EvictionView::default(),
     );
     let stats = build!("keys": 1, "bytes": 2, "conflicting_keys": 3, "expiring_keys": 4, "expired_keys": 5);
     let lifetime = |lifetime| Response::Lifetime { lifetime, token: "t".into() };
@@ -316,7 +325,8 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
         "trusted_sha256": ["ab", "cd"], "revoked": [revocation()]
     );
     let tokens = [json!({ "id": "i", "label": "l", "created_ms": 300 })];
-    let user = build!("name": "u", "role": "admin", "grants": grants(), "has_password": true, "tokens": tokens);
+    let user =
+        build!("name": "u", "role": "admin", "grants": grants(), "has_password": true, "tokens": tokens, "groups": []);
     let token = NewToken::new("i".into(), "s".into(), Written { dot: Some(DOT), hlc: None, token: "t".into() });
     let disk = build!("backend": "sled", "used_bytes": 4, "state_bytes": 1, "log_bytes": 2, "free_bytes": 9);
     let responses = [
@@ -345,7 +355,7 @@ fn database() -> DatabaseId {
 }
 
 fn flush(mode: Mode) -> Commands {
-    Commands::new(mode, vec![(database(), redis::Command::Flush { after: Some("k".into()) })])
+    typed(mode, vec![(database(), redis::Command::Flush { after: Some("k".into()) })])
 }
 
 fn all_commands() -> Commands {
@@ -402,7 +412,7 @@ fn all_commands() -> Commands {
         Scan(filter().into(), page()),
     ];
     let commands = operations.into_iter().map(|operation| Key(key(), operation)).chain(others);
-    Commands::new(Mode::Transaction, commands.map(|command| (database(), command)).collect())
+    typed(Mode::Transaction, commands.map(|command| (database(), command)).collect())
 }
 
 fn all_replies() -> Replies {
@@ -422,4 +432,9 @@ fn all_replies() -> Replies {
     replies.extend([Type::String, Type::Hash, Type::Set].map(|of| Reply::Type(Some(of))));
     replies.extend([WrongType, NotInteger, FieldNotInteger, Overflow, NoSuchKey].map(Reply::Error));
     Replies::new(replies, Written { dot: Some(DOT), hlc: None, token: "t".into() })
+}
+
+/// Typed commands, as a client of 0.9.0 sends them.
+pub(crate) fn typed(mode: Mode, commands: Vec<(DatabaseId, redis::Command)>) -> Commands {
+    postcard::from_bytes(&postcard::to_vec(&(mode, commands)).expect("they encode")).expect("they decode")
 }

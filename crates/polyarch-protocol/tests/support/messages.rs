@@ -4,26 +4,35 @@
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldChange, FieldPath, Hlc, Origin, Record, SealedContext, Sibling};
-use polyarch_protocol::call::{Call, CallBody, Report};
-use polyarch_protocol::catalog::{
+use polyarch_model::api;
+use polyarch_model::api::conflict::ConflictOrder;
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{
+    Admin, AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, EventView, KeyspaceView, Read,
+    RecordOutline, RecordView, Refusal, Request, Response, ScanRequest, SiblingOutline, SiblingView, Supersede,
+    Written,
+};
+use polyarch_model::cluster::bases::BasedSet;
+use polyarch_model::cluster::catalog::{
     BaseDefinition, KeyspaceDefinition, KeyspaceKind, Member, MemberChange, MemberStatus, SystemRecord,
 };
-use polyarch_protocol::client::{
-    AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, EventView, KeyspaceView, RecordOutline,
-    RecordView, Refusal, Request, Response, ScanRequest, SiblingOutline, SiblingView, Supersede, WriteChange,
-    WriteRequest, Written,
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::model::chain::{ChainHash, ChainHead, ChainHeads};
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::replication::digest_diff::{BucketKeys, KeyHash, PeerDigest};
+use polyarch_model::replication::snapshot::{
+    FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, SnapshotRequest,
 };
-use polyarch_protocol::conflict::ConflictOrder;
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
+use polyarch_model::storage::LogPosition;
+use polyarch_protocol::call::{Call, CallBody, Report};
 use polyarch_protocol::peer::{
     BasedHeartbeat, ClusterId, FeedGroup, Heartbeat, HeartbeatDelta, Hello, PeerMessage, Refuse, RefuseReason,
     Subscribe, Twin,
 };
-use polyarch_protocol::{
-    BasedSet, BucketKeys, ChainHash, ChainHead, ChainHeads, Change, Dependencies, Digest, Effect, FrontierOutline,
-    KeyHash, KeysHeld, KeyspaceId, LinkState, LogPosition, MemberProgress, PeerDigest, RecordKey, Resume,
-    SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, SnapshotRequest, Topology, WriteSet,
-};
+use polyarch_protocol::{LinkState, MemberProgress};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
@@ -302,37 +311,50 @@ pub(crate) fn request() -> BoxedStrategy<ClientRequest> {
         Just(Supersede::Nothing),
         vec(any::<u8>(), 0..30).prop_map(|bytes| Supersede::Shown(SealedContext::from_bytes(bytes))),
     ];
-    let change = (".{0,5}", bytes(), option::of(bytes()), supersede)
-        .prop_map(|(keyspace, key, put, supersede)| WriteChange { keyspace, key, put, supersede });
-    let scan = (".{0,5}", bytes(), option::of(bytes()), any::<u32>())
-        .prop_map(|(keyspace, prefix, after, limit)| ScanRequest { keyspace, prefix, after, limit });
+    let change = (edit(), supersede).prop_map(|(edit, supersede)| Edit { supersede, ..edit });
+    let scan = (".{0,5}", bytes(), option::of(bytes()), any::<(u32, bool, bool)>()).prop_map(
+        |(keyspace, prefix, after, (limit, is_reverse, is_stale))| ScanRequest {
+            keyspace,
+            prefix,
+            after,
+            limit,
+            is_reverse,
+            is_stale,
+        },
+    );
     let request = prop_oneof![
-        (".{0,5}", bytes()).prop_map(|(keyspace, key)| Request::Get { keyspace, key }),
-        vec(change, 0..4).prop_map(|changes| Request::Write(WriteRequest { changes })),
-        scan.prop_map(Request::Scan),
-        ".{0,5}".prop_map(|name| Request::CreateKeyspace { name, kind: KeyspaceKind::Mv }),
-        Just(Request::ListKeyspaces),
-        Just(Request::Status),
-        any::<u32>().prop_map(|server_id| Request::CutLink { server_id }),
-        any::<u32>().prop_map(|server_id| Request::HealLink { server_id }),
-        topology().prop_map(Request::SetTopology),
-        (any::<u32>(), member_change()).prop_map(|(server_id, change)| Request::ChangeMember { server_id, change }),
-        any::<u32>().prop_map(|limit| Request::Events { limit }),
-        Just(Request::Condition),
-        option::of(origin()).prop_map(|origin| Request::RetryOrigin { origin }),
-        Just(Request::Digest),
+        (".{0,5}", bytes()).prop_map(|(keyspace, key)| Request::from(Read::Get { keyspace, key, is_stale: false })),
+        vec(change, 0..4).prop_map(Request::from),
+        scan.prop_map(|scan| Request::from(Read::Scan(scan))),
+        ".{0,5}".prop_map(|name| Request::from(Admin::CreateKeyspace { name, kind: KeyspaceKind::Mv })),
+        Just(Request::from(Read::Keyspaces)),
+        Just(Request::from(api::Report::Status)),
+        any::<u32>().prop_map(|server_id| Request::from(Admin::CutLink { server_id })),
+        any::<u32>().prop_map(|server_id| Request::from(Admin::HealLink { server_id })),
+        topology().prop_map(|topology| Request::from(Admin::SetTopology(topology))),
+        (any::<u32>(), member_change())
+            .prop_map(|(server_id, change)| Request::from(Admin::ChangeMember { server_id, change })),
+        any::<u32>().prop_map(|limit| Request::from(api::Report::Events { limit })),
+        Just(Request::from(api::Report::Condition)),
+        option::of(origin()).prop_map(|origin| Request::from(Admin::RetryOrigin(origin))),
+        Just(Request::from(api::Report::Digest)),
         (vec(any::<u16>(), 0..5), bytes(), any::<u32>())
-            .prop_map(|(buckets, from, limit)| Request::ScanBuckets(BucketScan { buckets, from, limit })),
-        dot().prop_map(|dot| Request::ChainHash { dot }),
-        edit().prop_map(|edit| Request::Edit(EditRequest { edits: vec![edit] })),
-        (".{0,5}", bytes()).prop_map(|(keyspace, key)| Request::Explain { keyspace, key }),
-        ".{0,5}".prop_map(|keyspace| Request::SetFieldRules { keyspace, rules: field_rules() }),
-        Just(Request::Alarms),
-        Just(Request::ConflictRates),
-        option::of(bytes()).prop_map(|after| Request::Conflicts(conflict_query(ConflictOrder::Ledger, after))),
-        dot().prop_map(|dot| Request::ConflictValue(conflict_value_query(dot))),
+            .prop_map(|(buckets, from, limit)| Request::from(Read::Buckets(BucketScan { buckets, from, limit }))),
+        dot().prop_map(|dot| Request::from(api::Report::ChainHash(dot))),
+        (".{0,5}", bytes()).prop_map(|(keyspace, key)| Request::from(Read::Explain { keyspace, key })),
+        ".{0,5}".prop_map(|keyspace| Request::from(Admin::SetFieldRules { keyspace, rules: field_rules() })),
+        Just(Request::from(api::Report::Alarms)),
+        Just(Request::from(api::Report::ConflictRates)),
+        option::of(bytes()).prop_map(|after| Request::from(api::Report::Conflicts(Box::new(conflict_query(
+            ConflictOrder::Ledger,
+            after
+        ))))),
+        dot().prop_map(|dot| Request::from(api::Report::ConflictValue(Box::new(conflict_value_query(dot))))),
     ];
-    let request = prop_oneof![2 => request, 1 => sample(coordination_samples::requests()).prop_map(|new| new.request)];
+    // Typed commands are only read.
+    let mut samples = coordination_samples::requests();
+    samples.retain(|(name, _)| !name.starts_with("commands"));
+    let request = prop_oneof![2 => request, 1 => sample(samples).prop_map(|new| new.request)];
     (any::<u64>(), any::<u32>(), option::of(bytes()), request)
         .prop_map(|(id, wait_ms, token, request)| ClientRequest { id, wait_ms, token, request })
         .boxed()
@@ -358,16 +380,18 @@ fn edit() -> BoxedStrategy<Edit> {
 pub(crate) fn response() -> BoxedStrategy<ClientResponse> {
     let sibling = (dot(), hlc(), bytes()).prop_map(|(dot, hlc, value)| SiblingView { dot, hlc, value });
     let context = option::of(vec(any::<u8>(), 0..30).prop_map(SealedContext::from_bytes));
-    let record = (vec(sibling, 0..3), context).prop_map(|(siblings, context)| RecordView { siblings, context }).boxed();
+    let record = (vec(sibling, 0..3), context)
+        .prop_map(|(siblings, context)| RecordRead::from(RecordView { siblings, context }))
+        .boxed();
     let ok = prop_oneof![
-        (record.clone(), bytes()).prop_map(|(record, token)| Response::Record { record, token }),
+        (record.clone(), bytes()).prop_map(|(record, token)| Response::Record(record, token)),
         (option::of(dot()), option::of(hlc()), bytes()).prop_map(|(dot, hlc, token)| Response::Written(Written {
             dot,
             hlc,
             token
         })),
         (vec((bytes(), record), 0..3), option::of(bytes()), bytes())
-            .prop_map(|(records, next, token)| Response::Page { records, next, token }),
+            .prop_map(|(records, next, token)| Response::Page((records, next), token)),
         (vec((keyspace(), ".{0,5}", any::<bool>()), 0..3)).prop_map(|views| {
             let view = |(id, name, by_name)| KeyspaceView { id, name, kind: KeyspaceKind::Lww, by_name };
             Response::Keyspaces(views.into_iter().map(view).collect())
@@ -396,7 +420,10 @@ pub(crate) fn response() -> BoxedStrategy<ClientResponse> {
         (option::of((hlc(), bytes())), bytes()).prop_map(|(known, token)| Response::ConflictValue { known, token }),
     ];
     let refusals: Vec<Refusal> = refusals().into_iter().map(|(_, refusal)| refusal).collect();
-    let newer = sample(coordination_samples::responses()).prop_map(|new| new.result);
+    // Only the previous layout has typed replies.
+    let mut samples = coordination_samples::responses();
+    samples.retain(|(name, _)| *name != "replies");
+    let newer = sample(samples).prop_map(|new| new.result);
     let result = prop_oneof![ok.prop_map(Ok), prop::sample::select(refusals).prop_map(Err), newer];
     (any::<u64>(), result).prop_map(|(id, result)| ClientResponse { id, result }).boxed()
 }

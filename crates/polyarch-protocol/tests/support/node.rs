@@ -4,15 +4,23 @@ use bytes::Bytes;
 use polyarch_crdt::{
     AppliedSet, CausalContext, ClusterKey, Dot, FieldPath, Hlc, Origin, Record, SealedContext, counter, document, mv,
 };
-use polyarch_protocol::catalog::{KeyspaceKind, MemberChange, MemberStatus};
-use polyarch_protocol::client::{Refusal, Response, Supersede, WriteChange, WriteRequest, Written};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response, Supersede, Written};
+use polyarch_model::cluster::catalog::{KeyspaceKind, MemberChange, MemberStatus};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::limits::Limits;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, elements_prefix};
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::replication::digest_diff::{BucketKeys, BucketReader, BucketsWanted};
+use polyarch_model::storage::Storage;
 use polyarch_protocol::peer::{
     ClockReply, ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, PeerVersion, Subscribe,
 };
 use polyarch_protocol::{
-    BucketKeys, BucketReader, BucketsWanted, Change, Dependencies, Durability, Effect, Event, Feed, FeedStep, Frontier,
-    Input, KeyspaceId, Level, Limits, LinkId, Now, Output, RecordKey, Replica, ReplicaConfig, RequestTag, Storage,
-    Timings, Topology, WriteSet, context_scope, elements_prefix,
+    Durability, Feed, FeedStep, Input, LinkId, Now, Output, Replica, ReplicaConfig, RequestTag, Timings, context_scope,
 };
 
 use super::storage::MemoryStorage;
@@ -172,9 +180,13 @@ impl Node {
                     let storage = self.replica.storage();
                     let scanned = scan.run(
                         |after, budget| {
-                            polyarch_protocol::SnapshotRecords::records(storage, Some(after), budget)
-                                .ok()
-                                .filter(|_| self.scans)
+                            polyarch_model::replication::snapshot::SnapshotRecords::records(
+                                storage,
+                                Some(after),
+                                budget,
+                            )
+                            .ok()
+                            .filter(|_| self.scans)
                         },
                         |key| Some(storage.all_records().get(key).cloned().unwrap_or_default().into()),
                     );
@@ -284,8 +296,8 @@ impl Node {
         self.answers.get(&request).cloned()
     }
 
-    pub(crate) fn write(&mut self, changes: Vec<WriteChange>) -> Result<Written, Refusal> {
-        let request = self.ask(|tag| Input::Write(tag, WriteRequest { changes }));
+    pub(crate) fn write(&mut self, changes: Vec<Edit>) -> Result<Written, Refusal> {
+        let request = self.ask(|tag| Input::Edit(tag, changes, None));
         self.written(request)
     }
 
@@ -325,7 +337,7 @@ impl Node {
         self.replica.catalog().member(server_id).expect("it is a member").status
     }
 
-    pub(crate) fn status(&mut self) -> polyarch_protocol::client::StatusView {
+    pub(crate) fn status(&mut self) -> polyarch_model::api::StatusView {
         let request = self.ask(Input::Status);
         match self.answer(request) {
             Some(Ok(Response::Status(status))) => *status,
@@ -333,7 +345,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn condition(&mut self) -> polyarch_protocol::condition::ConditionView {
+    pub(crate) fn condition(&mut self) -> polyarch_model::api::health::ConditionView {
         let request = self.ask(Input::Condition);
         match self.answer(request) {
             Some(Ok(Response::Condition(condition))) => *condition,
@@ -341,7 +353,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn conflict_rates(&mut self) -> Vec<polyarch_protocol::conflict_rate::ConflictRateView> {
+    pub(crate) fn conflict_rates(&mut self) -> Vec<polyarch_model::api::conflict_rate::ConflictRateView> {
         let request = self.ask(Input::ConflictRates);
         match self.answer(request) {
             Some(Ok(Response::ConflictRates(rates))) => rates,
@@ -547,12 +559,12 @@ pub(crate) fn split(key: &str) -> (&str, &str) {
     key.split_once('/').unwrap_or(("m", key))
 }
 
-pub(crate) fn change(key: &str, put: Option<&str>, supersede: Supersede) -> WriteChange {
+pub(crate) fn change(key: &str, put: Option<&str>, supersede: Supersede) -> Edit {
     let (keyspace, key) = split(key);
-    WriteChange {
+    Edit {
         keyspace: keyspace.to_owned(),
         key: Bytes::copy_from_slice(key.as_bytes()),
-        put: put.map(|value| Bytes::copy_from_slice(value.as_bytes())),
+        action: put.map_or(Action::Delete, |value| Action::Put(Bytes::copy_from_slice(value.as_bytes()))),
         supersede,
     }
 }

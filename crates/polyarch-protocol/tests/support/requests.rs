@@ -1,11 +1,11 @@
 //! Commits and administrators' commands on a test node.
 
-use polyarch_protocol::admin::{Command, CoordinationView};
-use polyarch_protocol::client::{Refusal, Response, Supersede, Written};
-use polyarch_protocol::commit::{Commit, KeyExpiry};
-use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::range::{KeyOrder, KeyRange};
-use polyarch_protocol::ranges::{IdRequest, RangesView};
+use polyarch_model::api::admin::{Command, CoordinationView};
+use polyarch_model::api::commit::{Commit, KeyExpiry};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::ranges::{IdRequest, RangesView};
+use polyarch_model::api::{Refusal, Response, Supersede, Written};
+use polyarch_model::model::range::{KeyOrder, KeyRange};
 use polyarch_protocol::{Input, Submission, Work};
 
 use super::{Cluster, Node, split};
@@ -54,7 +54,7 @@ pub(crate) fn ids_in(response: Response) -> Vec<u64> {
 impl Node {
     pub(crate) fn ask_commit(&mut self, mut commit: Commit) -> u64 {
         commit.timeout_ms = TIMEOUT_MS;
-        self.ask(|tag| Input::Commit(tag, Box::new(commit)))
+        self.ask(|tag| Input::commit(tag, commit))
     }
 
     pub(crate) fn commit(&mut self, commit: Commit) -> Result<Written, Refusal> {

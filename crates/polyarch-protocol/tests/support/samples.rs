@@ -4,33 +4,40 @@
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldChange, FieldPath, Hlc, Origin, Record, SealedContext};
-use polyarch_protocol::catalog::{
-    BaseDefinition, FieldRule, FieldRules, KeyspaceDefinition, KeyspaceKind, Member, MemberChange, MemberRules,
-    MemberStatus, SystemRecord,
-};
-use polyarch_protocol::client::{
-    AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, FeedView,
-    FieldRulesView, KeyspaceView, PeerView, RecordOutline, RecordView, Refusal, Request, Response, ScanRequest,
-    SiblingOutline, SiblingView, StatusView, Supersede, WriteChange, WriteRequest, Written,
-};
-use polyarch_protocol::condition::{
-    ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,
-    SalvageView, SnapshotView,
-};
-use polyarch_protocol::conflict::{
+use polyarch_model::api::conflict::{
     Claim, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictValueQuery, ConflictView,
     ReviewAction, ReviewRequest, Settler,
 };
-use polyarch_protocol::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
-use polyarch_protocol::edit::{Action, Edit, EditRequest, ExplainedField, Explanation, FieldOutcome};
+use polyarch_model::api::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
+use polyarch_model::api::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
+use polyarch_model::api::health::{
+    ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,
+    SalvageView, SnapshotView,
+};
+use polyarch_model::api::{
+    Admin, AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, FeedView,
+    FieldRulesView, KeyspaceView, PeerView, Read, RecordOutline, RecordView, Refusal, Report, Request, Response,
+    ScanRequest, SiblingOutline, SiblingView, StatusView, Supersede, Write, Written,
+};
+use polyarch_model::cluster::bases::BasedSet;
+use polyarch_model::cluster::catalog::{
+    BaseDefinition, FieldRule, FieldRules, KeyspaceDefinition, KeyspaceKind, Member, MemberChange, MemberRules,
+    MemberStatus, SystemRecord,
+};
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::ledger::review::Review;
+use polyarch_model::model::chain::{ChainHash, ChainHead};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::replication::digest_diff::{BucketKeys, KeyHash};
+use polyarch_model::replication::snapshot::{
+    FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, SnapshotRequest,
+};
+use polyarch_model::storage::LogPosition;
 use polyarch_protocol::peer::{
     BasedHeartbeat, ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, Refuse, RefuseReason, Subscribe, Twin,
 };
-use polyarch_protocol::{
-    BasedSet, BucketKeys, ChainHash, ChainHead, Change, Dependencies, Effect, FrontierOutline, KeyHash, KeysHeld,
-    KeyspaceId, LinkState, LogPosition, MemberProgress, RecordKey, Resume, Review, SnapshotBegin, SnapshotId,
-    SnapshotPart, SnapshotRecord, SnapshotRequest, Topology, WriteSet,
-};
+use polyarch_protocol::{LinkState, MemberProgress};
 
 const O: Origin = Origin::new(3, 0x9f2c_01ab);
 
@@ -63,6 +70,7 @@ pub(crate) fn status(applied: Vec<Dot>) -> StatusView {
         server_id: 3,
         version: "0.1.0".to_owned(),
         writes_refused: Some("why".to_owned()),
+        write_stop: None,
         name: "db3".to_owned(),
         status: Some(MemberStatus::Draining),
         topology: Topology::Star { hubs: vec![1, 300] },
@@ -433,59 +441,73 @@ fn conflict_page_of_other_states() -> ConflictPage {
 
 pub(crate) fn request_samples() -> Vec<(&'static str, ClientRequest)> {
     let of = |request| ClientRequest { id: 300, wait_ms: 5_000, token: Some(Bytes::from_static(b"token")), request };
-    let change = |put: Option<&'static [u8]>, supersede| WriteChange {
+    let change = |put: Option<&'static [u8]>, supersede| Edit {
         keyspace: "users".to_owned(),
         key: Bytes::from_static(b"key"),
-        put: put.map(Bytes::from_static),
+        action: put.map_or(Action::Delete, |value| Action::Put(Bytes::from_static(value))),
         supersede,
     };
-    let write = |change| of(Request::Write(WriteRequest { changes: vec![change] }));
+    let write = |change| of(Request::from(vec![change]));
     let edit = |action| {
         let (keyspace, key) = ("users".to_owned(), Bytes::from_static(b"key"));
-        of(Request::Edit(EditRequest { edits: vec![Edit { keyspace, key, action, supersede: Supersede::Held }] }))
+        of(Request::from(vec![Edit { keyspace, key, action, supersede: Supersede::Held }]))
     };
     let review = |action| {
         let (keyspace, key) = ("users".to_owned(), Bytes::from_static(b"key"));
-        of(Request::Review(ReviewRequest { keyspace, key, action }))
+        of(Request::from(Write::Review(Box::new(ReviewRequest { keyspace, key, action }))))
     };
-    let conflicts = |order, after| of(Request::Conflicts(conflict_query(order, after)));
+    let conflicts = |order, after| of(Request::from(Report::Conflicts(Box::new(conflict_query(order, after)))));
     vec![
-        ("get", of(Request::Get { keyspace: "users".to_owned(), key: Bytes::from_static(b"key") })),
+        (
+            "get",
+            of(Request::from(Read::Get {
+                keyspace: "users".to_owned(),
+                key: Bytes::from_static(b"key"),
+                is_stale: false,
+            })),
+        ),
         ("put-held", write(change(Some(b"value"), Supersede::Held))),
         ("put-nothing", write(change(Some(b"value"), Supersede::Nothing))),
         ("delete-shown", write(change(None, Supersede::Shown(SealedContext::from_bytes(vec![1, 2, 3]))))),
         (
             "scan",
-            of(Request::Scan(ScanRequest {
+            of(Request::from(Read::Scan(ScanRequest {
                 keyspace: "users".to_owned(),
                 prefix: Bytes::from_static(b"k"),
                 after: Some(Bytes::from_static(b"key")),
                 limit: 300,
-            })),
+                ..ScanRequest::default()
+            }))),
         ),
-        ("create-keyspace", of(Request::CreateKeyspace { name: "users".to_owned(), kind: KeyspaceKind::Mv })),
-        ("list-keyspaces", of(Request::ListKeyspaces)),
-        ("status", ClientRequest { token: None, ..of(Request::Status) }),
-        ("cut-link", of(Request::CutLink { server_id: 3 })),
-        ("heal-link", of(Request::HealLink { server_id: 3 })),
-        ("set-topology", of(Request::SetTopology(Topology::Custom { edges: vec![(1, 2), (2, 300)] }))),
-        ("drain-member", of(Request::ChangeMember { server_id: 300, change: MemberChange::Drain })),
-        ("remove-member", of(Request::ChangeMember { server_id: 300, change: MemberChange::Remove { force: true } })),
-        ("rejoin-member", of(Request::ChangeMember { server_id: 300, change: MemberChange::Rejoin })),
-        ("events", of(Request::Events { limit: 300 })),
-        ("condition", ClientRequest { token: None, ..of(Request::Condition) }),
-        ("retry-origin", of(Request::RetryOrigin { origin: Some(O) })),
-        ("retry-all-origins", of(Request::RetryOrigin { origin: None })),
-        ("digest", of(Request::Digest)),
+        (
+            "create-keyspace",
+            of(Request::from(Admin::CreateKeyspace { name: "users".to_owned(), kind: KeyspaceKind::Mv })),
+        ),
+        ("list-keyspaces", of(Request::from(Read::Keyspaces))),
+        ("status", ClientRequest { token: None, ..of(Request::from(Report::Status)) }),
+        ("cut-link", of(Request::from(Admin::CutLink { server_id: 3 }))),
+        ("heal-link", of(Request::from(Admin::HealLink { server_id: 3 }))),
+        ("set-topology", of(Request::from(Admin::SetTopology(Topology::Custom { edges: vec![(1, 2), (2, 300)] })))),
+        ("drain-member", of(Request::from(Admin::ChangeMember { server_id: 300, change: MemberChange::Drain }))),
+        (
+            "remove-member",
+            of(Request::from(Admin::ChangeMember { server_id: 300, change: MemberChange::Remove { force: true } })),
+        ),
+        ("rejoin-member", of(Request::from(Admin::ChangeMember { server_id: 300, change: MemberChange::Rejoin }))),
+        ("events", of(Request::from(Report::Events { limit: 300 }))),
+        ("condition", ClientRequest { token: None, ..of(Request::from(Report::Condition)) }),
+        ("retry-origin", of(Request::from(Admin::RetryOrigin(Some(O))))),
+        ("retry-all-origins", of(Request::from(Admin::RetryOrigin(None)))),
+        ("digest", of(Request::from(Report::Digest))),
         (
             "scan-buckets",
-            of(Request::ScanBuckets(BucketScan {
+            of(Request::from(Read::Buckets(BucketScan {
                 buckets: vec![7, 300],
                 from: Bytes::from_static(b"from"),
                 limit: 300,
-            })),
+            }))),
         ),
-        ("chain-hash", of(Request::ChainHash { dot: sample_dot(300) })),
+        ("chain-hash", of(Request::from(Report::ChainHash(sample_dot(300))))),
         ("edit-put", edit(Action::Put(Bytes::from_static(b"value")))),
         ("edit-delete", edit(Action::Delete)),
         ("edit-patch", edit(Action::Patch(Bytes::from_static(b"{}")))),
@@ -493,21 +515,24 @@ pub(crate) fn request_samples() -> Vec<(&'static str, ClientRequest)> {
         ("edit-add", edit(Action::Add(vec![Bytes::from_static(b"element")]))),
         ("edit-remove", edit(Action::Remove(vec![Bytes::from_static(b"element")]))),
         ("edit-increment", edit(Action::Increment(-300))),
-        ("explain", of(Request::Explain { keyspace: "users".to_owned(), key: Bytes::from_static(b"key") })),
-        ("get-field-rules", of(Request::GetFieldRules { keyspace: "users".to_owned() })),
-        ("set-field-rules", of(Request::SetFieldRules { keyspace: "users".to_owned(), rules: field_rules() })),
+        ("explain", of(Request::from(Read::Explain { keyspace: "users".to_owned(), key: Bytes::from_static(b"key") }))),
+        ("get-field-rules", of(Request::from(Read::FieldRules { keyspace: "users".to_owned() }))),
+        (
+            "set-field-rules",
+            of(Request::from(Admin::SetFieldRules { keyspace: "users".to_owned(), rules: field_rules() })),
+        ),
         (
             "check-merge-rule",
-            of(Request::CheckMergeRule { rule: "stock".to_owned(), keyspace: Some("users".to_owned()) }),
+            of(Request::from(Report::CheckMergeRule { rule: "stock".to_owned(), keyspace: Some("users".to_owned()) })),
         ),
-        ("alarms", of(Request::Alarms)),
-        ("conflict-rates", of(Request::ConflictRates)),
+        ("alarms", of(Request::from(Report::Alarms))),
+        ("conflict-rates", of(Request::from(Report::ConflictRates))),
         ("conflicts", conflicts(ConflictOrder::Newest, None)),
         ("conflicts-page", conflicts(ConflictOrder::Ledger, Some(Bytes::from_static(b"next")))),
         ("review-claim", review(ReviewAction::Claim { for_ms: 900_000, takes_over: true })),
         ("review-release", review(ReviewAction::Release)),
         ("review-resolve", review(ReviewAction::Resolve { action: Action::Delete, supersede: Supersede::Held })),
-        ("conflict-value", of(Request::ConflictValue(conflict_value_query(sample_dot(300))))),
+        ("conflict-value", of(Request::from(Report::ConflictValue(Box::new(conflict_value_query(sample_dot(300))))))),
     ]
 }
 
@@ -524,22 +549,25 @@ pub(crate) fn refusals() -> Vec<(&'static str, Refusal)> {
         ("too-many-changes", Refusal::TooManyChanges { len, max }),
         ("write-too-long", Refusal::WriteTooLong { len, max }),
         ("duplicate-key", Refusal::DuplicateKey),
-        ("context", Refusal::Context(text())),
+        ("context", Refusal::Context(text().into())),
         ("too-many-siblings", Refusal::TooManySiblings { siblings: len, max }),
         ("not-joined", Refusal::NotJoined),
         ("storage-failed", Refusal::StorageFailed(text())),
         ("behind", Refusal::Behind { missing: text() }),
         ("token", Refusal::Token),
-        ("forbidden", Refusal::Forbidden { name: text(), verb: text() }),
+        ("forbidden", Refusal::Forbidden { name: text(), verb: text(), placement: None }),
         ("unknown-member", Refusal::UnknownMember(3)),
         ("stopping", Refusal::Stopping),
-        ("malformed", Refusal::Malformed(text())),
+        ("malformed", Refusal::Malformed(text().into())),
         ("unreadable", Refusal::Unreadable(text())),
         ("writes-stopped", Refusal::WritesStopped(text())),
         ("record-too-long", Refusal::RecordTooLong { len, max }),
         ("member-is", Refusal::MemberIs(MemberStatus::Down)),
         ("twin", Refusal::Twin { addresses: vec![text()] }),
-        ("member-change", Refusal::MemberChange { server_id: 300, status: MemberStatus::Removed, instead: text() }),
+        (
+            "member-change",
+            Refusal::MemberChange { server_id: 300, status: MemberStatus::Removed, instead: text().into() },
+        ),
         ("topology", Refusal::Topology(text())),
         ("disk-full", Refusal::DiskFull { reason: text() }),
         ("not-paused", Refusal::NotPaused(O)),
@@ -550,7 +578,7 @@ pub(crate) fn refusals() -> Vec<(&'static str, Refusal)> {
 pub(crate) fn response_samples() -> Vec<(&'static str, ClientResponse)> {
     let token = || Bytes::from_static(b"token");
     let answers = vec![
-        ("record", Response::Record { record: sample_record(), token: token() }),
+        ("record", Response::Record(sample_record().into(), token())),
         (
             "written",
             Response::Written(Written {
@@ -561,11 +589,10 @@ pub(crate) fn response_samples() -> Vec<(&'static str, ClientResponse)> {
         ),
         (
             "page",
-            Response::Page {
-                records: vec![(Bytes::from_static(b"key"), sample_record())],
-                next: Some(Bytes::from_static(b"key")),
-                token: token(),
-            },
+            Response::Page(
+                (vec![(Bytes::from_static(b"key"), sample_record().into())], Some(Bytes::from_static(b"key"))),
+                token(),
+            ),
         ),
         (
             "keyspaces",
@@ -611,11 +638,11 @@ pub(crate) fn response_samples() -> Vec<(&'static str, ClientResponse)> {
         ("explained", Ok(Response::Explained(Box::new(explanation())))),
         ("field-rules", Ok(Response::FieldRules(Box::new(field_rules_view())))),
         ("wrong-kind", Err(Refusal::WrongKind { keyspace: text(), kind: KeyspaceKind::Counter, action: text() })),
-        ("document", Err(Refusal::Document(text()))),
+        ("document", Err(Refusal::Document(text().into()))),
         ("element-too-long", Err(Refusal::ElementTooLong { len: 300, max: 200 })),
         ("not-a-number", Err(Refusal::NotANumber(text()))),
         ("unlawful", Err(Refusal::Unlawful(text()))),
-        ("field-rules-refused", Err(Refusal::FieldRules(text()))),
+        ("field-rules-refused", Err(Refusal::FieldRules(text().into()))),
         ("record-of-scan-too-long", Err(Refusal::RecordOfScanTooLong { key: "key".into(), len: 300, max: 200 })),
         ("alarms", Ok(Response::Alarms(vec![alarm(Some(1_764_950_400_000)), alarm(None)]))),
         ("conflict-rates", Ok(Response::ConflictRates(conflict_rates()))),

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::SealedContext;
-use polyarch_protocol::client::{Supersede, WriteChange};
+use polyarch_model::api::Supersede;
 
 use super::cluster::Cluster;
 use super::node::change;
@@ -94,7 +94,7 @@ impl Player {
             Some("nothing") => Supersede::Nothing,
             Some(name) => Supersede::Shown(self.contexts[name].clone()),
         };
-        let changes: Vec<WriteChange> = places
+        let changes: Vec<_> = places
             .iter()
             .map(|place| match place.split_once('=').filter(|_| puts) {
                 Some((key, value)) => change(key, Some(value), supersede.clone()),
@@ -103,8 +103,7 @@ impl Player {
             .collect();
         let node = &mut self.cluster.nodes[at];
         if !node.syncs {
-            let _ = node
-                .ask(|tag| polyarch_protocol::Input::Write(tag, polyarch_protocol::client::WriteRequest { changes }));
+            let _ = node.ask(|tag| polyarch_protocol::Input::Edit(tag, changes, None));
             return;
         }
         match node.write(changes) {
@@ -116,8 +115,9 @@ impl Player {
 
     fn print_equal(&mut self) {
         let frontiers: Vec<_> = self.cluster.nodes.iter().map(|node| node.replica.frontier()).collect();
-        let same =
-            |pair: &[&polyarch_protocol::Frontier]| pair[0].heads == pair[1].heads && pair[0].digest == pair[1].digest;
+        let same = |pair: &[&polyarch_model::frontier::Frontier]| {
+            pair[0].heads == pair[1].heads && pair[0].digest == pair[1].digest
+        };
         let equal = frontiers.windows(2).all(same);
         self.printed.push(if equal { "equal" } else { "different" }.to_owned());
     }

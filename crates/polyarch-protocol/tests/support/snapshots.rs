@@ -2,10 +2,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record};
-use polyarch_protocol::{
-    ChainHeads, Digest, Frontier, KeysHeld, RecordKey, Records, Resume, SnapshotBegin, SnapshotPart, SnapshotRequest,
-    StorageError, WriteSet,
-};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::snapshot::{KeysHeld, Resume, SnapshotBegin, SnapshotPart, SnapshotRequest};
+use polyarch_model::storage::{Records, StorageError};
 
 use super::node::Node;
 

@@ -4,9 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Record};
-use polyarch_protocol::{
-    ChainHeads, Frontier, KeyspaceId, LogBatch, LogMark, LogPosition, LogReadError, LogSource, RecordKey, Records,
-    ReserveUse, ScanBudget, ScanPage, SnapshotRecords, Storage, StorageError, WriteSet,
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::snapshot::SnapshotRecords;
+use polyarch_model::scan::{ScanBudget, ScanPage};
+use polyarch_model::storage::{
+    LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, ReserveUse, Storage, StorageError,
 };
 
 /// The number of write sets in a segment. Each segment starts with a seek point.
@@ -194,7 +199,7 @@ impl Storage for MemoryStorage {
         if self.is_full && !self.is_using_reserve {
             return Err(StorageError::Full("no space".to_owned()));
         }
-        if write_set.len() > polyarch_protocol::limits::wire::WRITE_SET_BYTES_MAX {
+        if write_set.len() > polyarch_model::limits::wire::WRITE_SET_BYTES_MAX {
             return Err(StorageError::Failed("a write set of an impossible length".to_owned()));
         }
         self.log.push((write_set.clone(), before.clone()));

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_protocol::WriteSet;
-use polyarch_protocol::certification::VoterSet;
-use polyarch_protocol::voter::{FromVoter, ToVoter};
+use polyarch_model::api::voter::{FromVoter, ToVoter};
+use polyarch_model::cluster::certification::VoterSet;
+use polyarch_model::model::write_set::WriteSet;
 
 #[derive(Default)]
 pub(super) struct SoleVoter {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use polyarch_crdt::query::Evaluation;
-use polyarch_model::RecordKey;
-use polyarch_model::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_model::stored::StoredRecord;
 
 use crate::documents::Documents;

@@ -20,7 +20,7 @@ use inline_array::InlineArray;
 use parking_lot::RwLock;
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::query::{ABSENT, Evaluation, QueryPath, Spelling, TIME_BYTES_MAX, key_len};
-use polyarch_model::query::INDEX_PATHS_MAX;
+use polyarch_model::model::index::INDEX_PATHS_MAX;
 use serde_json::Value;
 
 use self::journal::Journals;

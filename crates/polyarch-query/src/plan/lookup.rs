@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use polyarch_crdt::query::{Filter, QueryPath, Test, kind, successor};
-use polyarch_model::query::INDEX_PATHS_MAX;
+use polyarch_model::model::index::INDEX_PATHS_MAX;
 
 use crate::index::search::Search;
 use crate::index::{Entries, Entry, STEM_BYTES_MAX, column, first_column, stem};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use polyarch_model::KeyspaceId;
-use polyarch_model::catalog::Catalog;
-use polyarch_model::query::IndexSuggestion;
+use polyarch_model::api::query::IndexSuggestion;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::KeyspaceId;
 
 /// A request that reads fewer records needs no index.
 const EXAMINED_MIN: u64 = 1_000;

@@ -15,8 +15,8 @@ pub(crate) mod tally;
 
 use polyarch_crdt::document::is_within;
 use polyarch_crdt::query::{Filter, Parser, Period, QueryPath, Zone};
-use polyarch_model::client::Refusal;
-use polyarch_model::query::{Aggregate, ReportError, ReportRequest, Totals};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{Aggregate, ReportError, ReportRequest, Totals};
 
 #[derive(Default)]
 pub(crate) struct Report {

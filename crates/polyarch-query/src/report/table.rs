@@ -13,8 +13,8 @@ use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document::{self, Declarations, ValueType};
 use polyarch_crdt::query::{ABSENT, Period, order_key, typed_key, unix_nanos};
 use polyarch_crdt::totals::Amount as _;
-use polyarch_model::client::Refusal;
-use polyarch_model::query::{Aggregate, GroupTotal, Measured, QueryFault, ReportError, ReportRequest, ReportRow};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{Aggregate, GroupTotal, Measured, QueryFault, ReportError, ReportRequest, ReportRow};
 use serde_json::Value;
 
 const GROUPS_MAX: usize = 100_000;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::document::{self, sums};
 use polyarch_crdt::query::{ABSENT, Element, Evaluation, Filter, Period, QueryPath, kind, unix_nanos};
-use polyarch_model::client::Refusal;
-use polyarch_model::query::{Aggregate, Measured, ReportError, ReportRequest, ReportRow, WarningCause};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{Aggregate, Measured, ReportError, ReportRequest, ReportRow, WarningCause};
 use serde_json::Value;
 
 use super::table::{Table, combine, initial};

@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use polyarch_model::client::Refusal;
-use polyarch_model::response_size::PAGE_BYTES;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::response_size::PAGE_BYTES;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::scan::ScanBudget;
 use polyarch_model::stored::StoredRecord;
-use polyarch_model::{RecordKey, ScanBudget};
 
 use crate::plan::Plan;
 use crate::selection::Selection;

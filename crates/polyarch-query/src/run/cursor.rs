@@ -11,10 +11,10 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::query::string_of_key;
-use polyarch_model::KeyspaceId;
-use polyarch_model::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{Query, QueryFault};
 use polyarch_model::codec::encode_unframed;
-use polyarch_model::query::{Query, QueryFault};
+use polyarch_model::model::keyspace::KeyspaceId;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -150,7 +150,6 @@ pub(crate) fn invalid_cursor() -> Refusal {
 }
 
 /// For fuzzing: reads the body of a cursor as if its checksum were valid, adds a document, and returns the next body.
-#[doc(hidden)]
 pub fn advance_forged_cursor(body: &[u8]) -> Option<Vec<u8>> {
     let mut query = Query::new("fuzzed");
     query.sort = Some("/a".to_owned());

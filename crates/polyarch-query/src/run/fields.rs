@@ -2,7 +2,7 @@
 
 use polyarch_crdt::document;
 use polyarch_crdt::query::{QueryPath, Steps};
-use polyarch_model::client::RecordRead;
+use polyarch_model::api::documents::RecordRead;
 use serde_json::{Map, Value};
 
 /// Removes all other fields, and their open conflicts.

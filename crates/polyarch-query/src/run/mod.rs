@@ -19,12 +19,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::query::{Evaluation, QueryPath, STEPS_MAX, Steps};
-use polyarch_model::RecordKey;
-use polyarch_model::client::Refusal;
-use polyarch_model::query::{Query, QueryFault, QueryPage, index_command};
-use polyarch_model::response_size::{
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{Query, QueryFault, QueryPage, index_command};
+use polyarch_model::api::response_size::{
     PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, bytes_of_document, check_fits, too_long,
 };
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_model::stored::StoredRecord;
 
 use crate::documents::{Documents, check_steps};

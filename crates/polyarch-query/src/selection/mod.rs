@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::query::{ABSENT, Evaluation, Filter, Parser, QueryPath, Test, successor};
-use polyarch_model::KeyspaceId;
-use polyarch_model::catalog::Catalog;
-use polyarch_model::client::Refusal;
-use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX, WarningCause};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{PAGE_DOCUMENTS_MAX, Query, QueryFault, SKIP_MAX, WarningCause};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::KeyspaceId;
 
 use crate::index::Entries;
 use crate::report::Report;

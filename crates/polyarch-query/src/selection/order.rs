@@ -4,8 +4,8 @@
 //! complemented. A *window* is the beginning of sort values that an index has.
 
 use polyarch_crdt::query::{Parser, QueryPath, key_len};
-use polyarch_model::client::Refusal;
-use polyarch_model::query::{Query, QueryFault};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{Query, QueryFault};
 
 const PATHS_MAX: usize = 8;
 

@@ -6,8 +6,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use polyarch_crdt::query::{QueryPath, STEPS_MAX};
-use polyarch_model::ScanBudget;
-use polyarch_model::query::QueryFault;
+use polyarch_model::api::query::QueryFault;
+use polyarch_model::scan::ScanBudget;
 use polyarch_query::{Index, Indexer, Selection, Source};
 use proptest::prelude::*;
 use proptest::sample::select;

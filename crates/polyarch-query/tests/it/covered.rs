@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::query::Parser;
-use polyarch_model::query::QueryPage;
+use polyarch_model::api::query::QueryPage;
 use polyarch_query::{Source, scanned_keys};
 use proptest::collection::vec;
 use proptest::option;

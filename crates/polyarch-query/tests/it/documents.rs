@@ -6,13 +6,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use polyarch_crdt::document;
-use polyarch_model::ScanBudget;
-use polyarch_model::admin::Command;
-use polyarch_model::catalog::{FieldRule, KeyspaceKind};
-use polyarch_model::client::Refusal;
-use polyarch_model::commit::Commit;
-use polyarch_model::edit::Action;
-use polyarch_model::query::{QueryPage, index_paths};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::query::QueryPage;
+use polyarch_model::cluster::catalog::{FieldRule, KeyspaceKind};
+use polyarch_model::model::index::index_paths;
+use polyarch_model::scan::ScanBudget;
 use polyarch_query::{Index, Indexer, Run, Scans, Selection, Source};
 use serde_json::Value;
 

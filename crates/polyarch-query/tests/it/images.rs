@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use polyarch_model::query::index_paths;
+use polyarch_model::model::index::index_paths;
 use polyarch_query::{Index, IndexImage, Indexer, Source};
 
 use super::documents::{Documents, owned};

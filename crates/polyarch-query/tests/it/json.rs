@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document;
-use polyarch_model::query::{
+use polyarch_model::api::query::{
     Condition, GroupTotal, Operator, PAGE_DOCUMENTS_MAX, Query, QueryPage, ReportRequest, Totals,
 };
 use serde_json::{Value, json};

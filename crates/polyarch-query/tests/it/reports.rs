@@ -1,7 +1,7 @@
 //! Reports with literal expectations, their warnings and their limits.
 
-use polyarch_model::client::Refusal;
-use polyarch_model::query::{QueryFault, ReportError, ReportRow};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{QueryFault, ReportError, ReportRow};
 use serde_json::{Value, json};
 
 use super::allocator::measured;

@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use polyarch_crdt::document::{self, Declarations};
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling};
-use polyarch_model::catalog::Catalog;
-use polyarch_model::client::{RecordRead, RecordView, Refusal, SiblingView};
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::api::{RecordView, Refusal, SiblingView};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::scan::ScanBudget;
 use polyarch_model::stored::{StoredPage, StoredRecord};
-use polyarch_model::{KeyspaceId, RecordKey, ScanBudget};
 use polyarch_query::Source;
 use serde_json::Value;
 

@@ -25,7 +25,6 @@ impl Caller {
 
 impl Invocation {
     /// Names the caller of a command that has [`Flag::Script`], in place of any that the client has sent.
-    #[doc(hidden)]
     pub fn set_caller(&mut self, connection: u64, user: &str) {
         debug_assert!(self.has(Flag::Script));
         self.set_position([&connection.to_be_bytes()[..], user.as_bytes()].concat().into());
@@ -38,7 +37,6 @@ impl Invocation {
     }
 
     /// Whether the command is `SCRIPT KILL`.
-    #[doc(hidden)]
     pub fn is_script_kill(&self) -> bool {
         self.spec().name == "script" && matches!(self.words(), [_, word] if word.eq_ignore_ascii_case(b"kill"))
     }

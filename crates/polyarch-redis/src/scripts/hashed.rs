@@ -7,21 +7,18 @@ use crate::Invocation;
 
 impl Invocation {
     /// The text that this [prepared](Self::prepare_script) command brings for its run.
-    #[doc(hidden)]
     pub fn script_text(&self) -> Option<&Bytes> {
         let Prepared::Run { cached, .. } = self.context.script.as_deref()? else { return None };
         if self.names_script() { cached.as_ref() } else { self.arguments().all.get(1) }
     }
 
     /// The hash that has replaced the text.
-    #[doc(hidden)]
     pub fn script_hash(&self) -> Option<[u8; 32]> {
         let Prepared::Hashed { hash, .. } = self.context.script.as_deref()? else { return None };
         Some(*hash)
     }
 
     /// Replaces the [text](Self::script_text). The command cannot run until that is restored.
-    #[doc(hidden)]
     pub fn replace_script_text(&mut self, hash: [u8; 32]) {
         let Some(Prepared::Run { is_read_only, grants, .. }) = self.context.script.as_deref() else { return };
         let hashed = Prepared::Hashed { hash, is_read_only: *is_read_only, grants: grants.clone() };
@@ -32,7 +29,6 @@ impl Invocation {
     }
 
     /// Reverses [`Self::replace_script_text`].
-    #[doc(hidden)]
     pub fn restore_script_text(&mut self, text: Bytes) {
         let Some(Prepared::Hashed { is_read_only, grants, .. }) = self.context.script.as_deref() else { return };
         let cached = self.names_script().then(|| text.clone());

@@ -63,7 +63,6 @@ impl Invocation {
     /// Applies a command with [`Flag::Script`](crate::Flag::Script) to the user's cache, and adds what it needs to run.
     /// A node does so for every such command that it receives from a client, so a client cannot choose its grants.
     /// `included` has the names of the scripts whose texts are already in the request.
-    #[doc(hidden)]
     pub fn prepare_script(
         &mut self,
         texts: &mut dyn ScriptTexts,

@@ -25,6 +25,15 @@ static COUNT_KEYS: Spec = spec("scan", -1, &[Read, Range], KeySpec::Readable, |d
 })
 .with_limits(|args| check_options(args, 1));
 
+const LIST_KEYS_NAME: &str = "list keys";
+const COUNT_KEYS_NAME: &str = "count keys";
+
+/// The row of an argument list that only a typed command has.
+pub(crate) fn filtered_listing(name: &[u8]) -> Option<&'static Spec> {
+    let rows = [(LIST_KEYS_NAME, &LIST_KEYS), (COUNT_KEYS_NAME, &COUNT_KEYS)];
+    rows.into_iter().find(|(known, _)| known.as_bytes() == name).map(|(_, spec)| spec)
+}
+
 impl Transaction {
     /// Runs a typed command.
     ///
@@ -37,7 +46,6 @@ impl Transaction {
 
 impl Command {
     /// The argument list with the same effect.
-    #[doc(hidden)]
     pub fn to_invocation(&self) -> Invocation {
         let mut invocation = match self {
             Self::Key(key, operation) => {
@@ -53,8 +61,10 @@ impl Command {
             Self::Combine(SetOperator::Intersection, keys) => invoke("sinter", keys.clone()),
             Self::Combine(SetOperator::Union, keys) => invoke("sunion", keys.clone()),
             Self::Combine(SetOperator::Difference, keys) => invoke("sdiff", keys.clone()),
-            Self::Keys(filter) => invoke_row(&LIST_KEYS, filter_options(filter)),
-            Self::Count(filter) => invoke_row(&COUNT_KEYS, filter_options(filter)),
+            Self::Keys(KeyFilter { pattern, of: None, .. }) => invoke("keys", [pattern.clone().unwrap_or("*".into())]),
+            Self::Count(KeyFilter { pattern: None, of: None, .. }) => invoke("dbsize", []),
+            Self::Keys(filter) => invoke(LIST_KEYS_NAME, filter_options(filter)),
+            Self::Count(filter) => invoke(COUNT_KEYS_NAME, filter_options(filter)),
             Self::Scan(filter, page) => invoke("scan", [page_options(None, page), filter_options(filter)].concat()),
             Self::Flush { .. } => invoke("flushdb", []),
         };
@@ -75,8 +85,35 @@ impl Command {
         invocation
     }
 
+    /// The reply if the command's list is empty. Its argument list would be too short to be sent.
+    pub fn reply_without_items(&self) -> Option<Reply> {
+        use Operation::{AddMembers, GetFields, HasMembers, RemoveFields, RemoveMembers, SetFields};
+        let (is_empty, reply) = match self {
+            Self::GetMany(items) | Self::Key(_, GetFields(items)) => (items.is_empty(), Reply::Values(Vec::new())),
+            Self::Key(_, HasMembers(items)) => (items.is_empty(), Reply::Flags(Vec::new())),
+            Self::Combine(_, keys) => (keys.is_empty(), Reply::Set(Vec::new())),
+            Self::SetMany(pairs) => (pairs.is_empty(), Reply::Done),
+            Self::SetManyIfAbsent(pairs) => (pairs.is_empty(), Reply::Integer(1)),
+            Self::Key(_, SetFields(pairs)) => (pairs.is_empty(), Reply::Integer(0)),
+            Self::Delete(items)
+            | Self::Exists(items)
+            | Self::Key(_, RemoveFields(items) | AddMembers(items) | RemoveMembers(items)) => {
+                (items.is_empty(), Reply::Integer(0))
+            }
+            _ => return None,
+        };
+        is_empty.then_some(reply)
+    }
+
+    /// The typed replies to commands, from the values of those that have no [reply without items](Self::reply_without_items).
+    pub fn typed_replies(commands: &[Self], values: Vec<Value>) -> Vec<Reply> {
+        let mut values = values.into_iter();
+        let reply =
+            |command: &Self| command.reply_without_items().or_else(|| Some(command.typed_reply(values.next()?)));
+        commands.iter().map_while(reply).collect()
+    }
+
     /// The typed form of the reply to this command's argument list. What has no typed form is a wrong type.
-    #[doc(hidden)]
     pub fn typed_reply(&self, value: Value) -> Reply {
         use CommandError::{FieldNotInteger, NoSuchKey, NotInteger, Overflow, WrongType};
         let bytes = |value| if let Value::Bulk(bytes) = value { Some(bytes) } else { None };
@@ -161,12 +198,10 @@ impl Operation {
     }
 }
 
-fn invoke(name: &str, arguments: impl IntoIterator<Item = Bytes>) -> Invocation {
-    invoke_row(command_named(name.as_bytes()).expect("released commands stay in the table"), arguments)
-}
-
-fn invoke_row(spec: &'static Spec, arguments: impl IntoIterator<Item = Bytes>) -> Invocation {
-    Invocation::unchecked(spec, [spec.name.into()].into_iter().chain(arguments).collect())
+fn invoke(name: &'static str, arguments: impl IntoIterator<Item = Bytes>) -> Invocation {
+    let spec = command_named(name.as_bytes()).or_else(|| filtered_listing(name.as_bytes()));
+    let arguments = [name.into()].into_iter().chain(arguments).collect();
+    Invocation::unchecked(spec.expect("released commands stay in the table"), arguments)
 }
 
 /// Redis rejects `NX` with a comparison, and has no conditions for `PERSIST`.

@@ -1,12 +1,11 @@
-//! The conversions between argument lists and the typed commands of release 0.3.
+//! The conversion of typed commands to argument lists.
 
 use bytes::Bytes;
 use polyarch_redis::{
-    Command, CommandError, ExpireIf, Expiry, KeyFilter, Operation, Page, Reply, SetOperator, Type, to_typed,
+    Command, CommandError, ExpireIf, Expiry, Invocation, KeyFilter, Operation, Page, Reply, SetOperator, Type,
 };
-use proptest::prelude::*;
 
-use super::table::{NOW_MS, any_invocation, filled};
+use super::table::{NOW_MS, filled};
 
 fn on(key: &'static str, operation: Operation) -> Command {
     Command::Key(key.into(), operation)
@@ -57,16 +56,31 @@ fn every_combination_of_conditions_applies_to_a_typed_expire() {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
+#[test]
+fn a_command_with_an_empty_list_needs_no_node() {
+    use Operation::{AddMembers, GetFields, HasMembers, RemoveFields, RemoveMembers, SetFields};
+    let of_hash = [GetFields(vec![]), SetFields(vec![]), RemoveFields(vec![])].map(|operation| on("hash", operation));
+    let of_set = [HasMembers(vec![]), AddMembers(vec![]), RemoveMembers(vec![])].map(|operation| on("set", operation));
+    let others = [
+        Command::GetMany(vec![]),
+        Command::SetMany(vec![]),
+        Command::SetManyIfAbsent(vec![]),
+        Command::Delete(vec![]),
+        Command::Exists(vec![]),
+        Command::Combine(SetOperator::Union, vec![]),
+    ];
+    for command in of_hash.into_iter().chain(of_set).chain(others) {
+        assert_eq!(command.reply_without_items(), filled().run(NOW_MS, vec![command.clone()]).pop(), "{command:?}");
+    }
+}
 
-    #[test]
-    fn the_typed_form_of_a_command_has_the_same_reply_and_effect(invocation in any_invocation()) {
-        let Some((command, shape)) = to_typed(&invocation, NOW_MS) else { return Ok(()) };
-        let mut direct = filled();
-        let mut owner = filled();
-        let reply = owner.run(NOW_MS, vec![command]).remove(0);
-        prop_assert_eq!(shape.apply(reply), direct.invoke(NOW_MS, invocation));
-        prop_assert_eq!(owner.records, direct.records);
+#[test]
+fn a_filtered_listing_travels_as_an_argument_list_that_no_user_can_type() {
+    let sets = KeyFilter { pattern: Some("s*".into()), of: Some(Type::Set), prefixes: None };
+    for command in [Command::Keys(sets.clone()), Command::Count(sets)] {
+        let sent = command.to_invocation();
+        let received: Invocation = postcard::from_bytes(&postcard::to_vec(&sent).unwrap()).unwrap();
+        assert_eq!([command.typed_reply(filled().invoke(NOW_MS, received))], filled().run(NOW_MS, vec![command])[..]);
+        assert!(Invocation::new(sent.words().to_vec()).is_err());
     }
 }

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_model::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
 use polyarch_node::{GatewayStats, PlacementName, Tally};
 use polyarch_redis::{Flag, KeySpec, Value};
 

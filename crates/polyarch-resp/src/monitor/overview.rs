@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_model::admin::KeyspaceStats;
-use polyarch_model::client::{Request, Response};
-use polyarch_model::redis::DatabaseId;
-use polyarch_model::users::Access;
+use polyarch_model::api::admin::KeyspaceStats;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::users::Access;
+use polyarch_model::api::{Read, Report, Request, Response};
 use polyarch_node::{Connector, LocalConnection};
 use polyarch_redis::Place;
 use tokio::time::timeout;
@@ -78,15 +78,15 @@ impl OverviewCache {
 
     /// A figure that the node cannot provide keeps its previous value.
     async fn collect(&self, node: &LocalConnection) {
-        if let Ok(Response::Status(status)) = node.call(Request::Status).await {
+        if let Ok(Response::Status(status)) = node.call(Report::Status).await {
             self.overview.lock().reachable_members = status.peers.iter().filter(|peer| peer.reachable).count();
         }
-        if let Ok(Response::Coordination(coordination)) = node.call(Request::Coordination).await {
+        if let Ok(Response::Coordination(coordination)) = node.call(Report::Coordination).await {
             let mut overview = self.overview.lock();
             overview.expired_records = coordination.counters.swept_expired;
             overview.evicted_keys = coordination.eviction.evicted_keys;
         }
-        let Ok(Response::Keyspaces(keyspaces)) = node.call(Request::ListKeyspaces).await else { return };
+        let Ok(Response::Keyspaces(keyspaces)) = node.call(Read::Keyspaces).await else { return };
         let databases: Vec<_> = keyspaces.iter().filter_map(|keyspace| DatabaseId::named(&keyspace.name)).collect();
         self.overview.lock().databases.retain(|database, _| databases.contains(database));
         for database in databases {
@@ -103,7 +103,7 @@ async fn count_keys(node: &LocalConnection, database: DatabaseId) -> Option<Keys
     let mut after = Some(Bytes::from(vec![heads[0] - 1]));
     let mut total = KeyspaceStats::default();
     while after.is_some() {
-        let request = Request::KeyspaceStats { keyspace: database.keyspace().to_owned(), after };
+        let request = Request::from(Read::KeyspaceStats { keyspace: database.keyspace().to_owned(), after });
         let Ok(Response::KeyspaceStats { stats, next }) = node.call(request).await else { return None };
         total += stats;
         after = next.filter(|next| next.first() <= heads.first());

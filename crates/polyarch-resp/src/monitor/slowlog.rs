@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_model::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
 use polyarch_node::PlacementName;
 use polyarch_redis::{Arguments, ErrorReply, Value};
 

@@ -9,8 +9,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_model::client::Request;
-use polyarch_model::redis::{Commands, Mode};
+use polyarch_model::api::Request;
+use polyarch_model::api::redis::{Commands, Mode};
 use polyarch_node::KeyWaiter;
 use polyarch_redis::{CommandError, ErrorReply, Flag, Invocation, Value};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -168,7 +168,7 @@ impl Session<'_> {
 
     async fn call(&mut self, mode: Mode, invocations: Vec<Invocation>, layout: Layout) -> Result<Value, ErrorReply> {
         let invocations = invocations.into_iter().map(|invocation| (self.client.database, invocation)).collect();
-        let result = self.node()?.call(Request::Commands(Commands::of(mode, invocations))).await;
+        let result = self.node()?.call(Request::Redis(Commands::of(mode, invocations))).await;
         Ok(self.replies.value_of(result, layout))
     }
 }

@@ -1,7 +1,7 @@
 //! `POLYARCH.EXPLAIN`: the stored values behind a key, with the writes that made them.
 
-use polyarch_model::client::{Refusal, Request, Response, SiblingView};
-use polyarch_model::edit::{ExplainedField, FieldOutcome};
+use polyarch_model::api::edit::{ExplainedField, FieldOutcome};
+use polyarch_model::api::{Read, Refusal, Request, Response, SiblingView};
 use polyarch_redis::{Arguments, ErrorReply, Value};
 
 use super::Session;
@@ -10,7 +10,8 @@ use crate::errors::refused;
 
 impl Session<'_> {
     pub(super) async fn explain(&self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
-        let request = Request::Explain { keyspace: self.client.database.keyspace().to_owned(), key: arguments.at(1) };
+        let request =
+            Request::from(Read::Explain { keyspace: self.client.database.keyspace().to_owned(), key: arguments.at(1) });
         match self.node()?.call(request).await {
             Ok(Response::Explained(explanation)) => {
                 Ok(Value::Array(explanation.fields.into_iter().map(part).collect()))

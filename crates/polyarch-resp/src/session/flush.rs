@@ -1,7 +1,7 @@
 //! `FLUSHALL`, which is a `FLUSHDB` in each database.
 
-use polyarch_model::client::{Refusal, Request, Response};
-use polyarch_model::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::{Refusal, Request, Response};
 use polyarch_redis::{ErrorReply, Invocation, Value};
 
 use super::Session;
@@ -48,6 +48,6 @@ impl Session<'_> {
         databases: &[DatabaseId],
     ) -> Result<Result<Response, Refusal>, ErrorReply> {
         let invocations = databases.iter().map(|database| (*database, flush.clone())).collect();
-        Ok(self.node()?.call(Request::Commands(Commands::of(Mode::Single, invocations))).await)
+        Ok(self.node()?.call(Request::Redis(Commands::of(Mode::Single, invocations))).await)
     }
 }

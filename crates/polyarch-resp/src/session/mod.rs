@@ -16,8 +16,8 @@ mod transaction;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use polyarch_model::client::Request;
-use polyarch_model::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::Request;
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
 use polyarch_node::{LocalConnection, Principal, Subscriber};
 use polyarch_redis::{Arguments, ErrorReply, Flag, Invocation, Value};
 use tokio::sync::watch;
@@ -324,7 +324,7 @@ impl<'a> Session<'a> {
 
     async fn send(&mut self, request: Commands, layout: Layout) -> Result<(), ErrorReply> {
         let values_max = request.returned_values_max();
-        let mut request = Request::Commands(request);
+        let mut request = Request::Redis(request);
         if self.replies.is_idle()
             && let Some(result) = self.node()?.try_read(&mut request)
         {

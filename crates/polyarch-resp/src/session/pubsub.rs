@@ -1,8 +1,8 @@
 //! The subscriptions of a connection, the messages that it receives, and `PUBSUB`.
 
 use bytes::Bytes;
-use polyarch_model::pubsub::SubscriptionKind::{self, Channel, Pattern, Shard};
-use polyarch_model::pubsub::SubscriptionQuery;
+use polyarch_model::replication::pubsub::SubscriptionKind::{self, Channel, Pattern, Shard};
+use polyarch_model::replication::pubsub::SubscriptionQuery;
 use polyarch_node::{ReceivedMessage, Subscriber};
 use polyarch_redis::{Arguments, ChannelMessage, ErrorReply, Flag, Value, echoed};
 

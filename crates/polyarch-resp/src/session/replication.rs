@@ -6,9 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use polyarch_crdt::SessionToken;
-use polyarch_model::client::{Refusal, Request, Response};
-use polyarch_model::commit::{Commit, WriteConcern};
-use polyarch_model::redis::{Commands, Mode};
+use polyarch_model::api::commit::{Commit, WriteConcern};
+use polyarch_model::api::redis::{Commands, Mode};
+use polyarch_model::api::{Refusal, Request, Response};
 use polyarch_node::LocalConnection;
 use polyarch_redis::{Arguments, ErrorReply, Value};
 use tokio::time::Instant;
@@ -61,7 +61,7 @@ impl Wait {
             let remaining = self.options.until.map_or(Duration::MAX, |until| until - Instant::now());
             let (mut commit, attempt) = (Commit::default(), remaining.min(ATTEMPT_MAX));
             (commit.concern, commit.timeout_ms) = (Some(WriteConcern::Members(wanted)), attempt.as_millis() as u32);
-            match self.node.send_after(Request::Commit(Box::new(commit)), self.token.clone(), attempt).await.await {
+            match self.node.send_after(Request::from(commit), self.token.clone(), attempt).await.await {
                 Ok(_) => return Ok(self.options.reply(wanted)),
                 Err(Refusal::ConcernTooHigh { members, .. }) => wanted = members,
                 Err(Refusal::Unreplicated { .. } | Refusal::Behind { .. }) if remaining > attempt => {}
@@ -101,7 +101,7 @@ impl Session<'_> {
 }
 
 fn empty_read() -> Request {
-    Request::Commands(Commands::of(Mode::Transaction, Vec::new()))
+    Request::Redis(Commands::of(Mode::Transaction, Vec::new()))
 }
 
 fn timeout(arguments: Arguments<'_>, index: usize) -> Result<Duration, ErrorReply> {

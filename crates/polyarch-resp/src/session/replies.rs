@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_model::client::{Refusal, Response};
+use polyarch_model::api::{Refusal, Response};
 use polyarch_node::{PendingResponse, work_on};
 use polyarch_redis::{ErrorReply, Value, encode_resp};
 

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_model::pubsub::SubscriptionKind;
+use polyarch_model::replication::pubsub::SubscriptionKind;
 use polyarch_redis::{Arguments, ErrorReply, Value, matches};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 

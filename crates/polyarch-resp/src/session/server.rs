@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_model::redis::DatabaseId;
-use polyarch_model::users::Access;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::users::Access;
 use polyarch_node::{Availability, Connector, Permissions, PlacementName, Principal};
 use polyarch_redis::{Arguments, ErrorReply, Flag, KeySpec, Value, echoed, matches};
 

@@ -1,8 +1,8 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`. A transaction is one request to the node.
 
 use bytes::Bytes;
-use polyarch_model::client::Request;
-use polyarch_model::redis::{COMMANDS_MAX, Commands, Mode};
+use polyarch_model::api::Request;
+use polyarch_model::api::redis::{COMMANDS_MAX, Commands, Mode};
 use polyarch_node::work_on;
 use polyarch_redis::{Arguments, ErrorReply, Invocation, KeySpec, Value, command_named};
 
@@ -160,7 +160,7 @@ impl Session<'_> {
         let (request, layout) = work_on(queue.bytes, || self.request_of(queue));
         let Some(before) = before else { return self.send(request, layout).await };
         // `SELECT` takes effect only if the transaction runs.
-        let result = self.node()?.call(Request::Commands(request)).await;
+        let result = self.node()?.call(Request::Redis(request)).await;
         let mut value = self.replies.value_of(result, layout);
         if !matches!(value, Value::Array(_)) {
             self.client = before;
@@ -210,7 +210,7 @@ impl Session<'_> {
     pub(super) async fn watch(&mut self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
         let mode = if self.watch == Watch::None { Mode::Watch } else { Mode::WatchMore };
         let read = Invocation::new([Bytes::from("exists")].into_iter().chain(arguments.all[1..].iter().cloned()))?;
-        let result = self.node()?.call(Request::Commands(Commands::of(mode, vec![(self.client.database, read)]))).await;
+        let result = self.node()?.call(Request::Redis(Commands::of(mode, vec![(self.client.database, read)]))).await;
         self.watch = if result.is_ok() && self.watch != Watch::Rejected { Watch::Active } else { Watch::Rejected };
         result.map(|_| Value::OK).map_err(refused)
     }
@@ -220,7 +220,7 @@ impl Session<'_> {
             && let Ok(node) = self.node()
         {
             // This only frees memory: the next watch replaces the old one in any case.
-            drop(node.send(Request::Commands(Commands::unwatch())).await);
+            drop(node.send(Request::Redis(Commands::unwatch())).await);
         }
         Value::OK
     }

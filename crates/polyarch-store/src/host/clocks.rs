@@ -11,7 +11,6 @@ const UPTIMES: [libc::clockid_t; 2] = [libc::CLOCK_MONOTONIC_RAW, libc::CLOCK_UP
 const UPTIMES: [libc::clockid_t; 2] = [libc::CLOCK_MONOTONIC; 2];
 
 /// For how long the machine has been suspended since it booted. The result can be too low, but not too high.
-#[doc(hidden)]
 pub fn suspended_time() -> Duration {
     let [total, awake] = UPTIMES.map(read);
     total.saturating_sub(awake)

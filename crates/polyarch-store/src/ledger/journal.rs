@@ -6,7 +6,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use polyarch_crdt::{Hlc, SiblingRef};
-use polyarch_model::{Settled, SettledCopy, SettledField, SettledFields};
+use polyarch_model::ledger::Settled;
+use polyarch_model::ledger::pending::{SettledCopy, SettledField, SettledFields};
 
 use crate::ledger::retention::Extent;
 
@@ -150,7 +151,7 @@ fn has_more(abbreviated: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{Dot, FieldPath, Origin};
-    use polyarch_model::{KeyspaceId, RecordKey};
+    use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -8,7 +8,8 @@ use std::vec;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, Origin, Record, Sibling, SiblingRef};
-use polyarch_model::{KeyspaceId, RecordKey, Settled};
+use polyarch_model::ledger::Settled;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 use super::journal::Journal;
 use super::run::{Part, RunKey, bytes_in, parts, window_of};

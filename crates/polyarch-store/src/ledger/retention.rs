@@ -22,7 +22,7 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use tracing::{info, warn};
 
 use crate::ledger::{SortedRuns, newest_under};

@@ -27,7 +27,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling, SiblingRef, append_encoded};
-use polyarch_model::{RecordKey, Settled, SettledCopy};
+use polyarch_model::ledger::Settled;
+use polyarch_model::ledger::pending::SettledCopy;
+use polyarch_model::model::keyspace::RecordKey;
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -282,7 +284,8 @@ fn damaged() -> StateError {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_model::{KeyspaceId, SettledField, SettledFields};
+    use polyarch_model::ledger::pending::{SettledField, SettledFields};
+    use polyarch_model::model::keyspace::KeyspaceId;
     use proptest::collection::vec;
     use proptest::prelude::*;
 

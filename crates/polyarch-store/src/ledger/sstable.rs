@@ -24,7 +24,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use polyarch_crdt::{Hlc, append_encoded};
-use polyarch_model::{KeyspaceId, RecordKey, Settled};
+use polyarch_model::ledger::Settled;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::run::{Run, RunKey, Span, append_bytes};

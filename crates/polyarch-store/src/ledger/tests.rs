@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling, SiblingRef};
-use polyarch_model::{KeyspaceId, LedgerScope, RecordKey, Settled, SettledField, SettledFields};
+use polyarch_model::ledger::pending::{SettledField, SettledFields};
+use polyarch_model::ledger::{LedgerScope, Settled};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -1,6 +1,6 @@
 use std::io;
 
-use polyarch_model::LogPosition;
+use polyarch_model::storage::LogPosition;
 
 use super::format::segment_name;
 use crate::files::is_full;

@@ -62,7 +62,8 @@
 //!   previous segment is removed.
 
 use polyarch_model::limits::wire;
-use polyarch_model::{ChainHeads, LogPosition};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::LogPosition;
 
 pub(crate) const MAGIC: [u8; 8] = *b"polyalog";
 pub(crate) const VERSION: u32 = 1;

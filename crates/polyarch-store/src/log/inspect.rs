@@ -1,5 +1,6 @@
 use bytes::Bytes;
-use polyarch_model::{ChainHeads, LogPosition};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::LogPosition;
 
 use super::error::LogError;
 use super::scan::{Frame, LogScan, Segment, SegmentHeaders, Step, read_headers};

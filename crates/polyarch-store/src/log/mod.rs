@@ -54,8 +54,10 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_crdt::seeded_bug;
+use polyarch_model::cluster::bases::Bases;
 use polyarch_model::limits::wire;
-use polyarch_model::{Bases, ChainHeads, LogPosition, LogReadError};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogPosition, LogReadError};
 
 pub use check::{LogCheck, LogChecked};
 #[cfg(feature = "seeded-bugs")]

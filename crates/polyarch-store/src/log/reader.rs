@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_model::{ChainHeads, LogBatch, LogMark, LogPosition, LogReadError, LogSource};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource};
 
 use super::format::{ALIGNMENT, FRAME_HEADER_BYTES, FrameHeader, Invalid, frame_bytes, segment_name, write_set_bytes};
 use super::{Inspected, LogBoundary, LogError, LogInspection};

@@ -2,7 +2,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use polyarch_model::{ChainHeads, LogPosition};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::LogPosition;
 
 use super::error::LogError;
 use super::format::{SegmentHeader, segment_name};

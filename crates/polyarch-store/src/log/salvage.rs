@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_model::LogPosition;
+use polyarch_model::storage::LogPosition;
 
 use super::error::LogError;
 use super::format::{

@@ -6,7 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
-use polyarch_model::{ChainHeads, LogPosition};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::LogPosition;
 
 use super::error::{Damage, LogError};
 use super::format::{

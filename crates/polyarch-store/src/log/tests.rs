@@ -10,7 +10,8 @@ use std::io;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_model::{ChainHeads, LogPosition, LogReadError, LogSource};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogPosition, LogReadError, LogSource};
 
 use super::format::{
     FRAME_HEADER_BYTES, FrameHeader, Invalid, SEGMENT_HEADER_BYTES, SegmentHeader, aligned, encode_frame, frame_bytes,

@@ -17,12 +17,15 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin};
-use polyarch_model::catalog::{RESTORE_KEY, RestoreMarks, stored_level};
-use polyarch_model::schema::level_key;
-use polyarch_model::{
-    ChainHead, ChainHeads, KeyspaceId, Level, LogPosition, SnapshotBegin, SnapshotId, SnapshotPart, WriteSet,
-    WriteSetError, one_line,
-};
+use polyarch_model::cluster::catalog::{RESTORE_KEY, RestoreMarks, stored_level};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::schema::level_key;
+use polyarch_model::model::chain::{ChainHead, ChainHeads};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{WriteSet, WriteSetError};
+use polyarch_model::replication::snapshot::{SnapshotBegin, SnapshotId, SnapshotPart};
+use polyarch_model::storage::LogPosition;
+use polyarch_model::text::one_line;
 use serde::{Deserialize, Serialize};
 
 use crate::files::{Directory, Files};

@@ -7,8 +7,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Hlc};
-use polyarch_model::ClusterId;
-use polyarch_model::{ChainHeads, Frontier, KeyspaceId, SnapshotPart, WriteSet, WriteSetError};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::cluster_id::ClusterId;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{WriteSet, WriteSetError};
+use polyarch_model::replication::snapshot::SnapshotPart;
 
 use super::backup::{BackupManifest, BackupReport, BackupSurvey, verify_backup};
 use super::verify::VerifyError;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use polyarch_crdt::AppliedSet;
-use polyarch_model::Frontier;
+use polyarch_model::frontier::Frontier;
 
 use super::convert::{ConvertError, ConvertProgress, replace};
 use crate::checkpointer::CheckpointError;

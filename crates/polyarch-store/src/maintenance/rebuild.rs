@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 
 use polyarch_crdt::AppliedSet;
-use polyarch_model::one_line;
+use polyarch_model::text::one_line;
 use serde::{Deserialize, Serialize};
 
 use super::repair::{RepairError, io_error, remove_directory, repair};

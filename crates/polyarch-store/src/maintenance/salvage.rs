@@ -10,7 +10,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use polyarch_model::{ChainHeads, LogPosition, LogReadError, LogSource};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogPosition, LogReadError, LogSource};
 
 use crate::files::{Directory, Files};
 use crate::log::{Log, LogConfig, LogError, LogInspection, LogReader};

@@ -19,7 +19,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_model::{OpenEntry, RecordKey};
+use polyarch_model::ledger::OpenEntry;
+use polyarch_model::model::keyspace::RecordKey;
 
 use super::Entry;
 use crate::state::{BatchRecord, StateError, StoredRecord, decode, record_footprint};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 
 use super::arena::Stored;
 use super::{Generations, Memtable, newest_first, newest_of_two};

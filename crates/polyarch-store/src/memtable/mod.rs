@@ -27,7 +27,8 @@ use std::{iter, mem};
 
 use parking_lot::RwLock;
 use polyarch_crdt::Record;
-use polyarch_model::{KeyspaceId, RecordKey, SettledFields};
+use polyarch_model::ledger::pending::SettledFields;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 use crate::ledger::Journal;
 use crate::ledger::retention::Extent;
@@ -54,7 +55,7 @@ pub struct Changed {
     /// The record. An empty record removes the key.
     pub record: Arc<Record>,
     /// Whether the record may have entered or left a conflict. Readers then find its [open
-    /// entry](polyarch_model::open_entry) as if that had been published with it.
+    /// entry](polyarch_model::ledger::open_entry) as if that had been published with it.
     pub is_contested: bool,
 }
 
@@ -409,7 +410,7 @@ mod tests {
 
     use bytes::Bytes;
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
-    use polyarch_model::{open_entry, open_key};
+    use polyarch_model::ledger::{open_entry, open_key};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_model::{KeyspaceId, RecordKey};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 use crate::ledger::append_entries;
 use crate::memtable::{Entry, Found, Memtable, MemtablePage, newest_first};
@@ -214,7 +214,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Sibling};
-    use polyarch_model::SettledFields;
+    use polyarch_model::ledger::pending::SettledFields;
     use proptest::collection::btree_map;
     use proptest::prelude::*;
 

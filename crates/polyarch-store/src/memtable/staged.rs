@@ -7,7 +7,10 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use indexmap::map::Entry as MapEntry;
 use polyarch_crdt::Record;
-use polyarch_model::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageError, open_entry, open_key};
+use polyarch_model::ledger::pending::LedgerNotes;
+use polyarch_model::ledger::{open_entry, open_key};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::storage::{Records, StorageError};
 
 use crate::memtable::hashing::BuildKeyHasher;
 use crate::memtable::published::{Published, StateReader};

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry as TableEntry;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use polyarch_model::{KeyspaceId, RecordKey, is_open_entry, open_key};
+use polyarch_model::ledger::{is_open_entry, open_key};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 use super::arena::{Arena, Cell, Stored};
 use super::{Changed, batch_bytes, whole_key};

@@ -1,15 +1,14 @@
 //! State stores of release 0.1. Their checkpoint has version 1, and they have no conflict ledger.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::{Hlc, Origin, Record};
-use polyarch_model::{ChainHeads, Digest, Frontier, LogPosition, RecordKey, open_entry, open_key};
+use polyarch_crdt::{Hlc, Origin};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::storage::LogPosition;
 use serde::{Deserialize, Serialize};
-
-use crate::open::Base;
-use crate::state::{StateOpener, for_each_record};
 
 /// The first byte of a checkpoint that has no provenance.
 pub(crate) const VERSION_1: u8 = 1;
@@ -31,30 +30,9 @@ pub(crate) fn read(body: &[u8]) -> Option<(LogPosition, Frontier, Vec<Bytes>)> {
     Some((position, Frontier::without_stamps(heads, digest, hlc, epochs), absorbing))
 }
 
-/// The entries of open conflicts that are missing from a state store of version 1. Every open reads all records to find
-/// them, until a checkpoint has stored them.
-pub(crate) fn missing_open_entries<O: StateOpener>(opener: &O, base: &Base<O::State>) -> Vec<(RecordKey, Record)> {
-    if !base.held.frontier.is_of_version_1() {
-        return Vec::new();
-    }
-    let state = Arc::clone(&base.state);
-    let read = opener.guarded(move || {
-        let mut entries = Vec::new();
-        for_each_record(&*state, |key, record| {
-            entries.extend(open_entry(key, record).map(|entry| (open_key(key), entry)));
-        })?;
-        Ok(entries)
-    });
-    // An unreadable record may never be requested, so it must not prevent the start.
-    read.unwrap_or_else(|error| {
-        tracing::warn!(%error, "conflicts from before the upgrade are not listed until their keys are written again");
-        Vec::new()
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use polyarch_model::KeyspaceId;
+    use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
     use super::*;
     use crate::state::Checkpoint;

@@ -1,7 +1,10 @@
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_model::{ChainHeads, LogBatch, LogMark, LogPosition, LogReadError, LogSource, RecordKey, SnapshotRecords};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::replication::snapshot::SnapshotRecords;
+use polyarch_model::storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource};
 
 use crate::files::Files;
 use crate::log::LogReader;

@@ -40,7 +40,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_model::codec::CodecError;
 use polyarch_model::limits::wire;
-use polyarch_model::{ChainHeads, KeysHeld, Resume, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::replication::snapshot::{KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart};
+use polyarch_model::replication::snapshot_transfer::SnapshotFetch;
 
 use crate::files::{Files, LogFile};
 pub use sequence::SequenceError;
@@ -372,7 +374,7 @@ fn progress(sequence: &Sequence, bytes: u64) -> SnapshotProgress {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_model::ClusterId;
+    use polyarch_model::model::cluster_id::ClusterId;
 
     use super::*;
     use crate::files::simulated::SimulatedDisk;
@@ -380,7 +382,7 @@ mod tests {
     #[test]
     fn the_bytes_are_frozen() {
         let disk = SimulatedDisk::new(1, 512);
-        let start = polyarch_model::FrontierOutline::default();
+        let start = polyarch_model::replication::snapshot::FrontierOutline::default();
         let begin = SnapshotBegin { id: SnapshotId(1), cluster_id: ClusterId(2), donor: 3, start };
         let part = SnapshotPart::Begin(begin).encode();
         drop(SnapshotReceiver::begin(disk.clone(), &part).unwrap());

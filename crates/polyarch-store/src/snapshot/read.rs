@@ -3,7 +3,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use polyarch_crdt::Record;
 use polyarch_model::limits::wire;
-use polyarch_model::{RecordKey, SnapshotPart, SnapshotRecord};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::replication::snapshot::{SnapshotPart, SnapshotRecord};
 
 use super::sequence::Sequence;
 use super::{FRAME_HEADER_BYTES, HEADER_BYTES, MAGIC, SnapshotError, header};

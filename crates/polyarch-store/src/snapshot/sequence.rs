@@ -1,9 +1,11 @@
 use std::sync::Arc;
 
 use polyarch_crdt::AppliedSet;
-use polyarch_model::{
-    ChainHeads, LogPosition, RecordKey, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, WriteSet,
-};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::snapshot::{SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord};
+use polyarch_model::storage::LogPosition;
 
 /// Why a part is out of sequence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -195,7 +197,8 @@ impl Sequence {
 mod tests {
     use bytes::Bytes;
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record};
-    use polyarch_model::{ClusterId, KeyspaceId};
+    use polyarch_model::model::cluster_id::ClusterId;
+    use polyarch_model::model::keyspace::KeyspaceId;
 
     use super::*;
 

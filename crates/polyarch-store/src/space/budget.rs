@@ -1,6 +1,6 @@
 //! The division of a disk's free space among the log, checkpoints and rewrites.
 
-use polyarch_model::ReserveUse;
+use polyarch_model::storage::ReserveUse;
 
 use super::disk::{Disk, Share};
 use crate::state::{BatchEntry, StateStore};
@@ -120,7 +120,7 @@ pub(super) fn floor_bytes(purpose: ReserveUse, reserve_bytes: u64, needed_bytes:
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling};
-    use polyarch_model::{KeyspaceId, RecordKey};
+    use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
     use super::*;
     use crate::space::Space;

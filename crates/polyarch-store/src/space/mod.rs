@@ -44,7 +44,7 @@
 mod budget;
 mod disk;
 
-use polyarch_model::ReserveUse;
+use polyarch_model::storage::ReserveUse;
 
 use crate::state::StateStore;
 pub(crate) use budget::{Budget, Shortage, written_bytes};

@@ -1,7 +1,8 @@
 //! The comparison of a state store's records with its checkpoint, while the state store is in use.
 
 use polyarch_crdt::Record;
-use polyarch_model::{Digest, RecordKey};
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
 
 use super::{ScanBudget, ScanRange, StateError, StateStore, paged};
 

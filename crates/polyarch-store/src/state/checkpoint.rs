@@ -2,7 +2,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, append_encoded};
-use polyarch_model::{ChainHeads, Frontier, LogPosition, RecordKey};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::storage::LogPosition;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -117,7 +120,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{Dot, Origin};
-    use polyarch_model::KeyspaceId;
+    use polyarch_model::model::keyspace::KeyspaceId;
     use proptest::prelude::*;
 
     use super::*;

@@ -5,7 +5,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_model::{Digest, RecordKey};
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::check::add_to_digest;

@@ -4,7 +4,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use polyarch_crdt::Record;
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use serde::Deserialize;
 
 use super::filter::KeyFilter;

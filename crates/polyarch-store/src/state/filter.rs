@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use polyarch_crdt::Record;
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{BatchEntry, Checkpoint, Pace, ScanRange, StateError, StateStore};
@@ -228,7 +228,7 @@ mod tests {
 
     use bytes::Bytes;
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
-    use polyarch_model::KeyspaceId;
+    use polyarch_model::model::keyspace::KeyspaceId;
 
     use super::*;
     use crate::state::sled::SledState;

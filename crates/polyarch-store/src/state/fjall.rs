@@ -45,7 +45,7 @@ use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
 use lsm_tree::AbstractTree;
 use parking_lot::Mutex;
 use polyarch_crdt::Record;
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use super::check::check_records;
@@ -440,7 +440,7 @@ mod tests {
     use std::borrow::Cow;
     use std::collections::BTreeMap;
 
-    use polyarch_model::KeyspaceId;
+    use polyarch_model::model::keyspace::KeyspaceId;
     use xxhash_rust::xxh3::xxh3_64;
 
     use super::*;

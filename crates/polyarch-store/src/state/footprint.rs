@@ -1,7 +1,7 @@
 //! An estimate of the memory that a decoded record uses.
 
 use polyarch_crdt::Record;
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 
 /// About how many bytes of memory a decoded record takes with its key.
 pub(crate) fn footprint(key: &RecordKey, record: &Record) -> usize {

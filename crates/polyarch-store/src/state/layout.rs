@@ -10,7 +10,7 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use polyarch_crdt::{Record, append_encoded};
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use serde::{Deserialize, Serialize};
 
 use super::bundle::{Packer, Unpacked};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use polyarch_crdt::Record;
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 
 use super::layout::decode_record;
 use super::{
@@ -180,7 +180,7 @@ impl Succession<MemoryState> for MemoryState {
 
 impl Image {
     fn keep_some(&mut self, newer: BTreeMap<RecordKey, Arc<Record>>, seed: u64) {
-        let stays = |key: &RecordKey| polyarch_model::Digest::bucket_of(key) as u64 & 1 == seed & 1;
+        let stays = |key: &RecordKey| polyarch_model::model::digest::Digest::bucket_of(key) as u64 & 1 == seed & 1;
         let gone: Vec<RecordKey> =
             self.records.keys().filter(|key| stays(key) && !newer.contains_key(key)).cloned().collect();
         gone.iter().for_each(|key| drop(self.records.remove(key)));

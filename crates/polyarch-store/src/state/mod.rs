@@ -35,8 +35,9 @@ use std::time::Duration;
 use std::{io, iter};
 
 use polyarch_crdt::Record;
-use polyarch_model::client::Refusal;
-use polyarch_model::{Digest, RecordKey};
+use polyarch_model::api::Refusal;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
 
 use crate::files::is_full;
 use crate::host::HostFault;
@@ -50,8 +51,8 @@ pub use disk::{DiskState, StateBackend, StateConfig};
 pub(crate) use footprint::{footprint, record_footprint};
 pub(crate) use layout::{decode, decode_record, encode};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
+pub use polyarch_model::scan::{ScanBudget, ScanPage};
 pub use polyarch_model::stored::{StoredPage, StoredRecord};
-pub use polyarch_model::{ScanBudget, ScanPage};
 pub use range::ScanRange;
 
 /// One record of a batch; `None` removes it.

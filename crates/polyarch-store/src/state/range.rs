@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use polyarch_model::{KeyspaceId, RecordKey};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 /// The records that a scan visits: all from a start key on whose keys begin with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]

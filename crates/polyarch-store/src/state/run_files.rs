@@ -23,7 +23,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 
 use polyarch_crdt::append_encoded;
-use polyarch_model::KeyspaceId;
+use polyarch_model::model::keyspace::KeyspaceId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

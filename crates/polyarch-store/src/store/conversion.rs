@@ -11,7 +11,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use polyarch_model::Frontier;
+use polyarch_model::frontier::Frontier;
 
 use super::{DiskStore, RewriteJob, Store};
 use crate::DiskUsage;

@@ -1,6 +1,6 @@
 //! The log's history: segments that no member needs, and that stay until their disk space is needed.
 
-use polyarch_model::LogPosition;
+use polyarch_model::storage::LogPosition;
 
 use super::Store;
 use crate::files::Files;

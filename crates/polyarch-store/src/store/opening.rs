@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use polyarch_model::{Frontier, Records};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::storage::Records;
 
+use super::open_entries::missing_open_entries;
 use super::{Conversion, DiskStore, LOG, SNAPSHOT, Store, StoreFiles};
 use crate::checkpointer::Checkpointer;
 use crate::config::StoreConfig;
@@ -14,7 +16,6 @@ use crate::log::Survey;
 use crate::markers::{read_log_begins, read_mark};
 use crate::memtable::published::Published;
 use crate::memtable::staged::StagedRecords;
-use crate::migrate::checkpoint::missing_open_entries;
 use crate::open::{
     OpenError, OpenReport, Opened, Replay, StateReport, begin_missing_boundary, check_no_repair, open_state,
 };

@@ -23,7 +23,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use polyarch_model::{Frontier, ReserveUse};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::storage::ReserveUse;
 
 use super::Store;
 use crate::checkpointer::{CheckpointDone, CheckpointError, CheckpointJob};

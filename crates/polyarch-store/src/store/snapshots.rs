@@ -4,7 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use polyarch_crdt::seeded_bug;
-use polyarch_model::{ChainHeads, Frontier, ReserveUse};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::ReserveUse;
 
 use super::Store;
 use crate::checkpointer::Checkpointer;

@@ -5,7 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{FieldPath, Hlc, Record, Sibling};
-use polyarch_model::{ChainHeads, Frontier, LogPosition, RecordKey, Settled, Storage, StorageError, WriteSet};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::ledger::Settled;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::{LogPosition, Storage, StorageError};
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::log::{Log, LogConfig, LogError};

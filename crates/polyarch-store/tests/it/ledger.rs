@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::{Dot, FieldPath, Hlc, Record};
-use polyarch_model::{
-    Change, Dependencies, Effect, Frontier, KeyspaceId, RecordKey, Review, Settled, Storage, WriteSet,
-};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::ledger::Settled;
+use polyarch_model::ledger::review::Review;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::storage::Storage;
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanBudget, ScanRange, StateStore};

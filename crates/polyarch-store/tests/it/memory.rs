@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use polyarch_crdt::Record;
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{
     BatchEntry, Checkpoint, MemoryOpener, MemoryState, ScanBudget, ScanPage, ScanRange, StateError, StateOpener,

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use polyarch_crdt::{FieldPath, Record};
-use polyarch_model::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::state::{

@@ -5,7 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_model::{LogPosition, Storage, WriteSet};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::{LogPosition, Storage};
 use polyarch_store::files::Directory;
 use polyarch_store::log::LogConfig;
 use polyarch_store::state::{Checkpoint, DiskState, StateBackend, StateConfig, StateStore};

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use polyarch_model::{Frontier, RecordKey};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_store::files::Directory;
 use polyarch_store::log::LogConfig;
 use polyarch_store::state::{

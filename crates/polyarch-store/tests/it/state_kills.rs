@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Record};
-use polyarch_model::LogPosition;
+use polyarch_model::storage::LogPosition;
 use polyarch_store::state::{
     BatchRecord, Checkpoint, DiskState, StateBackend, StateConfig, StateDirectory, StateOpener, StateStore,
     for_each_record,

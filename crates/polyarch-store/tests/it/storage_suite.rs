@@ -8,7 +8,9 @@ use std::{fs, thread};
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Record};
-use polyarch_model::{KeyspaceId, LogPosition, RecordKey, Settled};
+use polyarch_model::ledger::Settled;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::storage::LogPosition;
 use polyarch_store::state::{
     BatchEntry, BatchRecord, Checkpoint, DiskState, MemoryOpener, MemoryState, ScanBudget, ScanRange, StateBackend,
     StateConfig, StateDirectory, StateOpener, StateStore,

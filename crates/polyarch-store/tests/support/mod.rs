@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record};
-use polyarch_model::{
-    Change, Dependencies, Effect, Frontier, KeyspaceId, LogPosition, RecordKey, Records, Storage, StorageError,
-    WriteSet,
-};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::storage::{LogPosition, Records, Storage, StorageError};
 use polyarch_store::files::Files;
 use polyarch_store::state::{ScanBudget, ScanRange, StateOpener, StateStore, for_each_record};
 use polyarch_store::{OpenError, OpenReport, Store, StoreConfig, StoreFiles};

@@ -3,7 +3,7 @@
 use polyarch_client::{ExplainedField, FieldOutcome};
 use polyarch_crdt::document::{self, ArrayForm, Declarations, Form, member_path, sums};
 use polyarch_crdt::totals::Amount;
-use polyarch_model::edit::CHANGES_RULE;
+use polyarch_model::api::edit::CHANGES_RULE;
 use serde_json::Value;
 
 use crate::text::quoted;

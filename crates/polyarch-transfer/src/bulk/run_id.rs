@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use jiff::Timestamp;
 use polyarch_client::Uuid;
-use polyarch_model::{KeyspaceId, WriteSet};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::WriteSet;
 
 /// It gives the key version 8, like the marks of undo and import, but grants nothing.
 const MARK: [u8; 2] = [0x8e, 0xd2];

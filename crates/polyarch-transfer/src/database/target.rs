@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use polyarch_client::redis::{Invocation, Value};
 use polyarch_client::{Client, Error, Refusal};
-use polyarch_model::Limits;
+use polyarch_model::limits::Limits;
 use polyarch_redis::NAME_BYTES_MAX;
 
 use super::elements::Elements;

@@ -1,7 +1,7 @@
 //! The reader for the output of `consul kv export`, and of Consul's `/v1/kv/?recurse`.
 
 use bytes::Bytes;
-use polyarch_model::plural;
+use polyarch_model::text::plural;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

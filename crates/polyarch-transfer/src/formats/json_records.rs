@@ -2,7 +2,7 @@
 
 use std::io::BufRead;
 
-use polyarch_model::plural;
+use polyarch_model::text::plural;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

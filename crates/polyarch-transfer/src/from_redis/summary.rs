@@ -1,6 +1,6 @@
 //! The counts of an import from Redis, and the report at its end.
 
-use polyarch_model::plural;
+use polyarch_model::text::plural;
 use serde::Serialize;
 
 use super::Options;

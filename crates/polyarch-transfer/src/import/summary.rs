@@ -1,7 +1,7 @@
 //! The counts of an import, and the report at its end.
 
 use polyarch_client::KeyspaceKind;
-use polyarch_model::plural;
+use polyarch_model::text::plural;
 use serde::Serialize;
 
 use super::repeats::Repeated;

@@ -201,3 +201,15 @@ pub(super) fn connect_error(
         },
     }
 }
+
+impl ConnectError {
+    pub(crate) fn certificate_fault(&self) -> Option<PeerRefusal> {
+        match self {
+            Self::Peer { refusal, .. } => Some(refusal.clone()),
+            Self::CertificateRefused { alert, .. } if TLS_ALERT + u64::from(*alert) == CERTIFICATE_REVOKED => {
+                Some(PeerRefusal::Revoked)
+            }
+            _ => None,
+        }
+    }
+}

@@ -273,7 +273,10 @@ enum Refusal {
     TooOld { identity: Identity },
     #[error("too many connections")]
     TooManyConnections,
-    #[error("{identity} has reached the limit of {max} connections per identity")]
+    #[error(
+        "{identity} has reached the limit of {max} connections per identity{}",
+        if identity.client_name().is_some() { "; raise `limits.client_connections_max` on the node" } else { "" }
+    )]
     TooManyOfIdentity { identity: Identity, max: usize },
     #[error("this node is waiting to join its cluster")]
     NotJoined,

@@ -381,7 +381,10 @@ async fn one_identity_has_only_its_share_of_the_connections() {
     let (one, two) = (pair(&ada, &server, Alpn::Client).await, pair(&ada, &server, Alpn::Client).await);
     match soon(ada.connect(address, Expect::Node(1), Alpn::Client)).await.unwrap_err() {
         ConnectError::Refused { code: CloseCode::TOO_MANY_CONNECTIONS, reason, .. } => {
-            assert_eq!(reason, "polyarch://c/client/ada has reached the limit of 2 connections per identity");
+            assert_eq!(
+                reason,
+                "polyarch://c/client/ada has reached the limit of 2 connections per identity; raise `limits.client_connections_max` on the node"
+            );
         }
         other => panic!("{other}"),
     }

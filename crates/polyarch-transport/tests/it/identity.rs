@@ -200,7 +200,7 @@ async fn a_service_of_another_version_is_rejected_by_both_sides() {
 async fn the_newest_version_that_both_sides_support_is_negotiated() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
-    for (alpn, newest) in [(Alpn::Peer, 10), (Alpn::Client, 7)] {
+    for (alpn, newest) in [(Alpn::Peer, 10), (Alpn::Client, 8)] {
         let (dialled, accepted) = pair(&one, &two, alpn).await;
         assert_eq!((dialled.version(), accepted.version()), (newest, newest));
         assert_eq!(alpn.versions().next(), Some(newest));

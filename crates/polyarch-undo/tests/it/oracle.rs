@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_protocol::WriteSet;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_undo::KeyOutcome;
 
 use crate::case::begin_step;

@@ -7,9 +7,10 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_protocol::client::KeyspaceView;
-use polyarch_protocol::commit::{Commit, Idempotency};
-use polyarch_protocol::{SnapshotRecord, WriteSet};
+use polyarch_model::api::KeyspaceView;
+use polyarch_model::api::commit::{Commit, Idempotency};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::snapshot::SnapshotRecord;
 use polyarch_redis::{ScriptGrants, ScriptTexts, Value};
 use polyarch_undo::{History, KeyName, KeyOutcome, Outcomes, Plan, ROUNDS_MAX, Replay, ReplayError, Selection};
 

@@ -4,13 +4,16 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
-use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor};
-use polyarch_protocol::limits::wire;
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::watch::Cursor;
+use polyarch_model::api::{ClientRequest, ClientResponse};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::limits::wire;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::increment::IncrementFetch;
+use polyarch_model::replication::snapshot::{SnapshotPart, SnapshotRequest};
+use polyarch_model::replication::snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
 use polyarch_protocol::peer::{FeedGroup, PeerMessage};
-use polyarch_protocol::{
-    IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, WriteSet, compress_part, decompress_part,
-};
 use polyarch_transport::{FRAME_HEADER_BYTES, FrameDecoder, FrameError};
 
 /// An input is used both as a frame, whose first byte selects the decoder, and as a stream of frames.
@@ -81,10 +84,10 @@ pub(super) fn frame(bytes: &[u8]) {
     match bytes.first() {
         Some(b'P') => peer_message(bytes),
         Some(b'F') => feed_group(bytes),
-        Some(b'Q') => request(bytes),
-        Some(b'A') => _ = read_again(bytes, ClientResponse::decode, ClientResponse::encode),
-        Some(b'q') => request_v3(bytes),
-        Some(b'a') => response_v3(bytes),
+        Some(b'T') => request(bytes),
+        Some(b'E' | b'X') => _ = read_again(bytes, ClientResponse::decode, ClientResponse::encode),
+        Some(b'Q' | b'q') => previous_request(bytes),
+        Some(b'A' | b'a') => _ = ClientResponse::decode(bytes).map(|read| read.encode_as(WireLayout::Previous)),
         Some(b'S') => _ = read_again(bytes, SystemRecord::decode, |record| record.encode().to_vec()),
         Some(b'R' | b'G') => snapshot_request(bytes),
         Some(b'I') => _ = read_again(bytes, IncrementFetch::decode, IncrementFetch::encode),
@@ -131,13 +134,10 @@ fn request(bytes: &[u8]) {
     assert_eq!(ClientRequest::peek_id(bytes), Some(request.id));
 }
 
-fn request_v3(bytes: &[u8]) {
-    let Some(request) = read_again(bytes, ClientRequest::decode_v3, ClientRequest::encode_v3) else { return };
+fn previous_request(bytes: &[u8]) {
+    let Ok(request) = ClientRequest::decode(bytes) else { return };
     assert_eq!(ClientRequest::peek_id(bytes), Some(request.id));
-}
-
-fn response_v3(bytes: &[u8]) {
-    read_again(bytes, ClientResponse::decode_v3, |response| response.clone().encode_v3());
+    assert!(request.encode_as(WireLayout::Previous).is_ok(), "it has no added field");
 }
 
 fn feed_group(bytes: &[u8]) {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Origin, Record, Sibling};
-use polyarch_protocol::{
-    Change, Dependencies, Digest, Effect, Frontier, KeyspaceId, RecordKey, Records, SnapshotRecord, StorageError,
-    WriteSet,
-};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::replication::snapshot::SnapshotRecord;
+use polyarch_model::storage::{Records, StorageError};
 
 use crate::script::Script;
 

@@ -2,9 +2,12 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin};
-use polyarch_protocol::{
-    ChainHeads, Change, Dependencies, Digest, Effect, Frontier, KeyspaceId, LogPosition, LogReadError, WriteSet,
-};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::storage::{LogPosition, LogReadError};
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::log::{Inspected, Log, LogConfig, LogError, LogInspection, salvage};
 use polyarch_store::state::{MemoryOpener, MemoryState, ScanBudget, ScanRange};

@@ -4,22 +4,29 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, SealedContext};
-use polyarch_protocol::admin::{Command, Release};
+use polyarch_model::api;
+use polyarch_model::api::admin::{Command, Release};
+use polyarch_model::api::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, WriteConcern};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::ranges::IdRequest;
+use polyarch_model::api::users::UserUpdate;
+use polyarch_model::api::{Admin, ClientRequest, Read, Refusal, Request, Response, Supersede, Write};
+use polyarch_model::cluster::catalog::{KeyspaceKind, MemberChange, SystemRecord, base_key, member_key, topology_key};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::ownership::{order_key, routing_key, sequence_key};
+use polyarch_model::cluster::schema::{dropped_key, expiring_key, level_key, quiesce_key};
+use polyarch_model::limits::Limits;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::range::{KeyRange, Owner, RoutingPolicy};
+use polyarch_model::model::sequence::Sequence;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::replication::digest_diff::BucketReader;
+use polyarch_model::replication::snapshot::SnapshotRequest;
+use polyarch_model::storage::Storage;
 use polyarch_protocol::call::{Call, CallBody, Report};
-use polyarch_protocol::catalog::{KeyspaceKind, MemberChange, SystemRecord, base_key, member_key, topology_key};
-use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response, Supersede, WriteChange, WriteRequest};
-use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, WriteConcern};
-use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::ownership::{order_key, routing_key, sequence_key};
 use polyarch_protocol::peer::{ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, PeerVersion};
-use polyarch_protocol::range::{KeyRange, Owner, RoutingPolicy};
-use polyarch_protocol::ranges::IdRequest;
-use polyarch_protocol::schema::{dropped_key, expiring_key, level_key, quiesce_key};
-use polyarch_protocol::sequence::Sequence;
-use polyarch_protocol::users::UserUpdate;
 use polyarch_protocol::{
-    BucketReader, Change, Dependencies, Durability, Effect, Feed, FeedStep, Input, KeyspaceId, Level, Limits, LinkId,
-    Now, Output, Replica, ReplicaConfig, RequestTag, SnapshotRequest, Storage, Timings, Work, WriteSet,
+    Durability, Feed, FeedStep, Input, LinkId, Now, Output, Replica, ReplicaConfig, RequestTag, Timings, Work,
 };
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState, ScanBudget, ScanRange};
@@ -356,25 +363,28 @@ impl Node {
         };
         request.timeout_ms_mut().into_iter().for_each(|timeout_ms| *timeout_ms = TIMEOUT_MS.min(*timeout_ms));
         self.ask(|tag| match request {
-            Request::Write(write) => Input::Write(tag, write),
-            Request::Edit(edit) => Input::Edit(tag, edit),
-            Request::Commit(commit) => Input::Commit(tag, commit),
-            Request::Administer { command, timeout_ms } => Input::Administer(tag, command, timeout_ms),
-            Request::ChangeUser { name, change } => Input::UpdateUser(tag, name, UserUpdate::Change(*change).into()),
-            Request::Coordination => Input::Coordination(tag),
-            Request::Ranges { keyspace } => Input::Ranges(tag, keyspace),
-            Request::NextIds(request) => Input::Submit(tag, Box::new(Work::Ids(*request).into())),
-            Request::Commands(request) => Input::Submit(tag, Box::new(Work::Commands(request).into())),
-            Request::Review(review) => Input::Review(tag, "client".to_owned(), review),
-            Request::CreateKeyspace { name, kind } => Input::CreateKeyspace(tag, name, kind),
-            Request::Status => Input::Status(tag),
-            Request::Condition => Input::Condition(tag),
-            Request::ConflictRates => Input::ConflictRates(tag),
-            Request::CutLink { server_id } => Input::CutLink(tag, server_id),
-            Request::HealLink { server_id } => Input::HealLink(tag, server_id),
-            Request::SetTopology(topology) => Input::SetTopology(tag, topology),
-            Request::ChangeMember { server_id, change } => Input::ChangeMember(tag, server_id, change),
-            Request::RetryOrigin { origin } => Input::RetryOrigin(tag, origin),
+            Request::Write(Write::Batch(batch)) if batch.commit().is_none() => {
+                Input::Edit(tag, batch.into_edits(), None)
+            }
+            Request::Write(Write::Batch(batch)) => Input::commit(tag, batch.into_commit()),
+            Request::Admin(Admin::Command { command, timeout_ms }) => Input::Administer(tag, *command, timeout_ms),
+            Request::Admin(Admin::ChangeUser { name, change }) => {
+                Input::UpdateUser(tag, name, UserUpdate::Change(*change).into())
+            }
+            Request::Read(Read::Report(api::Report::Coordination)) => Input::Coordination(tag),
+            Request::Read(Read::Report(api::Report::Ranges { keyspace })) => Input::Ranges(tag, keyspace),
+            Request::Write(Write::NextIds(request)) => Input::Submit(tag, Box::new(Work::Ids(*request).into())),
+            Request::Redis(request) => Input::Submit(tag, Box::new(Work::Commands(request).into())),
+            Request::Write(Write::Review(review)) => Input::Review(tag, "client".to_owned(), *review),
+            Request::Admin(Admin::CreateKeyspace { name, kind }) => Input::CreateKeyspace(tag, name, kind),
+            Request::Read(Read::Report(api::Report::Status)) => Input::Status(tag),
+            Request::Read(Read::Report(api::Report::Condition)) => Input::Condition(tag),
+            Request::Read(Read::Report(api::Report::ConflictRates)) => Input::ConflictRates(tag),
+            Request::Admin(Admin::CutLink { server_id }) => Input::CutLink(tag, server_id),
+            Request::Admin(Admin::HealLink { server_id }) => Input::HealLink(tag, server_id),
+            Request::Admin(Admin::SetTopology(topology)) => Input::SetTopology(tag, topology),
+            Request::Admin(Admin::ChangeMember { server_id, change }) => Input::ChangeMember(tag, server_id, change),
+            Request::Admin(Admin::RetryOrigin(origin)) => Input::RetryOrigin(tag, origin),
             // Reads do not pass through the replica.
             _ => Input::Digest(tag),
         });
@@ -386,7 +396,7 @@ impl Node {
             match script.below(4) {
                 0 => {
                     _ = self
-                        .ask(|tag| Input::Administer(tag, Command::FinishUpgrade { without: Vec::new() }, TIMEOUT_MS))
+                        .ask(|tag| Input::Administer(tag, Command::FinishUpgrade { without: Vec::new() }, TIMEOUT_MS));
                 }
                 1 => _ = self.ask(|tag| Input::Administer(tag, command(script), TIMEOUT_MS)),
                 2 => _ = self.ask(|tag| Input::Submit(tag, Box::new(work(script).into()))),
@@ -413,10 +423,10 @@ impl Node {
     }
 
     fn writes(&mut self, script: &mut Script<'_>) {
-        let change = |script: &mut Script<'_>| WriteChange {
+        let change = |script: &mut Script<'_>| Edit {
             keyspace: ["m", "l", "", "1-00000001:1.0"][script.below(4)].to_owned(),
             key: Bytes::copy_from_slice(&b"abc"[..script.below(4)]),
-            put: script.coin().then(|| Bytes::copy_from_slice(script.chunk(8))),
+            action: if script.coin() { Action::Put(Bytes::copy_from_slice(script.chunk(8))) } else { Action::Delete },
             supersede: match script.below(4) {
                 0 => Supersede::Nothing,
                 1 => Supersede::Shown(SealedContext::from_bytes(script.chunk(30).to_vec())),
@@ -424,7 +434,7 @@ impl Node {
             },
         };
         let changes = (0..=script.below(2)).map(|_| change(script)).collect();
-        self.ask(|tag| Input::Write(tag, WriteRequest { changes }));
+        self.ask(|tag| Input::Edit(tag, changes, None));
     }
 
     fn changes_member(&mut self, script: &mut Script<'_>) {
@@ -473,13 +483,13 @@ impl Node {
         }
         let (refused, catalog) = (self.replica.writes_refused(), self.replica.catalog());
         let owner = catalog.keyspace("m").and_then(|(id, _)| Some(catalog.ownership(id)?.owner(b"still writable")));
-        let changes = vec![WriteChange {
+        let changes = vec![Edit {
             keyspace: "m".to_owned(),
             key: Bytes::from_static(b"still writable"),
-            put: Some(Bytes::from_static(b"v")),
+            action: Action::Put(Bytes::from_static(b"v")),
             supersede: Supersede::Nothing,
         }];
-        let asked = self.ask(|tag| Input::Write(tag, WriteRequest { changes }));
+        let asked = self.ask(|tag| Input::Edit(tag, changes, None));
         self.settle();
         match (self.answers.get(&asked), refused) {
             (Some(Ok(Response::Written(written))), None) => assert!(written.dot.is_some()),

@@ -1,7 +1,7 @@
 //! Redis requests: as bytes for the gateway's parser, and as commands for a replica.
 
 use bytes::{Bytes, BytesMut};
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::{Command, ExpireIf, Expiry, KeyFilter, Operation, Page, SetOperator};
 use polyarch_resp::{Parser, ProtocolError, RequestLimits};
 
@@ -49,7 +49,7 @@ fn parse(input: &[u8], read_bytes: usize, limits: RequestLimits) -> (Vec<Vec<Byt
 pub(super) fn commands(script: &mut Script<'_>) -> Commands {
     let modes = [Mode::Single, Mode::Single, Mode::Transaction, Mode::Watched, Mode::Watch, Mode::WatchMore];
     let mode = modes[script.below(modes.len())];
-    Commands::new(mode, (0..script.below(4)).map(|_| (DatabaseId::default(), command(script))).collect())
+    Commands::of(mode, (0..script.below(4)).map(|_| (DatabaseId::default(), command(script).to_invocation())).collect())
 }
 
 fn command(script: &mut Script<'_>) -> Command {

@@ -1,7 +1,7 @@
 //! Bytes that a node produces and later reads back: contexts with their MAC, session tokens and checkpoint metadata.
 
 use polyarch_crdt::{CausalContext, ClusterKey, ClusterKeys, ContextError, SealedContext, SessionToken};
-use polyarch_protocol::KeyspaceId;
+use polyarch_model::model::keyspace::KeyspaceId;
 use polyarch_store::state::Checkpoint;
 
 use crate::script::Script;

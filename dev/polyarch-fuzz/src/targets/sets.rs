@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, ClosedEpoch, Dot, Origin, SessionToken};
-use polyarch_protocol::{ChainHash, ChainHead, ChainHeads};
+use polyarch_model::model::chain::{ChainHash, ChainHead, ChainHeads};
 
 use crate::script::Script;
 

@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, Origin, Record};
-use polyarch_protocol::catalog::{SystemRecord, member_key};
-use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{
-    ChainHash, ChainHead, ChainHeads, Frontier, FrontierOutline, Input, KeysHeld, KeyspaceId, LogPosition, Now,
-    RecordKey, Replica, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, SnapshotRequest, SnapshotSource,
-    SnapshotStep, Storage,
+use polyarch_model::cluster::catalog::{SystemRecord, member_key};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::{ChainHash, ChainHead, ChainHeads};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::replication::snapshot::{
+    FrontierOutline, KeysHeld, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, SnapshotRequest,
+    SnapshotSource, SnapshotStep,
 };
+use polyarch_model::storage::{LogPosition, Storage};
+use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::{Input, Now, Replica};
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::MemoryOpener;
 use polyarch_store::{DonorRecords, SnapshotError, SnapshotReceiver, StoreFiles, verify_parts};

@@ -6,8 +6,10 @@ use std::sync::Once;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_protocol::voter::{FromVoter, VoterRole, VoterStatus};
-use polyarch_protocol::{Event, KeyspaceId, WriteSet};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::voter::{FromVoter, VoterRole, VoterStatus};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use super::clients::KEYSPACE;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, CausalContext, FieldPath, Record, SessionToken};
-use polyarch_protocol::client::{Refusal, Response, Supersede};
-use polyarch_protocol::commit::{Check, Commit, Condition};
-use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::{Input, RecordKey, RequestTag, Submission, Work, context_scope};
+use polyarch_model::api::commit::{Check, Commit, Condition};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Refusal, Response, Supersede};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_protocol::{Input, RequestTag, Submission, Work, context_scope};
 
 use super::checks;
 use super::cluster::{Cluster, Event, server_id};

@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_certify::{RestartRule, VoterConfig};
 use polyarch_crdt::Dot;
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::voter::{FromVoter, ToVoter, VoterStatus};
-use polyarch_protocol::{Durability, Input, Limits, LinkId, Output, ReplicaConfig, RequestTag, Timings};
+use polyarch_model::api::voter::{FromVoter, ToVoter, VoterStatus};
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::limits::Limits;
+use polyarch_protocol::{Durability, Input, LinkId, Output, ReplicaConfig, RequestTag, Timings};
 use polyarch_store::StoreConfig;
 use polyarch_store::files::simulated::SimulatedDisk;
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::voter::VoterRole;
 use polyarch_protocol::Input;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::voter::VoterRole;
 use polyarch_store::state::Rollback;
 
 use super::cluster::{Cluster, Event, server_id};

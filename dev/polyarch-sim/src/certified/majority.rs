@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use polyarch_certify::RestartRule;
-use polyarch_protocol::voter::VoterRole;
+use polyarch_model::api::voter::VoterRole;
 
 use super::PROGRESS_MS;
 use super::checks::MAJORITY_COMMITS;

@@ -21,9 +21,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use polyarch_certify::RestartRule;
 use polyarch_crdt::ClusterKey;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
-use polyarch_protocol::{Input, Level, RequestTag, Topology};
+use polyarch_model::api::admin::Command;
+use polyarch_model::cluster::catalog::{KeyspaceKind, MemberStatus};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_protocol::{Input, RequestTag};
 
 use crate::bugs::{self, Bug};
 use crate::invariants::{Checked, Violation, require};

@@ -5,9 +5,9 @@
 //! strictly serializable and keep every acknowledged transaction under further faults.
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::voter::VoterRole;
 use polyarch_protocol::Now;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::voter::VoterRole;
 
 use super::checks::COMMITS_OR_NAMES_THE_REPAIR;
 use super::cluster::{Cluster, Event, server_id};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use polyarch_certify::{Host, VoterConfig};
 use polyarch_crdt::Dot;
-use polyarch_protocol::voter::{FromVoter, ToVoter};
+use polyarch_model::api::voter::{FromVoter, ToVoter};
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use tokio::runtime::{Builder, Runtime};

@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::limits::Limits;
+use polyarch_model::replication::snapshot::{SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep};
 use polyarch_protocol::peer::{FeedGroup, PeerVersion};
 use polyarch_protocol::{
-    CoordinationConfig, Durability, Event, Feed, FeedStep, Input, Limits, LinkId, Now, Output, Replica, ReplicaConfig,
-    RequestTag, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep, Timings,
+    CoordinationConfig, Durability, Feed, FeedStep, Input, LinkId, Now, Output, Replica, ReplicaConfig, RequestTag,
+    Timings,
 };
 use polyarch_store::{DonorRecords, StoreConfig};
 

@@ -9,12 +9,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Refusal, Response, Supersede};
-use polyarch_protocol::commit::{Commit, KeyExpiry};
-use polyarch_protocol::edit::{Action, Edit};
+use polyarch_model::api::commit::{Commit, KeyExpiry};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::cluster::level::Level;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
 use polyarch_protocol::peer::{Heartbeat, PeerMessage, Twin};
-use polyarch_protocol::{Change, Dependencies, Effect, Event, Input, Level, LinkState, RecordKey, WriteSet};
+use polyarch_protocol::{Input, LinkState};
 
 use self::machines::{Instance, Machines, instances_of};
 use crate::invariants::{Checked, Violation, require};
@@ -121,7 +125,7 @@ impl History {
             key,
             ttl_ms: Some(ttl_ms),
         }));
-        self.machines.ask(at, |tag| Input::Commit(tag, Box::new(commit)))
+        self.machines.ask(at, |tag| Input::commit(tag, commit))
     }
 
     fn lifetime_ms(&mut self) -> Option<u64> {

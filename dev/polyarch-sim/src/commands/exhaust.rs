@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::exhaustive::{Order, Scope, Search};
 use polyarch_sim::run::capture_panics;

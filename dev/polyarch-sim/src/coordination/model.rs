@@ -8,10 +8,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use polyarch_crdt::expiry::{FIELD, deadline_of_value};
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record, Sibling};
-use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::schema::{Quiesce, dropped_key, quiesce_key};
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::{KeyspaceKind, MemberStatus};
+use polyarch_model::cluster::schema::{Quiesce, dropped_key, quiesce_key};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 use super::workload::{Read, Request};
 use crate::history::{History, NodeHistory};

@@ -4,11 +4,11 @@ use std::fmt;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, SealedContext};
-use polyarch_protocol::admin::{Command, Release};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Response, Supersede};
-use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
+use polyarch_model::api::admin::{Command, Release};
+use polyarch_model::api::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Response, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_protocol::{Input, RequestTag};
 
 use super::Settings;
@@ -215,8 +215,8 @@ impl Request {
     pub fn input(&self, tag: RequestTag) -> Input {
         match self.clone() {
             Self::Create(name, kind) => Input::CreateKeyspace(tag, name, kind),
-            Self::Commit(commit) if is_plain(&commit) => Input::Edit(tag, EditRequest { edits: commit.edits }),
-            Self::Commit(commit) => Input::Commit(tag, commit),
+            Self::Commit(commit) if is_plain(&commit) => Input::Edit(tag, commit.edits, None),
+            Self::Commit(commit) => Input::commit(tag, *commit),
             Self::Administer(command) => Input::Administer(tag, command, TIMEOUT_MS),
         }
     }

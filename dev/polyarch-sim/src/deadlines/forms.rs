@@ -6,12 +6,13 @@ use std::fmt;
 use bytes::Bytes;
 use polyarch_crdt::document::{self, FieldEdit, sums};
 use polyarch_crdt::{Dot, FieldPath, Sibling, counter, expiry};
-use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::{Response, Supersede};
-use polyarch_protocol::commit::{Commit, KeyExpiry};
-use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::redis::{Commands, DatabaseId};
-use polyarch_protocol::{Input, KeyspaceId, RequestTag, Work, element_key};
+use polyarch_model::api::commit::{Commit, KeyExpiry};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::redis::{Commands, DatabaseId};
+use polyarch_model::api::{Response, Supersede};
+use polyarch_model::cluster::catalog::{FieldRule, FieldRules, KeyspaceKind};
+use polyarch_model::model::keyspace::{KeyspaceId, element_key};
+use polyarch_protocol::{Input, RequestTag, Work};
 use polyarch_redis::Transaction;
 
 use super::WRITES_MAX;
@@ -120,7 +121,7 @@ impl Form {
     }
 
     pub(super) fn input(self, tag: RequestTag, key: &str, request: Request) -> Input {
-        let Self::Redis(template) = self else { return Input::Commit(tag, Box::new(self.commit(key, request))) };
+        let Self::Redis(template) = self else { return Input::commit(tag, self.commit(key, request)) };
         let expire = |ttl_ms| format!("PEXPIRE {key} {ttl_ms}");
         let lines = match request {
             Request::Add { atom, ttl_ms } => {

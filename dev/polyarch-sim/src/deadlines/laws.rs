@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_protocol::WriteSet;
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_redis::Part;
 
 use super::forms::{Contents, Form, Request};

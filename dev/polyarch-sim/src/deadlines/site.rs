@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Record};
-use polyarch_protocol::{
-    CoordinationConfig, Durability, KeyspaceId, Limits, Now, RecordKey, Replica, ReplicaConfig, Timings,
-};
+use polyarch_model::limits::Limits;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_protocol::{CoordinationConfig, Durability, Now, Replica, ReplicaConfig, Timings};
 use polyarch_store::StoreConfig;
 use polyarch_store::state::{ScanBudget, ScanRange};
 

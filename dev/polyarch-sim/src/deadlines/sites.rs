@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use polyarch_crdt::ClusterKey;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::level::Level;
 use polyarch_protocol::peer::{FeedGroup, PeerVersion};
-use polyarch_protocol::{Feed, FeedStep, Input, Level, LinkId, Output, RequestTag};
+use polyarch_protocol::{Feed, FeedStep, Input, LinkId, Output, RequestTag};
 
 use super::site::Site;
 use super::{forms, laws};
@@ -220,7 +221,7 @@ impl Sites {
     fn settle(&mut self) -> Checked {
         self.observe_clocks();
         while let Some((at, input)) = self.inputs.pop_front() {
-            let has_cause = matches!(input, Input::Commit(..) | Input::Submit(..) | Input::FeedGroup { .. });
+            let has_cause = matches!(input, Input::Submit(..) | Input::FeedGroup { .. });
             let now = self.sites[at].now();
             let Some(process) = &mut self.sites[at].node.process else { continue };
             process.replica.handle(input, now);

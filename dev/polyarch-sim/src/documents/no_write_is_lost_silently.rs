@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use polyarch_crdt::Dot;
 use polyarch_crdt::document::{self, sums};
-use polyarch_protocol::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 
 use super::workload::record_of;
 use crate::invariants::ledger_tells_each_conflict::Reported;

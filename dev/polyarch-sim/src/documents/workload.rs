@@ -2,12 +2,13 @@
 
 use polyarch_crdt::document::{self, Directive, FieldEdit, sums};
 use polyarch_crdt::{CausalContext, FieldPath, Record, SealedContext, Sibling};
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{Catalog, FieldRule};
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
-use polyarch_protocol::{Input, RecordKey, RequestTag, context_scope};
+use polyarch_model::api::Supersede;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::cluster::catalog::{Catalog, FieldRule};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_protocol::{Input, RequestTag, context_scope};
 use serde_json::{Value, json};
 
 use super::no_write_is_lost_silently::Contested;
@@ -97,10 +98,7 @@ impl Read {
             }
         };
         let supersede = Supersede::Shown(self.context.clone());
-        Input::Edit(
-            tag,
-            EditRequest { edits: vec![Edit { keyspace: DOC.to_owned(), key: self.key.into(), action, supersede }] },
-        )
+        Input::Edit(tag, vec![Edit { keyspace: DOC.to_owned(), key: self.key.into(), action, supersede }], None)
     }
 
     fn review(&self, tag: RequestTag, edit: FieldEdit) -> Input {

@@ -1,7 +1,8 @@
 //! Snapshots between the three nodes, in steps between which any event can happen.
 
 use bytes::Bytes;
-use polyarch_protocol::{Input, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep};
+use polyarch_model::replication::snapshot::{SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep};
+use polyarch_protocol::Input;
 use polyarch_store::{DonorRecords, Pin};
 
 use super::machine::Machine;

@@ -8,12 +8,15 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, SealedContext, SessionToken, lww, mv};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Response, Supersede, WriteChange, WriteRequest};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Response, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::limits::Limits;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::{
-    Durability, Feed, FeedStep, Input, Limits, LinkId, Output, RecordKey, ReplicaConfig, RequestTag, Timings, WriteSet,
-    context_scope,
+    Durability, Feed, FeedStep, Input, LinkId, Output, ReplicaConfig, RequestTag, Timings, context_scope,
 };
 use polyarch_store::StoreConfig;
 
@@ -254,15 +257,15 @@ impl<'a> Machine<'a> {
         };
         self.values[at] += 1;
         let value = puts.then(|| Bytes::from(vec![b'a' + at as u8, b'0' + self.values[at]]));
-        let change = WriteChange {
+        let change = Edit {
             keyspace: self.start.keyspace.to_owned(),
             key: self.start.keys[key].key_bytes(),
-            put: value.clone(),
+            action: value.clone().map_or(Action::Delete, Action::Put),
             supersede,
         };
         self.meant = Some(Meant { key, value, names });
         let tag = RequestTag { connection: 1, request: u64::from(self.values[at]) };
-        self.handle(at, Input::Write(tag, WriteRequest { changes: vec![change] }))?;
+        self.handle(at, Input::Edit(tag, vec![change], None))?;
         self.meant = None;
         // Outputs that need no sync are performed before it.
         self.perform(at)?;

@@ -1,11 +1,12 @@
 //! The events that can happen next and would change the state.
 
+use polyarch_model::cluster::catalog::KeyspaceKind;
+
 use super::NODES;
 use super::event::{Context, Ending, Event, Feeding};
 use super::machine::Machine;
 use super::model::Writes;
 use super::search::Scope;
-use polyarch_protocol::catalog::KeyspaceKind;
 
 impl Machine<'_> {
     /// The events that may follow, with `left` more events after them.

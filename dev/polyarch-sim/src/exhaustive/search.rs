@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 
 use super::machine::Machine;
 use super::order::Order;

@@ -1,8 +1,9 @@
 //! The state of the nodes before the first event.
 
 use bytes::Bytes;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::{RecordKey, WriteSet};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::WriteSet;
 
 use super::model::Meant;
 use super::{KEYS_MAX, NODES};

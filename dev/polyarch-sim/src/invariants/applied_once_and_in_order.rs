@@ -5,7 +5,7 @@
 //! Baquero 2018); the prefix is the log's promise (`polyarch_store::log`).
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::ChainHash;
+use polyarch_model::model::chain::ChainHash;
 
 use super::{Checked, Violation};
 use crate::registers::Seen;

@@ -3,7 +3,7 @@
 //! Source: an operator who drains a node waits until it has handed off all its data. Each write that it accepts
 //! afterwards restarts that wait.
 
-use polyarch_protocol::catalog::MemberStatus;
+use polyarch_model::cluster::catalog::MemberStatus;
 
 use super::{Checked, Violation};
 

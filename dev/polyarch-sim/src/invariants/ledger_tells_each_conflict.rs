@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::{KeyspaceId, RecordKey, WriteSet};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::WriteSet;
 
 use super::{Checked, Violation};
 use crate::registers::{FieldKey, Meant, Registers, Written};

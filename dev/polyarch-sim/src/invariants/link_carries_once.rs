@@ -3,7 +3,7 @@
 //! Source: a cursor that moves backwards makes write sets circulate in a ring of replicas
 //! (`docs/internals/replication.md`).
 
-use polyarch_protocol::WriteSet;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_protocol::peer::FeedGroup;
 
 use super::{Checked, Violation};

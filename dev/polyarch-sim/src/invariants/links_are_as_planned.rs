@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_protocol::Topology;
+use polyarch_model::cluster::topology::Topology;
 
 use super::{Checked, Violation};
 

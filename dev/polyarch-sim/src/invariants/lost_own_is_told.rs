@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::LostEpoch;
+use polyarch_model::api::event::LostEpoch;
 
 use super::{Checked, Violation};
 use crate::registers::Seen;

@@ -2,7 +2,7 @@
 //!
 //! Source: Thomas's write rule with a total order (Johnson, Thomas, RFC 677, 1975).
 
-use polyarch_protocol::client::SiblingView;
+use polyarch_model::api::SiblingView;
 
 use super::{Checked, Violation};
 use crate::registers::Shown;

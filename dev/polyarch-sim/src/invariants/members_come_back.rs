@@ -3,7 +3,7 @@
 //!
 //! Source: the transitions of [`MemberStatus`] that the member makes itself.
 
-use polyarch_protocol::catalog::MemberStatus;
+use polyarch_model::cluster::catalog::MemberStatus;
 
 use super::{Checked, Violation};
 

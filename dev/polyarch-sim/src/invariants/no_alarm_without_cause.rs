@@ -6,7 +6,7 @@
 //! Source: operators ignore an alarm after a few false ones.
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 
 use super::{Checked, Violation};
 

@@ -3,7 +3,7 @@
 //! Source: a backup that is consistent only as long as its log is kept (PostgreSQL's `wal_keep_size` is a guess
 //! about that; a replication slot is a promise).
 
-use polyarch_protocol::SnapshotStep;
+use polyarch_model::replication::snapshot::SnapshotStep;
 
 use super::{Checked, Violation};
 

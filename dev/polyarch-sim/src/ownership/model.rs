@@ -7,11 +7,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::ownership::routing_key;
-use polyarch_protocol::range::{Owner, RoutingPolicy};
-use polyarch_protocol::{KeyspaceId, Now, RecordKey};
+use polyarch_model::api::commit::Commit;
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::ownership::routing_key;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::range::{Owner, RoutingPolicy};
+use polyarch_protocol::Now;
 
 use crate::registers::{FieldKey, Seen, Written};
 

@@ -3,12 +3,12 @@
 use std::fmt;
 
 use bytes::Bytes;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, WriteConcern};
-use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::range::{KeyRange, RoutingPolicy};
-use polyarch_protocol::ranges::IdRequest;
+use polyarch_model::api::Supersede;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::commit::{Check, Commit, Condition, Idempotency, WriteConcern};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::ranges::IdRequest;
+use polyarch_model::model::range::{KeyRange, RoutingPolicy};
 
 use crate::client_history::{DOC, LWW, MV};
 use crate::rng::Rng;

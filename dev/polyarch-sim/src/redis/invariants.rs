@@ -1,7 +1,7 @@
 //! The invariants of Redis scenarios.
 
 use bytes::Bytes;
-use polyarch_protocol::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_redis::{Command, Operation, Part, Place, Reply};
 
 use super::model::Model;

@@ -7,8 +7,9 @@
 use polyarch_crdt::Dot;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::{Candidate, PathPattern};
-use polyarch_protocol::catalog::{Aspect, Catalog, FieldChange, SystemRecord, field_rules_key, stored_rule_key};
-use polyarch_protocol::{Event, KeyspaceId, RecordKey};
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{Aspect, Catalog, FieldChange, SystemRecord, field_rules_key, stored_rule_key};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use serde_json::Value;
 
 use super::Outcome;

@@ -1,9 +1,9 @@
 //! The rules, each with a model in Rust, and the requests of the clients.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, RuleDefinition};
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
+use polyarch_model::api::Supersede;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::cluster::catalog::{FieldRule, RuleDefinition};
 use polyarch_protocol::{Input, RequestTag};
 use serde_json::{Value, json};
 
@@ -63,7 +63,7 @@ pub(crate) fn request(tag: RequestTag, key: &'static str, rng: &mut Rng) -> Inpu
         20..28 => Command::AssignRule { keyspace, assignment: FieldRule::new(pattern, rule) },
         28..34 => Command::UnassignRule { keyspace, pattern },
         34..40 => Command::UndefineRule { rule },
-        _ => return Input::Edit(tag, EditRequest { edits: vec![edit(key, rng)] }),
+        _ => return Input::Edit(tag, vec![edit(key, rng)], None),
     };
     Input::Administer(tag, command, TIMEOUT_MS)
 }

@@ -1,7 +1,8 @@
 //! Faults that last: relays with a full or hanging disk, and sites that restart in a cut with any clock.
 
+use polyarch_model::cluster::topology::Topology;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{BLOCKED_MS, Input, Topology};
+use polyarch_protocol::{BLOCKED_MS, Input};
 
 use super::network::Parcel;
 use super::{Phase, Replace, World};

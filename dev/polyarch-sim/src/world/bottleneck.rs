@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::WriteSet;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_protocol::peer::{FeedGroup, Subscribe};
 
 use super::network::Parcel;

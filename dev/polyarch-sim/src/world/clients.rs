@@ -7,12 +7,15 @@ use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{
     AppliedSet, CausalContext, Dot, FieldPath, SealedContext, SessionToken, Sibling, counter, lww, mv, seeded_bug,
 };
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{
     ClientRequest, ClientResponse, RecordView, Refusal, Request, Response, SiblingView, Supersede,
 };
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
-use polyarch_protocol::{Input, RecordKey, RequestTag, context_scope};
+use polyarch_model::api::{Read, Write};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_protocol::{Input, RequestTag, context_scope};
 
 use super::{CLUSTER, Event, Phase, World};
 use crate::client_history::{Answer, Asked, Change, Key, Operation, Over, Value};
@@ -168,12 +171,12 @@ impl World {
         let changes = match asked {
             Asked::Get(Key { keyspace, name, .. }) => {
                 let key = Bytes::copy_from_slice(name.as_bytes());
-                return (Request::Get { keyspace: (*keyspace).to_owned(), key }, None);
+                return (Request::get(*keyspace, key), None);
             }
             Asked::Increment(key) => {
                 let (place, _) = self.place(key);
                 let edit = edit(key, &place, Action::Increment(1), Supersede::Held);
-                return (EditRequest { edits: vec![edit] }.into(), Some(Intent::Increment(place.key)));
+                return (vec![edit].into(), Some(Intent::Increment(place.key)));
             }
             Asked::Write(changes) => changes,
         };
@@ -199,7 +202,7 @@ impl World {
             edits.push(edit(key, &place, action, supersede));
             intended.push(IntendedChange { place, kind, put, replaces });
         }
-        (EditRequest { edits }.into(), Some(Intent::Changes(intended)))
+        (edits.into(), Some(Intent::Changes(intended)))
     }
 
     /// The register and the keyspace kind of a client's key.
@@ -261,9 +264,10 @@ impl World {
         }
         self.unless_history_only(self.check_session(at, tag))?;
         match decoded.request {
-            Request::Write(write) => self.push_input(at, Input::Write(tag, write), waiting.intent),
-            Request::Edit(edit) => self.push_input(at, Input::Edit(tag, edit), waiting.intent),
-            Request::Get { .. } => {
+            Request::Write(Write::Batch(batch)) => {
+                self.push_input(at, Input::Edit(tag, batch.into_edits(), None), waiting.intent);
+            }
+            Request::Read(Read::Get { .. }) => {
                 // A client that has timed out gets no response.
                 if let Some(key) = self.key_asked_for(tag) {
                     let result = self.read(at, &key)?;
@@ -313,7 +317,7 @@ impl World {
         };
         let mut context = CausalContext::of(&record);
         if seeded_bug("context-apart-from-values") {
-            use polyarch_protocol::Storage;
+            use polyarch_model::storage::Storage;
             // The seeded bug reads the context in a second step, from another state.
             if let Ok(record) = process.replica.storage_mut().record(&place.key) {
                 context = CausalContext::of(&record);
@@ -321,19 +325,15 @@ impl World {
         }
         let cluster_id = CLUSTER.to_bytes();
         let scope = context_scope(&cluster_id, &place.key);
-        let response = Response::Record {
-            record: RecordView {
-                siblings: shown,
-                context: catalog.cluster_keys().sealing().map(|key| context.seal(key, &scope)),
-            },
-            token: SessionToken { seen: process.published.clone() }.to_bytes().into(),
-        };
+        let context = catalog.cluster_keys().sealing().map(|key| context.seal(key, &scope));
+        let token = SessionToken { seen: process.published.clone() }.to_bytes().into();
+        let response = Response::Record(RecordView { siblings: shown, context }.into(), token);
         self.unless_history_only(self.check_read(at, &place, kind, &response))?;
         Ok(Ok(response))
     }
 
     fn check_read(&self, at: usize, place: &FieldKey, kind: KeyspaceKind, response: &Response) -> Checked {
-        let Response::Record { record, .. } = response else { return Ok(()) };
+        let Response::Record(RecordRead { view: record, .. }, _) = response else { return Ok(()) };
         if kind == KeyspaceKind::Counter {
             // A counter's value is not a value that a client wrote. The history checkers check it.
             return Ok(());
@@ -408,7 +408,7 @@ impl World {
                     );
                 }
             }
-            Ok(Response::Record { record, token }) => {
+            Ok(Response::Record(RecordRead { view: record, .. }, token)) => {
                 self.take_token(client, &token)?;
                 self.note_read(client, server_id, pending.operation, record)?;
             }
@@ -477,12 +477,13 @@ fn view(sibling: &Sibling) -> SiblingView {
 /// A response as a client library returns it, and whether it has a context.
 pub(super) fn in_words(asked: &Asked, result: &Result<Response, Refusal>) -> (Answer, bool) {
     match result {
-        Ok(Response::Record { record, .. }) if matches!(asked, Asked::Get(key) if key.is_counter()) => {
+        Ok(Response::Record(RecordRead { view: record, .. }, _)) if matches!(asked, Asked::Get(key) if key.is_counter()) =>
+        {
             let number = record.siblings.first().and_then(|shown| std::str::from_utf8(&shown.value).ok()?.parse().ok());
             (Answer::Counted(number.unwrap_or(0)), false)
         }
         Ok(Response::Written(written)) => (Answer::Written(written.dot.zip(written.hlc)), false),
-        Ok(Response::Record { record, .. }) => {
+        Ok(Response::Record(RecordRead { view: record, .. }, _)) => {
             let values = record.siblings.iter().map(|sibling| Value {
                 dot: sibling.dot,
                 hlc: sibling.hlc,

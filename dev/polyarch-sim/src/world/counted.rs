@@ -1,6 +1,7 @@
 //! Measurements in a healthy cluster of a given topology under a constant load.
 
-use polyarch_protocol::{Input, Topology};
+use polyarch_model::cluster::topology::Topology;
+use polyarch_protocol::Input;
 
 use super::meter::Meter;
 use super::{Event, Phase, World};

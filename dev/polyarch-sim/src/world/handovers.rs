@@ -1,7 +1,7 @@
 //! Observes what a drained member must hand off before it reports that it is down.
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::catalog::{MemberStatus, SystemRecord, member_key};
+use polyarch_model::cluster::catalog::{MemberStatus, SystemRecord, member_key};
 
 use super::World;
 use crate::invariants::{Checked, drained_hands_over};

@@ -168,7 +168,10 @@ impl World {
     }
 
     fn check_leaving_group(&self, at: usize, group: &FeedGroup) -> Checked {
-        let dots = group.write_sets.iter().filter_map(|bytes| polyarch_protocol::WriteSet::peek_dot(bytes).ok());
+        let dots = group
+            .write_sets
+            .iter()
+            .filter_map(|bytes| polyarch_model::model::write_set::WriteSet::peek_dot(bytes).ok());
         let durable = self.history.node(at).durable().seen();
         nothing_leaves_before_durable::check(self.nodes[at].server_id, durable, dots, "a feed")
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_protocol::WriteSet;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_protocol::peer::FeedGroup;
 
 use super::World;

@@ -36,9 +36,12 @@ use std::fmt;
 
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Origin, Record};
-use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::ledger::Settled;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::replication::snapshot::SnapshotId;
+use polyarch_protocol::Durability;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{Durability, KeyspaceId, RecordKey, Settled, SnapshotId};
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::case::Case;
@@ -252,6 +255,8 @@ pub struct World {
     has_bypassed: bool,
     report: Report,
     requests_made: u64,
+    /// The Redis commands of the requests that no node has received yet, by their numbers.
+    typed_commands: BTreeMap<u64, Vec<polyarch_redis::Command>>,
     document_reads: documents::Reads,
     fetches_made: u64,
 }
@@ -446,6 +451,7 @@ impl World {
             has_bad_days: false,
             has_bypassed: false,
             requests_made: 0,
+            typed_commands: BTreeMap::new(),
             document_reads: documents::Reads::default(),
             fetches_made: 0,
         }
@@ -858,7 +864,7 @@ impl World {
         let Some(process) = &node.process else { return Ok(()) };
         let records = process.reader.scan(&ScanRange::everything(), ScanBudget::UNLIMITED).map(|page| page.records);
         let records = records.map_err(|error| Violation::new(register_shows_unsuperseded::NAME, error.to_string()))?;
-        let mut counted = polyarch_protocol::Digest::default();
+        let mut counted = polyarch_model::model::digest::Digest::default();
         let mut shown_places = BTreeSet::new();
         for (key, record) in &records {
             if let Err(why) = record.validate() {

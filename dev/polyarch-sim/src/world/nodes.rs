@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
+use polyarch_model::api::ClientResponse;
+use polyarch_model::cluster::bases::BasedSet;
+use polyarch_model::cluster::catalog::{MemberStatus, topology_key};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::limits::Limits;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::storage::{LogPosition, LogSource, Storage};
 use polyarch_protocol::call::CallBody;
-use polyarch_protocol::catalog::{MemberStatus, topology_key};
-use polyarch_protocol::client::ClientResponse;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::{
-    BasedSet, ChainHeads, CoordinationConfig, Durability, Input, KeyspaceId, Level, Limits, LinkId, LogPosition,
-    LogSource, Output, ReplicaConfig, Storage, Timings,
-};
+use polyarch_protocol::{CoordinationConfig, Durability, Input, LinkId, Output, ReplicaConfig, Timings};
 use polyarch_store::{CheckpointConfig, StoreConfig};
 
 use super::coordination::CONNECTION;
@@ -377,7 +380,9 @@ impl World {
         self.observe_ownership_input(at, Some(&input));
         let redis_before = self.observe_redis_input(at, &input, now.wall_ms);
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
-        if let Input::Write(tag, _) = &input {
+        if let Input::Edit(tag, ..) = &input
+            && tag.connection < self.clients.len() as u64
+        {
             process.unanswered.insert(*tag);
         }
         let fetched_from = process.replica.fetches_snapshot_from();
@@ -446,7 +451,7 @@ impl World {
             base_is_applied::check(server_id, staged.seen(), base)?;
         }
         for place in changed {
-            use polyarch_protocol::Records;
+            use polyarch_model::storage::Records;
             // Use the access path through which the code under test changes a record, not the one for lookups.
             let record = process.replica.storage_mut().record_mut(&place.key);
             let record =
@@ -619,11 +624,11 @@ impl World {
                 };
                 self.unless_history_only(no_alarm_without_cause::check(server_id, &event, &causes))?;
                 match event {
-                    polyarch_protocol::Event::DiskFull { .. } if std::mem::take(&mut self.armed[at].fills) => {
+                    polyarch_model::api::event::Event::DiskFull { .. } if std::mem::take(&mut self.armed[at].fills) => {
                         self.count_fault(Fault::DiskFull);
                     }
-                    polyarch_protocol::Event::RelayPaused { .. } => self.has_bypassed = true,
-                    polyarch_protocol::Event::StorageFailed { reason } => {
+                    polyarch_model::api::event::Event::RelayPaused { .. } => self.has_bypassed = true,
+                    polyarch_model::api::event::Event::StorageFailed { reason } => {
                         self.unless_history_only(full_disk_is_survived::check(
                             server_id,
                             self.armed[at].disk_fails,
@@ -631,15 +636,15 @@ impl World {
                         ))?;
                         self.operator_restarts(at);
                     }
-                    polyarch_protocol::Event::OwnWritesLost { epochs, .. } => {
+                    polyarch_model::api::event::Event::OwnWritesLost { epochs, .. } => {
                         let is_written = |dot| self.history.is_written(dot);
                         let looked =
                             self.reported[at].lost(server_id, &epochs, self.images[at].was_set_back, is_written);
                         self.unless_history_only(looked)?;
                     }
-                    polyarch_protocol::Event::LateWrite { .. } => self.count_outcome(Outcome::LateWrite),
-                    polyarch_protocol::Event::SnapshotFailed { .. } => self.report.snapshots.failed += 1,
-                    polyarch_protocol::Event::OwnWritesRegained { write_sets, .. } => {
+                    polyarch_model::api::event::Event::LateWrite { .. } => self.count_outcome(Outcome::LateWrite),
+                    polyarch_model::api::event::Event::SnapshotFailed { .. } => self.report.snapshots.failed += 1,
+                    polyarch_model::api::event::Event::OwnWritesRegained { write_sets, .. } => {
                         let durable = self.history.node(at).durable().seen();
                         let looked = self.reported[at].regained(server_id, write_sets, durable);
                         self.unless_history_only(looked)?;
@@ -780,7 +785,7 @@ impl World {
 
     pub(super) fn check_leaving_answer(&self, at: usize, response: &ClientResponse) -> Checked {
         let dot = match &response.result {
-            Ok(polyarch_protocol::client::Response::Written(written)) => written.dot,
+            Ok(polyarch_model::api::Response::Written(written)) => written.dot,
             _ => None,
         };
         let history = self.history.node(at);

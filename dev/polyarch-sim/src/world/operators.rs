@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_protocol::catalog::{MemberChange, MemberStatus, member_key};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::{Input, RequestTag, Topology};
+use polyarch_model::api::Refusal;
+use polyarch_model::cluster::catalog::{MemberChange, MemberStatus, member_key};
+use polyarch_model::cluster::topology::Topology;
+use polyarch_protocol::{Input, RequestTag};
 
 use super::nodes::ADMIN;
 use super::{Drawn, Event, Phase, World};

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_protocol::client::Response;
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
-use polyarch_protocol::{Input, KeyspaceId, RecordKey, RequestTag, Work};
+use polyarch_model::api::Response;
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_protocol::{Input, RequestTag, Work};
 use polyarch_redis::{Command, Invocation, Part, Source, SourcePage, Transaction};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError};
 
@@ -25,7 +26,7 @@ pub(super) const CONNECTION: u64 = u64::MAX - 2;
 pub(super) struct Before {
     written: usize,
     /// The commands of the input.
-    commands: Vec<(DatabaseId, Command)>,
+    commands: Vec<Command>,
     /// The last of them, whether or not they are typed.
     last: Option<Invocation>,
     /// The number of their request.
@@ -62,8 +63,9 @@ impl World {
     fn send_commands(&mut self, at: usize, commands: Vec<Command>) {
         self.note(format_args!("request to node {}: {commands:?}", at + 1));
         let mode = if commands.len() == 1 { Mode::Single } else { Mode::Transaction };
-        let commands = commands.into_iter().map(|command| (DatabaseId::default(), command)).collect();
-        let work = Work::Commands(Commands::new(mode, commands));
+        let invocations = commands.iter().map(|command| (DatabaseId::default(), command.to_invocation())).collect();
+        let work = Work::Commands(Commands::of(mode, invocations));
+        self.typed_commands.insert(self.requests_made + 1, commands);
         self.send_redis_input(at, |tag| Input::Submit(tag, Box::new(work.into())));
     }
 
@@ -79,8 +81,8 @@ impl World {
         let serial = if let Input::Submit(tag, _) = input { Some(tag.request) } else { None };
         self.lifetimes.note_input(at, wall_ms, serial, self.history.node(at).staged().seen());
         let (commands, last) = match input {
-            Input::Submit(_, submission) if let Work::Commands(request) = &submission.work => (
-                request.typed().unwrap_or_default().to_vec(),
+            Input::Submit(tag, submission) if let Work::Commands(request) = &submission.work => (
+                self.typed_commands.remove(&tag.request).unwrap_or_default(),
                 request.invocations().last().map(|(_, last)| last.clone()),
             ),
             _ => (Vec::new(), None),
@@ -92,7 +94,7 @@ impl World {
     pub(super) fn observe_redis_writes(&mut self, at: usize, before: &Before) {
         let own = self.history.node(at).own()[before.written..].iter().filter_map(|dot| self.history.written(*dot));
         for written in own.filter(|one| one.changes.iter().any(|change| change.place.key.keyspace().is_redis())) {
-            before.commands.iter().for_each(|(_, command)| self.redis.note(command, written));
+            before.commands.iter().for_each(|command| self.redis.note(command, written));
             self.queues.note(before.last.as_ref(), written);
             self.lifetimes.note_write(before.serial, written);
             for change in written.changes.iter().filter(|_| self.phase == Phase::Safety) {
@@ -109,7 +111,7 @@ impl World {
 
     pub(super) fn observe_redis_answer(&mut self, serial: u64, answer: &Answer) -> Checked {
         let Ok(Response::Replies(result)) = answer else { return Ok(()) };
-        self.note(format_args!("{:?} replies {:?}", result.written.dot, result.replies));
+        self.note(format_args!("{:?} replies {:?}", result.written.dot, result.values));
         result.written.dot.into_iter().for_each(|dot| self.history.acked(dot));
         self.lifetimes.check(serial, &result.values)
     }

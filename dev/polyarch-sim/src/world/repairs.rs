@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::{Input, LogPosition, WriteSet};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::LogPosition;
+use polyarch_protocol::Input;
 
 use super::faults::{Armed, End};
 use super::{Event, Phase, World};

@@ -1,7 +1,7 @@
 //! The part of a run that only [rule scenarios](crate::rules) have. Requests enter a process's queue directly.
 
+use polyarch_model::api::Response;
 use polyarch_protocol::RequestTag;
-use polyarch_protocol::client::Response;
 
 use super::{Drawn, World};
 use crate::coordination::model::Answer;

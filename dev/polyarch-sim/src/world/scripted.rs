@@ -1,9 +1,11 @@
 //! A world in which only scripted events happen.
 
 use bytes::Bytes;
-use polyarch_protocol::catalog::MemberChange;
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::{Input, KeyspaceId, Topology};
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::MemberChange;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_protocol::Input;
 
 use super::faults::End;
 use super::{Keyspace, Phase, World};
@@ -91,8 +93,8 @@ impl World {
     pub fn read_values(&mut self, at: usize, keyspace: &str, key: &str) -> Result<Vec<String>, Violation> {
         let key = self.key(keyspace, key)?;
         match self.ask(at, Asked::Get(key))? {
-            Ok(Response::Record { record, .. }) => {
-                let values = record.siblings.iter().map(|s| String::from_utf8_lossy(&s.value).into_owned());
+            Ok(Response::Record(read, _)) => {
+                let values = read.view.siblings.iter().map(|s| String::from_utf8_lossy(&s.value).into_owned());
                 Ok(values.collect())
             }
             Ok(_) => Ok(Vec::new()),

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::snapshot::{SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep};
+use polyarch_model::replication::snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
+use polyarch_model::storage::Storage;
 use polyarch_protocol::peer::{PeerMessage, Refuse};
-use polyarch_protocol::{
-    Durability, Input, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep,
-    Storage, WriteSet, compress_part, decompress_part,
-};
+use polyarch_protocol::{Durability, Input, LinkId};
 use polyarch_store::{DonorRecords, Pin};
 
 use super::bottleneck::SLICE_US;

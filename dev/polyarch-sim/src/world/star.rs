@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use polyarch_protocol::{Input, Topology};
+use polyarch_model::cluster::topology::Topology;
+use polyarch_protocol::Input;
 
 use super::faults::End;
 use super::meter::Meter;

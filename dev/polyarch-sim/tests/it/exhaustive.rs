@@ -1,7 +1,7 @@
 //! Every ordering of a few events keeps the promises, and exposes the seeded bugs that it can reach. `.ci/long` goes
 //! one event further, concurrently with the tests that mostly wait.
 
-use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_sim::bugs;
 use polyarch_sim::exhaustive::{Found, Scope, Search};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::Args;
 use polyarch_client::{Client, SiteView};
-use polyarch_protocol::enrolment::Renewal;
+use polyarch_model::cluster::enrolment::Renewal;
 use polyarch_transport::certs::{CertificateOptions, renew};
 use polyarch_transport::{CertificateName, Identity, describe_all};
 use serde_json::json;

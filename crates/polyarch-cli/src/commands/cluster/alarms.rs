@@ -10,7 +10,8 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use clap::builder::styling::{AnsiColor, Style};
-use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, PlacementName, Refusal, StatusView};
+use polyarch_client::WriteStop;
+use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, PlacementName, StatusView};
 use tokio::time::{sleep, timeout};
 
 use crate::advice::{explain_command, section};
@@ -240,9 +241,8 @@ fn compared(statuses: &[&StatusView]) -> Vec<(u32, AlarmView)> {
 }
 
 fn not_joined(status: &StatusView) -> Option<AlarmView> {
-    let is_stalled =
-        |why: &String| *why == Refusal::NotJoined.to_string() && !status.peers.iter().any(|peer| peer.linked);
-    let why = status.writes_refused.clone().filter(|why| status.status.is_none() || is_stalled(why))?;
+    let is_stalled = status.write_stop == Some(WriteStop::NotJoined) && !status.peers.iter().any(|peer| peer.linked);
+    let why = status.writes_refused.clone().filter(|_| status.status.is_none() || is_stalled)?;
     Some(alarm(NOT_JOINED, why))
 }
 
@@ -297,6 +297,7 @@ mod tests {
             server_id,
             version: String::new(),
             writes_refused: None,
+            write_stop: None,
             name: String::new(),
             status: Some(MemberStatus::Active),
             topology: Topology::Mesh,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use futures_util::future::try_join_all;
 use polyarch_client::{CertificationView, Client, Error, Refusal, VoterRole};
-use polyarch_protocol::certification::VOTERS_MAX;
+use polyarch_model::cluster::certification::VOTERS_MAX;
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_client::{Client, Dot, PlacementName, PlacementView, Refusal, StatusView};
+use polyarch_client::WriteStop;
+use polyarch_client::{Client, Dot, PlacementName, PlacementView, StatusView};
 
 use crate::coverage::Coverage;
 use crate::fan_out::{cause, join_bounded};
@@ -71,7 +72,7 @@ impl Comparison {
         }
         match client.placement(&self.placement).status().await {
             Ok(status) => {
-                if status.status.is_none() || status.writes_refused == Some(Refusal::NotJoined.to_string()) {
+                if status.status.is_none() || status.write_stop == Some(WriteStop::NotJoined) {
                     self.problems.push(loading);
                 }
                 if status.feeds.iter().any(|feed| feed.paused) {

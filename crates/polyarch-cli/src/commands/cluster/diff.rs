@@ -17,7 +17,7 @@ use polyarch_client::{
     BucketScan, Client, DIGEST_BUCKETS, Dot, Error, KeyspaceId, NodeAddress, PeerDigest, RecordKey, RecordOutline,
     Refusal, SiblingOutline, StatusView, of_all_buckets,
 };
-use polyarch_protocol::plural;
+use polyarch_model::text::plural;
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::coverage::{Coverage, CoverageArguments};

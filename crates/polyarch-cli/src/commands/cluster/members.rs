@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
+use polyarch_client::WriteStop;
+use polyarch_client::causes::MemberObstacle;
 use polyarch_client::{
     Client, Error, MemberChange, MemberStatus, Owner, PeerView, PlacementName, PlacementView, RangesView, Refusal,
     StatusView, Written,
@@ -339,15 +341,11 @@ fn not_changed(error: Error, placement: &str) -> Failure {
         Error::Refused(Refusal::MemberIs(MemberStatus::Removed)) => Failure::from(error)
             .hint("a removed member cannot reach the other members; choose another member with --node"),
         // Without the option, the suggested command would change the voters of the root.
-        _ if !placement.is_empty() && has_remedy(error.refusal(), MemberChange::VOTER_REMEDY) => {
+        Error::Refused(Refusal::MemberChange { instead: MemberObstacle::Voter, .. }) if !placement.is_empty() => {
             Failure::from(error).hint(format_args!("add{placement} to that command"))
         }
         _ => error.into(),
     }
-}
-
-fn has_remedy(refusal: Option<&Refusal>, remedy: &str) -> bool {
-    matches!(refusal, Some(Refusal::MemberChange { instead, .. }) if instead == remedy)
 }
 
 /// Waits until another member has all write sets of this one. The member then reports itself as down, and the
@@ -439,7 +437,7 @@ fn list(connection: ConnectionArguments, summary: SummaryArguments, json: bool) 
         let (node, status) = connection.member_status().await?;
         let own_addresses = [node.as_str().to_owned()];
         // The client would wait for a loading node until its timeout.
-        let is_loading = status.writes_refused == Some(Refusal::NotJoined.to_string());
+        let is_loading = status.write_stop == Some(WriteStop::NotJoined);
         let keyspaces =
             if is_loading { Vec::new() } else { ranges_by_keyspace(&connection.client.only(&node)).await? };
         let mut output = Output::stdout();

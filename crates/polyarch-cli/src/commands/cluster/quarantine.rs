@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use polyarch_client::{Client, Dot, ForkMember, ForkSide, NodeAddress, Origin, PauseCause, PausedView};
-use polyarch_protocol::plural;
+use polyarch_model::text::plural;
 
 use crate::advice::quarantine_remedy;
 use crate::connection::{Connection, ConnectionArguments};

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{HumanBytes, HumanDuration};
+use polyarch_client::WriteStop;
 use polyarch_client::{
     CertificatesView, Client, ConditionView, ConflictRateView, CoordinationView, DiskView, Error, IndexState,
-    IndexView, MemberStatus, MergeRuleView, NodeAddress, Obstacle, PlacementView, Refusal, RegainedView, ShortHistory,
+    IndexView, MemberStatus, MergeRuleView, NodeAddress, Obstacle, PlacementView, RegainedView, ShortHistory,
     StatusView, of_all_buckets,
 };
 
@@ -536,14 +537,13 @@ fn described_losses(regained: &[RegainedView], write_sets: u64) -> Option<String
     }
 }
 
-/// Whether a status reports [`Refusal::WritesStopped`]. The status carries only the message.
-fn is_storage_failure(message: &str) -> bool {
-    Refusal::is_message_of(Refusal::WritesStopped, message)
+fn has_failed_storage(status: &StatusView) -> bool {
+    status.write_stop == Some(WriteStop::StorageFailed)
 }
 
 /// The first lines for a node whose storage has failed.
 fn storage_alarm(node: &NodeAddress, status: &StatusView) -> Option<String> {
-    let why = status.writes_refused.as_ref().filter(|why| is_storage_failure(why))?;
+    let why = status.writes_refused.as_ref().filter(|_| has_failed_storage(status))?;
     let server_id = status.server_id;
     Some(format!(
         "ALARM: node {server_id} at {node} has stopped writing: {why}\n  action    fix the disk error in the node's log, \

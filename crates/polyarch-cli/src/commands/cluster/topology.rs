@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use polyarch_client::{Edge, MemberStatus, StatusView, Topology};
-use polyarch_protocol::plural;
+use polyarch_model::text::plural;
 
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;

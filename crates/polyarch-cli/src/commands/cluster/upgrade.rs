@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use polyarch_client::{Client, Error, Refusal, UpgradeRow, UpgradeView};
+use polyarch_model::api::sites::UpgradeState;
 
 use crate::commands::print_written;
 use crate::connection::{Connection, ConnectionArguments};
@@ -64,8 +65,9 @@ async fn finish(connection: &Connection, without: &[u32], json: bool) -> Result<
     let (client, _) = deciding_node(connection).await?;
     let written = match client.finish_upgrade_without(without).await {
         Ok(written) => written,
-        Err(error @ Error::Refused(Refusal::MembersMissing { .. })) => {
-            return Err(Failure::from(error)
+        Err(Error::Refused(Refusal::MembersMissing { missing })) => {
+            let members: Vec<String> = missing.iter().map(|server_id| format!("member {server_id}")).collect();
+            return Err(Failure::unreachable(format_args!("this release is not reported by {}", members.join(", ")))
                 .hint("`polyarch upgrade status` shows who needs the upgrade; --without leaves out restricted sites"));
         }
         Err(error) => return Err(error.into()),
@@ -97,6 +99,8 @@ async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
     }
     output.line(if is_finished {
         "the upgrade is finished"
+    } else if members.iter().any(|member| member.state == UpgradeState::Postponing) {
+        "the upgrade is postponed by `cluster.finish_upgrades`; `polyarch upgrade finish` finishes it"
     } else {
         "the upgrade is not finished; it finishes by itself once every member is `ready`"
     })?;

@@ -7,8 +7,8 @@ use polyarch_client::{
     Session, SiblingView, Supersede, Written,
 };
 use polyarch_crdt::document::{self, DocumentError, elements, is_within, member_at};
-use polyarch_protocol::conflict::REMNANT_RULE;
-use polyarch_protocol::edit::CHANGES_RULE;
+use polyarch_model::api::conflict::REMNANT_RULE;
+use polyarch_model::api::edit::CHANGES_RULE;
 use polyarch_redis::Component;
 use serde_json::Value;
 

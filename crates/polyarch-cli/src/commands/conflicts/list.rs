@@ -4,7 +4,7 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Client, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView};
-use polyarch_protocol::plural;
+use polyarch_model::text::plural;
 
 use super::{ConflictId, parse_key, style};
 use crate::failure::Failure;

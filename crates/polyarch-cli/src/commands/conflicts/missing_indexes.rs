@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use polyarch_client::{Client, Error};
-use polyarch_protocol::query::index_command;
+use polyarch_model::api::query::index_command;
 use serde::Serialize;
 
 use crate::commands::data::declarations::if_available;

@@ -3,12 +3,11 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use polyarch_client::{Action, Client, KeyspaceKind, Supersede};
+use polyarch_client::{Action, Check, Client, Error, KeyspaceKind, Refusal, Supersede};
 use polyarch_transfer::InputError;
-use polyarch_transfer::json::{LocatedStep, check_unique_names, read_batch};
+use polyarch_transfer::json::{BatchStep, LocatedStep, check_unique_names, read_batch};
 
 use super::open_conflicts::note_unresolved_among;
-use super::rejected_change::locate;
 use super::text::kind_of;
 use super::write_flags::WriteArguments;
 use crate::commands::print_written;
@@ -67,14 +66,9 @@ impl BatchCommand {
             check_names(&session, &changes, &name).await?;
             let batch = if self.local { session.batch().local() } else { session.batch() };
             let batch = changes.iter().fold(batch, |batch, change| change.step.add_to(batch));
-            match self.write.commit(batch).await {
+            match self.write.commit(batch.naming_edits()).await {
                 Ok(written) => print_written(&written, self.write.json)?,
-                Err(error) => {
-                    return Err(match locate(&error, &session, &changes).await {
-                        Some(place) => Failure::from(error).after(format_args!("{name}, {place}")),
-                        None => error.into(),
-                    });
-                }
+                Err(error) => return Err(located(error, &changes, &name)),
             }
             let steps = changes.iter().map(|change| &change.step);
             let with_context = steps.filter(|step| matches!(step.supersede, Supersede::Shown(_)));
@@ -82,6 +76,63 @@ impl BatchCommand {
             note_unresolved_among(&session, &keys).await;
             Ok(())
         })
+    }
+}
+
+/// The failure of a batch, after the lines and the key that the node's error names.
+fn located(error: Error, changes: &[LocatedStep], name: &str) -> Failure {
+    let (error, found) = match error {
+        Error::Refused(Refusal::InBatch { edits, cause }) => {
+            let with_edits: Vec<_> = changes.iter().filter(|change| change.step.action.is_some()).collect();
+            (
+                Error::Refused(*cause),
+                edits.iter().filter_map(|index| with_edits.get(*index as usize).copied()).collect(),
+            )
+        }
+        Error::Refused(refusal) => {
+            let found = named_change(changes, &refusal);
+            (Error::Refused(refusal), Vec::from_iter(found))
+        }
+        error => return error.into(),
+    };
+    let failure = Failure::from(error);
+    match found[..] {
+        [only] => failure.after(format_args!("{name}, line {}: key {}", only.line, quoted(&only.step.key))),
+        [first, second] => {
+            let key = quoted(&second.step.key);
+            failure.after(format_args!("{name}, lines {} and {}: key {key}", first.line, second.line))
+        }
+        _ => failure,
+    }
+}
+
+/// The change that an error identifies by its own fields.
+fn named_change<'a>(changes: &'a [LocatedStep], refusal: &Refusal) -> Option<&'a LocatedStep> {
+    let mut named = changes.iter().filter(|change| is_named(&change.step, refusal));
+    let first = named.next()?;
+    // An error of a context has no key, so it identifies only a single one.
+    (!matches!(refusal, Refusal::Context(_)) || named.next().is_none()).then_some(first)
+}
+
+/// Whether the fields of an error fit a step.
+fn is_named(step: &BatchStep, refusal: &Refusal) -> bool {
+    match refusal {
+        Refusal::Changed { keyspace, key, .. }
+        | Refusal::Outdated { keyspace, key, .. }
+        | Refusal::ConditionNotLocal { keyspace, key } => {
+            let is_conditional = !step.checks.is_empty() || step.supersede != Supersede::Held;
+            step.keyspace == *keyspace && step.key == *key && is_conditional
+        }
+        Refusal::Context(_) => {
+            let is_unchanged = |check: &Check| matches!(check, Check::Unchanged(_));
+            matches!(step.supersede, Supersede::Shown(_)) || step.checks.iter().any(is_unchanged)
+        }
+        Refusal::KeyTooLong { len, .. } => step.key.len() as u64 == *len,
+        Refusal::NoOwner { keyspace, key } => step.keyspace == *keyspace && step.key == *key,
+        Refusal::UnknownKeyspace(keyspace) | Refusal::MixedTransaction { other: keyspace, .. } => {
+            step.keyspace == *keyspace
+        }
+        _ => false,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use polyarch_client::{Client, Error, FieldPath};
 use polyarch_crdt::document::{Declarations, DocumentError, elements};
-use polyarch_protocol::catalog::FieldSettings;
+use polyarch_model::cluster::catalog::FieldSettings;
 
 use crate::permission::is_forbidden;
 

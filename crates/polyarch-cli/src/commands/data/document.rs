@@ -8,8 +8,8 @@ use polyarch_client::{
     Action, Edit, ExplainedField, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, SiblingView, Supersede,
 };
 use polyarch_crdt::document::{self, DocumentError, sums};
-use polyarch_protocol::conflict::REMNANT_RULE;
-use polyarch_protocol::edit::CHANGES_RULE;
+use polyarch_model::api::conflict::REMNANT_RULE;
+use polyarch_model::api::edit::CHANGES_RULE;
 use serde_json::{Number, Value};
 
 use super::authors::Authors;

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::{Args, Subcommand, ValueEnum};
 use polyarch_client::{Id, IdScheme, Session, Uuid, WriteConcern};
-use polyarch_protocol::ranges::IDS_MAX;
+use polyarch_model::api::ranges::IDS_MAX;
 
 use super::record::value_of;
 use super::text::value_for;

@@ -29,7 +29,6 @@ mod order;
 pub(crate) mod ranges;
 mod read_flags;
 pub(crate) mod record;
-mod rejected_change;
 mod required;
 pub(crate) mod scan;
 pub(crate) mod schema;

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Client, KeyspaceKind, Record, Supersede};
-use polyarch_protocol::limits::wire;
+use polyarch_model::limits::wire;
 
 use super::context::parse_context;
 use super::open_conflicts;

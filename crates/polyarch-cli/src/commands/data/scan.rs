@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use bytes::Bytes;
 use clap::Args;
 use polyarch_client::{Record, Session};
-use polyarch_protocol::plural;
+use polyarch_model::text::plural;
 
 use super::read_flags::KeyRangeArguments;
 use super::record::different_values;

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use clap::{Args, Subcommand};
 use polyarch_client::{ChainHash, Client, Dot, Origin};
 use polyarch_crdt::AppliedSet;
+use polyarch_model::text::plural;
 use polyarch_node::{NodeConfig, RepairDataError, repair, resume_repair};
-use polyarch_protocol::plural;
 use polyarch_store::{Parting, RepairError, RepairReport, chain_heads};
 
 use super::dropped_writes::DroppedWritesFile;

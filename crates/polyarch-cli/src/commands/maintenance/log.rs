@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use polyarch_model::model::write_set::{Effect, WriteSet};
+use polyarch_model::storage::LogPosition;
+use polyarch_model::text::plural;
 use polyarch_node::placement_directories;
-use polyarch_protocol::{Effect, LogPosition, WriteSet, plural};
 use polyarch_store::{LogEntry, dump};
 
 use super::log_find::Find;

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use polyarch_model::text::plural;
 use polyarch_node::{NodeConfig, PlacementName, RepairDataError, abandon_salvage, repair, survey};
-use polyarch_protocol::plural;
 use polyarch_store::{Problem, RepairError, RepairReport};
 use tokio::runtime::Builder;
 

@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 
 use clap::Args;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use polyarch_model::text::plural;
 use polyarch_node::{
     NodeIdentity, NodeSettings, PlacementName, RestoreError, Restored, check_restore_target, restore_node,
     restore_placement_chain,
 };
-use polyarch_protocol::plural;
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::{BackupChain, JoinProgress};
 use polyarch_transport::{Credentials, PlacementPattern};

@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use polyarch_model::text::plural;
 use polyarch_node::{NodeIdentity, StartError, placement_directories, restore_is_unfinished};
-use polyarch_protocol::plural;
 use polyarch_store::{Problem, VerifyConfig, VerifyReport, verify};
 
 use super::backup::set::BackupSet;

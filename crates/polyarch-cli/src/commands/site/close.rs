@@ -2,7 +2,7 @@
 
 use clap::Args;
 use polyarch_client::{MemberChange, MemberStatus, SiteView};
-use polyarch_protocol::enrolment::{SiteEnd, SiteRecord};
+use polyarch_model::cluster::enrolment::{SiteEnd, SiteRecord};
 use polyarch_transport::certs::CertificateFiles;
 use polyarch_transport::describe_all;
 

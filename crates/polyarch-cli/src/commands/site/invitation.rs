@@ -9,8 +9,8 @@ use clap::Args;
 use polyarch_client::{
     Client, Error, MemberStatus, NodeAddress, PlacementName, Refusal, SiteRow, SiteState, StatusView, Topology,
 };
+use polyarch_model::cluster::enrolment::{InvitationName, Restriction, SiteRecord};
 use polyarch_node::{Invitation, InvitationDraft};
-use polyarch_protocol::enrolment::{InvitationName, Restriction, SiteRecord};
 use polyarch_transport::certs::{CertificateFiles, CertificateOptions, issue_gateway, issue_restricted};
 use polyarch_transport::{ClientName, Host, PlacementPattern, describe_all};
 use serde_json::json;

@@ -6,7 +6,7 @@ use clap::Args;
 use polyarch_client::{
     Client, Error, HolderView, MemberStatus, PlacementName, Refusal, Revocation, Session, StatusView, UserChange,
 };
-use polyarch_protocol::enrolment::{SiteRecord, SiteState};
+use polyarch_model::cluster::enrolment::{SiteRecord, SiteState};
 use polyarch_transport::certs::CertificateFiles;
 use polyarch_transport::{PlacementPattern, describe_all};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 use polyarch_client::{Client, Refusal, SiteView};
-use polyarch_protocol::enrolment::Renewal;
+use polyarch_model::cluster::enrolment::Renewal;
 use polyarch_transport::certs::{CertificateOptions, change_hosts};
 use polyarch_transport::{CertificateDetails, Host, describe_all};
 

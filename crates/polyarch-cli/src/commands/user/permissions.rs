@@ -3,7 +3,7 @@
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use polyarch_client::{Access, Grant, Role};
-use polyarch_protocol::controls::check_group;
+use polyarch_model::api::controls::check_group;
 
 use crate::terminal::{escaped, unescaped};
 

@@ -85,7 +85,7 @@ impl Comparison<'_> {
         let Some(before) = self.start_sum(path) else { return Ok(false) };
         if !number.fits_json() {
             let cause = "its new value has more digits than a JSON number; round it to 15 digits";
-            return Err(DocumentError::NotASum { path: path.to_owned(), cause });
+            return Err(DocumentError::NotASum { path: path.to_owned(), cause: cause.to_owned() });
         }
         // The read has returned the nearest JSON number of `before`.
         let is_changed = Decimal::of_json(&before.to_json()) != number;
@@ -149,7 +149,7 @@ impl Comparison<'_> {
         Err(DocumentError::EnclosedSum {
             path: sum,
             outer: path.to_owned(),
-            remedy: remedy(declarations.form(path), path, new),
+            remedy: remedy(declarations.form(path), path, new).to_owned(),
         })
     }
 }

@@ -154,7 +154,7 @@ impl Draft<'_> {
         } else {
             "the amount is not a number"
         };
-        Err(DocumentError::NotASum { path: number.to_owned(), cause })
+        Err(DocumentError::NotASum { path: number.to_owned(), cause: cause.to_owned() })
     }
 
     /// The leaves of a resolution. The edits inside a remnant that the writer has read become a rewrite of it.

@@ -11,8 +11,8 @@ mod groups;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use polyarch_model::client::{Request, Written};
-use polyarch_model::redis::{Commands, DatabaseId};
+use polyarch_model::api::redis::{Commands, DatabaseId};
+use polyarch_model::api::{Request, Written};
 use polyarch_redis::{ErrorReply, Invocation, Value};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -83,7 +83,7 @@ pub(super) async fn run(call: &Call, database: DatabaseId, command: Vec<Bytes>) 
 }
 
 pub(super) async fn invoke(call: &Call, database: DatabaseId, one: Invocation) -> Result<(Value, Written), Problem> {
-    let mut replies = fetch!(call, Request::Commands(Commands::in_database(database, [one])?), Replies);
+    let mut replies = fetch!(call, Request::Redis(Commands::in_database(database, [one])?), Replies);
     let reply = replies.values.pop().ok_or_else(Problem::unexpected)?;
     Ok((checked(reply)?, replies.written))
 }
@@ -98,7 +98,7 @@ pub(super) async fn run_all(
         return Ok(Vec::new());
     }
     let invocations = commands.into_iter().map(invocation).collect::<Result<Vec<_>, _>>()?;
-    Ok(fetch!(call, Request::Commands(Commands::in_database(database, invocations)?), Replies).values)
+    Ok(fetch!(call, Request::Redis(Commands::in_database(database, invocations)?), Replies).values)
 }
 
 pub(super) fn checked(reply: Value) -> Result<Value, Problem> {

@@ -1,17 +1,44 @@
-//! The causes that share a released variant of [`Refusal`] which has only a text.
+//! The causes that the variants of [`Refusal`] carry.
 //!
-//! Code that finds such a cause creates its variant here, with its fields. The conversions at the end of this file produce
-//! the released code and text, which programs match. A cause that is new gets a variant of [`Refusal`] instead.
+//! The first variant of each is `Other`, for a cause that has only a text, as all from a node of 0.9.0 do.
 
-use polyarch_crdt::Dot;
-use polyarch_crdt::query::QueryError;
+use polyarch_crdt::document::{DocumentError, RequiredError};
+use polyarch_crdt::merge::PatternError;
+use polyarch_crdt::{ContextError, Dot};
+use serde::{Deserialize, Serialize};
 
 use super::Refusal;
+use crate::codec::CodecError;
+pub use crate::model::index::IndexError;
 
 /// A request that no repetition can make valid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
+    /// The frame cannot be decoded.
+    #[error(transparent)]
+    Codec(CodecError),
+    /// The node runs the previous release, which would ignore a part of the request.
+    #[error("the node runs an older release, which does not support an option of this request; upgrade the node")]
+    NodeTooOld,
+    /// An index cannot be added or removed.
+    #[error(transparent)]
+    Index(IndexError),
+    /// The name is not that of an invitation.
+    #[error("not an invitation")]
+    NotAnInvitation,
+    /// The server id is not that of a site.
+    #[error("not a site")]
+    NotASite,
+    /// The request has become a write set that would not decode.
+    #[error("other nodes could not read this write, so nothing was written ({cause})")]
+    UnreadableWrite {
+        /// The error of the decoder.
+        cause: String,
+    },
     /// The request is from a later release, or has reached the wrong handler.
     #[error("this node does not support the request")]
     Unsupported,
@@ -50,42 +77,19 @@ pub enum RequestError {
     },
 }
 
-/// Why an index cannot be added or removed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum IndexError {
-    /// It has no path, or too many.
-    #[error("an index has 1 to {max} paths, not {len}")]
-    PathCount {
-        /// The number of its paths.
-        len: usize,
-        /// The limit.
-        max: usize,
-    },
-    /// One of its paths is invalid.
-    #[error(transparent)]
-    Path(#[from] QueryError),
-    /// Several of its paths have `*`.
-    #[error("at most one path of an index can have `*`")]
-    SeveralWildcards,
-    /// It has a path twice.
-    #[error("an index has each path once")]
-    RepeatedPath,
-    /// The keyspace has no space for another.
-    #[error("a keyspace can have at most {max} indexes; remove one")]
-    TooMany {
-        /// The limit.
-        max: usize,
-    },
-    /// The index to remove does not exist.
-    #[error("the keyspace has no index with these paths in this order; `polyarch index list` lists them")]
-    Unknown,
-}
-
 /// Why a merge rule cannot be defined, assigned or removed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum RuleError {
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
+    /// The pattern of an assignment is invalid.
+    #[error(transparent)]
+    Pattern(PatternError),
+    /// The required fields are invalid.
+    #[error(transparent)]
+    Required(RequiredError),
     /// No rule has the name.
     #[error("there is no merge rule `{rule}`")]
     Unknown {
@@ -151,14 +155,20 @@ pub enum RuleError {
 }
 
 /// Why a write cannot use its context, or needs one.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum SupersedeError {
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
+    /// The context is not valid for this key.
+    #[error(transparent)]
+    Invalid(ContextError),
     /// The keyspace has sets or counters.
     #[error("a {kind} write does not accept a context; it applies to the node's current value")]
     NotAccepted {
         /// The name of its kind.
-        kind: &'static str,
+        kind: String,
     },
     /// The context names a write that this process has not made.
     #[error("this context refers to {dot}, which was never written; read the key again")]
@@ -180,10 +190,16 @@ pub enum SupersedeError {
     },
 }
 
-/// Why the stored contents of a key do not allow a valid request.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+/// Why a document, or the stored contents of a key, do not allow a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum ContentsError {
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
+    /// The document or its edit is invalid.
+    #[error(transparent)]
+    Invalid(DocumentError),
     /// The write would remove a conflict that only a reviewer resolves.
     #[error(
         "field `{}` has a conflict under the rule `review`, so it cannot be removed and nothing was written; resolve \
@@ -200,7 +216,7 @@ pub enum ContentsError {
         /// The limit.
         max: usize,
         /// What it counts.
-        unit: &'static str,
+        unit: String,
     },
     /// The set does not fit in a response.
     #[error("the set is too large for one response; read it in pages with `scan`")]
@@ -208,9 +224,12 @@ pub enum ContentsError {
 }
 
 /// Why an idempotency key cannot be used. The write can be sent without one.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdempotencyError {
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
     /// The client's clock is wrong.
     #[error("its time is more than 10 minutes from the cluster's; check the client's clock")]
     Clock,
@@ -235,9 +254,12 @@ pub enum IdempotencyError {
 }
 
 /// Why Redis's `WATCH` cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum RedisWatchError {
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
     /// The connection watches too many keys.
     #[error("a connection can watch at most {bytes_max} bytes of keys")]
     TooLarge {
@@ -259,9 +281,12 @@ pub enum RedisWatchError {
 }
 
 /// Why the ranges of a keyspace do not allow a request now.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum OwnerError {
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
     /// The ranges have changed while the request was forwarded.
     #[error("the ranges have changed; repeat the request")]
     RangesChanged,
@@ -273,27 +298,72 @@ pub enum OwnerError {
     },
 }
 
-macro_rules! released_as {
-    ($($cause:ty => $variant:ident,)*) => {$(
-        impl From<$cause> for Refusal {
-            fn from(cause: $cause) -> Self {
-                Self::$variant(cause.to_string())
+/// Why a member's status cannot change, and what to do instead.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum MemberObstacle {
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
+    /// No other member accepts writes.
+    #[error("no other member would be left to accept writes")]
+    LastWriter,
+    /// It owns ranges.
+    #[error(
+        "it owns key ranges (`polyarch node list`); move them first with `polyarch ranges move` or `polyarch keyspace pin`"
+    )]
+    OwnsRanges,
+    /// It is a voter.
+    #[error("it is a voter; replace it first with `polyarch certify voters`")]
+    Voter,
+    /// It holds placements.
+    #[error("it holds placements (`polyarch placement list`); pass --all-placements to include them")]
+    HoldsPlacements,
+}
+
+macro_rules! from_text {
+    ($($cause:ty,)*) => {$(
+        impl From<String> for $cause {
+            fn from(text: String) -> Self {
+                Self::Other(text)
+            }
+        }
+
+        impl From<&str> for $cause {
+            fn from(text: &str) -> Self {
+                Self::Other(text.to_owned())
             }
         }
     )*};
 }
 
-released_as! {
-    polyarch_crdt::ContextError => Context,
-    polyarch_crdt::document::DocumentError => Document,
-    polyarch_crdt::document::RequiredError => FieldRules,
-    polyarch_crdt::merge::PatternError => FieldRules,
+from_text! {
+    ContentsError, IdempotencyError, MemberObstacle, OwnerError, RedisWatchError, RequestError, RuleError, SupersedeError,
+}
+
+macro_rules! into_refusal {
+    ($($cause:ty => $variant:ident $(($inner:path))?,)*) => {$(
+        impl From<$cause> for Refusal {
+            fn from(cause: $cause) -> Self {
+                $(let cause = $inner(cause);)?
+                Self::$variant(cause)
+            }
+        }
+    )*};
+}
+
+into_refusal! {
+    CodecError => Malformed(RequestError::Codec),
     ContentsError => Document,
+    ContextError => Context(SupersedeError::Invalid),
+    DocumentError => Document(ContentsError::Invalid),
     IdempotencyError => IdempotencyUnavailable,
-    IndexError => Malformed,
+    IndexError => Malformed(RequestError::Index),
     OwnerError => InvalidRange,
+    PatternError => FieldRules(RuleError::Pattern),
     RedisWatchError => Watch,
     RequestError => Malformed,
+    RequiredError => FieldRules(RuleError::Required),
     RuleError => FieldRules,
     SupersedeError => Context,
 }

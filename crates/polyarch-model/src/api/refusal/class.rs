@@ -129,7 +129,6 @@ impl Refusal {
     }
 
     /// Whether the error reports that the node which returned it accepts no writes.
-    #[doc(hidden)]
     pub fn is_of_node(&self) -> bool {
         self.class().is_of_node
     }
@@ -235,6 +234,7 @@ impl Refusal {
             }
             Self::NotHeld { .. } => class("not-held", Kind::Misdirected).retry(Retry::Elsewhere),
             Self::PlacementClosed(_) => class("placement-closed", Kind::Unavailable).retry(Retry::AnyNode),
+            Self::InBatch { cause, .. } => cause.class(),
             Self::AlreadySaved => class("already-saved", Kind::Conflict),
             Self::DocumentsAffected { .. } => class("documents-affected", Kind::Conflict),
         }
@@ -269,7 +269,8 @@ mod tests {
             let bytes = [&[index][..], &[filler; 256]].concat();
             postcard::take_from_bytes(&bytes).ok().map(|(refusal, _)| refusal)
         };
-        (0..128).filter_map(|index| decode(index, 0).or_else(|| decode(index, 1))).collect()
+        let refusals = (0..128).filter_map(|index| decode(index, 0).or_else(|| decode(index, 1)));
+        refusals.filter(|refusal| !matches!(refusal, Refusal::InBatch { .. })).collect()
     }
 
     fn codes_where(predicate: impl Fn(&Refusal) -> bool) -> Vec<&'static str> {
@@ -279,6 +280,16 @@ mod tests {
     #[test]
     fn every_variant_keeps_its_code() {
         assert_eq!(codes_where(|_| true), CODES.split_whitespace().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn an_error_in_a_batch_has_the_class_of_its_cause_and_cannot_be_nested() {
+        let in_batch = |cause| Refusal::InBatch { edits: vec![1], cause: Box::new(cause) };
+        let decoded = |refusal: &Refusal| postcard::from_bytes::<Refusal>(&postcard::to_vec(refusal).unwrap()).ok();
+        let plain = in_batch(Refusal::DuplicateKey);
+        assert_eq!(plain.code(), "duplicate-key");
+        assert_eq!(decoded(&plain).as_ref(), Some(&plain));
+        assert_eq!(decoded(&in_batch(plain)), None);
     }
 
     #[test]

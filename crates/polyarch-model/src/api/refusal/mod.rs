@@ -7,13 +7,19 @@ mod text;
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
 use polyarch_redis::CommandError;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::api::query_fault::QueryFault;
 use crate::api::report::ReportError;
 use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
+use crate::codec;
 use crate::ledger::review::Claim;
 use crate::text::plural;
+use causes::{
+    ContentsError, IdempotencyError, MemberObstacle, OwnerError, RedisWatchError, RequestError, RuleError,
+    SupersedeError,
+};
 pub use class::{RefusalKind, RefusalOutcome, RetryAdvice};
 use text::{current, echoed, exhausted, no_quorum, not_held, not_local, without_link};
 pub(crate) use text::{listed, unconfirmed};
@@ -79,7 +85,7 @@ pub enum Refusal {
     DuplicateKey,
     /// The context cannot be used.
     #[error("{0}")]
-    Context(String),
+    Context(SupersedeError),
     /// The key has too many siblings.
     #[error(
         "this key already has {}, the limit is {max}; write with the context of a read to resolve them",
@@ -115,12 +121,14 @@ pub enum Refusal {
     #[error("invalid session token; start a new session")]
     Token,
     /// The client does not have the required role or grant.
-    #[error("`{name}` is not permitted to {verb}; {}", Self::advice_on(verb))]
+    #[error("`{name}` is not permitted to {verb}{}", text::forbidden(placement.as_deref()))]
     Forbidden {
         /// The client's name.
         name: String,
         /// The operation that was denied.
         verb: String,
+        /// The placement of the login, if the keyspace is in the root instead.
+        placement: Option<String>,
     },
     /// No such member.
     #[error("member {0} is unknown to this node, or is this node itself")]
@@ -130,7 +138,7 @@ pub enum Refusal {
     Stopping,
     /// The request is invalid, or this version does not support it.
     #[error("invalid or unsupported request: {0}")]
-    Malformed(String),
+    Malformed(RequestError),
     /// A record cannot be read from this node's disk.
     #[error("this node cannot read the record: {0}")]
     Unreadable(String),
@@ -175,7 +183,7 @@ pub enum Refusal {
         /// The member's status.
         status: MemberStatus,
         /// The remedy.
-        instead: String,
+        instead: MemberObstacle,
     },
     /// The topology is not valid for this cluster.
     #[error("{0}")]
@@ -220,7 +228,7 @@ pub enum Refusal {
     },
     /// The document or document edit is invalid.
     #[error("{0}")]
-    Document(String),
+    Document(ContentsError),
     /// A set element is too long.
     #[error("the element and its key total {len} bytes, the limit is {max}")]
     ElementTooLong {
@@ -237,7 +245,7 @@ pub enum Refusal {
     Unlawful(String),
     /// The keyspace's merge rules are invalid.
     #[error("{0}")]
-    FieldRules(String),
+    FieldRules(RuleError),
     /// A scanned record does not fit in a frame.
     #[error(
         "the siblings of record `{}` total {len} bytes, the frame limit is {max}; put or delete the key without a \
@@ -257,7 +265,7 @@ pub enum Refusal {
     Claimed(Claim),
     /// The feature is disabled until every member supports it.
     #[error(
-        "{feature} is not available until the cluster's upgrade is finished. Upgrade every member, then run `polyarch upgrade finish`"
+        "{feature} is not available until the cluster's upgrade is finished. `polyarch upgrade status` shows who is missing"
     )]
     UpgradeNotFinished {
         /// What was requested.
@@ -379,7 +387,7 @@ pub enum Refusal {
     KeyspaceDropped(String),
     /// The ranges or the sequence settings cannot be used.
     #[error("{0}; nothing was changed")]
-    InvalidRange(String),
+    InvalidRange(OwnerError),
     /// The key is in no range of its keyspace.
     #[error(
         "key `{}` is in no range of keyspace `{keyspace}`, so it has no owner and nothing was written. See `polyarch ranges list {keyspace}`",
@@ -444,7 +452,7 @@ pub enum Refusal {
     },
     /// The idempotency key cannot be used now. The write can be sent without one.
     #[error("the idempotency key cannot be used, so nothing was written: {0}")]
-    IdempotencyUnavailable(String),
+    IdempotencyUnavailable(IdempotencyError),
     /// The idempotency key was already used for a different write.
     #[error("the idempotency key was already used for a different write, so nothing was written. Use a new key")]
     IdempotencyMismatch,
@@ -543,7 +551,7 @@ pub enum Refusal {
     DeleteTooLarge,
     /// A Redis watch is not possible.
     #[error("cannot use WATCH: {0}")]
-    Watch(String),
+    Watch(RedisWatchError),
     /// A Redis script has reached a limit, or was killed.
     #[error("the script was stopped because {0}; nothing was written. If that is a limit, do less work at a time")]
     ScriptStopped(String),
@@ -627,9 +635,8 @@ pub enum Refusal {
     /// A client writes to the history keyspace with this name. Its code is that of [`Refusal::Forbidden`] too.
     #[error("`{0}` is a history: only nodes write its entries, and only an administrator deletes them")]
     HistoryEntry(String),
-    /// A node rejects a query. Callers of the client library receive [`QueryFault::because`] instead, which has
-    /// the same code and text.
-    #[error("{}", fault.because(cause))]
+    /// A node rejects a query. Its code is that of [`Refusal::Malformed`].
+    #[error("invalid or unsupported request: {cause} [{}]", fault.code())]
     Query {
         /// The kind of error.
         fault: QueryFault,
@@ -658,4 +665,30 @@ pub enum Refusal {
          certified reads to a hub, or select the site's placement"
     )]
     Restricted,
+    /// Some edits of a batch that [names them](crate::api::commit::Commit::names_edits) cause an error. It has the class of
+    /// that error.
+    #[error("{cause}")]
+    InBatch {
+        /// The index of the edit, or of two that change the same field.
+        edits: Vec<u32>,
+        /// The error.
+        #[serde(serialize_with = "serialize_cause", deserialize_with = "deserialize_cause")]
+        cause: Box<Refusal>,
+    },
+}
+
+/// The cause is encoded separately, so that its decoder can reject further nesting before the stack overflows.
+fn serialize_cause<S: Serializer>(cause: &Refusal, serializer: S) -> Result<S::Ok, S::Error> {
+    codec::encode_unframed(cause).serialize(serializer)
+}
+
+fn deserialize_cause<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<Refusal>, D::Error> {
+    /// The number of [`Refusal::InBatch`].
+    const IN_BATCH: u32 = 101;
+    let bytes = Bytes::deserialize(deserializer)?;
+    let (variant, _) = postcard::take_from_bytes::<u32>(&bytes).map_err(D::Error::custom)?;
+    if variant == IN_BATCH {
+        return Err(D::Error::custom("the cause is nested"));
+    }
+    postcard::from_bytes(&bytes).map_err(D::Error::custom)
 }

@@ -7,27 +7,7 @@ use super::Refusal;
 use crate::cluster::catalog::MemberStatus;
 
 impl Refusal {
-    /// In the verb of [`Refusal::Forbidden`], before the placement of a login that asks for a keyspace of the root.
-    #[doc(hidden)]
-    pub const OF_THE_ROOT: &str = "which is in the root, with a login of the placement";
-
-    /// Whether a message is that of one variant. A released status has only the message of its refusal.
-    #[doc(hidden)]
-    pub fn is_message_of(variant: impl FnOnce(String) -> Self, message: &str) -> bool {
-        let template = variant("\0".to_owned()).to_string();
-        template.split_once('\0').is_some_and(|(prefix, _)| message.starts_with(prefix))
-    }
-
-    pub(super) fn advice_on(verb: &str) -> &'static str {
-        if verb.contains(Self::OF_THE_ROOT) {
-            "use a second login, from `polyarch user add` without --placement"
-        } else {
-            "see `polyarch user grant`, or [roles] in the node's configuration"
-        }
-    }
-
     /// The message for a client of the HTTP API. It names the request's fields instead of command-line flags.
-    #[doc(hidden)]
     pub fn http_message(&self) -> String {
         match self {
             Self::Claimed(claim) => format!("{} has claimed this key; take over the claim to continue", claim.by),
@@ -38,6 +18,16 @@ impl Refusal {
             Self::DocumentsAffected { count, key } => affected(*count, key, "set \"force\": true"),
             _ => self.to_string(),
         }
+    }
+}
+
+pub(super) fn forbidden(placement: Option<&str>) -> String {
+    match placement {
+        Some(placement) => format!(
+            ", which is in the root, with a login of the placement `{placement}`; use a second login, from `polyarch user \
+             add` without --placement"
+        ),
+        None => "; see `polyarch user grant`, or [roles] in the node's configuration".to_owned(),
     }
 }
 

@@ -363,7 +363,7 @@ fn models(siblings: &[Sibling]) -> Vec<ModelFields> {
 /// The keyspace of an index, if the definition is valid and has this key.
 fn indexed_by(key: &RecordKey, paths: &[String]) -> Option<KeyspaceId> {
     let id = keyspace_before_hash(key, "query-index/")?;
-    (key.key() == super::index_key(id, paths) && crate::query::index_paths(paths).is_ok()).then_some(id)
+    (key.key() == super::index_key(id, paths) && crate::model::index::index_paths(paths).is_ok()).then_some(id)
 }
 
 fn keyspace_before_hash(key: &RecordKey, prefix: &str) -> Option<KeyspaceId> {

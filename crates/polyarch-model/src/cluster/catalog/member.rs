@@ -57,18 +57,6 @@ pub enum MemberChange {
     Rejoin,
 }
 
-// `Refusal::MemberChange` has no field for its cause, so these remedies identify it. Released nodes send them, which
-// makes their wording a part of the wire format.
-impl MemberChange {
-    /// The remedy if the member is a voter.
-    #[doc(hidden)]
-    pub const VOTER_REMEDY: &str = "it is a voter; replace it first with `polyarch certify voters`";
-    /// The remedy if the member holds placements.
-    #[doc(hidden)]
-    pub const HOLDER_REMEDY: &str =
-        "it holds placements (`polyarch placement list`); pass --all-placements to include them";
-}
-
 impl MemberStatus {
     /// Whether the member is down or removed, so that the cluster does not depend on it.
     pub fn has_left(self) -> bool {

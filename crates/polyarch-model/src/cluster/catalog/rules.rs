@@ -28,7 +28,7 @@ impl FieldRules {
         hash.to_hex().chars().take(16).collect()
     }
 
-    #[doc(hidden)]
+    /// Sets the rule of a pattern.
     pub fn assign(&mut self, pattern: &PathPattern, assignment: FieldRule) {
         let mut settings = FieldSettings::from(self.clone());
         if assignment.removes_type() {
@@ -39,7 +39,7 @@ impl FieldRules {
         *self = settings.into();
     }
 
-    #[doc(hidden)]
+    /// Checks that a rule suits a declared type.
     pub fn check_type(&self, assignment: &FieldRule, declared: ValueType) -> Result<(), String> {
         let mut settings = FieldSettings::from(self.clone());
         settings.assign(FieldRule::of_type(&assignment.pattern, Some(declared)).try_into()?);
@@ -105,7 +105,7 @@ impl FieldRule {
         Form::is_named_by(&self.rule)
     }
 
-    #[doc(hidden)]
+    /// Whether the rule has this pattern.
     pub fn has_pattern(&self, pattern: &PathPattern) -> bool {
         self.pattern.parse().is_ok_and(|own: PathPattern| own == *pattern)
     }

@@ -17,7 +17,6 @@ const DUPLICATE: WriteSetError = WriteSetError::Malformed("two changes of one fi
 
 impl WriteSet {
     /// Checks the rules of a reader.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), WriteSetError> {
         self.check_structure()?;
         if !self.changes.iter().all(has_readable_lengths) {
@@ -30,7 +29,6 @@ impl WriteSet {
     }
 
     /// Checks the rules that readers and writers share. A writer also calls [`check_new_changes`].
-    #[doc(hidden)]
     pub fn check_structure(&self) -> Result<(), WriteSetError> {
         let malformed = |what| Err(WriteSetError::Malformed(what));
         if self.dot.seq == 0 || self.dot.origin == Origin::RESERVED {
@@ -58,7 +56,6 @@ impl WriteSet {
 }
 
 /// Checks the rules of a writer. They are those of the readers up to 0.8.0, except that a long value can be deleted.
-#[doc(hidden)]
 pub fn check_new_changes(changes: &[Change]) -> Result<(), WriteSetError> {
     if !changes.iter().all(has_writable_lengths) {
         return Err(TOO_LONG);

@@ -1,9 +1,11 @@
 //! The records that a group will read, as far as that is known before it runs.
 
 use bytes::Bytes;
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::limits::wire::KEY_BYTES_MAX;
-use polyarch_protocol::{Input, RecordKey, Work, WriteSet};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::limits::wire::KEY_BYTES_MAX;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_protocol::{Input, Work};
 use polyarch_redis::Place;
 
 use crate::channels::ToDriver;
@@ -36,8 +38,8 @@ pub(super) fn of_group(group: &[ToDriver], catalog: &Catalog) -> Vec<RecordKey> 
 impl Keys<'_> {
     fn add_input(&mut self, input: &Input) {
         match input {
-            Input::Edit(_, request) | Input::EditAs(_, request, _) => {
-                self.add_named(request.edits.iter().map(|edit| (&*edit.keyspace, &edit.key)));
+            Input::Edit(_, edits, _) => {
+                self.add_named(edits.iter().map(|edit| (&*edit.keyspace, &edit.key)));
             }
             Input::Submit(_, submission) => match &submission.work {
                 Work::Commit(commit) => self.add_named(commit.keys()),
@@ -83,11 +85,13 @@ fn record_key(catalog: &Catalog, keyspace: &str, key: &[u8]) -> Option<RecordKey
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, Record, Sibling};
-    use polyarch_protocol::catalog::{KeyspaceDefinition, SystemRecord, keyspace_key};
-    use polyarch_protocol::client::Supersede;
-    use polyarch_protocol::edit::{Action, Edit, EditRequest};
-    use polyarch_protocol::redis::{Commands, DatabaseId};
-    use polyarch_protocol::{Change, Dependencies, Effect, KeyspaceId, LinkId, RequestTag};
+    use polyarch_model::api::Supersede;
+    use polyarch_model::api::edit::{Action, Edit};
+    use polyarch_model::api::redis::{Commands, DatabaseId};
+    use polyarch_model::cluster::catalog::{KeyspaceDefinition, SystemRecord, keyspace_key};
+    use polyarch_model::model::keyspace::KeyspaceId;
+    use polyarch_model::model::write_set::{Change, Dependencies, Effect};
+    use polyarch_protocol::{LinkId, RequestTag};
     use polyarch_redis::Invocation;
 
     use super::*;
@@ -111,7 +115,7 @@ mod tests {
     fn delete(keyspace: &str) -> Input {
         let edit =
             Edit { keyspace: keyspace.into(), key: "a".into(), action: Action::Delete, supersede: Supersede::Held };
-        Input::Edit(TAG, EditRequest { edits: vec![edit] })
+        Input::Edit(TAG, vec![edit], None)
     }
 
     #[test]

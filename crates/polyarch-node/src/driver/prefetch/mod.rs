@@ -12,7 +12,7 @@
 mod keys;
 mod readers;
 
-use polyarch_protocol::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_store::host::thread_disk_read_bytes;
 use tracing::warn;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
 
-use polyarch_protocol::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_store::host::thread_disk_read_bytes;
 use tracing::error;
 
@@ -84,7 +84,7 @@ mod tests {
     use std::sync::Barrier;
     use std::time::Duration;
 
-    use polyarch_protocol::KeyspaceId;
+    use polyarch_model::model::keyspace::KeyspaceId;
 
     use super::*;
 

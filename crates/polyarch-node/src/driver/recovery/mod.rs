@@ -19,8 +19,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::event::Event;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogPosition, LogSource};
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{ChainHeads, Event, LogPosition, LogSource};
 use polyarch_store::{DiskUsage, Rebuild};
 use polyarch_transport::Connection;
 use tracing::{error, info, warn};

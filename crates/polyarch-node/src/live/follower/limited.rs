@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::expiry;
-use polyarch_protocol::client::{Refusal, StateCursor};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::state::StateCursor;
 use polyarch_query::Run;
 
 use super::{Follower, Phase, ROUNDS_MAX};

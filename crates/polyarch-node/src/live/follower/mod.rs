@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
-use polyarch_protocol::client::{Cursor, PassPosition, Refusal, StateCursor, StatePage, StatePosition};
-use polyarch_protocol::{KeyStep, KeyspaceId, Watcher};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::state::{PassPosition, StateCursor, StatePage, StatePosition};
+use polyarch_model::api::watch::Cursor;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::watch::{KeyStep, Watcher};
 
 use super::changed::{Cause, ChangedKeys};
 use super::new_types::NewTypes;

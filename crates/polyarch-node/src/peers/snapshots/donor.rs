@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::replication::increment::{IncrementError, IncrementFetch, IncrementSource};
+use polyarch_model::replication::snapshot::{SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep};
+use polyarch_model::replication::snapshot_transfer::{SnapshotFetch, compress_part};
+use polyarch_model::replication::undo_filter::{FilteredLog, UndoFilter};
+use polyarch_protocol::LinkId;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{
-    FilteredLog, IncrementError, IncrementFetch, IncrementSource, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId,
-    SnapshotPart, SnapshotSource, SnapshotStep, UndoFilter, compress_part,
-};
 use polyarch_store::DonorRecords;
 use polyarch_transport::{Alpn, CloseCode, FrameWriter};
 use tokio::sync::{Semaphore, mpsc, oneshot};

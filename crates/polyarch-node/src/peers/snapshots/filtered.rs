@@ -4,10 +4,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{
-    ChainHeads, LogBatch, LogMark, LogPosition, LogReadError, LogSource, RecordKey, ScanBudget, ScanPage,
-    SnapshotRecords, UndoFilter,
-};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::replication::snapshot::SnapshotRecords;
+use polyarch_model::replication::undo_filter::UndoFilter;
+use polyarch_model::scan::{ScanBudget, ScanPage};
+use polyarch_model::storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource};
 use polyarch_store::state::{ScanRange, StateError};
 
 use crate::view::Reader;

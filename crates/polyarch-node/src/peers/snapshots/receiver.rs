@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::limits::wire;
+use polyarch_model::limits::wire;
+use polyarch_model::replication::snapshot::SnapshotPart;
+use polyarch_model::replication::snapshot_transfer::{SnapshotFetch, decompress_part};
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{SnapshotFetch, SnapshotPart, decompress_part};
 use polyarch_store::files::Directory;
 use polyarch_transport::Connection;
 use tokio::sync::mpsc;

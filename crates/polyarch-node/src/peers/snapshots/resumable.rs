@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use polyarch_protocol::{SnapshotBegin, SnapshotFetch, SnapshotId};
+use polyarch_model::replication::snapshot::{SnapshotBegin, SnapshotId};
+use polyarch_model::replication::snapshot_transfer::SnapshotFetch;
 use polyarch_store::Pin;
 use tokio::time::{Instant, sleep};
 

@@ -14,7 +14,8 @@
 use std::io;
 
 use bytes::Bytes;
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::LogPosition;
 use polyarch_store::files::LogFile;
 use serde::{Deserialize, Serialize};
 

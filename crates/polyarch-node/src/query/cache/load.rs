@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_protocol::query::index_paths;
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::index::index_paths;
+use polyarch_model::storage::LogPosition;
 use polyarch_query::{Index, Indexer};
 use polyarch_store::files::LogFile;
 

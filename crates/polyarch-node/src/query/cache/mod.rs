@@ -30,8 +30,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use polyarch_crdt::merge::MergeRules;
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::{ChainHeads, KeyspaceId, LogPosition};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::storage::LogPosition;
 use polyarch_query::{Index, IndexImage};
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::{INDEX_CACHE, is_index_cache_file, spare_bytes};

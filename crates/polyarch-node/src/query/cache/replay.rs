@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_protocol::{ChainHeads, KeyspaceId, LogSource, WriteSet};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::LogSource;
 
 use super::load::Unusable;
 

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use polyarch_protocol::ChainHeads;
+use polyarch_model::model::chain::ChainHeads;
 use polyarch_query::IndexImage;
 use polyarch_store::files::{Directory, Files};
 

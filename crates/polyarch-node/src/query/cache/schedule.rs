@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use polyarch_protocol::LogPosition;
+use polyarch_model::storage::LogPosition;
 
 /// A running node writes a file after one change for this many entries, and a stopping node after fewer.
 const RUNNING_ENTRIES_PER_CHANGE: u64 = 50;

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use parking_lot::{Mutex, MutexGuard};
-use polyarch_protocol::RecordKey;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_redis::{Flag, Invocation};
 
 use queues::{Awaited, Queues};

@@ -7,7 +7,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use polyarch_protocol::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
 
 /// The type that a blocking command waits for. Each has its own queue, so that a waiter for another type hides no change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 
 use bytes::Bytes;
-use polyarch_protocol::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 

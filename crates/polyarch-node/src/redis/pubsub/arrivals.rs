@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::pubsub::Publication;
+use polyarch_model::replication::pubsub::Publication;
 use polyarch_redis::ChannelMessage;
 use tokio::time::Instant;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use polyarch_model::replication::pubsub::{ACKNOWLEDGED_BYTES, PACKET_BYTES_MAX, PUBSUB_STREAM_HEADER, Packet};
 use polyarch_protocol::LinkId;
-use polyarch_protocol::pubsub::{ACKNOWLEDGED_BYTES, PACKET_BYTES_MAX, PUBSUB_STREAM_HEADER, Packet};
 use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::coop::consume_budget;

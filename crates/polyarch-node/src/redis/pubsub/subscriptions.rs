@@ -7,7 +7,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
+use polyarch_model::replication::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
 use polyarch_redis::{
     Audience, COMPARISON_COST, ChannelMessage, EventChannel, EventFlags, KeyEvent, matches, search_cost,
 };

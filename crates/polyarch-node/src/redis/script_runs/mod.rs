@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_lua::{Interpreter, Interrupt, ScriptCache};
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_protocol::call::{CallBody, KillOutcome, ScriptCall};
 use polyarch_redis::{Host, Script, Scripts, Stop, Value, echoed};
 use tokio::sync::mpsc;

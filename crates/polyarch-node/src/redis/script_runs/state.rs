@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use polyarch_protocol::call::KillOutcome;
 use polyarch_redis::{Caller, Script, Stop, Value};
 use tokio::time::Instant;

@@ -9,13 +9,13 @@
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Write as _};
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, MemberChange};
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
-use polyarch_protocol::users::{Grant, Role, UserChange};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::users::{Grant, Role, UserChange};
+use polyarch_model::api::{Admin, Read, Report, Request, Write};
+use polyarch_model::cluster::catalog::{FieldRule, MemberChange};
 
 use super::Category;
-use crate::request::{Admin, Read, Report, Request, Write};
 
 /// A longer description is truncated.
 const DETAIL_BYTES_MAX: usize = 1_000;

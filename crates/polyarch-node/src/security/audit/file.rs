@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use polyarch_protocol::history::{AuditEntry, AuditPage, AuditQuery};
+use polyarch_model::api::history::{AuditEntry, AuditPage, AuditQuery};
 
 /// At this size the file replaces its predecessor.
 pub(super) const FILE_BYTES_MAX: u64 = 8 << 20;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use polyarch_protocol::history::AuditEntry;
+use polyarch_model::api::history::AuditEntry;
 
 pub(super) const WINDOW: Duration = Duration::from_secs(60);
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use polyarch_protocol::history::{AuditEntry, AuditPage, AuditQuery};
+use polyarch_model::api::history::{AuditEntry, AuditPage, AuditQuery};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

@@ -1,10 +1,10 @@
 use std::fs;
 
-use polyarch_protocol::admin::Command;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::{Admin, Request};
 
 use super::actions::Action;
 use super::*;
-use crate::request::{Admin, Request};
 
 fn entry(action: &str, address: u32) -> AuditEntry {
     Source::remote(Some("redis"), address.to_be_bytes().into()).entry(Some("shop"), action, String::new())

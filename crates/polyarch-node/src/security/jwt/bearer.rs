@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use polyarch_protocol::users::Account;
+use polyarch_model::api::users::Account;
 use polyarch_transport::PlacementName;
 use serde_json::Value;
 

@@ -20,7 +20,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Validation};
 use parking_lot::Mutex;
-use polyarch_protocol::Event;
+use polyarch_model::api::event::Event;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::task::spawn_blocking;

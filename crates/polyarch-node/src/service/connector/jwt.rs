@@ -17,7 +17,6 @@ impl Connector {
     ///
     /// # Errors
     /// If the token is invalid, or the node does not serve its placement.
-    #[doc(hidden)]
     pub fn log_in_with_jwt(&self, token: &[u8], from: IpAddr) -> Result<Principal, AuthError> {
         let source = Source::remote(Some(Gateway::Http.as_str()), from);
         let verifier = self.shared.jwt.as_ref().ok_or(JwtError::Disabled);
@@ -41,7 +40,6 @@ impl Connector {
     }
 
     /// The memory for the request bodies of all holders of JWTs. A write takes five times its body until it is committed.
-    #[doc(hidden)]
     pub fn jwt_body_bytes_max(&self) -> usize {
         (self.settings().host.memory_bytes().unwrap_or(u64::MAX) / 48).clamp(24 << 20, 128 << 20) as usize
     }

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::users::{ANONYMOUS, Access};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::users::{ANONYMOUS, Access};
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_transport::tcp::{ClientCertificate, ServerCertificate};
 use polyarch_transport::{PlacementName, ReloadableCredentials};
 use tokio::runtime::Handle;
@@ -303,13 +303,11 @@ impl Connector {
     }
 
     /// Whether the thread that commits writes counts as failed. The availability does not show that.
-    #[doc(hidden)]
     pub fn is_stuck(&self) -> bool {
         self.scope.service.upgrade().is_some_and(|service| service.view.stalls.is_stuck())
     }
 
     /// The number of members that the node reaches, including itself.
-    #[doc(hidden)]
     pub fn reachable_members(&self) -> usize {
         self.scope.service.upgrade().map_or(0, |service| service.view.reachable_members.load(Ordering::Relaxed))
     }
@@ -327,7 +325,6 @@ impl Connector {
     }
 
     /// Whether the keyspace of this name has documents whose fields can conflict.
-    #[doc(hidden)]
     pub fn has_mergeable_documents(&self, keyspace: &str) -> bool {
         let catalog = self.scope.catalog.borrow();
         let found = catalog.keyspace(keyspace);
@@ -337,7 +334,6 @@ impl Connector {
     }
 
     /// The kind of the keyspace with this name, and whether its keys can have deadlines.
-    #[doc(hidden)]
     pub fn kind_and_expiry(&self, keyspace: &str) -> Option<(KeyspaceKind, bool)> {
         let catalog = self.scope.catalog.borrow();
         let (id, definition) = catalog.keyspace(keyspace)?;
@@ -345,7 +341,6 @@ impl Connector {
     }
 
     /// A function from the text of a keyspace's document to the patterns and types that show which strings are numbers.
-    #[doc(hidden)]
     pub fn types_of_strings(&self, keyspace: &str) -> Option<impl Fn(&[u8]) -> Vec<[String; 2]> + Send + Sync + use<>> {
         let found = self.scope.service.upgrade()?.view.resolve(keyspace).ok()?;
         Some(move |printed: &[u8]| {
@@ -355,13 +350,11 @@ impl Connector {
     }
 
     /// Whether a put or a patch would add to a sum, so that its repetition would count twice.
-    #[doc(hidden)]
-    pub fn adds_to_sum(&self, edit: &polyarch_protocol::edit::Edit) -> bool {
+    pub fn adds_to_sum(&self, edit: &polyarch_model::api::edit::Edit) -> bool {
         self.scope.service.upgrade().and_then(|service| adds_to_sum(&service.reads, edit)).unwrap_or(false)
     }
 
     /// Stops the attempts to reach a leader for the Redis commands that wait on a [connection](LocalConnection::number).
-    #[doc(hidden)]
     pub fn stop_retries(&self, connection: u64) {
         if let Some(service) = self.scope.service.upgrade() {
             service.stop_retries(connection);

@@ -9,11 +9,9 @@ use super::Connector;
 
 impl Connector {
     /// How often a node with a Sentinel port sends its notice.
-    #[doc(hidden)]
     pub const SENTINEL_INTERVAL: Duration = Duration::from_millis(500);
 
     /// Sends this node's notice to the other members.
-    #[doc(hidden)]
     pub fn announce_sentinel(&self, notice: SentinelNotice) {
         if let Some(service) = self.scope.service.upgrade() {
             service.redis.router.notify_members(&CallBody::Sentinel(notice));
@@ -21,7 +19,6 @@ impl Connector {
     }
 
     /// The notices of the other members, by server id. A notice outlasts any silence that a link would.
-    #[doc(hidden)]
     pub fn other_sentinels(&self) -> BTreeMap<u32, SentinelNotice> {
         let idle_timeout = Duration::from_millis(self.settings().config.gossip.idle_timeout_ms);
         let age_max = idle_timeout + 2 * Self::SENTINEL_INTERVAL;

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::client::{Refusal, RefusalOutcome, Response};
-use polyarch_protocol::history::AuditEntry;
-use polyarch_protocol::redis::{DatabaseId, Mode};
+use polyarch_model::api::history::AuditEntry;
+use polyarch_model::api::redis::{DatabaseId, Mode};
+use polyarch_model::api::{Refusal, RefusalOutcome, Request, Response};
 use polyarch_redis::Value;
 
 use crate::access::admission::Client;
-use crate::request::Request;
 use crate::security::audit::actions::Action;
 use crate::security::audit::{AuditTrail, Category, Source};
 use crate::service::principal::Principal;

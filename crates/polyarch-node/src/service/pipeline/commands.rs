@@ -1,12 +1,11 @@
 //! What a pipeline does only for Redis commands.
 
-use polyarch_protocol::client::{Execution, Refusal, RequestClass, Response};
-use polyarch_protocol::redis::Commands;
+use polyarch_model::api::redis::Commands;
+use polyarch_model::api::{Execution, Refusal, Request, RequestClass, Response};
 use polyarch_protocol::{Input, Work};
 
 use super::order::Start;
 use super::{Pipeline, Transport};
-use crate::request::Request;
 use crate::service::redis::{self, Attempt};
 
 impl<T: Transport> Pipeline<T> {

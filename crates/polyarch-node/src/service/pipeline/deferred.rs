@@ -1,9 +1,12 @@
 //! The evaluation of deferred requests: reads, watches, reports and some of the administration.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceSchema;
-use polyarch_protocol::client::{Execution, Refusal, RequestClass, Response, StateRequest, WatchRequest};
-use polyarch_protocol::users::NewToken;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::api::state::StateRequest;
+use polyarch_model::api::users::NewToken;
+use polyarch_model::api::watch::WatchRequest;
+use polyarch_model::api::{Admin, Execution, Read, Refusal, Report, Request, RequestClass, Response};
 use polyarch_protocol::{Input, RequestTag, size_limit_of};
 use tokio::time::Instant;
 
@@ -11,7 +14,6 @@ use super::{Pipeline, Transport};
 use crate::channels::ToDriver;
 use crate::live::Counted;
 use crate::reads::{Step, survey};
-use crate::request::{Admin, Read, Reply, Report, Request, unsupported};
 use crate::service::Service;
 use crate::service::redis::is_script_kill;
 use crate::tasks::blocking;
@@ -32,7 +34,7 @@ impl<T: Transport> Pipeline<T> {
         }
     }
 
-    pub(super) async fn follow_state(&mut self, request: &StateRequest) -> Result<Reply, Refusal> {
+    pub(super) async fn follow_state(&mut self, request: &StateRequest) -> Result<Response, Refusal> {
         let _counted = Counted::new(&self.client.usage.streams);
         let page = tokio::select! {
             biased;
@@ -41,7 +43,7 @@ impl<T: Transport> Pipeline<T> {
             () = self.transport.abandoned() => return Err(Refusal::Stopping),
             page = self.service.live.follow_state(request, &mut self.follower, &mut self.permissions) => page?,
         };
-        Ok(Reply::State(Box::new(page)))
+        Ok(Response::State(Box::new(page)))
     }
 
     /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.
@@ -50,7 +52,7 @@ impl<T: Transport> Pipeline<T> {
         request: Request,
         class: RequestClass,
         since: Instant,
-    ) -> Result<Result<Reply, Refusal>, String> {
+    ) -> Result<Result<Response, Refusal>, String> {
         if self.answers.is_closed() {
             // Queued scans must not keep a stopping node's store open.
             return Ok(Err(Refusal::Stopping));
@@ -68,13 +70,18 @@ impl<T: Transport> Pipeline<T> {
         let result = match request {
             Request::Redis(commands) if is_kill => {
                 let Service { redis, view, .. } = &*self.service;
-                Ok(Reply::Plain(redis.kill_script(&commands, self.permissions.current(), view).await))
+                Ok(redis.kill_script(&commands, self.permissions.current(), view).await)
             }
-            Request::Redis(commands) => self.read_commands(commands).await.map(Reply::Plain),
+            Request::Redis(commands) => self.read_commands(commands).await,
             Request::Read(Read::Query(query)) => {
                 self.transport.flush().await?;
                 let permissions = self.permissions.current().clone();
-                self.service.indexes.clone().query(*query, &permissions).await.map(|page| Reply::Query(Box::new(page)))
+                self.service
+                    .indexes
+                    .clone()
+                    .query(*query, &permissions)
+                    .await
+                    .map(|page| Response::Query(Box::new(page)))
             }
             Request::Read(read) => match self.service.reads.read(read) {
                 Ok(Step::Done(reply)) => Ok(reply),
@@ -84,26 +91,26 @@ impl<T: Transport> Pipeline<T> {
                 }
                 Err(refusal) => Err(refusal),
             },
-            Request::Write(_) | Request::Admin(_) => Err(unsupported()),
+            Request::Write(_) | Request::Admin(_) => Err(RequestError::Unsupported.into()),
         };
         self.service.meters.latencies.reads.note(since.elapsed());
         Ok(result)
     }
 
     /// Evaluates a deferred request that needs the driver or a blocking thread.
-    async fn run_deferred(&mut self, request: Request) -> Result<Reply, Refusal> {
+    async fn run_deferred(&mut self, request: Request) -> Result<Response, Refusal> {
         let audited = self.audits.begin(&request);
         let result = match request {
             // No read is audited.
             Request::Read(Read::Report(report)) => return self.report(report).await,
             Request::Admin(admin) => self.administer(admin).await,
             // Their classes lead to other handlers.
-            Request::Read(_) | Request::Write(_) | Request::Redis(_) => Err(unsupported()),
+            Request::Read(_) | Request::Write(_) | Request::Redis(_) => Err(RequestError::Unsupported.into()),
         };
         if let Some(audited) = audited {
             audited.finish(result.as_ref());
         }
-        result.map(Reply::Plain)
+        result
     }
 
     async fn administer(&mut self, admin: Admin) -> Result<Response, Refusal> {
@@ -133,87 +140,87 @@ impl<T: Transport> Pipeline<T> {
             | Admin::SetTopology(_)
             | Admin::CutLink { .. }
             | Admin::HealLink { .. }
-            | Admin::RetryOrigin(_) => Err(unsupported()),
+            | Admin::RetryOrigin(_) => Err(RequestError::Unsupported.into()),
         }
     }
 
-    async fn report(&mut self, report: Report) -> Result<Reply, Refusal> {
+    async fn report(&mut self, report: Report) -> Result<Response, Refusal> {
         let service = self.service.clone();
         let tag = self.take_tag();
         match report {
-            Report::Status => self.driver_report(Input::Status(tag).into()).await,
-            Report::Condition => self.driver_report(Input::Condition(tag).into()).await,
+            Report::Status => self.call_driver(Input::Status(tag).into()).await,
+            Report::Condition => self.call_driver(Input::Condition(tag).into()).await,
             Report::Alarms => self.alarms(tag).await,
-            Report::Events { limit } => self.driver_report(ToDriver::Events(tag, limit as usize)).await,
-            Report::Coordination => self.driver_report(Input::Coordination(tag).into()).await,
-            Report::Placements => Ok(Reply::Placements(service.placements.views())),
+            Report::Events { limit } => self.call_driver(ToDriver::Events(tag, limit as usize)).await,
+            Report::Coordination => self.call_driver(Input::Coordination(tag).into()).await,
+            Report::Placements => Ok(Response::Placements(service.placements.views())),
             Report::Certificates => {
                 let view = service.access.certificates.view(&service.scope.root_catalog.borrow());
-                Ok(Reply::Plain(Response::Certificates(Box::new(view))))
+                Ok(Response::Certificates(Box::new(view)))
             }
-            Report::Disk => blocking(move || Ok(Reply::Plain(Response::Disk(Box::new(service.host.disk()))))).await,
-            Report::Digest => self.driver_report(Input::Digest(tag).into()).await,
-            Report::Users => Ok(Reply::Plain(Response::Users(service.view.published().catalog.users().views()))),
-            Report::Logins => Ok(Reply::Logins(service.scope.clients.report(&service.view.published().catalog))),
+            Report::Disk => blocking(move || Ok(Response::Disk(Box::new(service.host.disk())))).await,
+            Report::Digest => self.call_driver(Input::Digest(tag).into()).await,
+            Report::Users => Ok(Response::Users(service.view.published().catalog.users().views())),
+            Report::Logins => Ok(Response::Logins(service.scope.clients.report(&service.view.published().catalog))),
             Report::Audit(query) => {
                 let trail = service.access.audit.clone();
                 let unreadable = |error: std::io::Error| Refusal::Unreadable(format!("the audit trail: {error}"));
-                blocking(move || trail.read(&query).map_err(unreadable)).await.map(Reply::Audit)
+                blocking(move || trail.read(&query).map_err(unreadable)).await.map(Response::Audit)
             }
 
-            Report::ChainHash(dot) => self.driver_report(ToDriver::ChainHash(tag, dot)).await,
-            Report::LogStart => Ok(Reply::LogStart(service.reads.log.complete_after().into())),
-            Report::ShortHistory => Ok(Reply::ShortHistory(*service.view.short_history.read())),
+            Report::ChainHash(dot) => self.call_driver(ToDriver::ChainHash(tag, dot)).await,
+            Report::LogStart => Ok(Response::LogStart(service.reads.log.complete_after().into())),
+            Report::ShortHistory => Ok(Response::ShortHistory(*service.view.short_history.read())),
             Report::FindWrites(query) => {
                 let permissions = self.permissions.current().clone();
                 let _turn = service.reads.scan_turn(&self.client).await;
                 let page = blocking(move || service.log_searches.page(&service.reads, &query, &permissions)).await?;
-                Ok(Reply::FoundWrites(Box::new(page)))
+                Ok(Response::FoundWrites(Box::new(page)))
             }
 
             Report::Conflicts(query) => {
                 let permissions = self.permissions.current().clone();
                 let page = blocking(move || service.conflicts.list(*query, &permissions)).await?;
-                Ok(Reply::Plain(Response::Conflicts(Box::new(page))))
+                Ok(Response::Conflicts(Box::new(page)))
             }
-            Report::ConflictValue(query) => blocking(move || service.conflicts.value(&query)).await.map(Reply::Plain),
-            Report::ConflictRates => self.driver_report(Input::ConflictRates(tag).into()).await,
+            Report::ConflictValue(query) => blocking(move || service.conflicts.value(&query)).await,
+            Report::ConflictRates => self.call_driver(Input::ConflictRates(tag).into()).await,
 
-            Report::Ranges { keyspace } => self.driver_report(Input::Ranges(tag, keyspace).into()).await,
+            Report::Ranges { keyspace } => self.call_driver(Input::Ranges(tag, keyspace).into()).await,
             Report::SizeLimit { keyspace } => {
-                size_limit_of(&service.view.published().catalog, &keyspace).map(Reply::SizeLimit)
+                size_limit_of(&service.view.published().catalog, &keyspace).map(Response::SizeLimit)
             }
             Report::Sequence { keyspace } => {
                 let found = service.view.resolve(&keyspace)?;
-                Ok(Reply::Sequence(found.catalog.sequence(found.keyspace)))
+                Ok(Response::Sequence(found.catalog.sequence(found.keyspace)))
             }
             Report::Schema { keyspace } => {
-                Ok(Reply::Schema(KeyspaceSchema::of(&service.view.published().catalog, &keyspace).map(Box::new)))
+                Ok(Response::Schema(KeyspaceSchema::of(&service.view.published().catalog, &keyspace).map(Box::new)))
             }
             Report::Sites(request) => service.site_request(*request, self.permissions.current()).await,
             Report::Required { keyspace } => {
                 let found = service.view.resolve(&keyspace)?;
-                Ok(Reply::Required(found.declarations().required.patterns().to_vec()))
+                Ok(Response::Required(found.declarations().required.patterns().to_vec()))
             }
             Report::Indexes { keyspace } => {
-                service.indexes.report(keyspace.as_deref(), self.permissions.current()).map(Reply::Indexes)
+                service.indexes.report(keyspace.as_deref(), self.permissions.current()).map(Response::Indexes)
             }
             Report::Survey(survey) => {
                 let _turn = service.reads.scan_turn(&self.client).await;
                 let page = blocking(move || survey::survey(&service.reads, &survey)).await?;
-                Ok(Reply::Survey(Box::new(page)))
+                Ok(Response::Survey(Box::new(page)))
             }
             Report::Rules(query) => {
-                blocking(move || service.reads.rule_checks().query_rules(*query)).await.map(Reply::Rules)
+                blocking(move || service.reads.rule_checks().query_rules(*query)).await.map(Response::Rules)
             }
             Report::CheckMergeRule { rule, keyspace } => {
                 blocking(move || service.reads.rule_checks().check_merge_rule(&rule, &[], keyspace.as_deref())).await?;
-                Ok(Reply::Plain(Response::Done))
+                Ok(Response::Done)
             }
         }
     }
 
-    async fn alarms(&mut self, tag: RequestTag) -> Result<Reply, Refusal> {
+    async fn alarms(&mut self, tag: RequestTag) -> Result<Response, Refusal> {
         let service = &self.service;
         let mut alarms =
             [service.indexes.alarms(), service.scope.clients.alarms(), service.redis.script_runs.alarms()].concat();
@@ -224,13 +231,9 @@ impl<T: Transport> Pipeline<T> {
             alarms.extend(service.upgrade_alarm());
         }
         if service.redis.script_runs.is_held_up() {
-            return Ok(Reply::Plain(Response::Alarms(alarms.iter().map(active_alarm).collect())));
+            return Ok(Response::Alarms(alarms.iter().map(active_alarm).collect()));
         }
-        self.driver_report(ToDriver::Alarms(tag, alarms)).await
-    }
-
-    async fn driver_report(&mut self, message: ToDriver) -> Result<Reply, Refusal> {
-        self.call_driver(message).await.map(Reply::Plain)
+        self.call_driver(ToDriver::Alarms(tag, alarms)).await
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]
@@ -299,8 +302,8 @@ impl<T: Transport> Pipeline<T> {
             | Command::CertifyDatabase(_)
             | Command::CancelConversion(_)
             | Command::ContinueConversion(_)
-            | Command::Advertise { .. } => Err(unsupported()),
-            _ => Err(unsupported()),
+            | Command::Advertise { .. } => Err(RequestError::Unsupported.into()),
+            _ => Err(RequestError::Unsupported.into()),
         }
     }
 

@@ -20,13 +20,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
-use polyarch_protocol::client::{Execution, Refusal, Verb};
+use polyarch_model::api::{ClientResponse, Execution, Read, Refusal, Request, Verb, Write};
 use polyarch_protocol::{Input, RequestTag};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Service;
-use super::edge::{outgoing, outgoing_plain};
 use super::principal::Principal;
 use super::redis::is_script_kill;
 use super::repetition::select_deciding_member;
@@ -35,11 +34,11 @@ use crate::access::credential::CachedPermissions;
 use crate::channels::answers::Answer;
 use crate::channels::{Parsed, ToDriver};
 use crate::live::{Follower, Watch};
-use crate::request::{Envelope, Read, Reply, Request, Write};
 use crate::tasks::long_work::work_on;
 use audits::Audits;
 use order::{Deferred, Due, Order, Sent, Start};
 use submission::named_write_sets;
+use transport::Envelope;
 pub(super) use transport::{End, Received, Transport};
 pub(super) use waits::missing;
 use waits::{BACKLOG_TIME, Held};
@@ -305,7 +304,7 @@ impl<T: Transport> Pipeline<T> {
                 && let Some(Due::Deferred(Deferred { id, request, class, since, .. })) = self.order.pop_due()
             {
                 let result = self.evaluate(request, class, since).await?;
-                self.transport.queue(outgoing(id, result));
+                self.transport.queue(ClientResponse { id, result });
                 self.transport.flush().await?;
                 continue;
             }
@@ -317,7 +316,7 @@ impl<T: Transport> Pipeline<T> {
                 let Deferred { id, request, class, since, wait, permit } = match due {
                     Due::Ready(mut response) => {
                         self.publish_messages(&mut response.result);
-                        self.transport.queue(outgoing_plain(response));
+                        self.transport.queue(response);
                         continue;
                     }
                     Due::Deferred(deferred) => deferred,
@@ -328,7 +327,7 @@ impl<T: Transport> Pipeline<T> {
                     drop(turn);
                     let result = self.follow_state(request).await;
                     // A gateway must get the page immediately, to count its memory.
-                    self.transport.queue(outgoing(id, result));
+                    self.transport.queue(ClientResponse { id, result });
                     turn = client.answering().await;
                     continue;
                 }
@@ -337,8 +336,8 @@ impl<T: Transport> Pipeline<T> {
                         self.transport.flush().await?;
                         // The client's other streams must not wait for a change.
                         drop(turn);
-                        let result = self.watch(&request).await.map(Reply::Plain);
-                        self.transport.queue(outgoing(id, result));
+                        let result = self.watch(&request).await;
+                        self.transport.queue(ClientResponse { id, result });
                         turn = client.answering().await;
                         continue;
                     }
@@ -354,10 +353,10 @@ impl<T: Transport> Pipeline<T> {
                     }
                     request => self.evaluate(request, class, since).await?,
                 };
-                if let Ok(Reply::Plain(response)) = &mut result {
+                if let Ok(response) = &mut result {
                     self.permissions.current().filter_listing(response);
                 }
-                self.transport.queue(outgoing(id, result));
+                self.transport.queue(ClientResponse { id, result });
                 drop(permit);
             }
             self.transport.flush().await?;

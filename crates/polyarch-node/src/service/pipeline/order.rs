@@ -6,12 +6,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use polyarch_protocol::client::{ClientResponse, Execution, Refusal, RequestClass, Response};
+use polyarch_model::api::{ClientResponse, Execution, Refusal, Request, RequestClass, Response, Write};
 use tokio::time::Instant;
 
 use super::pending_reads::{PendingReads, ReadScope};
 use crate::access::admission::RequestPermit;
-use crate::request::{Request, Write};
 
 /// A request for more ids starts only when all earlier responses are sent, so that large responses do not accumulate.
 const PIPELINED_IDS_MAX: u32 = 128;
@@ -177,26 +176,24 @@ impl Order {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_protocol::client::{Request, Supersede};
-    use polyarch_protocol::edit::{Action, Edit, EditRequest};
+    use polyarch_model::api::edit::{Action, Edit};
+    use polyarch_model::api::{Admin, Supersede};
 
     use super::*;
-    use crate::request::Envelope;
-    use crate::service::edge::envelope_of;
 
     fn get(key: &'static str) -> Request {
-        Request::Get { keyspace: "k".to_owned(), key: key.into() }
+        Request::get("k", key)
     }
 
     fn delete(key: &'static str) -> Request {
         let edit =
             Edit { keyspace: "k".to_owned(), key: key.into(), action: Action::Delete, supersede: Supersede::Held };
-        Request::Edit(EditRequest { edits: vec![edit] })
+        vec![edit].into()
     }
 
     /// Starts a request whose tag is its id.
     fn start(order: &mut Order, id: u64, request: Request, routes_writes: bool) -> Start {
-        let Envelope { request, class, .. } = envelope_of(request);
+        let class = request.class();
         let start = order.start(&request, class, routes_writes);
         match start {
             Start::Send => order.push_sent(Sent { tag: id, id, written_since: None, is_read: false, _permit: None }),
@@ -254,7 +251,7 @@ mod tests {
             let mut order = Order::default();
             assert_eq!(start(&mut order, 1, delete("a"), routes_writes), Start::Send);
             assert_eq!(start(&mut order, 2, delete("a"), routes_writes), Start::Send);
-            assert_eq!(start(&mut order, 3, Request::CutLink { server_id: 2 }, routes_writes), expected);
+            assert_eq!(start(&mut order, 3, Request::from(Admin::CutLink { server_id: 2 }), routes_writes), expected);
         }
     }
 

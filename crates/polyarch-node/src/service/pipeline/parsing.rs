@@ -3,14 +3,13 @@
 use std::sync::{Arc, LazyLock};
 
 use polyarch_crdt::document::ParsedWrite;
-use polyarch_protocol::RecordKey;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Supersede;
-use polyarch_protocol::edit::{Action, Edit};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Request, Supersede, Write};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::RecordKey;
 use tokio::sync::Semaphore;
 
 use crate::channels::Parsed;
-use crate::request::{Request, Write};
 use crate::view::View;
 
 /// The bytes of text whose values may wait for the drivers of a process. A value can take a hundred times the memory of

@@ -8,8 +8,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
-
-use crate::request::{Read, Request, Write};
+use polyarch_model::api::{Read, Request, Write};
 
 /// What a read can see.
 #[derive(Debug, Clone)]
@@ -72,12 +71,11 @@ impl PendingReads {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_protocol::catalog::KeyspaceKind;
-    use polyarch_protocol::client::Supersede;
-    use polyarch_protocol::edit::{Action, Edit};
+    use polyarch_model::api::edit::{Action, Edit};
+    use polyarch_model::api::{Admin, Batch, Report, Supersede};
+    use polyarch_model::cluster::catalog::KeyspaceKind;
 
     use super::*;
-    use crate::request::{Admin, Batch, Report};
 
     fn delete(keys: &[&'static str]) -> Request {
         let edit = |key: &&'static str| Edit {

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
-use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::controls::Login;
-use polyarch_protocol::edit::EditRequest;
+use polyarch_model::api::controls::Login;
+use polyarch_model::api::{Admin, Refusal, Request, Response, Write};
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
 
-use crate::request::{Admin, Envelope, Request, Write};
+use super::transport::Envelope;
 
 /// The longest that a write may wait for an unreachable owner, in milliseconds.
 const WAIT_MS_MAX: u32 = 60_000;
@@ -25,7 +24,7 @@ pub(super) fn input(tag: RequestTag, envelope: Envelope, login: &Arc<Login>, rou
     };
     match request {
         Request::Write(Write::Batch(batch)) if !routes_writes && batch.commit().is_none() => {
-            Input::EditAs(tag, EditRequest { edits: batch.into_edits() }, login.clone())
+            Input::Edit(tag, batch.into_edits(), Some(login.clone()))
         }
         Request::Write(Write::Batch(batch)) => submit(Work::Commit(batch.into_commit())),
         Request::Write(Write::Review(review)) => submit(Work::Review(*review)),

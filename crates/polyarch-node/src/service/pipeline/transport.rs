@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use polyarch_protocol::client::Refusal;
+use bytes::Bytes;
+use polyarch_model::api::{ClientRequest, Request, RequestClass};
+use polyarch_model::api::{ClientResponse, Refusal};
 
 use crate::access::admission::RequestPermit;
-use crate::request::{Envelope, Request};
-use crate::service::edge::Outgoing;
+use crate::tasks::long_work::work_on;
 
 /// The source of a pipeline's requests and the destination of its responses. An error is the reason to end it.
 pub(in crate::service) trait Transport {
@@ -14,7 +15,7 @@ pub(in crate::service) trait Transport {
     async fn next(&mut self) -> Result<Option<Received>, String>;
     /// The next request, if it has arrived already.
     fn try_next(&mut self) -> Result<Option<Received>, String>;
-    fn queue(&mut self, response: Outgoing);
+    fn queue(&mut self, response: ClientResponse);
     /// Completes if the client is known to have stopped waiting for the next response.
     async fn abandoned(&mut self) {
         std::future::pending::<()>().await;
@@ -29,6 +30,16 @@ pub(in crate::service) trait Transport {
     async fn delivered(&mut self);
     /// How long a stopping node waits for that.
     fn stop_timeout(&self) -> Duration;
+}
+
+/// A request with its id, its session, and the class that the node has derived.
+pub(in crate::service) struct Envelope {
+    pub(super) id: u64,
+    /// How long the node may wait for the token, and for an unreachable owner or leader.
+    pub(super) wait_ms: u32,
+    pub(super) token: Option<Bytes>,
+    pub(super) class: RequestClass,
+    pub(super) request: Request,
 }
 
 /// A request as it comes from a transport.
@@ -53,11 +64,18 @@ impl From<String> for End {
 }
 
 impl Received {
-    /// Marks Redis commands whose sender can receive a large reply.
-    pub(in crate::service) fn allow_large(&mut self) {
-        if let Self::Request(Envelope { request: Request::Redis(commands), .. }, _) = self {
-            commands.allow_large(true);
-        }
+    #[inline]
+    pub(in crate::service) fn new(sent: ClientRequest, permit: RequestPermit) -> Self {
+        let ClientRequest { id, wait_ms, token, mut request } = sent;
+        let class = match &mut request {
+            Request::Redis(commands) => {
+                // Every client can receive a large reply.
+                commands.allow_large(true);
+                work_on(size_of_val(commands.invocations()), || RequestClass::of_commands(commands))
+            }
+            request => request.class(),
+        };
+        Self::Request(Envelope { id, wait_ms, token, class, request }, permit)
     }
 
     /// The size of its list of Redis commands, through which the pipeline passes several times.

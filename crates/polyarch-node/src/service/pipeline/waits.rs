@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
-use polyarch_protocol::client::{Execution, Refusal, RequestClass};
+use polyarch_model::api::{Execution, Refusal, Request, RequestClass};
 use tokio::time::Instant;
 
+use super::transport::Envelope;
 use super::{Pipeline, Transport};
 use crate::access::admission::RequestPermit;
-use crate::request::{Envelope, Request};
 use crate::service::redis::is_script_kill;
 
 /// How long a read waits for the forwarded writes of its connection to be replicated to this node.

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use polyarch_protocol::Event;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::placements::PlacementView;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::placements::PlacementView;
+use polyarch_model::api::{Refusal, Response};
 use polyarch_transport::{Holding, PlacementName, ReloadableCredentials};
 use tokio::sync::{mpsc, oneshot};
 
@@ -116,7 +116,7 @@ impl Registry {
 
     /// The open placement of this name.
     pub(crate) fn find(&self, name: &str) -> Result<Arc<Scope>, Refusal> {
-        let placement: PlacementName = name.parse().map_err(|error| Refusal::Malformed(format!("{error}")))?;
+        let placement: PlacementName = name.parse().map_err(|error| Refusal::Malformed(format!("{error}").into()))?;
         let state = self.state(&placement);
         if let Some(State::Open(scope)) = state {
             return Ok(scope);

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use polyarch_protocol::catalog::{Catalog, MemberStatus};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::placements::PlacementView;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::placements::PlacementView;
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
 use polyarch_transport::PlacementName;
 
 use super::{Registry, State};

@@ -9,10 +9,12 @@ mod scripts;
 
 use std::sync::Arc;
 
-use polyarch_protocol::client::{Refusal, Response, Written};
-use polyarch_protocol::redis::{Commands, Mode};
-use polyarch_protocol::users::Access;
-use polyarch_protocol::{Event, Input, RedisLimit};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::redis::{Commands, Mode};
+use polyarch_model::api::redis_limit::RedisLimit;
+use polyarch_model::api::users::Access;
+use polyarch_model::api::{Refusal, Response, Written};
+use polyarch_protocol::Input;
 use polyarch_redis::{Audience, Flag, KeySpec, Transaction};
 
 use super::Service;
@@ -160,7 +162,7 @@ pub(super) fn restrict(request: &mut Commands, permissions: &Permissions) -> Res
         .invocations()
         .iter()
         .try_for_each(|(_, invocation)| invocation.check_limits())
-        .map_err(Refusal::Malformed)?;
+        .map_err(|cause| Refusal::Malformed(cause.into()))?;
     request.limit_listings(|database| permissions.prefixes(database.keyspace(), Access::Read));
     request.set_seeds(crate::random::random_u64);
     Ok(())

@@ -1,6 +1,6 @@
 //! The setting that enables keyspace notifications.
 
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
 use polyarch_redis::EventFlags;
 
 use crate::access::roles::Verb;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
-use polyarch_protocol::users::Access;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::users::Access;
+use polyarch_model::replication::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
 use polyarch_redis::{Audience, CHANNELS, ChannelMessage, EventChannel};
 
 use crate::access::permissions::Permissions;
@@ -57,10 +57,13 @@ impl LocalConnection {
         let counts = subscriber.subscribe(kind, names);
         service.follow_subscribers();
         counts.ok_or_else(|| {
-            Refusal::Malformed(format!(
-                "the subscribed patterns of a node can use at most {PATTERN_BYTES_MAX} bytes, and \
+            Refusal::Malformed(
+                format!(
+                    "the subscribed patterns of a node can use at most {PATTERN_BYTES_MAX} bytes, and \
                  {PATTERN_COMPARISONS_MAX} bytes in parts between two `*` that have `?`, `[` or `\\`"
-            ))
+                )
+                .into(),
+            )
         })
     }
 
@@ -102,12 +105,12 @@ impl LocalConnection {
         };
         query.names.iter().try_for_each(require_key)?;
         if let Some(Err(error)) = query.pattern.as_deref().map(ChannelMessage::check_channel) {
-            return Err(Refusal::Malformed(error.text().trim_start_matches("ERR ").to_owned()));
+            return Err(Refusal::Malformed(error.text().trim_start_matches("ERR ").to_owned().into()));
         }
         let mut counts = broker.count(query).await.ok_or_else(|| {
             Refusal::Malformed(format!(
                 "a query can cover at most {NAMES_MAX} channels of {NAME_BYTES_MAX} bytes in all, and fewer with a long pattern"
-            ))
+            ).into())
         })?;
         counts.retain(|name, _| permissions.allows(CHANNELS, name, Access::Read) && require_key(name).is_ok());
         Ok(counts)

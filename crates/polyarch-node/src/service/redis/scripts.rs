@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_model::api::redis::{Commands, Mode};
+use polyarch_model::api::users::Access;
+use polyarch_model::api::{Request, Response, Written};
 use polyarch_protocol::call::KillOutcome;
-use polyarch_protocol::client::{Response, Written};
-use polyarch_protocol::redis::{Commands, Mode};
-use polyarch_protocol::users::Access;
 use polyarch_redis::{CHANNELS, ErrorReply, ScriptGrants, Value};
 
 use super::Redis;
 use crate::access::permissions::Permissions;
 use crate::access::roles::Verb;
-use crate::request::Request;
 use crate::view::View;
 
 impl Redis {

@@ -1,8 +1,8 @@
 //! The settings that one server has changed, for the revocation of a site.
 
-use polyarch_protocol::KeyspaceId;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::KeyspaceId;
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::view::View;

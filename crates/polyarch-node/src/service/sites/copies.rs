@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{Catalog, MemberStatus};
-use polyarch_protocol::client::{Request, Verb};
-use polyarch_protocol::placements::PlacementView;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::placements::PlacementView;
+use polyarch_model::api::{Request, Verb};
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
 use tracing::debug;
 
 use super::REPORT_TIMEOUT;
@@ -44,7 +44,7 @@ async fn record_those_of_site(root: &Arc<Service>, catalog: &Catalog, server_id:
     let connection = root.connect_as("sites", Verb::Administer);
     for placement in sought.into_iter().filter(|name| copies.contains(name)) {
         let command = Command::AdvertiseSite { placement, server_id, status: Some(MemberStatus::Active) };
-        if let Err(refusal) = connection.call(Request::Administer { command, timeout_ms: 0 }).await {
+        if let Err(refusal) = connection.call(Request::command(command, 0)).await {
             debug!(server_id, %refusal, "cannot list a site as a holder; retrying");
         }
     }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Refusal, Request, Response, Verb};
-use polyarch_protocol::sites::Gaps;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::sites::Gaps;
+use polyarch_model::api::{Refusal, Report, Request, Response, Verb};
 
 use super::revoked;
 use crate::access::permissions::Permissions;
-use crate::request::unsupported;
 use crate::service::Service;
 
 const WAIT_MS: u32 = 5_000;
@@ -33,7 +33,7 @@ impl Service {
         let timeout_ms = if is_whole { WAIT_MS } else { SHORT_WAIT_MS };
         let connection = self.connect_as("sites", Verb::Administer);
         let mut gaps = Gaps::default();
-        let barrier = connection.call(Request::Administer { command: Command::Barrier { keyspace: None }, timeout_ms });
+        let barrier = connection.call(Request::command(Command::Barrier { keyspace: None }, timeout_ms));
         // Two processes may dial only another hub, or each its own.
         let timeout = Duration::from_millis(timeout_ms.into());
         let of_others = join_all(reachable.iter().map(|holder| self.alarms_of(*holder, timeout)));
@@ -45,7 +45,9 @@ impl Service {
             Err(refusal @ (Refusal::Stuck | Refusal::Stopping)) => return Err(refusal),
             Err(refusal) => gaps.alarms.push(format!("member {} cannot ask the holders: {refusal}", self.server_id)),
         }
-        let Response::Alarms(own) = connection.call(Request::Alarms).await? else { return Err(unsupported()) };
+        let Response::Alarms(own) = connection.call(Report::Alarms).await? else {
+            return Err(RequestError::Unsupported.into());
+        };
         let mut alarms = own.into_iter().chain(of_others.into_iter().flatten());
         gaps.alarms.extend(alarms.find(|alarm| alarm.name == "twin").map(|alarm| alarm.text));
         let root = self.scope.root_catalog.borrow().clone();

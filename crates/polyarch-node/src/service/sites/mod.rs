@@ -1,6 +1,6 @@
 //! The table of sites: when each member was last reachable, and its last report.
 //!
-//! `service/edge/relay.rs` fetches the reports over the links.
+//! `service/relay.rs` fetches the reports over the links.
 
 mod changes;
 mod copies;
@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use polyarch_protocol::Topology;
-use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::enrolment::InvitationName;
-use polyarch_protocol::sites::{SiteRequest, SiteResponse, SiteRow, SiteView};
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::sites::{SiteRequest, SiteResponse, SiteRow, SiteView};
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::MemberStatus;
+use polyarch_model::cluster::enrolment::InvitationName;
+use polyarch_model::cluster::topology::Topology;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -28,7 +29,6 @@ use super::Service;
 use crate::access::permissions::Permissions;
 use crate::channels::call_router::CallRouter;
 use crate::config::derived::now;
-use crate::request::{Reply, unsupported};
 use crate::tasks::blocking;
 
 /// A hub keeps the table in this file. It is only a hint.
@@ -61,6 +61,13 @@ impl Sites {
             checks: Semaphore::new(gaps::RUNNING_MAX),
         }
     }
+
+    /// Takes the report of a site from the table of another member.
+    pub(super) fn adopt_report(&self, theirs: SiteView) {
+        if let Some(view) = self.known.lock().get_mut(&theirs.server_id) {
+            view.report = theirs.report.map(report::bounded);
+        }
+    }
 }
 
 impl Service {
@@ -68,7 +75,7 @@ impl Service {
         self: &Arc<Self>,
         request: SiteRequest,
         permissions: &Permissions,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Response, Refusal> {
         let response = match request {
             SiteRequest::Relay { to, frame } => return self.relay(to, &frame, permissions).await,
             SiteRequest::Gaps => SiteResponse::Gaps(self.gaps(permissions).await?),
@@ -103,7 +110,7 @@ impl Service {
             SiteRequest::Own => SiteResponse::Own(self.own_report().await),
             SiteRequest::Secret { invitation, claim, placement } => {
                 let catalog = self.view.published().catalog;
-                let name = InvitationName::parse(&invitation).ok_or_else(unsupported)?;
+                let name = InvitationName::parse(&invitation).ok_or(RequestError::NotAnInvitation)?;
                 if claim.is_some() && catalog.enrolment().claims.get(&name) != claim.as_ref() {
                     return Err(Refusal::Unauthenticated);
                 }
@@ -115,9 +122,9 @@ impl Service {
                 let secret = scope.and_then(|scope| name.secret(&scope.catalog.borrow()));
                 SiteResponse::Secret(secret.ok_or(Refusal::NotJoined)?)
             }
-            _ => return Err(unsupported()),
+            _ => return Err(RequestError::Unsupported.into()),
         };
-        Ok(Reply::Sites(Box::new(response)))
+        Ok(Response::Sites(Box::new(response)))
     }
 
     /// Keeps the table of the root current, until the task is aborted.

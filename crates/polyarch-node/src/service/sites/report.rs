@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
-use polyarch_protocol::Level;
-use polyarch_protocol::client::{Request, Response, Verb};
-use polyarch_protocol::sites::SiteReport;
+use polyarch_model::api::sites::SiteReport;
+use polyarch_model::api::{Report, Response, Verb};
+use polyarch_model::cluster::level::Level;
 use polyarch_store::files::{Directory, Files};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -51,8 +51,8 @@ impl Service {
 /// The unsent write sets and the active alarms of the root or of one placement.
 async fn part_of(instance: Arc<Service>) -> Option<(u64, Vec<String>)> {
     let connection = instance.connect_as("sites", Verb::Read);
-    let Ok(Response::Status(status)) = connection.call(Request::Status).await else { return None };
-    let Ok(Response::Alarms(alarms)) = connection.call(Request::Alarms).await else { return None };
+    let Ok(Response::Status(status)) = connection.call(Report::Status).await else { return None };
+    let Ok(Response::Alarms(alarms)) = connection.call(Report::Alarms).await else { return None };
     Some((status.unsent(), alarms.into_iter().filter(|alarm| alarm.holds).map(|alarm| alarm.name).collect()))
 }
 

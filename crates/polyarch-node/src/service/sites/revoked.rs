@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::{Request, Verb};
-use polyarch_protocol::enrolment::RevokedMachine;
-use polyarch_protocol::{Event, Topology};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Request, Verb};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::cluster::enrolment::RevokedMachine;
+use polyarch_model::cluster::topology::Topology;
 use polyarch_transport::Endpoint;
 use tokio::time::sleep;
 use tracing::debug;
@@ -24,8 +25,7 @@ impl Service {
             sleep(INTERVAL).await;
             for dial in endpoint.take_revoked_dials() {
                 let machine = RevokedMachine::new(dial.server_id, dial.key.0, dial.address.to_string());
-                let request =
-                    Request::Administer { command: Command::RecordRevokedMachine(Box::new(machine)), timeout_ms: 0 };
+                let request = Request::command(Command::RecordRevokedMachine(Box::new(machine)), 0);
                 if let Err(refusal) = self.connect_as("sites", Verb::Administer).call(request).await {
                     debug!(%refusal, "cannot record a revoked machine; retrying at its next dial");
                 }

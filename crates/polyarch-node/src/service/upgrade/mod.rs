@@ -12,45 +12,49 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::sites::UpgradeView;
-use polyarch_protocol::{Event, Input, Level, Topology};
+use futures_util::future::join_all;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::sites::UpgradeView;
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_protocol::Input;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use self::progress::{Progress, machines};
+use self::progress::{Start, machines};
 use super::Service;
 use crate::config::derived::now;
 
-/// The [`Progress`], so that the last reports and the time of the alarm outlast a restart. It is only a hint.
+/// The [`Start`], so that the time of the alarm outlasts a restart. It is only a hint.
 const FILE: &str = "upgrade.json";
 const ROUND_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause between the rounds for which `upgrade finish` waits.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const TABLE_TIMEOUT: Duration = Duration::from_secs(2);
 const NOT_A_HUB: &str = "in a star, only the hubs have the reports of all members; send this request to a hub";
 
 /// This node's part in an upgrade. Only that of the root is used.
 pub(crate) struct Upgrade {
     path: PathBuf,
     is_postponed_here: bool,
-    progress: Mutex<Progress>,
+    start: Start,
 }
 
 impl Upgrade {
     pub(crate) fn new(data_dir: &Path, finishes_upgrades: bool) -> Self {
         let path = data_dir.join(FILE);
         let stored = fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok());
-        let progress = Progress::resume(stored, now().wall_ms).into();
-        Self { path, is_postponed_here: !finishes_upgrades, progress }
+        let start = Start::resume(stored, now().wall_ms);
+        Self { path, is_postponed_here: !finishes_upgrades, start }
     }
 
     pub(super) fn is_postponed_here(&self) -> bool {
         self.is_postponed_here
     }
 
-    async fn store(&self, progress: &Progress) {
-        let text = serde_json::to_vec(progress).expect("the keys of its map are numbers");
+    async fn store(&self) {
+        let text = serde_json::to_vec(&self.start).expect("it has no maps");
         let path = self.path.clone();
         let temporary = path.with_extension("new");
         // A full disk has its own alarm.
@@ -69,7 +73,9 @@ impl Service {
 
     /// Runs in the root until the upgrade is finished.
     pub(crate) async fn watch_upgrade(self: Arc<Self>) {
-        let mut stored = None;
+        if !self.is_upgrade_finished() {
+            self.upgrade.store().await;
+        }
         let mut logged = None;
         while !self.is_upgrade_finished() {
             // Before the first round too, so that the links are up and no stored report stands in for a fresh one.
@@ -77,16 +83,10 @@ impl Service {
             if !self.watches_upgrade() {
                 continue;
             }
-            self.collect_reports().await;
-            let rows = self.site_rows();
-            let progress = self.upgrade.progress.lock().record(&rows).clone();
-            if stored.as_ref() != Some(&progress) {
-                self.upgrade.store(&progress).await;
-            }
-            if progress.is_due(&rows) && self.watches_upgrade() {
+            self.collect_all_reports().await;
+            if progress::is_due(&self.site_rows()) && self.watches_upgrade() {
                 self.raise_level();
             }
-            stored = Some(progress);
             let alarm = self.upgrade_alarm();
             if let Some(alarm) = alarm.as_ref().filter(|_| alarm != logged) {
                 self.access.certificates.log(alarm.clone());
@@ -99,17 +99,14 @@ impl Service {
         if !self.watches_upgrade() {
             return None;
         }
-        let rows = self.site_rows();
-        self.upgrade.progress.lock().alarm(&rows, now().wall_ms)
+        self.upgrade.start.alarm(&self.site_rows(), now().wall_ms)
     }
 
     /// `upgrade status`.
     pub(super) async fn upgrade_view(self: &Arc<Self>) -> Result<UpgradeView, Refusal> {
         self.check_has_reports()?;
-        self.collect_reports().await;
-        let rows = self.site_rows();
-        let is_finished = self.is_upgrade_finished();
-        Ok(self.upgrade.progress.lock().record(&rows).view(&rows, is_finished))
+        self.collect_all_reports().await;
+        Ok(progress::view(&self.site_rows(), self.is_upgrade_finished()))
     }
 
     /// Checks that `upgrade finish` may write the level. It waits for machines that do not respond, which may be
@@ -119,9 +116,9 @@ impl Service {
         while !self.is_upgrade_finished() {
             self.check_has_reports()?;
             // After the deadline, the last reports count.
-            let _ = timeout_at(deadline, self.collect_reports()).await;
+            let _ = timeout_at(deadline, self.collect_all_reports()).await;
             let rows = self.site_rows();
-            let missing = self.upgrade.progress.lock().record(&rows).missing(&rows, without);
+            let missing = progress::missing(&rows, without);
             if missing.is_empty() {
                 break;
             }
@@ -132,6 +129,25 @@ impl Service {
             sleep(RETRY_PAUSE).await;
         }
         Ok(())
+    }
+
+    /// A restricted site reports only over its own links, which may lead to other members than this one.
+    async fn collect_all_reports(self: &Arc<Self>) {
+        self.collect_reports().await;
+        let rows = self.site_rows();
+        let absent = machines(&rows).filter(|row| row.is_restricted && !row.site.is_current);
+        let absent: Vec<u32> = absent.map(|row| row.site.server_id).collect();
+        if absent.is_empty() {
+            return;
+        }
+        let mut others = self.view.published().catalog.present().clone();
+        if let Topology::Star { hubs } = self.view.published().catalog.topology() {
+            others.retain(|member| hubs.contains(member));
+        }
+        others.retain(|member| *member != self.server_id);
+        let tables = join_all(others.into_iter().map(|member| self.sites_known_to(member, TABLE_TIMEOUT))).await;
+        let current = tables.into_iter().flatten().filter(|view| view.is_current && absent.contains(&view.server_id));
+        current.for_each(|view| self.sites.adopt_report(view));
     }
 
     /// The level of the root counts in a placement too.

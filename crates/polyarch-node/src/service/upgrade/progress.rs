@@ -1,29 +1,19 @@
 //! What each machine has last reported about its release, and what follows from that. It does no I/O.
 
-use std::collections::BTreeMap;
-
-use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::sites::{SiteRow, SiteState, UpgradeRow, UpgradeState, UpgradeView};
-use polyarch_protocol::{Event, Level};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::sites::{SiteRow, SiteState, UpgradeRow, UpgradeState, UpgradeView};
+use polyarch_model::cluster::catalog::MemberStatus;
+use polyarch_model::cluster::level::Level;
 use serde::{Deserialize, Serialize};
 
 const ALARM_AFTER_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// The upgrade to one level, as one node knows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Progress {
+/// When this node began the upgrade to a level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Start {
     level: u32,
     /// The node's first start with this release, in Unix milliseconds.
     since_ms: u64,
-    /// By server id.
-    reports: BTreeMap<u32, LastReport>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct LastReport {
-    version: String,
-    is_upgraded: bool,
-    postpones: bool,
 }
 
 /// The rows that an upgrade waits for: all but the invited, revoked and removed machines.
@@ -31,83 +21,64 @@ pub(super) fn machines(rows: &[SiteRow]) -> impl Iterator<Item = &SiteRow> {
     rows.iter().filter(|row| matches!(row.state, Some(SiteState::Member(status)) if status != MemberStatus::Removed))
 }
 
-impl Progress {
-    /// Continues the stored progress, unless it belongs to the upgrade to another release.
+impl Start {
+    /// The stored start, unless it belongs to the upgrade to another release.
     pub(super) fn resume(stored: Option<Self>, now_ms: u64) -> Self {
         let level = Level::NEWEST.number();
-        let new = || Self { level, since_ms: now_ms, reports: BTreeMap::new() };
-        stored.filter(|stored| stored.level == level).unwrap_or_else(new)
-    }
-
-    /// Records the fresh reports. An absent machine keeps its last one.
-    pub(super) fn record(&mut self, rows: &[SiteRow]) -> &Self {
-        for row in machines(rows) {
-            if let Some(report) = row.site.report.as_ref().filter(|_| row.site.is_current) {
-                let last = LastReport {
-                    version: report.version.clone(),
-                    is_upgraded: report.level_max >= self.level,
-                    postpones: report.postpones_upgrades,
-                };
-                self.reports.insert(row.site.server_id, last);
-            }
-        }
-        self
-    }
-
-    /// Whether the upgrade may finish by itself.
-    pub(super) fn is_due(&self, rows: &[SiteRow]) -> bool {
-        machines(rows).all(|row| self.state(row) == UpgradeState::Ready)
-    }
-
-    /// The machines that have not reported this release. `without` excuses only restricted sites.
-    pub(super) fn missing(&self, rows: &[SiteRow], without: &[u32]) -> Vec<u32> {
-        machines(rows)
-            .filter(|row| matches!(self.state(row), UpgradeState::Old | UpgradeState::Unreachable))
-            .filter(|row| !(row.is_restricted && without.contains(&row.site.server_id)))
-            .map(|row| row.site.server_id)
-            .collect()
+        stored.filter(|stored| stored.level == level).unwrap_or(Self { level, since_ms: now_ms })
     }
 
     /// The alarm of an upgrade that is not finished.
-    pub(super) fn alarm(&self, rows: &[SiteRow], now_ms: u64) -> Option<Event> {
-        if now_ms.saturating_sub(self.since_ms) < ALARM_AFTER_MS || self.is_due(rows) {
+    pub(super) fn alarm(self, rows: &[SiteRow], now_ms: u64) -> Option<Event> {
+        if now_ms.saturating_sub(self.since_ms) < ALARM_AFTER_MS || is_due(rows) {
             return None;
         }
-        let postponing = machines(rows).filter(|row| self.state(row) == UpgradeState::Postponing);
+        let postponing = machines(rows).filter(|row| state(row) == UpgradeState::Postponing);
         let postponing = postponing.map(|row| row.site.server_id).collect();
-        Some(Event::UpgradeUnfinished { missing: self.missing(rows, &[]), postponing })
+        Some(Event::UpgradeUnfinished { missing: missing(rows, &[]), postponing })
     }
+}
 
-    pub(super) fn view(&self, rows: &[SiteRow], is_finished: bool) -> UpgradeView {
-        let member = |row: &SiteRow| {
-            let server_id = row.site.server_id;
-            let state = match self.state(row) {
-                state if !is_finished || state == UpgradeState::Old => state,
-                _ if row.site.is_current => UpgradeState::Finished,
-                _ => UpgradeState::Unreachable,
-            };
-            // The table of a hub may still have a report from before the hub's own upgrade.
-            let earlier = row.site.report.as_ref().map(|report| &report.version);
-            let version = self.reports.get(&server_id).map(|last| &last.version).or(earlier).cloned();
-            UpgradeRow { server_id, name: row.site.name.clone(), version, state }
+/// Whether the upgrade may finish by itself.
+pub(super) fn is_due(rows: &[SiteRow]) -> bool {
+    machines(rows).all(|row| state(row) == UpgradeState::Ready)
+}
+
+/// The machines that have not reported this release. `without` excuses only restricted sites.
+pub(super) fn missing(rows: &[SiteRow], without: &[u32]) -> Vec<u32> {
+    machines(rows)
+        .filter(|row| matches!(state(row), UpgradeState::Old | UpgradeState::Unreachable))
+        .filter(|row| !(row.is_restricted && without.contains(&row.site.server_id)))
+        .map(|row| row.site.server_id)
+        .collect()
+}
+
+pub(super) fn view(rows: &[SiteRow], is_finished: bool) -> UpgradeView {
+    let member = |row: &SiteRow| {
+        let state = match state(row) {
+            state if !is_finished || state == UpgradeState::Old => state,
+            _ if row.site.is_current => UpgradeState::Finished,
+            _ => UpgradeState::Unreachable,
         };
-        UpgradeView { is_finished, members: machines(rows).map(member).collect() }
-    }
+        let version = row.site.report.as_ref().map(|report| report.version.clone());
+        UpgradeRow { server_id: row.site.server_id, name: row.site.name.clone(), version, state }
+    };
+    UpgradeView { is_finished, members: machines(rows).map(member).collect() }
+}
 
-    /// The state while the upgrade is not finished.
-    fn state(&self, row: &SiteRow) -> UpgradeState {
-        match self.reports.get(&row.site.server_id) {
-            None => UpgradeState::Unreachable,
-            Some(last) if !last.is_upgraded => UpgradeState::Old,
-            Some(last) if last.postpones && !row.is_restricted => UpgradeState::Postponing,
-            Some(_) => UpgradeState::Ready,
-        }
+/// The state while the upgrade is not finished. The last report of an absent machine counts.
+fn state(row: &SiteRow) -> UpgradeState {
+    match &row.site.report {
+        None => UpgradeState::Unreachable,
+        Some(report) if report.level_max < Level::NEWEST.number() => UpgradeState::Old,
+        Some(report) if report.postpones_upgrades && !row.is_restricted => UpgradeState::Postponing,
+        Some(_) => UpgradeState::Ready,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use polyarch_protocol::sites::{SiteReport, SiteView};
+    use polyarch_model::api::sites::{SiteReport, SiteView};
 
     use super::*;
 
@@ -144,18 +115,6 @@ mod tests {
         row
     }
 
-    fn after(rows: &[SiteRow]) -> Progress {
-        Progress::resume(None, 0).record(rows).clone()
-    }
-
-    fn is_due(rows: &[SiteRow]) -> bool {
-        after(rows).is_due(rows)
-    }
-
-    fn restarted(progress: &Progress, now_ms: u64) -> Progress {
-        Progress::resume(serde_json::from_slice(&serde_json::to_vec(progress).unwrap()).unwrap(), now_ms)
-    }
-
     #[test]
     fn an_upgrade_waits_for_every_member_and_every_site() {
         assert!(is_due(&[ready(1), ready(2), restricted(ready(3))]));
@@ -175,22 +134,17 @@ mod tests {
     }
 
     #[test]
-    fn the_last_report_of_an_absent_machine_counts_also_after_a_restart() {
-        let tuesday = [absent(1), ready(2)];
-        assert!(restarted(&after(&[ready(1), absent(2)]), 1).record(&tuesday).is_due(&tuesday));
-        assert!(!restarted(&after(&[postponing(1), absent(2)]), 1).record(&tuesday).is_due(&tuesday));
+    fn the_last_report_of_an_absent_machine_counts() {
+        for (mut row, counts) in [(ready(2), true), (postponing(2), false), (old(2), false)] {
+            row.site.is_current = false;
+            assert_eq!(is_due(&[ready(1), row]), counts);
+        }
     }
 
     #[test]
-    fn a_machine_that_returns_to_the_older_release_is_missing_again() {
-        let rows = [ready(1), old(2)];
-        assert_eq!(after(&[old(1), ready(2)]).record(&rows).missing(&rows, &[]), [2]);
-    }
-
-    #[test]
-    fn the_reports_of_an_earlier_upgrade_do_not_count() {
-        let earlier = Progress { level: Level::FLOOR.number(), ..after(&[ready(1)]) };
-        assert!(!restarted(&earlier, 1).is_due(&[absent(1)]));
+    fn the_day_of_an_earlier_upgrade_does_not_count() {
+        let earlier = Start { level: Level::FLOOR.number(), since_ms: 0 };
+        assert_eq!(Start::resume(Some(earlier), ALARM_AFTER_MS).alarm(&[old(1)], ALARM_AFTER_MS), None);
     }
 
     #[test]
@@ -198,30 +152,30 @@ mod tests {
         assert!(is_due(&[ready(1), restricted(postponing(2))]));
         let rows = [ready(1), postponing(2)];
         assert!(!is_due(&rows));
-        assert!(after(&rows).missing(&rows, &[]).is_empty());
+        assert!(missing(&rows, &[]).is_empty());
     }
 
     #[test]
     fn only_restricted_sites_can_be_left_out() {
         let rows = [old(1), restricted(old(2)), restricted(absent(3)), restricted(old(4))];
-        assert_eq!(after(&rows).missing(&rows, &[1, 2, 3]), [1, 4]);
+        assert_eq!(missing(&rows, &[1, 2, 3]), [1, 4]);
     }
 
     #[test]
     fn the_alarm_names_the_missing_and_the_postponing_a_day_after_the_first_start() {
         let rows = [ready(1), postponing(2), old(3), restricted(absent(4))];
-        let progress = restarted(&after(&rows), ALARM_AFTER_MS - 1);
-        assert_eq!(progress.alarm(&rows, ALARM_AFTER_MS - 1), None);
+        let start = Start::resume(Some(Start::resume(None, 0)), ALARM_AFTER_MS - 1);
+        assert_eq!(start.alarm(&rows, ALARM_AFTER_MS - 1), None);
         let alarm = Event::UpgradeUnfinished { missing: vec![3, 4], postponing: vec![2] };
-        assert_eq!(progress.alarm(&rows, ALARM_AFTER_MS), Some(alarm));
-        assert_eq!(progress.alarm(&rows[..1], ALARM_AFTER_MS), None);
+        assert_eq!(start.alarm(&rows, ALARM_AFTER_MS), Some(alarm));
+        assert_eq!(start.alarm(&rows[..1], ALARM_AFTER_MS), None);
     }
 
     #[test]
     fn a_machine_is_listed_as_finished_only_if_the_cluster_is() {
         let rows = [ready(1), postponing(2), old(3), absent(4)];
         let states = |is_finished| {
-            let view = after(&rows).view(&rows, is_finished);
+            let view = view(&rows, is_finished);
             view.members.iter().map(|member| member.state.as_str()).collect::<Vec<_>>()
         };
         assert_eq!(states(false), ["ready", "postponing", "old", "unreachable"]);

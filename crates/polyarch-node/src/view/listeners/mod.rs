@@ -21,8 +21,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_crdt::AppliedSet;
 use polyarch_crdt::query::QueryPath;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::{KeyspaceId, LogPosition, RecordKey, Watcher, client_key};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::storage::LogPosition;
+use polyarch_model::watch::{Watcher, client_key};
 use tokio::sync::Notify;
 
 use audience::{Audience, Place};

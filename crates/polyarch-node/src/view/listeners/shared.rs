@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_crdt::{Dot, Record};
-use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::RecordRead;
-use polyarch_protocol::{
-    ChainHeads, LogBatch, LogMark, LogPosition, LogReadError, LogSource, RecordKey, WriteSet, WriteSetError,
-};
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::{WriteSet, WriteSetError};
+use polyarch_model::storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource};
 
 use super::Listeners;
 use crate::view::LogReader;

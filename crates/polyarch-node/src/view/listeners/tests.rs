@@ -3,8 +3,8 @@ use std::cell::Cell;
 use polyarch_crdt::document::Declarations;
 use polyarch_crdt::query::{Condition, Filter, Operator};
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling};
-use polyarch_protocol::client::RecordRead;
-use polyarch_protocol::element_key;
+use polyarch_model::api::documents::RecordRead;
+use polyarch_model::model::keyspace::element_key;
 
 use super::*;
 

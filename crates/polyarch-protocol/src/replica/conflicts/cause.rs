@@ -8,11 +8,11 @@
 use std::cmp::Ordering;
 
 use polyarch_crdt::FieldPath;
+use polyarch_model::api::conflict_rate::{ConflictCause, HotKey};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::frontier::ContestedField;
 
 use super::hot_keys::HotKeys;
-use crate::api::conflict_rate::{ConflictCause, HotKey};
-use crate::cluster::catalog::KeyspaceKind;
-use crate::frontier::ContestedField;
 
 /// With fewer conflicts, one key or one clock has the majority by chance.
 const COUNTED_MIN: u64 = 4;
@@ -111,8 +111,9 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
+    use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+
     use super::*;
-    use crate::model::keyspace::{KeyspaceId, RecordKey};
 
     const CLOCKS: SkewedClocks = SkewedClocks { ahead: 3, behind: 1, ahead_ms: 700 };
 

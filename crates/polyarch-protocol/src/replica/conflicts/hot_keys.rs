@@ -1,9 +1,8 @@
 //! The keys with the most conflicts, counted in bounded memory.
 
 use bytes::Bytes;
-
-use crate::api::conflict_rate::HotKey;
-use crate::limits::wire::HOT_KEYS_MAX;
+use polyarch_model::api::conflict_rate::HotKey;
+use polyarch_model::limits::wire::HOT_KEYS_MAX;
 
 /// A longer key is not counted, because each keyspace has two of these lists.
 const KEY_BYTES_MAX: usize = 1_024;

@@ -9,11 +9,11 @@ mod recently_settled;
 use std::sync::Arc;
 
 use polyarch_crdt::{Dot, FieldPath, Sibling};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::Change;
 use serde_json::Value;
 
-use crate::cluster::catalog::{Catalog, KeyspaceKind};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::Change;
 use crate::replica::Now;
 use quota::Quota;
 use rate::ConflictRates;

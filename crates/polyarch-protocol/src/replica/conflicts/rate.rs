@@ -13,19 +13,19 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_model::api::conflict_rate::{ConflictRateView, WriteCounts};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::frontier::ContestedField;
+use polyarch_model::limits::wire::CONFLICT_RATES_MAX;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, WriteSet};
+use polyarch_model::storage::Storage;
 
 use super::Conflicts;
 use super::cause::{ConflictDetails, ContextFault, Evidence, SkewedClocks};
-use crate::api::conflict_rate::{ConflictRateView, WriteCounts};
-use crate::api::event::Event;
-use crate::api::redis::DatabaseId;
-use crate::cluster::catalog::Catalog;
-use crate::frontier::ContestedField;
-use crate::limits::wire::CONFLICT_RATES_MAX;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::{Change, WriteSet};
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 const MINUTE_MS: u64 = 60_000;
 /// Fewer conflicts in a minute raise no alarm, whatever their percentage.
@@ -323,9 +323,9 @@ fn has_too_many(counts: WriteCounts, per_million_max: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{FieldPath, Origin};
+    use polyarch_model::model::write_set::Effect;
 
     use super::*;
-    use crate::model::write_set::Effect;
 
     fn keyspace(number: u64) -> KeyspaceId {
         KeyspaceId { dot: Dot::new(Origin::new(1, 1), number), index: 0 }

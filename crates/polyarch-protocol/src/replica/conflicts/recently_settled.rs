@@ -1,8 +1,7 @@
 //! Recently resolved conflicts, kept so that a reused context does not resolve a conflict twice.
 
 use polyarch_crdt::{Dot, FieldPath};
-
-use crate::model::keyspace::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 
 /// The most conflicts that are remembered. An evicted conflict is listed once more if a context refers to it again.
 const CONFLICTS_MAX: usize = 4_096;

@@ -1,17 +1,16 @@
 //! Dispatch of administrators' commands.
 
 use polyarch_crdt::seeded_bug;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::{Refusal, Response, Written};
+use polyarch_model::storage::Storage;
 
 use super::barrier::Purpose;
-use crate::api::admin::Command;
-use crate::api::causes::RequestError;
 use crate::api::forward::Work;
-use crate::api::{Refusal, Response, Written};
-use crate::cluster::catalog::MemberChange;
 use crate::replica::write::catalog::schema::check_creation;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn administer(&mut self, tag: RequestTag, command: Command, timeout_ms: u32, now: Now) {
@@ -96,7 +95,7 @@ impl<S: Storage> Replica<S> {
             }
             Command::GetSizeLimit { .. } | Command::ListPlacements => Err(RequestError::Unsupported.into()),
             Command::CreatePlacement(_) | Command::ErasePlacement { .. } => {
-                Err(Refusal::Malformed("the node runs this command, not its replica".to_owned()))
+                Err(Refusal::Malformed("the node runs this command, not its replica".into()))
             }
             Command::DefineRule { rule, definition } => {
                 self.change_catalog(now, |editor| editor.define_rule(&rule, definition)).map(Some)
@@ -131,7 +130,7 @@ impl<S: Storage> Replica<S> {
             Command::Restrict(restriction) if self.is_voter(restriction.server_id) => Err(Refusal::Placement(format!(
                 "member {} cannot be restricted, because {}",
                 restriction.server_id,
-                MemberChange::VOTER_REMEDY
+                polyarch_model::api::causes::MemberObstacle::Voter
             ))),
             Command::Restrict(restriction) => {
                 self.change_catalog(now, |editor| editor.restrict(*restriction)).map(Some)

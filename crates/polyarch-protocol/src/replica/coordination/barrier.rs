@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, SessionToken, seeded_bug};
+use polyarch_model::api::admin::BarrierView;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::storage::Storage;
 
 use super::rounds::Rounds;
-use crate::api::admin::BarrierView;
-use crate::api::redis::DatabaseId;
-use crate::api::{Refusal, Response};
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::{CallBody, MemberReport, Report};
-use crate::storage::Storage;
 
 /// Barriers that clients may have running on one node.
 const BARRIERS_MAX: usize = 64;

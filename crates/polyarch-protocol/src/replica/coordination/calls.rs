@@ -7,12 +7,12 @@
 //! s, or up to 8 s for a confirmation.
 
 use polyarch_crdt::seeded_bug;
+use polyarch_model::storage::Storage;
 
 use crate::replica::{Now, Replica};
 use crate::replication::LinkId;
 use crate::replication::call::{Call, CallBody, CallRoutes};
 use crate::replication::peer::PeerMessage;
-use crate::storage::Storage;
 
 /// The other end of a call that this node received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

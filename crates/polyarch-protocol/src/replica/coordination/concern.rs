@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_model::api::commit::WriteConcern;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::storage::Storage;
 
 use super::RESEND_MS;
-use crate::api::commit::WriteConcern;
-use crate::api::{Refusal, Response};
 use crate::replica::{Now, Replica, Requester};
 use crate::replication::call::{CallBody, Report};
-use crate::storage::Storage;
 
 /// Writes that may wait for their concern on one node. The writes of a client that is gone wait until their deadline.
 const WAITING_MAX: usize = 65_536;

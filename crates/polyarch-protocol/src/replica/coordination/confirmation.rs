@@ -15,18 +15,18 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::ownership::Tenure;
+use polyarch_model::model::range::Owner;
+use polyarch_model::storage::Storage;
 
 use super::barrier::Purpose;
-use crate::api::event::Event;
 use crate::api::forward;
-use crate::api::{Refusal, Response};
-use crate::cluster::catalog::{Catalog, MemberStatus};
-use crate::cluster::level::Level;
-use crate::cluster::ownership::Tenure;
-use crate::model::range::Owner;
 use crate::replica::{Now, Replica, ReplicaConfig, RequestTag};
 use crate::replication::call::Report;
-use crate::storage::Storage;
 
 /// `confirm` requests that may wait on one node.
 const WAITING_MAX: usize = 64;

@@ -25,15 +25,16 @@ mod users;
 
 use std::collections::BTreeSet;
 
-use crate::api::Refusal;
-use crate::api::admin::{CoordinationCounters, CoordinationView};
-use crate::api::event::Event;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::{CoordinationCounters, CoordinationView};
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
+use polyarch_model::cluster::ownership::Tenure;
+use polyarch_model::storage::Storage;
+
 use crate::background_scan::Scanned;
-use crate::cluster::catalog::{Catalog, MemberStatus};
-use crate::cluster::ownership::Tenure;
 use crate::replica::redis::Watches;
 use crate::replica::{Now, Replica, ReplicaConfig};
-use crate::storage::Storage;
 use barrier::Barriers;
 use certification::Certifier;
 pub(super) use certification::{Proposals, recorded_key_events};

@@ -4,17 +4,17 @@
 //! a second barrier spreads them and returns the digests. The record has a time limit, in case the client dies.
 
 use polyarch_crdt::Dot;
+use polyarch_model::api::admin::{QuiesceView, Release};
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::{Catalog, SystemRecord};
+use polyarch_model::cluster::schema::{Quiesce, quiesce_key};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
-use crate::api::admin::{QuiesceView, Release};
-use crate::api::causes::RequestError;
-use crate::api::event::Event;
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::{Catalog, SystemRecord};
-use crate::cluster::schema::{Quiesce, quiesce_key};
-use crate::model::write_set::Change;
 use crate::replica::write::catalog::system_change;
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 /// Quiesces that may be in force together.
 const QUIESCES_MAX: usize = 256;

@@ -11,13 +11,14 @@
 
 use std::collections::BTreeMap;
 
+use polyarch_model::api::{Refusal, Response, Written};
+use polyarch_model::cluster::catalog::{KeyspaceDefinition, KeyspaceKind};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::storage::Storage;
+
 use super::barrier::Purpose;
-use crate::api::{Refusal, Response, Written};
-use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceKind};
-use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
-use crate::storage::Storage;
 
 /// The requests that wait for a barrier.
 #[derive(Debug, Default)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::storage::Storage;
 
 use super::calls::Caller;
 use crate::background_scan::{BackgroundScan, Found, Goal, Scanned};
-use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::call::{CallBody, MemberReport, Report};
-use crate::storage::Storage;
 
 /// A call is forgotten if its caller has not repeated it for this long.
 const FORGET_AFTER_MS: u64 = 10_000;

@@ -1,11 +1,12 @@
 //! Revocation of certificates. The replica stores the records, and each node's transport enforces them.
 
-use crate::api::certificates::Revocation;
-use crate::api::event::Event;
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::{Catalog, SystemRecord};
+use polyarch_model::api::certificates::Revocation;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::{Catalog, SystemRecord};
+use polyarch_model::storage::Storage;
+
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 /// The most revocations of a cluster. Each write to the system keyspace reads all of them.
 const REVOCATIONS_MAX: usize = 4_096;
@@ -18,14 +19,14 @@ impl<S: Storage> Replica<S> {
         let revoked = self.catalog.schema().revoked();
         let holder = &revocation.holder;
         if holder.len() > HOLDER_BYTES_MAX || !holder.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(Refusal::Malformed("the holder of a revoked key must be an identity or empty".to_owned()));
+            return Err(Refusal::Malformed("the holder of a revoked key must be an identity or empty".into()));
         }
         if revoked.contains_key(&revocation.key_sha256) {
             return Ok(self.nothing_written());
         }
         if revoked.len() >= REVOCATIONS_MAX {
             let problem = format!("the limit of {REVOCATIONS_MAX} revocations is reached; replace the CA instead");
-            return Err(Refusal::Malformed(problem));
+            return Err(Refusal::Malformed(problem.into()));
         }
         self.write_system_at(revocation.record_key(), &SystemRecord::Revocation(revocation), now)
     }

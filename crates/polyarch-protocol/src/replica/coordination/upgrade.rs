@@ -3,15 +3,16 @@
 //! The node decides when an upgrade is finished, and the replica then writes the record `level`. A placement has its own
 //! record, and its holders copy the level of the root to it.
 
-use crate::api::event::Event;
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::{Catalog, SystemRecord};
-use crate::cluster::level::Level;
-use crate::cluster::schema::level_key;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::{Catalog, SystemRecord};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::schema::level_key;
+use polyarch_model::storage::Storage;
+
 use crate::replica::{Now, Output, Replica};
 use crate::replication::LinkId;
 use crate::replication::peer::{OUTDATED_PEER, PeerVersion, UPGRADE_FINISHED};
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn raise_level(&mut self, level: Level, now: Now) -> Result<Written, Refusal> {

@@ -6,18 +6,18 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::controls::check_group;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::users::{UserChange, UserUpdate};
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::{Catalog, SystemRecord, is_keyspace_name};
+use polyarch_model::cluster::users::{Account, Token, User, UserPart, UserRecord, Users, group_key, is_user_name};
+use polyarch_model::model::grant::{Grant, Role};
+use polyarch_model::storage::Storage;
 
-use crate::api::causes::RequestError;
-use crate::api::controls::check_group;
-use crate::api::event::Event;
-use crate::api::users::{UserChange, UserUpdate};
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::{Catalog, SystemRecord, is_keyspace_name};
-use crate::cluster::users::{Account, Token, User, UserPart, UserRecord, Users, group_key, is_user_name};
-use crate::model::grant::{Grant, Role};
 use crate::replica::write::catalog::system_change;
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 // Each write to the system keyspace reads all users, and their listing must fit one response.
 const USERS_MAX: usize = 1_024;

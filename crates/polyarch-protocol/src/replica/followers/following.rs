@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Dot;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::storage::Storage;
 
-use crate::cluster::topology::Topology;
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 /// How long the hubs must be missing a write set. Their heartbeats can lag behind their feeds.
 const LOST_AFTER_MS: u64 = 10_000;

@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use filter::PeerStream;
 pub(super) use following::Following;
 use polyarch_crdt::{AppliedSet, Origin};
+use polyarch_model::api::event::Event;
 
 use super::Now;
-use crate::api::event::Event;
 use crate::replication::LinkId;
 use crate::replication::peer::{Heartbeat, PeerVersion};
 

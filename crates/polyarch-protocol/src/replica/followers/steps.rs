@@ -1,16 +1,16 @@
 //! The steps that the replica takes for the links of restricted sites.
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::cluster::catalog::{MemberStatus, member_key};
+use polyarch_model::storage::Storage;
 
 use super::filter::{self, Taken};
 use super::{Followers, SERVED_ORIGINS_MAX};
-use crate::cluster::catalog::{MemberStatus, member_key};
 use crate::replica::peers::sessions::PeerSession;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::LinkId;
 use crate::replication::feed::{Feed, FeedExtension};
 use crate::replication::peer::{ClockReply, Heartbeat, Hello, PeerMessage};
-use crate::storage::Storage;
 
 /// How long a hub that loads the root from its sites waits for further sites, which may have more.
 const TRUST_MS_MIN: u64 = 15_000;

@@ -2,11 +2,12 @@
 
 mod suspect_clocks;
 
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::schema::level_key;
+use polyarch_model::storage::Storage;
+
 use super::{Now, Replica};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::level::Level;
-use crate::cluster::schema::level_key;
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// Writes the lowest supported level if the data has a lower one. Call it wherever the node may have become writable.

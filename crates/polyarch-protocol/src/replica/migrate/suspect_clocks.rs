@@ -6,17 +6,17 @@
 use bytes::Bytes;
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{Record, Sibling};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::{Commit, KeyExpiry};
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::clocks::{SuspectClock, suspect_key};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::scan::ScanBudget;
+use polyarch_model::storage::Storage;
 use polyarch_redis::{Part, Place};
 
-use crate::api::Refusal;
-use crate::api::commit::{Commit, KeyExpiry};
-use crate::api::event::Event;
-use crate::cluster::clocks::{SuspectClock, suspect_key};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::write::edits::Writer;
 use crate::replica::{Now, Replica};
-use crate::scan::ScanBudget;
-use crate::storage::Storage;
 
 /// A deadline that is further from the wrong clock is a date from a correct one.
 const LIFETIME_MS_MAX: u64 = 20 * 365 * 86_400_000;

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
+use polyarch_model::model::write_set::WriteSet;
 
 use super::{Feeder, Peers};
-use crate::model::write_set::WriteSet;
 use crate::replica::{Now, Output};
 use crate::replication::LinkId;
 use crate::replication::causal_buffer::{WaitingWriteSet, is_due};

@@ -4,8 +4,9 @@
 //! confines the offset to an interval of that length, as in NTP. Alarms use the end of the interval that is closer to
 //! zero: delay can widen the interval, but cannot raise an alarm.
 
+use polyarch_model::api::event::Event;
+
 use super::Gossiper;
-use crate::api::event::Event;
 use crate::replica::Now;
 use crate::replication::LinkId;
 use crate::replication::peer::{ClockReply, PeerMessage};

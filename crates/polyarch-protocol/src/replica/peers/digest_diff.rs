@@ -16,17 +16,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::health::DifferentView;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::limits::wire::{BUCKETS_COMPARED_MAX, DIGEST_BUCKETS};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::replication::digest_diff::{BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare};
 
 use super::Comparer;
 use super::sessions::established;
-use crate::api::event::Event;
-use crate::api::health::DifferentView;
-use crate::cluster::catalog::Catalog;
-use crate::limits::wire::{BUCKETS_COMPARED_MAX, DIGEST_BUCKETS};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::{Now, Output};
 use crate::replication::LinkId;
-use crate::replication::digest_diff::{BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare};
 use crate::replication::peer::{Heartbeat, PeerMessage};
 
 /// The shortest and the longest pause before two members compare their buckets again.

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::Origin;
+use polyarch_model::storage::LogPosition;
 
 use super::Feeder;
 use crate::replica::{Now, Output};
 use crate::replication::LinkId;
 use crate::replication::feed::FeedExtension;
 use crate::replication::peer::PeerMessage;
-use crate::storage::LogPosition;
 
 /// An extension never grows a feed beyond this many origins, which bounds the memory of a link.
 const EXTENDED_ORIGINS_MAX: usize = 65_536;

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
 
 use super::sessions::{PeerSession, Refused, established};
 use super::snapshots::Sources;
 use super::{Feeder, Peers};
-use crate::api::Refusal;
-use crate::api::event::Event;
 use crate::replica::{Now, Output};
 use crate::replication::LinkId;
 use crate::replication::causal_buffer::CausalBuffer;

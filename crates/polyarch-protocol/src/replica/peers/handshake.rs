@@ -1,11 +1,11 @@
 //! The life of a link: its handshake, the choice between two links to one member, and its end.
 
 use polyarch_crdt::seeded_bug;
+use polyarch_model::api::event::Event;
 
 use super::Linker;
 use super::delivery::shared;
 use super::sessions::PeerSession;
-use crate::api::event::Event;
 use crate::replica::{Now, Output};
 use crate::replication::LinkId;
 use crate::replication::peer::{Hello, PeerMessage, Twin};

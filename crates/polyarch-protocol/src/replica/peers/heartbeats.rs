@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Dot, seeded_bug};
+use polyarch_model::storage::LogPosition;
 
 use super::queries::Queries;
 use super::sessions::PeerSession;
@@ -17,7 +18,6 @@ use super::{Gossiper, Peers};
 use crate::replica::Now;
 use crate::replication::LinkId;
 use crate::replication::peer::{Heartbeat, HeartbeatDelta, PeerMessage};
-use crate::storage::LogPosition;
 
 /// When heartbeats are due.
 #[derive(Debug, Default)]

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Dot;
+use polyarch_model::api::Refusal;
 
 use super::rivals::Winners;
 use super::twins::UNKNOWN_ADDRESS;
 use super::{Linker, Peers};
-use crate::api::Refusal;
 use crate::cluster::link_state::{Distances, LinkState, LinkStateUpdate, LinkStates};
 use crate::replica::Now;
 use crate::replication::LinkId;

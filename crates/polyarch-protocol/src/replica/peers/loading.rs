@@ -9,9 +9,9 @@
 //! A repaired node does not know which writes those were. It waits for all that it recovered, and for all that a member has.
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
 
 use super::sessions::Sessions;
-use crate::cluster::catalog::{Catalog, MemberStatus};
 
 /// The state of the first catch-up.
 #[derive(Debug, Default)]

@@ -10,9 +10,9 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_model::api::event::{Event, LostEpoch};
+use polyarch_model::api::health::RegainedView;
 
-use crate::api::event::{Event, LostEpoch};
-use crate::api::health::RegainedView;
 use crate::replica::Now;
 
 /// The most epochs whose loss is tracked, because they come from heartbeats. Further epochs are still replicated, but

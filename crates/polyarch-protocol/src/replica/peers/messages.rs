@@ -1,13 +1,13 @@
 //! The first look at a peer's message, which decides the part that handles it.
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_model::api::event::Event;
+use polyarch_model::replication::digest_diff::{BucketKeys, PeerDigest};
 
 use super::{Linker, Peers};
-use crate::api::event::Event;
 use crate::replica::Now;
 use crate::replication::LinkId;
 use crate::replication::call::Call;
-use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 use crate::replication::peer::{ClockReply, Heartbeat, PeerMessage, Refuse, Subscribe};
 
 /// How long a member that sent an unknown message is neither dialled nor accepted. Upgrading one of the two nodes

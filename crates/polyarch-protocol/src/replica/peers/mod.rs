@@ -66,13 +66,13 @@ mod twins;
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Origin};
+use polyarch_model::api::CountersView;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::digest::Digest;
 
-use crate::api::CountersView;
-use crate::cluster::catalog::Catalog;
 use crate::cluster::link_state::{Distances, LinkStates};
 use crate::cluster::progress::Progress;
-use crate::model::chain::ChainHeads;
-use crate::model::digest::Digest;
 use crate::replica::ReplicaConfig;
 use crate::replica::commit::Durable;
 use crate::replica::members::Membership;

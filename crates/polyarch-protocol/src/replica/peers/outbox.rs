@@ -1,7 +1,8 @@
 //! The outputs that a handler has decided on.
 
+use polyarch_model::api::event::Event;
+
 use super::sessions::Sessions;
-use crate::api::event::Event;
 use crate::replica::Output;
 use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;

@@ -4,10 +4,10 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use polyarch_crdt::{AppliedSet, Origin};
+use polyarch_model::cluster::bases::Bases;
 
 use super::rivals::Winners;
 use super::{Linker, Peers};
-use crate::cluster::bases::Bases;
 use crate::cluster::packed_progress::PackedProgress;
 use crate::cluster::progress::{MemberProgress, ProgressUpdate};
 use crate::replica::Now;

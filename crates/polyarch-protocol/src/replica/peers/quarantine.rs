@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::health::{ForkMember, ForkSide, PauseCause, PausedView};
 
 use super::Peers;
-use crate::api::Refusal;
-use crate::api::event::Event;
-use crate::api::health::{ForkMember, ForkSide, PauseCause, PausedView};
 use crate::replica::Now;
 use crate::replication::causal_buffer::CausalBuffer;
 

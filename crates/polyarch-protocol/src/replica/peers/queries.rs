@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
 
 use super::Peers;
-use crate::cluster::catalog::{Catalog, MemberStatus};
 
 /// The state of the peers, with what a question compares it to.
 pub(super) struct Queries<'a> {

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::event::Event;
+use polyarch_model::api::event::Event;
+
 use crate::replica::Now;
 
 /// A rejected server dials again well within this time.

@@ -7,7 +7,7 @@
 //! The others plan links and feeds without a marked member, and attach it as a leaf. If the driver is blocked, the
 //! node's watchdog sets the mark.
 
-use crate::api::event::Event;
+use polyarch_model::api::event::Event;
 
 /// How long a member must be sound before it relays again. The time doubles with each relapse.
 const PROBATION_MS_MIN: u64 = 10_000;

@@ -8,12 +8,12 @@
 //! fits twice into the node's free space. With `log_retention = "all"`, the node does not try.
 
 use polyarch_crdt::{AppliedSet, Origin};
+use polyarch_model::api::event::{Event, SNAPSHOT_FAILURES_ALARM};
 
 use super::Peers;
 use super::progress::missing;
 use super::quarantine::Quarantine;
 use super::sessions::{PeerSession, Sessions, established};
-use crate::api::event::{Event, SNAPSHOT_FAILURES_ALARM};
 use crate::replica::Now;
 use crate::replication::LinkId;
 

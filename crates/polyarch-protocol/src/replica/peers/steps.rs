@@ -6,6 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Origin, seeded_bug};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::catalog::{Member, MemberStatus};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::digest_diff::BucketKeys;
+use polyarch_model::storage::{Storage, StorageError};
 use polyarch_redis::Audience;
 
 use super::arrivals::{Arrival, Order};
@@ -14,19 +22,11 @@ use super::progress::missing;
 use super::queries::Queries;
 use super::sessions::PeerSession;
 use super::{Comparer, Feeder, Gossiper, Linker, Outbox};
-use crate::api::event::Event;
-use crate::api::{Refusal, Response};
-use crate::cluster::catalog::{Member, MemberStatus};
 use crate::cluster::link_state::LinkState;
-use crate::frontier::Frontier;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::WriteSet;
 use crate::replica::{Now, Output, Replica, RequestTag};
 use crate::replication::LinkId;
-use crate::replication::digest_diff::BucketKeys;
 use crate::replication::peer::{Heartbeat, PeerMessage};
 use crate::replication::pubsub::PacketRoutes;
-use crate::storage::{Storage, StorageError};
 
 impl<S: Storage> Replica<S> {
     fn with_linker<T>(&mut self, decide: impl FnOnce(&mut Linker<'_>) -> T) -> T {

@@ -15,8 +15,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use polyarch_model::api::event::Event;
+
 use super::Peers;
-use crate::api::event::Event;
 use crate::replica::Now;
 use crate::replication::LinkId;
 

@@ -2,16 +2,16 @@
 //! proposals on top, and return the changes to propose.
 
 use bytes::Bytes;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::{CopyPage, CopyPosition, Flag, KeyEvent, Transaction, Value};
 
 use super::source::{Staged, Usage};
 use super::{Open, Opened, is_flush, take_events};
-use crate::api::Refusal;
-use crate::api::redis::{Commands, DatabaseId, Mode};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
 use crate::replica::{Now, Replica, StreamId};
-use crate::storage::Storage;
 
 /// The size of one write set of a copy.
 const COPY_PAGE_BYTES: usize = 256 << 10;

@@ -5,6 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::CausalContext;
 use polyarch_crdt::document::FieldEdit;
+use polyarch_model::api::commit::{Check, Condition, KeyExpiry};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::{
     CollectionType, Command, CommandError, Component, EditError, ExpireIf, Expiry, KeyType, Operation, Reply, Source,
     Summary, Transaction, element_of_path,
@@ -12,13 +18,7 @@ use polyarch_redis::{
 
 use super::limits::is_value;
 use super::source::Usage;
-use crate::api::commit::{Check, Condition, KeyExpiry};
-use crate::api::edit::{Action, Edit};
-use crate::api::{Refusal, Supersede};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::Change;
 use crate::replica::Replica;
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// Removes the edits of `redis` keyspaces, and appends their changes and those of these keyspaces' expiries. A

@@ -7,16 +7,16 @@
 use std::collections::VecDeque;
 
 use polyarch_crdt::{AppliedSet, Dot, Sibling};
+use polyarch_model::api::Refusal;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::Transaction;
 
 use super::Cause;
 use super::source::{Staged, Usage};
-use crate::api::Refusal;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::Change;
 use crate::replica::write::sizes::change_bytes;
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 /// Keys that a scan has chosen for eviction.
 #[derive(Debug, Default)]

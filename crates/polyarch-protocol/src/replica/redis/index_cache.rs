@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::seeded_bug;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::Indexes;
 
 use super::source::{Staged, Usage, read};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::Change;
 use crate::replica::Replica;
 use crate::replica::coordination::Proposals;
-use crate::storage::Storage;
 
 /// The default memory limit of the indexes of Redis collections.
 pub const INDEX_BYTES_DEFAULT: usize = 256 << 20;
@@ -136,7 +136,6 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Whether no index differs from a scan of its records. It reads them all, so it is for tests.
-    #[doc(hidden)]
     pub fn indexes_agree_with_records(&mut self) -> bool {
         let mut usage = Usage::default();
         self.has_failed()

@@ -11,16 +11,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::{Commands, DatabaseId};
+use polyarch_model::api::redis_limit::RedisLimit;
+use polyarch_model::limits::{Limits, RedisLimits};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::{Held, Part, Place};
 
 use super::Open;
-use crate::api::Refusal;
-use crate::api::redis::{Commands, DatabaseId};
-use crate::api::redis_limit::RedisLimit;
-use crate::limits::{Limits, RedisLimits};
-use crate::model::write_set::Change;
 use crate::replica::Replica;
-use crate::storage::Storage;
 
 /// What a request can hold in memory. It includes the values that a changed record keeps, so it exceeds any write set.
 const HELD_BYTES_MAX: usize = 384 << 20;

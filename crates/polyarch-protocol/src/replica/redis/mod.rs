@@ -14,20 +14,19 @@ mod watches;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
+use polyarch_model::api::causes::{RedisWatchError, RequestError};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode, Replies};
+use polyarch_model::api::{Refusal, Response, Written};
+use polyarch_model::limits::wire;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::range::Owner;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::{Flag, Held, Invocation, KeyEvent, KeySpec, Part, Transaction, Value};
 use smallvec::SmallVec;
 
 use super::write::catalog::schema::redis_creation;
 use super::{Now, Replica, Requester};
-use crate::api::causes::RedisWatchError;
-use crate::api::causes::RequestError;
-use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
-use crate::api::{Refusal, Response, Written};
-use crate::limits::wire;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::range::Owner;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 pub(super) use certified::{Decision, Effects};
 pub(super) use evict::{Evicted, Victims};
 pub use index_cache::INDEX_BYTES_DEFAULT;

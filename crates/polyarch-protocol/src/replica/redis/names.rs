@@ -1,9 +1,8 @@
 //! The size limits of Redis keys, fields and members.
 
+use polyarch_model::api::Refusal;
+use polyarch_model::limits::{Limits, wire};
 use polyarch_redis::{NAME_BYTES_MAX, Place, is_long_name};
-
-use crate::api::Refusal;
-use crate::limits::{Limits, wire};
 
 /// Checks the key and the element in a record key. Returns the name of the element if the limit of values applies to it,
 /// or else an empty one. A name that fits within the limit of keys is always accepted.

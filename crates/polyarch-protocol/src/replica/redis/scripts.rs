@@ -9,16 +9,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::Commands;
+use polyarch_model::cluster::ownership::{Ownership, Tenure};
+use polyarch_model::model::range::Owner;
+use polyarch_model::storage::Storage;
 use polyarch_redis::{
     CheckOwner, ErrorReply, Flag, Invocation, KeySpec, ScriptRunner, Scripts, Source, Stop, Transaction, Value, echoed,
 };
 
-use crate::api::Refusal;
-use crate::api::redis::Commands;
-use crate::cluster::ownership::{Ownership, Tenure};
-use crate::model::range::Owner;
 use crate::replica::{Now, Replica, StreamId};
-use crate::storage::Storage;
 
 /// No script starts in a turn in which scripts have run for this long.
 const TURN: Duration = Duration::from_millis(20);

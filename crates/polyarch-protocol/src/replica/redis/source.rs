@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::{Record, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::{Commands, ReplyBytes};
+use polyarch_model::limits::RedisLimits;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::scan::ScanBudget;
+use polyarch_model::storage::{Storage, StorageError};
 use polyarch_redis::{Held, Indexes, Source, SourcePage};
 
 use super::IndexCache;
 use super::limits::{TimeLimit, check_held};
-use crate::api::Refusal;
-use crate::api::redis::{Commands, ReplyBytes};
-use crate::limits::RedisLimits;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::coordination::Proposals;
-use crate::scan::ScanBudget;
-use crate::storage::{Storage, StorageError};
 
 /// The most records of a read that need not delay all writes, because it has a fallback.
 const RECORDS_BEFORE_FALLBACK: usize = 200_000;

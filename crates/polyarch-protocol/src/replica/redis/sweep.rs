@@ -1,14 +1,14 @@
 //! The sweeper's deletes in a `redis` keyspace.
 
 use polyarch_crdt::{AppliedSet, Sibling};
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::Transaction;
 
 use super::source::{Staged, Usage};
-use crate::api::{Refusal, Written};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::Change;
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// Deletes one batch of the garbage of these records, and returns whether that was all of it. `horizon_ms` is the

@@ -10,17 +10,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RedisWatchError;
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::{Part, Place, Transaction};
 
 use super::source::{Staged, Usage};
-use crate::api::Refusal;
 use crate::api::batch::WatchId;
-use crate::api::causes::RedisWatchError;
-use crate::api::redis::{Commands, DatabaseId, Mode};
-use crate::cluster::catalog::Catalog;
-use crate::model::write_set::Change;
 use crate::replica::Replica;
-use crate::storage::Storage;
 
 /// The memory of one connection's watch. A larger watch is rejected.
 const WATCH_BYTES_MAX: usize = 4 << 20;

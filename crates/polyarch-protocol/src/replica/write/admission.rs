@@ -1,13 +1,13 @@
 //! The conditions under which this node rejects writes.
 
 use polyarch_crdt::seeded_bug;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::{Commit, KeyExpiry};
+use polyarch_model::api::edit::Edit;
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
 
 use super::clock::Clock;
 use super::edits::Writer;
-use crate::api::Refusal;
-use crate::api::commit::{Commit, KeyExpiry};
-use crate::api::edit::Edit;
-use crate::cluster::catalog::{Catalog, MemberStatus};
 use crate::replica::faults::Faults;
 
 /// Decides which kinds of write this node accepts at present.
@@ -180,8 +180,9 @@ impl Admission<'_> {
 
 #[cfg(test)]
 mod tests {
+    use polyarch_model::api::commit::WriteConcern;
+
     use super::*;
-    use crate::api::commit::WriteConcern;
     use crate::replica::write::fixture::Node;
 
     #[test]

@@ -6,19 +6,19 @@
 use std::sync::Arc;
 
 use polyarch_crdt::document::Directive;
+use polyarch_model::api::commit::{Commit, Condition, KeyExpiry};
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::controls::{EntryKind, Login};
+use polyarch_model::api::edit::Edit;
+use polyarch_model::api::{Refusal, Response, Written};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::edits::{self, Editor, Entries, Writer};
 use super::receipts::Receipt;
 use super::sizes::check_wire_count;
-use crate::api::commit::{Commit, Condition, KeyExpiry};
-use crate::api::conflict::{ReviewAction, ReviewRequest};
-use crate::api::controls::{EntryKind, Login};
-use crate::api::edit::EditRequest;
-use crate::api::{Refusal, Response, Written};
-use crate::cluster::catalog::KeyspaceKind;
-use crate::model::write_set::Change;
 use crate::replica::{FieldMerger, Now, Replica, Requester};
-use crate::storage::Storage;
 
 /// The entries that the reserve can store, if their delete is the first write to find the disk full.
 const RESERVED_ENTRY_BYTES_MAX: usize = 64 << 10;
@@ -43,13 +43,8 @@ impl<S: Storage> Replica<S> {
         self.conflicts.set_merger(merger);
     }
 
-    pub(in crate::replica) fn edit(
-        &mut self,
-        request: EditRequest,
-        login: &Login,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        let changes = self.changes_of(request, &[], Writer::Application, false)?;
+    pub(in crate::replica) fn edit(&mut self, edits: Vec<Edit>, login: &Login, now: Now) -> Result<Written, Refusal> {
+        let changes = self.changes_of(edits, &[], Writer::Application, false)?;
         self.write_for_client(changes, None, Author::of(login, EntryKind::Write), now)
     }
 
@@ -102,7 +97,12 @@ impl<S: Storage> Replica<S> {
         self.check_conditions(&commit.conditions)?;
         let restores = commit.restores();
         let kind = if commit.is_undo() { EntryKind::Undo } else { EntryKind::Write };
-        let changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer, restores)?;
+        let changes = if commit.names_edits {
+            let changes = self.changes_of(commit.edits.clone(), &commit.expiries, writer, restores);
+            changes.map_err(|refusal| self.naming_edits(refusal, &commit.edits, writer, restores))?
+        } else {
+            self.changes_of(commit.edits, &commit.expiries, writer, restores)?
+        };
         self.write_for_client(changes, receipt, Author { login, kind, is_leader }, now)
     }
 
@@ -171,7 +171,7 @@ impl<S: Storage> Replica<S> {
         commit.expiries.iter().try_for_each(|expiry| view.check_not_certified(&expiry.keyspace, "expiry"))?;
         let is_certified = commit.keys().any(|(name, _)| view.is_certified(name));
         let writer = if is_certified { Writer::Leader } else { Writer::Application };
-        let changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer, false)?;
+        let changes = self.changes_of(commit.edits, &commit.expiries, writer, false)?;
         self.check_changes(&changes, Author::of(login, EntryKind::Write))?;
         Ok(self.nothing_written())
     }
@@ -191,24 +191,24 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Runs the edits of Redis databases as commands, and passes the others to the editor.
-    fn changes_of(
+    pub(super) fn changes_of(
         &mut self,
-        mut request: EditRequest,
+        mut edits: Vec<Edit>,
         expiries: &[KeyExpiry],
         writer: Writer,
         restores: bool,
     ) -> Result<Vec<Change>, Refusal> {
-        self.admission().check_edits(&request.edits, expiries, writer)?;
-        self.write_view().check_size(&request)?;
+        self.admission().check_edits(&edits, expiries, writer)?;
+        self.write_view().check_size(&edits)?;
         let mut editor = self.editor();
-        request.edits.iter_mut().try_for_each(|edit| editor.apply_strictness(edit))?;
-        self.conflicts.set_gives_context(edits::gives_context(&request.edits));
-        let mut changes = Vec::with_capacity(request.edits.len());
+        edits.iter_mut().try_for_each(|edit| editor.apply_strictness(edit))?;
+        self.conflicts.set_gives_context(edits::gives_context(&edits));
+        let mut changes = Vec::with_capacity(edits.len());
         if self.catalog.schema().has_redis_keyspaces() {
-            self.resolve_redis_edits(&mut request.edits, expiries, writer == Writer::Reviewer, &mut changes)?;
+            self.resolve_redis_edits(&mut edits, expiries, writer == Writer::Reviewer, &mut changes)?;
             check_wire_count(&changes)?;
         }
-        Editor { restores, ..self.editor() }.changes(request.edits, expiries, writer, changes)
+        Editor { restores, ..self.editor() }.changes(edits, expiries, writer, changes)
     }
 
     pub(in crate::replica) fn review(
@@ -222,8 +222,7 @@ impl<S: Storage> Replica<S> {
         let (review, edit) = self.editor().accept_review(&reviewer.name, request, now)?;
         let is_conversion = edit.as_ref().is_some_and(|edit| edit.action.is_conversion());
         let kind = if is_conversion { EntryKind::Conversion } else { EntryKind::Resolution };
-        let resolution =
-            edit.map(|edit| self.changes_of(EditRequest { edits: vec![edit] }, &[], Writer::Reviewer, false));
+        let resolution = edit.map(|edit| self.changes_of(vec![edit], &[], Writer::Reviewer, false));
         let changes = review.changes(resolution.transpose()?, self.write_view())?;
         self.write_for_client(changes, None, Author::of(reviewer, kind), now)
     }

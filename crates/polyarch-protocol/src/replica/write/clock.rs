@@ -8,12 +8,12 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::{Hlc, HlcClock, Observed, Origin, expiry, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::write_set::WriteSet;
 
 use super::time::Time;
-use crate::api::Refusal;
-use crate::api::event::Event;
-use crate::frontier::Frontier;
-use crate::model::write_set::WriteSet;
 use crate::replica::{Now, ReplicaConfig};
 
 /// The clocks of this node.
@@ -226,8 +226,9 @@ fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now_m
 
 #[cfg(test)]
 mod tests {
+    use polyarch_model::model::write_set::Dependencies;
+
     use super::*;
-    use crate::model::write_set::Dependencies;
     use crate::replica::fixture::dot;
     use crate::replica::write::fixture::{NOW, Node};
 

@@ -5,10 +5,10 @@
 //! `Frontier` tracks each server's newest epoch from the replicated write sets.
 
 use polyarch_crdt::{AppliedSet, Dot, Origin, seeded_bug};
+use polyarch_model::api::event::Event;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::write_set::Dependencies;
 
-use crate::api::event::Event;
-use crate::frontier::Frontier;
-use crate::model::write_set::Dependencies;
 use crate::replica::peers::Peers;
 use crate::replica::{Now, ReplicaConfig};
 

@@ -4,6 +4,18 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, Hlc, Record};
+use polyarch_model::api::Refusal;
+use polyarch_model::cluster::catalog::{
+    Catalog, KeyspaceKind, MemberStatus, SystemRecord, cluster_key_key, member_key,
+};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::schema::level_key;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::sequence::Sequence;
+use polyarch_model::model::write_set::{Change, WriteSet};
+use polyarch_model::storage::{LogPosition, Records, Storage, StorageError};
 
 use super::WritePath;
 use super::admission::{Admission, Standing};
@@ -12,22 +24,12 @@ use super::edits::Editor;
 use super::epoch::Sequencer;
 use super::staged::Staged;
 use super::view::WriteView;
-use crate::api::Refusal;
-use crate::cluster::catalog::{Catalog, KeyspaceKind, MemberStatus, SystemRecord, cluster_key_key, member_key};
-use crate::cluster::level::Level;
-use crate::cluster::schema::level_key;
-use crate::frontier::Frontier;
-use crate::model::chain::ChainHeads;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::sequence::Sequence;
-use crate::model::write_set::{Change, WriteSet};
 use crate::replica::conflicts::Conflicts;
 use crate::replica::faults::Faults;
 use crate::replica::fixture::{Fixture, at};
 use crate::replica::peers::Peers;
 use crate::replica::redis::RequestLimits;
 use crate::replica::{Now, ReplicaConfig};
-use crate::storage::{LogPosition, Records, Storage, StorageError};
 
 pub(super) const NOW: Now = Now { wall_ms: 1_700_000_000_000, mono_ms: 0 };
 

@@ -24,6 +24,7 @@ mod fixture;
 mod ids;
 pub(super) mod readable;
 pub(super) mod receipts;
+mod rejected_edits;
 pub(super) mod saved_reads;
 pub(super) mod sizes;
 mod staged;
@@ -32,10 +33,10 @@ pub(super) mod time;
 pub(super) mod view;
 
 use polyarch_crdt::{Dot, Hlc, Origin};
+use polyarch_model::api::event::Event;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::write_set::WriteSet;
 
-use crate::api::event::Event;
-use crate::frontier::Frontier;
-use crate::model::write_set::WriteSet;
 use crate::replica::{Now, ReplicaConfig};
 use clock::Clock;
 use epoch::Epochs;

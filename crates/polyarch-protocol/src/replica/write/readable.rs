@@ -9,12 +9,12 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-
-use crate::api::Refusal;
-use crate::cluster::catalog::SystemRecord;
-use crate::limits::wire;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::{Change, WriteSet, check_new_changes};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::limits::wire;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, WriteSet, check_new_changes};
 
 /// The bytes of a write set, if every member can read them.
 pub(in crate::replica) fn encode(write_set: &WriteSet) -> Result<Bytes, Refusal> {
@@ -40,15 +40,15 @@ pub(in crate::replica) fn check_changes(changes: &[Change]) -> Result<(), Refusa
 }
 
 fn rejection(cause: impl Display) -> Refusal {
-    Refusal::Malformed(format!("other nodes could not read this write, so nothing was written ({cause})"))
+    RequestError::UnreadableWrite { cause: cause.to_string() }.into()
 }
 
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{AppliedSet, FieldPath, Hlc};
+    use polyarch_model::model::write_set::{Dependencies, Effect};
 
     use super::*;
-    use crate::model::write_set::{Dependencies, Effect};
     use crate::replica::fixture::dot;
 
     fn change(key_bytes: usize, field_bytes: usize, effect: Effect) -> Change {

@@ -22,21 +22,21 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::document::ReadId;
 use polyarch_crdt::{FieldPath, append_encoded, seeded_bug};
+use polyarch_model::api::causes::IdempotencyError;
+use polyarch_model::api::commit::{Commit, Idempotency};
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Effect};
+use polyarch_model::storage::Storage;
 
 use super::ids::number_change;
 use super::saved_reads;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
-use crate::api::causes::IdempotencyError;
-use crate::api::commit::{Commit, Idempotency};
-use crate::api::{Refusal, Written};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::{Change, Effect};
 use crate::replica::Now;
 use crate::replica::faults::Faults;
 use crate::replica::peers::Peers;
-use crate::storage::Storage;
 
 /// How long after its key's time a receipt is kept, and how far a key may be ahead of the node's clock.
 pub(in crate::replica) const RECEIPT_MS: u64 = 600_000;
@@ -195,8 +195,9 @@ impl<S: Storage> Receipts<'_, S> {
 
 #[cfg(test)]
 mod tests {
+    use polyarch_model::api::commit::KeyExpiry;
+
     use super::*;
-    use crate::api::commit::KeyExpiry;
     use crate::replica::write::fixture::{Memory, NOW, Node};
 
     fn receipts(node: &mut Node) -> Receipts<'_, Memory> {

@@ -13,8 +13,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document::ReadId;
-
-use crate::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 /// How long after its first save a read cannot be saved again.
 const SAVED_MS: u64 = 24 * 3_600_000;

@@ -1,14 +1,14 @@
 //! The size limits of a write.
 
 use bytes::Bytes;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::edit::Edit;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::limits::{Limits, RedisLimits, wire};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, WriteSet};
 
 use super::view::WriteView;
-use crate::api::Refusal;
-use crate::api::edit::EditRequest;
-use crate::cluster::catalog::Catalog;
-use crate::limits::{Limits, RedisLimits, wire};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::{Change, WriteSet};
 
 /// The maximum encoded size of a dot: 5, 5 and 10 bytes.
 pub(super) const DOT_BYTES: usize = 20;
@@ -22,10 +22,10 @@ impl WriteView<'_> {
         self.redis_limits.in_force(&self.config.limits)
     }
 
-    pub(super) fn check_size(&self, request: &EditRequest) -> Result<(), Refusal> {
+    pub(super) fn check_size(&self, edits: &[Edit]) -> Result<(), Refusal> {
         let limits = &self.config.limits;
-        self.check_count(request.edits.iter().map(|edit| edit.action.changes()).sum())?;
-        for edit in &request.edits {
+        self.check_count(edits.iter().map(|edit| edit.action.changes()).sum())?;
+        for edit in edits {
             self.check_key(&edit.keyspace, &edit.key)?;
             let value = edit.action.value_bytes();
             let is_long_redis_value = value > limits.value_bytes_max && self.is_redis(&edit.keyspace);

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use polyarch_crdt::{Dot, FieldPath, Record};
+use polyarch_model::api::Refusal;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::storage::{Storage, StorageError};
 
-use crate::api::Refusal;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::coordination::Proposals;
-use crate::storage::{Storage, StorageError};
 
 /// Reads the staged records. A read error rejects the request, and does not fail the storage.
 pub(in crate::replica) struct Staged<'a, S> {

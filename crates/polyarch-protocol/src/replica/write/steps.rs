@@ -2,6 +2,15 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, Hlc, SessionToken};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::ranges::IdRequest;
+use polyarch_model::api::{Refusal, Response, Written};
+use polyarch_model::cluster::catalog::MemberStatus;
+use polyarch_model::cluster::level::Level;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::range::KeyOrder;
+use polyarch_model::model::write_set::{Change, WriteSet};
+use polyarch_model::storage::{Storage, StorageError};
 
 use super::admission::{Admission, Standing};
 use super::catalog::{self, CatalogEditor, Decision};
@@ -13,17 +22,8 @@ use super::readable;
 use super::receipts::Receipts;
 use super::staged::Staged;
 use super::view::WriteView;
-use crate::api::event::Event;
-use crate::api::ranges::IdRequest;
-use crate::api::{Refusal, Response, Written};
-use crate::cluster::catalog::MemberStatus;
-use crate::cluster::level::Level;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::range::KeyOrder;
-use crate::model::write_set::{Change, WriteSet};
 use crate::replica::faults::{adds_no_data, mostly_deletes};
 use crate::replica::{Now, Replica, Requester};
-use crate::storage::{Storage, StorageError};
 
 impl<S: Storage> Replica<S> {
     #[inline]
@@ -282,7 +282,7 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn encode_own(&mut self, write_set: &WriteSet) -> Result<Bytes, Refusal> {
         let result = readable::encode(write_set);
         if let Err(Refusal::Malformed(reason)) = &result {
-            self.event(Event::WriteMalformed { reason: reason.clone() });
+            self.event(Event::WriteMalformed { reason: reason.to_string() });
         }
         result
     }

@@ -1,19 +1,22 @@
 //! What every handler of the write path reads, and the checks that need nothing else.
 
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, Hlc, Origin, Record, SealedContext, SessionToken, seeded_bug};
+use polyarch_model::api::causes::SupersedeError;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceDefinition};
+use polyarch_model::cluster::certification::COPY_SUFFIX;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 use super::WritePath;
-use crate::api::causes::SupersedeError;
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::{Catalog, KeyspaceDefinition};
-use crate::cluster::certification::COPY_SUFFIX;
-use crate::frontier::Frontier;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::ReplicaConfig;
 use crate::replica::redis::RequestLimits;
 
 /// The scope for which a context is sealed. The context is valid for no other record.
-pub fn context_scope<'a>(cluster_id: &'a [u8; 16], record_key: &'a crate::RecordKey) -> [&'a [u8]; 2] {
+pub fn context_scope<'a>(
+    cluster_id: &'a [u8; 16],
+    record_key: &'a polyarch_model::model::keyspace::RecordKey,
+) -> [&'a [u8]; 2] {
     [cluster_id, record_key.as_bytes()]
 }
 

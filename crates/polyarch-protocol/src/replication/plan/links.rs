@@ -27,8 +27,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use polyarch_model::cluster::topology::{self, Edge, Parts, Topology};
+
 use crate::cluster::link_state::LinkStates;
-use crate::cluster::topology::{self, Edge, Parts, Topology};
 
 /// A star with more members is large. Outside its majority, a node keeps dialling this many unreachable members.
 const STEADY_DIALS_MAX: usize = 8;

@@ -1,9 +1,9 @@
 //! The contents and the protection of entries.
 
 use polyarch_crdt::{Dot, Hlc, Origin};
-use polyarch_protocol::ReserveUse;
-use polyarch_protocol::commit::Idempotency;
-use polyarch_protocol::controls::HistoryEntry;
+use polyarch_model::api::commit::Idempotency;
+use polyarch_model::api::controls::HistoryEntry;
+use polyarch_model::storage::ReserveUse;
 use serde_json::json;
 
 use super::*;

@@ -1,7 +1,8 @@
 //! A guard that protects nothing is rejected, or has a warning.
 
-use polyarch_protocol::catalog::{KeyspaceKind, KeyspaceSchema};
-use polyarch_protocol::controls::Guard;
+use polyarch_model::api::controls::Guard;
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 use serde_json::json;
 
 use super::*;

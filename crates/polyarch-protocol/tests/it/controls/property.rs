@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::document::{Directive, ReadId};
 use polyarch_crdt::expiry::{self, NEVER};
+use polyarch_model::api::commit::{Check, Condition, Idempotency};
 use polyarch_protocol::Input;
-use polyarch_protocol::commit::{Check, Condition, Idempotency};
-use polyarch_protocol::edit::EditRequest;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use serde_json::json;
@@ -155,7 +154,7 @@ fn send(cluster: &mut Cluster, at: usize, name: &str, mut work: Work, way: Way) 
     }
     let request = match work {
         Work::Commit(Commit { edits, .. }) if way == Way::Edit => {
-            cluster.nodes[at].ask(|tag| Input::EditAs(tag, EditRequest { edits }, login(name).into()))
+            cluster.nodes[at].ask(|tag| Input::Edit(tag, edits, Some(login(name).into())))
         }
         work => cluster.nodes[at].submit(submission(name, work)),
     };

@@ -1,7 +1,7 @@
 //! The settings of histories, guards and groups, also if they are changed concurrently.
 
+use polyarch_model::api::users::{UserChange, UserUpdate};
 use polyarch_protocol::Input;
-use polyarch_protocol::users::{UserChange, UserUpdate};
 use serde_json::json;
 
 use super::*;

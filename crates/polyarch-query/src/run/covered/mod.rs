@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_model::client::Refusal;
+use polyarch_model::api::Refusal;
 
 use self::sums::{Outcome, Sums};
 use self::walk::Walk;

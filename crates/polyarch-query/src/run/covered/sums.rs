@@ -7,8 +7,9 @@ use polyarch_crdt::document::{self, ValueType};
 use polyarch_crdt::query::{
     ABSENT, Period, QueryPath, Spelling, Test, Zone, amount_of_key, kind, millionths_of_key, string_of_key,
 };
-use polyarch_model::client::Refusal;
-use polyarch_model::query::{Aggregate, INDEX_PATHS_MAX, Measured, ReportRow};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::query::{Aggregate, Measured, ReportRow};
+use polyarch_model::model::index::INDEX_PATHS_MAX;
 use serde_json::Value;
 
 use crate::index::{Entry, Flags, STEM_BYTES_MAX, first_column};

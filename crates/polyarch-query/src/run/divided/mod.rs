@@ -20,8 +20,8 @@ mod steps;
 use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
-use polyarch_model::RecordKey;
-use polyarch_model::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_model::stored::StoredRecord;
 
 use self::part::{Examiner, Part};

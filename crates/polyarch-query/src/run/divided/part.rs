@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use polyarch_crdt::query::{Evaluation, Screen};
-use polyarch_model::client::Refusal;
+use polyarch_model::api::Refusal;
 use polyarch_model::stored::StoredRecord;
 
 use super::Page;

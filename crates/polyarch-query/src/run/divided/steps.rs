@@ -1,6 +1,6 @@
 //! The steps of a request whose scan is divided.
 
-use polyarch_model::client::Refusal;
+use polyarch_model::api::Refusal;
 
 use super::Workers;
 use super::part::{Examiner, Goal, Part};

@@ -1,6 +1,6 @@
 //! Tests of the check of segments that opening the log did not read.
 
-use polyarch_model::LogPosition;
+use polyarch_model::storage::LogPosition;
 
 use super::model::{ModelledLog, small_config};
 use crate::files::simulated::SimulatedDisk;

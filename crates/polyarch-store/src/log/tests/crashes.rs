@@ -4,7 +4,7 @@
 //! prefix of the frames staged after that, and nothing else.
 
 use bytes::Bytes;
-use polyarch_model::LogPosition;
+use polyarch_model::storage::LogPosition;
 use proptest::prelude::*;
 
 use super::model::{ModelledLog, small_config};

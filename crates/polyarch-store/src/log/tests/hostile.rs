@@ -3,7 +3,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use polyarch_model::{ChainHeads, LogPosition, LogReadError, LogSource};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogPosition, LogReadError, LogSource};
 use proptest::prelude::*;
 
 use super::model::{ModelledLog, small_config};

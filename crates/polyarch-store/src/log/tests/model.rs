@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_model::{ChainHeads, LogPosition, LogReadError, LogSource};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::storage::{LogPosition, LogReadError, LogSource};
 
 use crate::files::Files;
 use crate::log::{Log, LogConfig, LogError, Recovery};

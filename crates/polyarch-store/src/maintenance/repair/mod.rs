@@ -40,7 +40,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use polyarch_crdt::{AppliedSet, Origin};
-use polyarch_model::{LogPosition, WriteSet, one_line};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::LogPosition;
+use polyarch_model::text::one_line;
 use serde::{Deserialize, Serialize};
 
 use crate::config::StoreConfig;

@@ -6,7 +6,9 @@ use std::io;
 use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_model::{ChainHeads, LogPosition, WriteSet};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::LogPosition;
 
 use super::{Parting, RepairError, RepairReport};
 use crate::files::Files;

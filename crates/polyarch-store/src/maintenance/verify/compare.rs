@@ -7,7 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record};
-use polyarch_model::{ChainHeads, Digest, Frontier, LogPosition, RecordKey, Records, StorageError, WriteSet};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::{LogPosition, Records, StorageError};
 
 use super::fingerprint::{is_fingerprint_of, with_fingerprints};
 use super::{Findings, VerifyError};

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use polyarch_crdt::Origin;
-use polyarch_model::{ChainHead, LogPosition, WriteSet};
+use polyarch_model::model::chain::ChainHead;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::LogPosition;
 
 use super::{VerifyError, existing};
 use crate::lock::DirectoryLock;
@@ -22,7 +24,7 @@ pub struct LogEntry {
     /// Its length in bytes.
     pub bytes: usize,
     /// Its dot, timestamp, dependencies and changes, or why it cannot be decoded.
-    pub write_set: Result<WriteSet, polyarch_model::WriteSetError>,
+    pub write_set: Result<WriteSet, polyarch_model::model::write_set::WriteSetError>,
 }
 
 /// All write sets in the log of a data directory that no process has open, in order; the last item

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Field, Record, Sibling};
-use polyarch_model::{Effect, WriteSet};
+use polyarch_model::model::write_set::{Effect, WriteSet};
 
 /// A copy of a short value, or the hash of a long one. It shares no memory with the value.
 fn fingerprint(value: &[u8]) -> Bytes {

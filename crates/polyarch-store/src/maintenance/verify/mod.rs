@@ -18,7 +18,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use polyarch_model::{Frontier, LogPosition};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::storage::LogPosition;
 
 use crate::files::{Directory, Files};
 use crate::host::HostFault;

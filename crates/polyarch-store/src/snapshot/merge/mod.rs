@@ -26,10 +26,11 @@ use std::{mem, thread};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, Record, seeded_bug};
-use polyarch_model::{
-    ChainHeads, Frontier, LogPosition, LogReadError, LogSource, Settled, StorageError, WriteSet, WriteSetError,
-    is_of_the_ledger, is_open_entry,
-};
+use polyarch_model::frontier::Frontier;
+use polyarch_model::ledger::{Settled, is_of_the_ledger, is_open_entry};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::write_set::{WriteSet, WriteSetError};
+use polyarch_model::storage::{LogPosition, LogReadError, LogSource, StorageError};
 
 use self::writer::Writer;
 use crate::checkpointer::{CheckpointConfig, CheckpointError, Checkpointer, Purpose};

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 
 use polyarch_crdt::Record;
-use polyarch_model::{Digest, RecordKey, Settled, is_of_the_ledger, open_entry, open_key};
+use polyarch_model::ledger::{Settled, is_of_the_ledger, open_entry, open_key};
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
 
 use super::JoinConfig;
 use crate::ledger::{Journal, SortedRuns};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use polyarch_model::Digest;
+use polyarch_model::model::digest::Digest;
 
 use super::SledState;
 use super::files::{COOKIE, Entry, Index, checked, invalid_frame};

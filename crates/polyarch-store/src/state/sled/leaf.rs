@@ -7,7 +7,8 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use polyarch_crdt::Record;
-use polyarch_model::{Digest, RecordKey};
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
 
 use super::files::{Entry, take_bytes, take_number};
 use super::{COMPRESSION_LEVEL, LAYOUT, METADATA_KEY};

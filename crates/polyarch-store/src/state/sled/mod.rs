@@ -53,7 +53,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use polyarch_crdt::Record;
-use polyarch_model::{KeyspaceId, RecordKey};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use sled::{Batch, InlineArray};
 
 use crate::files::Directory;

@@ -5,10 +5,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Hlc};
-use polyarch_model::ClusterId;
-use polyarch_model::{
-    ChainHeads, Dependencies, IncrementError, IncrementSource, KeyspaceId, SnapshotPart, Storage, WriteSet,
-};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::model::cluster_id::ClusterId;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Dependencies, WriteSet};
+use polyarch_model::replication::increment::{IncrementError, IncrementSource};
+use polyarch_model::replication::snapshot::SnapshotPart;
+use polyarch_model::storage::Storage;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState};
 use polyarch_store::{

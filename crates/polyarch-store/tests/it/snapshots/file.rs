@@ -1,13 +1,12 @@
 //! Tests of the file of an incoming snapshot.
 
 use bytes::Bytes;
-use polyarch_model::{KeysHeld, SnapshotId, SnapshotPart, SnapshotRecord};
+use polyarch_model::replication::snapshot::{KeysHeld, SnapshotId, SnapshotPart, SnapshotRecord};
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState};
 use polyarch_store::{CheckpointConfig, JoinConfig, SnapshotError, SnapshotPhase, SnapshotReceiver, StoreConfig};
 
 use super::walk::Walk;
-
 use crate::support::{Model, Node, Sees, Write, key};
 
 type MemoryNode = Node<SimulatedDisk, MemoryState>;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_model::{LogPosition, RecordKey};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::storage::LogPosition;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::state::{DiskState, MemoryOpener, MemoryState, StateBackend, StateConfig, StateStore};
 use polyarch_store::{DiskStore, StoreConfig, VerifyConfig, verify, verify_parts};
 
 use super::walk::Walk;
-
 use crate::support::{Model, Node, Sees, Write};
 
 type Shown = BTreeMap<RecordKey, String>;

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc};
-use polyarch_model::ClusterId;
-use polyarch_model::{
-    Change, Dependencies, Digest, Effect, KeysHeld, LogPosition, LogSource, RecordKey, SnapshotBegin, SnapshotId,
-    SnapshotPart, SnapshotRecord, Storage, WriteSet,
-};
+use polyarch_model::model::cluster_id::ClusterId;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
+use polyarch_model::replication::snapshot::{KeysHeld, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord};
+use polyarch_model::storage::{LogPosition, LogSource, Storage};
 use polyarch_store::files::simulated::{SimulatedDisk, SplitMix64};
 use polyarch_store::log::LogConfig;
 use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanBudget, ScanRange};
@@ -55,7 +56,7 @@ enum NodeFiles {
     Beginning(KeysHeld),
     Behind(Option<RecordKey>),
     Pieces(RecordKey, Vec<polyarch_crdt::Record>),
-    Log(LogPosition, LogPosition, polyarch_model::ChainHeads),
+    Log(LogPosition, LogPosition, polyarch_model::model::chain::ChainHeads),
     Done,
 }
 
@@ -428,7 +429,7 @@ impl Walk {
         Ok(Some(part))
     }
 
-    fn heads(&self) -> polyarch_model::ChainHeads {
+    fn heads(&self) -> polyarch_model::model::chain::ChainHeads {
         self.begin.start.heads.clone()
     }
 

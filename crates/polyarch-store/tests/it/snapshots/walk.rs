@@ -1,7 +1,7 @@
 //! A donor's scan of a store, as the node serves it.
 
-use polyarch_model::ClusterId;
-use polyarch_model::{KeysHeld, SnapshotBegin, SnapshotId, SnapshotSource, SnapshotStep};
+use polyarch_model::model::cluster_id::ClusterId;
+use polyarch_model::replication::snapshot::{KeysHeld, SnapshotBegin, SnapshotId, SnapshotSource, SnapshotStep};
 use polyarch_store::files::Files;
 use polyarch_store::log::LogReader;
 use polyarch_store::state::StateStore;

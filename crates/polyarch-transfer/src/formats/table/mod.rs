@@ -15,7 +15,7 @@ use std::io::{BufRead, BufReader, Read, Seek, Write};
 
 use bytes::Bytes;
 use csv::ByteRecord;
-use polyarch_model::plural;
+use polyarch_model::text::plural;
 use serde::Serializer as _;
 
 use self::cells::{Column, Typing, check_has_all_digits, check_marks, numeric_names, remedy, time_notes};

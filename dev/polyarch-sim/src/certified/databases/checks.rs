@@ -1,7 +1,7 @@
 //! The names of the invariants of certified databases, and the checks inside the nodes.
 
-use polyarch_protocol::WriteSet;
-use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::model::write_set::WriteSet;
 
 use crate::invariants::{Checked, require};
 use crate::node::Process;

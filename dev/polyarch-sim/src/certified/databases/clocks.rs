@@ -1,6 +1,6 @@
 //! Wrong clocks: one while other faults occur, and all at once. Each is corrected later.
 
-use polyarch_protocol::redis::DatabaseId;
+use polyarch_model::api::redis::DatabaseId;
 
 use super::checks::CORRECTION_ENDS_EFFECTS;
 use super::database;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_protocol::client::{self, Refusal};
-use polyarch_protocol::redis::{DatabaseId, Mode};
+use polyarch_model::api as client;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::{DatabaseId, Mode};
 use polyarch_protocol::{Input, RequestTag, Work};
 
 use super::checks::ONLY_LEADERS_WRITE;

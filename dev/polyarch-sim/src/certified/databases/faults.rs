@@ -1,7 +1,7 @@
 //! The faults that only these scenarios have: interrupted conversions, lost and late batches, and wrong
 //! [clocks](super::clocks).
 
-use polyarch_protocol::admin::Command;
+use polyarch_model::api::admin::Command;
 use polyarch_protocol::call::CallBody;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{Input, LinkId};

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::redis::Mode;
+use polyarch_model::api::redis::Mode;
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
 
 use super::checks::{
     CONVERSION_KEEPS_WRITES, EXPIRED_KEY_NEVER_RETURNS, LEASES_KEEP_THE_CLOCK_BOUND, LINEARIZABLE,

@@ -11,8 +11,8 @@ mod requests;
 mod states;
 mod times;
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::redis::DatabaseId;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::redis::DatabaseId;
 
 use super::cluster::Cluster;
 use crate::bugs::Bug;

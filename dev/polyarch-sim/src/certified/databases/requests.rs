@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::Invocation;
 
 use crate::Rng;

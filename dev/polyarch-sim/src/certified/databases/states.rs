@@ -5,8 +5,9 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, Record};
-use polyarch_protocol::catalog::{SystemRecord, keyspace_key};
-use polyarch_protocol::{Change, KeyspaceId, WriteSet};
+use polyarch_model::cluster::catalog::{SystemRecord, keyspace_key};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, WriteSet};
 use polyarch_redis::{Place, Source, SourcePage, Transaction};
 
 use super::database;

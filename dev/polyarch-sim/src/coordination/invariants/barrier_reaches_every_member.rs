@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_protocol::admin::BarrierView;
+use polyarch_model::api::admin::BarrierView;
 
 use crate::coordination::model::Handled;
 use crate::invariants::{Checked, require};

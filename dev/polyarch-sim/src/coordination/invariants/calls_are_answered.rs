@@ -1,7 +1,7 @@
 //! Once all faults have ended, every node can confirm itself and run a barrier, in any topology. No
 //! request stays without a response.
 
-use polyarch_protocol::admin::Command;
+use polyarch_model::api::admin::Command;
 
 use crate::coordination::workload::Request;
 use crate::invariants::{Checked, require};

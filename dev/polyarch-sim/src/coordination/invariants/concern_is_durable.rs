@@ -1,8 +1,8 @@
 //! A write that is acknowledged with a write concern was synced by that many members. After a timeout, it was synced by
 //! the members that the error lists.
 
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::WriteConcern;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::WriteConcern;
 
 use crate::coordination::model::{Answer, Handled};
 use crate::invariants::{Checked, require};

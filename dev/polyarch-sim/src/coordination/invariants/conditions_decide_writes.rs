@@ -1,9 +1,9 @@
 //! A conditional write is accepted only if its condition holds for the node's unexpired values, including those that
 //! are not synced yet. It is rejected as changed only if the condition does not hold, and then writes nothing.
 
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::Check;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::Check;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 
 use crate::coordination::model::{Answer, Handled, is_accepted};
 use crate::invariants::{Checked, require};

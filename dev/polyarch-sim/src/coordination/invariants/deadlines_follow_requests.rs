@@ -3,9 +3,9 @@
 //! unexpired ones.
 
 use polyarch_crdt::expiry::NEVER;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::edit::Action;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::edit::Action;
+use polyarch_model::cluster::catalog::KeyspaceKind;
 
 use crate::coordination::model::{Handled, Value};
 use crate::invariants::{Checked, require};

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::KeyspaceId;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind, SystemRecord};
+use polyarch_model::api::admin::Command;
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind, SystemRecord};
+use polyarch_model::model::keyspace::KeyspaceId;
 
 use crate::coordination::model::Handled;
 use crate::coordination::workload::Request;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::KeyspaceId;
+use polyarch_model::model::keyspace::KeyspaceId;
 use polyarch_protocol::call::MemberReport;
 
 use crate::coordination::model::{Handled, Model, changes, with_causes};

@@ -1,8 +1,8 @@
 //! A node rejects writes to a keyspace exactly while it has a quiesce of it that is neither released nor past its time
 //! limit. A keyspace changes its kind only then.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
 
 use crate::coordination::model::{Answer, Handled};
 use crate::coordination::workload::Request;

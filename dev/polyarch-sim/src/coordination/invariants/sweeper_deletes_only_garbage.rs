@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::RecordKey;
+use polyarch_model::model::keyspace::RecordKey;
 
 use crate::coordination::Outcome;
 use crate::coordination::model::{Model, Stored, is_dropped};

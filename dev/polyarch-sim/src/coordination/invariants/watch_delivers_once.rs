@@ -7,8 +7,8 @@ use bytes::Bytes;
 use polyarch_crdt::expiry::FIELD;
 use polyarch_crdt::outlived::marked_path;
 use polyarch_crdt::{Dot, SessionToken};
-use polyarch_protocol::KeyspaceId;
-use polyarch_protocol::client::{Cursor, Operation, WriteEvent};
+use polyarch_model::api::watch::{Cursor, Operation, WriteEvent};
+use polyarch_model::model::keyspace::KeyspaceId;
 
 use crate::coordination::model::with_causes;
 use crate::history::{History, NodeHistory};

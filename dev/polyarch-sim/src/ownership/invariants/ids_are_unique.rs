@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_protocol::ranges::IdRequest;
+use polyarch_model::api::ranges::IdRequest;
 
 use crate::invariants::{Checked, require};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_protocol::range::{Owner, RoutingPolicy};
+use polyarch_model::model::range::{Owner, RoutingPolicy};
 
 use crate::invariants::{Checked, require};
 use crate::ownership::model::{Model, Write};

@@ -3,7 +3,7 @@
 //! The replication invariants then check that an acknowledged GTID is never lost.
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
 
 use crate::invariants::{Checked, require};
 use crate::ownership::model::{End, Model};

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use polyarch_crdt::CausalContext;
-use polyarch_protocol::{RecordKey, RequestTag, context_scope};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_protocol::{RequestTag, context_scope};
 
 use super::{CONNECTION, Queued};
 use crate::coordination::invariants::deadlines_follow_requests;

@@ -1,8 +1,8 @@
 //! The end of a run: after all faults, every barrier must succeed and the sweeper must finish.
 
-use polyarch_protocol::admin::{Command, Release};
-use polyarch_protocol::catalog::{MemberStatus, member_key};
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::{Command, Release};
+use polyarch_model::cluster::catalog::{MemberStatus, member_key};
 
 use crate::coordination::invariants::{calls_are_answered, garbage_is_swept};
 use crate::coordination::model::Handled;

@@ -8,7 +8,7 @@ mod watches;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_protocol::admin::Command;
+use polyarch_model::api::admin::Command;
 
 use super::World;
 use crate::coordination::Outcome;

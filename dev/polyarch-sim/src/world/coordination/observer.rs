@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::admin::{BarrierView, Command};
-use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::schema::Quiesce;
-use polyarch_protocol::{Input, Now, RecordKey};
+use polyarch_model::api::admin::{BarrierView, Command};
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::cluster::schema::Quiesce;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_protocol::{Input, Now};
 
 use super::{CONNECTION, Queued};
 use crate::coordination::Outcome;
@@ -56,8 +57,8 @@ impl World {
         self.coordination.model.nodes[at].read_clock(now.wall_ms);
         let id = match input {
             Input::CreateKeyspace(tag, ..)
-            | Input::Edit(tag, _)
-            | Input::Commit(tag, _)
+            | Input::Edit(tag, ..)
+            | Input::Submit(tag, _)
             | Input::Administer(tag, ..) => (tag.connection == CONNECTION).then_some(tag.request),
             _ => None,
         };

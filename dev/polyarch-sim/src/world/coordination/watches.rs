@@ -1,9 +1,10 @@
 //! Watches, served from a node's log as the real node serves them.
 
 use bytes::Bytes;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Cursor, Refusal, WatchRequest};
-use polyarch_protocol::{WatchStep, Watcher};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::watch::{Cursor, WatchRequest};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::watch::{WatchStep, Watcher};
 
 use crate::coordination::Outcome;
 use crate::coordination::invariants::watch_delivers_once::{NAME, Received};

@@ -1,7 +1,8 @@
 //! The steps of clients. Their requests enter a process's queue directly, without network delay or loss.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::{Input, KeyspaceId, RecordKey, RequestTag, Submission, Work};
+use polyarch_model::api::admin::Command;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_protocol::{Input, RequestTag, Submission, Work};
 
 use super::{CONNECTIONS, Pending};
 use crate::ownership::model::Write;

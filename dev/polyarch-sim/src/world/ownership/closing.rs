@@ -1,6 +1,6 @@
 //! The end of a run: after all faults every node must serve each kind of request, and then the history is checked.
 
-use polyarch_protocol::client::Refusal;
+use polyarch_model::api::Refusal;
 
 use crate::coordination::model::Answer;
 use crate::invariants::Checked;

@@ -3,10 +3,11 @@
 use std::rc::Rc;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::catalog::member_key;
-use polyarch_protocol::client::{ClientResponse, Refusal, Response};
-use polyarch_protocol::range::Owner;
-use polyarch_protocol::{Input, RecordKey};
+use polyarch_model::api::{ClientResponse, Refusal, Response};
+use polyarch_model::cluster::catalog::member_key;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::range::Owner;
+use polyarch_protocol::Input;
 
 use super::{CONNECTIONS, Pending};
 use crate::invariants::{Checked, Violation, nothing_leaves_before_durable, require};

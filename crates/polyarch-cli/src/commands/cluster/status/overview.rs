@@ -3,7 +3,7 @@
 use polyarch_client::{IndexState, MemberStatus, NodeAddress};
 
 use super::replication::LAG_MS_MAX;
-use super::{Answer, is_storage_failure};
+use super::{Answer, has_failed_storage};
 use crate::fan_out::should_run;
 use crate::summary::{Severity, Summary, has_clock_offset};
 
@@ -37,7 +37,7 @@ fn checks(answer: &Answer) -> Vec<(Severity, &'static str, bool)> {
     let unreachable = peers().filter(|peer| !peer.reachable).count();
     let is_cut_off = 2 * unreachable > peers().count();
     let mut checks = vec![
-        (Problem, "ALARM: storage failed", status.writes_refused.as_deref().is_some_and(is_storage_failure)),
+        (Problem, "ALARM: storage failed", has_failed_storage(status)),
         (Problem, "writes REJECTED", status.writes_refused.is_some()),
         (Problem, "CUT OFF from most members", is_cut_off),
         (Notice, "cannot reach some members", unreachable > 0 && !is_cut_off),

@@ -1,14 +1,16 @@
+use polyarch_client::Refusal;
 use polyarch_client::{Dot, Origin};
 
 use super::*;
 use crate::summary::tests::{cut_off, star};
 
 fn status(writes_refused: Option<Refusal>) -> StatusView {
-    StatusView {
+    let mut status = StatusView {
         cluster_id: String::new(),
         server_id: 7,
         version: String::new(),
-        writes_refused: writes_refused.map(|refusal| refusal.to_string()),
+        writes_refused: None,
+        write_stop: None,
         name: String::new(),
         status: None,
         topology: polyarch_client::Topology::Mesh,
@@ -17,7 +19,11 @@ fn status(writes_refused: Option<Refusal>) -> StatusView {
         digest: String::new(),
         peers: Vec::new(),
         counters: Default::default(),
+    };
+    if let Some(refusal) = writes_refused {
+        status.set_refusal(&refusal);
     }
+    status
 }
 
 #[test]

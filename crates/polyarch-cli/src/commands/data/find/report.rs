@@ -4,7 +4,7 @@ use clap::Args;
 use polyarch_client::{Client, Measured, PlacementName, Refusal, ReportRow};
 use polyarch_crdt::document;
 use polyarch_http::json::ReportRowObject;
-use polyarch_protocol::query::ReportRequest;
+use polyarch_model::api::query::ReportRequest;
 use polyarch_query::Table;
 use polyarch_transfer::sheet::{Cell, Style};
 

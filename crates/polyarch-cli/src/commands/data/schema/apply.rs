@@ -8,7 +8,7 @@ use polyarch_client::{
     Client, Error, FieldRule, Filter, HistorySetting, KeyspaceKind, Misfits, Refusal, RuleRef, Survey, SurveySubject,
 };
 use polyarch_crdt::document::{self, Types, ValueType};
-use polyarch_protocol::catalog::{Aspect, FieldSetting};
+use polyarch_model::cluster::catalog::{Aspect, FieldSetting};
 use polyarch_schema::{Change, Mode, Obstacle, Part, Schema, Step, Target, plan, samples_of, steps};
 use serde::Serialize;
 

@@ -162,7 +162,7 @@ fn derive(path: &Path, keyspace: Option<String>) -> Result<(), Failure> {
     let model = serde_json::from_str(&read_text(path)?)
         .map_err(|error| invalid(path, &format_args!("invalid JSON: {error}")))?;
     let keyspace = keyspace.unwrap_or_else(|| path.file_prefix().unwrap_or_default().to_string_lossy().to_lowercase());
-    if !polyarch_protocol::catalog::is_keyspace_name(&keyspace) {
+    if !polyarch_model::cluster::catalog::is_keyspace_name(&keyspace) {
         return Err(Failure::usage(Refusal::KeyspaceName(keyspace)).hint("name the keyspace with --keyspace"));
     }
     let schema = Schema::from_json_schema(&keyspace, &model).map_err(|error| invalid(path, &error))?;

@@ -12,7 +12,8 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_protocol::{ChainHeads, SnapshotPart};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::replication::snapshot::SnapshotPart;
 use polyarch_store::BackupManifest;
 use polyarch_store::files::{Directory, Files};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use polyarch_client::PlacementName;
-use polyarch_protocol::{ChainHeads, plural};
+use polyarch_model::model::chain::ChainHeads;
+use polyarch_model::text::plural;
 use polyarch_store::{BackupLink, BackupManifest, BackupReport, BackupSurvey, ChainError, verify_backup};
 use tokio::runtime::Builder;
 

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::schema::dropped_keyspace;
-use polyarch_protocol::{KeyspaceId, UndoFilter, WriteSet};
+use polyarch_model::api::commit::Commit;
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::cluster::schema::dropped_keyspace;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::replication::undo_filter::UndoFilter;
 use polyarch_transfer::bulk::RunId;
 use polyarch_undo::{History as _, Selection};
 

@@ -38,7 +38,7 @@ use super::backup::chains;
 use super::backup::set::BackupSet;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::coverage::note_if_root_only;
-use crate::failure::Failure;
+use crate::failure::{Failure, Status};
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{answer, counted, note, quoted};
 use crate::times::now_ms;
@@ -176,7 +176,7 @@ impl Undo {
                 |signal: StopSignal| Failure::stopped(signal, format_args!("nothing was changed: {}", signal.name()));
             let mut planned = tokio::select! {
                 planned = self.plan(connection, selection, chain) => match planned {
-                    Err(failure) if is_part && failure.mentions(NO_MATCH) => {
+                    Err(failure) if is_part && failure.status() == Status::NotFound => {
                         note(&failure.into_message());
                         return Ok(());
                     }

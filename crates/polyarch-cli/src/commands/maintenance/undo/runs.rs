@@ -1,7 +1,7 @@
 //! The writes that `--run` selects.
 
 use polyarch_client::{Dot, KeyspaceId};
-use polyarch_protocol::WriteSet;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_transfer::bulk::RunId;
 use polyarch_undo::History as _;
 

@@ -2,7 +2,7 @@
 
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Client, Error, FieldRules, KeyspaceId, KeyspaceSchema, Owner, Refusal, Schema};
-use polyarch_protocol::catalog::Catalog;
+use polyarch_model::cluster::catalog::Catalog;
 use polyarch_undo::{Dropped, SelectedKeyspace, Setting};
 
 use crate::failure::Failure;

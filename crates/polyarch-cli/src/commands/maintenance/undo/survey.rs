@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use polyarch_client::{Client, Dot, Hlc};
-use polyarch_protocol::schema::dropped_keyspace;
-use polyarch_protocol::{Change, Effect, WriteSet};
+use polyarch_model::cluster::schema::dropped_keyspace;
+use polyarch_model::model::write_set::{Change, Effect, WriteSet};
 use polyarch_undo::{Dropped, Replay, Selection, SurveyedWrite, is_revert};
 
 use super::history::History;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use polyarch_client::redis::{DatabaseId, Invocation, Value};
 use polyarch_client::{Batch, Client, Dot, Error, RefusalKind, Uuid};
-use polyarch_protocol::commit::{Commit, Condition, KeyExpiry};
+use polyarch_model::api::commit::{Commit, Condition, KeyExpiry};
 use polyarch_transfer::import::merge_stream;
 use polyarch_undo::{KeyName, Replay, Requests, Unsafe};
 

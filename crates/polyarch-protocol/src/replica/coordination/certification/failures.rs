@@ -2,8 +2,9 @@
 //!
 //! A node whose own voter waits for nothing can learn of a stalled leader only from the requests of its clients.
 
-use crate::api::Refusal;
-use crate::api::event::Event;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+
 use crate::replica::Now;
 
 /// How long requests may fail without a success before that is an alarm.

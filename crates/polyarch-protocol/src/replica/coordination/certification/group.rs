@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::voter::{Group, Quorum, VoterHealth, VoterRole, VoterStatus};
+use polyarch_model::cluster::catalog::MemberStatus;
+use polyarch_model::cluster::certification::{VOTERS_MAX, VoterSet};
+
 use super::progress::Progress;
 use super::{Certification, Certifier};
-use crate::api::Refusal;
-use crate::api::voter::{Group, Quorum, VoterHealth, VoterRole, VoterStatus};
-use crate::cluster::catalog::MemberStatus;
-use crate::cluster::certification::{VOTERS_MAX, VoterSet};
 use crate::replica::coordination::writing_members;
 
 impl Certifier {

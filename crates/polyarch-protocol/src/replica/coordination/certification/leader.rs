@@ -4,11 +4,11 @@
 //! names one payload even if all voters are restored from old images.
 
 use polyarch_crdt::{Dot, Origin};
+use polyarch_model::cluster::certification::Leader;
 
 use super::databases::Databases;
 use super::proposals::Proposals;
 use super::{Certification, Certifier};
-use crate::cluster::certification::Leader;
 
 /// Requests that may wait for Raft on one node.
 const PENDING_MAX: usize = 65_536;

@@ -20,10 +20,10 @@ mod steps;
 mod tests;
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::voter::{Group, VoterHealth, VoterStatus};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::cluster::certification::VoterSet;
 
-use crate::api::voter::{Group, VoterHealth, VoterStatus};
-use crate::cluster::catalog::Catalog;
-use crate::cluster::certification::VoterSet;
 use crate::replica::peers::Peers;
 use databases::Databases;
 use databases::clock::GroupClock;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_model::api::commit::WriteConcern;
+use polyarch_model::api::{Refusal, Written};
 
 use super::{Certification, Certifier};
-use crate::api::commit::WriteConcern;
-use crate::api::{Refusal, Written};
 use crate::replica::Requester;
 
 /// A request that is decided.

@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::voter::VoterRole;
+use polyarch_model::model::write_set::{WriteSet, WriteSetError};
 
 use super::Certification;
-use crate::api::event::Event;
-use crate::api::voter::VoterRole;
-use crate::model::write_set::{WriteSet, WriteSetError};
 use crate::replica::Now;
 
 /// How long work may wait without any progress before that is an alarm.

@@ -10,9 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, Record};
-
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::WriteSet;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::WriteSet;
 
 /// No further transaction starts while proposals have this many bytes.
 const BYTES_MAX: usize = 32 << 20;
@@ -119,9 +118,9 @@ pub(super) fn changed_records<E>(
 mod tests {
     use bytes::Bytes;
     use polyarch_crdt::{FieldPath, Hlc, Origin};
+    use polyarch_model::model::write_set::{Change, Dependencies, Effect};
 
     use super::*;
-    use crate::model::write_set::{Change, Dependencies, Effect};
 
     fn dot(seq: u64) -> Dot {
         Dot::new(Origin::new(0, 7), seq)

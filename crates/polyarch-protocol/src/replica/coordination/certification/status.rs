@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Origin;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::voter::{CertificationView, VoterRole, VoterStatus};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::frontier::Frontier;
+use polyarch_model::model::write_set::{Dependencies, WriteSet};
 
 use super::{Certification, Certifier};
-use crate::api::event::Event;
-use crate::api::voter::{CertificationView, VoterRole, VoterStatus};
-use crate::cluster::catalog::Catalog;
-use crate::cluster::certification::CERTIFIED_SERVER_ID;
-use crate::frontier::Frontier;
-use crate::model::write_set::{Dependencies, WriteSet};
 use crate::replica::Now;
 
 /// How long a group may be without a leader, or a voter behind, before that is an alarm.

@@ -1,17 +1,17 @@
 //! The decisions of certification, without a replica.
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::voter::VoterStatus;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::certification::{Leader, VoterSet, certifier_key, leader_key};
 
 use super::leader::Leadership;
 use super::pending::{Outcome, Pending, Wait};
 use super::route::Unrouted;
 use super::{Certification, Certifier};
-use crate::api::event::Event;
 use crate::api::forward::Work;
-use crate::api::voter::VoterStatus;
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::certification::{Leader, VoterSet, certifier_key, leader_key};
 use crate::replica::RequestTag;
 use crate::replica::coordination::routing::{Queued, Route};
 use crate::replica::fixture::{Fixture, at, dot};

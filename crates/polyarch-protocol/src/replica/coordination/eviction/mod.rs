@@ -15,15 +15,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_model::api::admin::EvictionView;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::Change;
 use polyarch_redis::Place;
 
 use super::Ids;
-use crate::api::admin::EvictionView;
-use crate::api::event::Event;
 use crate::background_scan::{BackgroundScan, Found, Goal};
-use crate::cluster::catalog::Catalog;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::Change;
 use crate::replica::redis::{Evicted, Victims};
 use crate::size_scan::Recency;
 use sample::Sample;

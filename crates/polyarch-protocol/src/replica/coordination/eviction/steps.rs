@@ -2,9 +2,10 @@
 
 use std::mem;
 
+use polyarch_model::storage::Storage;
+
 use crate::background_scan::Found;
 use crate::replica::{Now, Output, Replica};
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// Starts a measurement, or deletes one batch.

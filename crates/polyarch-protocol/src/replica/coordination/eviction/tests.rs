@@ -1,11 +1,11 @@
 use polyarch_crdt::{AppliedSet, Hlc};
+use polyarch_model::cluster::catalog::{Catalog, SystemRecord};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Effect};
 
 use super::sample::Sample;
 use super::{ALARM_AFTER_MS, Eviction, PAUSE_MS_MIN, RETRY_MS, UNAPPLIED_MAX, UNAPPLIED_MS_MAX};
 use crate::background_scan::{Found, Goal};
-use crate::cluster::catalog::{Catalog, SystemRecord};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::{Change, Effect};
 use crate::replica::coordination::Ids;
 use crate::replica::fixture::dot;
 use crate::replica::redis::Evicted;

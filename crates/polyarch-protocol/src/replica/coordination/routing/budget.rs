@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use polyarch_crdt::document::FieldEdit;
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::edit::Edit;
 
-use crate::api::conflict::{ReviewAction, ReviewRequest};
-use crate::api::edit::Edit;
 use crate::api::forward::{Submission, Work};
 
 const BYTES_MAX: usize = 256 << 20;

@@ -7,15 +7,15 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_model::api::commit::WriteConcern;
+use polyarch_model::api::redis::{Commands, LARGE_REQUEST_BYTES_MAX};
+use polyarch_model::api::{Refusal, RefusalOutcome, Response, WireLayout, Written};
+use polyarch_model::limits::wire;
 use polyarch_redis::{Flag, Reply};
 
 use super::streams::{Queued, Rejections, Stream};
 use super::{Router, Routing, Target, session_of};
-use crate::api::commit::WriteConcern;
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
-use crate::api::redis::{Commands, LARGE_REQUEST_BYTES_MAX};
-use crate::api::{Refusal, RefusalOutcome, Response, Written};
-use crate::limits::wire;
 use crate::replica::{Now, Requester, StreamId};
 use crate::replication::LinkId;
 
@@ -132,19 +132,20 @@ impl Router<'_> {
         abbreviates_for: Option<u32>,
         now: Now,
     ) -> Result<Bytes, Refusal> {
+        let layout = WireLayout::of_level(self.catalog.schema().level());
         match (&queued.submission.work, abbreviates_for) {
             (Work::Commands(request), Some(to)) if request.has(Flag::Script) => {
                 let mut request = request.clone();
                 self.state.script_texts.abbreviate(&mut request, to);
-                encode_work(queued, &Work::Commands(request), (), now)
+                encode_work(queued, &Work::Commands(request), (), layout, now)
             }
             (work @ (Work::Commit(_) | Work::Review(_)), _)
                 if let Some(login) = &queued.submission.login
                     && (login.is_admin || !login.groups.is_empty()) =>
             {
-                encode_work(queued, work, (&login.groups, login.is_admin), now)
+                encode_work(queued, work, (&login.groups, login.is_admin), layout, now)
             }
-            _ => encode_request(queued, now),
+            _ => encode_request(queued, layout, now),
         }
     }
 
@@ -238,7 +239,7 @@ impl Routing {
         let is_awaited = |flight: &Flight| flight.id == id && flight.to == from;
         let (stream_id, stream) =
             self.streams.iter_mut().find(|(_, stream)| stream.flight.as_ref().is_some_and(is_awaited))?;
-        let ForwardedResults { results, applied, replies } = forward::decode(body)?;
+        let ForwardedResults { results, applied, replies } = forward::decode_any_layout(body)?;
         let mut flight = stream.flight.take_if(|flight| flight.requests.len() == results.len())?;
         let not_run = results.iter().position(|result| matches!(result, Err(Refusal::NotOwner { .. })));
         let mut late = Vec::new();
@@ -260,7 +261,7 @@ impl Routing {
         }
         let mut replies = replies.into_iter();
         for (queued, result) in finished {
-            let response = |written: crate::api::Written| match &queued.submission.work {
+            let response = |written: polyarch_model::api::Written| match &queued.submission.work {
                 Work::Commands(request) => {
                     Response::Replies(request.forwarded_replies(replies.next().unwrap_or_default().replies, written))
                 }
@@ -282,11 +283,17 @@ impl Routing {
 }
 
 /// Encodes a request for a group. The owner's timeout ends early enough for its response to arrive.
-pub(super) fn encode_request(queued: &Queued, now: Now) -> Result<Bytes, Refusal> {
-    encode_work(queued, &queued.submission.work, (), now)
+pub(super) fn encode_request(queued: &Queued, layout: WireLayout, now: Now) -> Result<Bytes, Refusal> {
+    encode_work(queued, &queued.submission.work, (), layout, now)
 }
 
-fn encode_work(queued: &Queued, work: &Work, rest: impl serde::Serialize, now: Now) -> Result<Bytes, Refusal> {
+fn encode_work(
+    queued: &Queued,
+    work: &Work,
+    rest: impl serde::Serialize,
+    layout: WireLayout,
+    now: Now,
+) -> Result<Bytes, Refusal> {
     let remaining_ms = queued.deadline_ms.saturating_sub(now.mono_ms);
     let timeout_ms = u32::try_from(remaining_ms - remaining_ms / 5).unwrap_or(u32::MAX);
     let wait_ms = match queued.submission.wait_ms {
@@ -295,7 +302,7 @@ fn encode_work(queued: &Queued, work: &Work, rest: impl serde::Serialize, now: N
             u32::try_from(queued.reach_until_ms.saturating_sub(now.mono_ms)).unwrap_or(u32::MAX).min(timeout_ms).max(1)
         }
     };
-    let encoded = forward::encode(&(queued.submission.client(), timeout_ms, wait_ms, work, rest));
+    let encoded = layout.encode(&(queued.submission.client(), timeout_ms, wait_ms, work, rest));
     if let Work::Commands(request) = work {
         check_commands(request, encoded.len())?;
     } else if encoded.len() > REQUEST_BYTES_MAX {

@@ -17,15 +17,15 @@ mod tests;
 use std::collections::BTreeMap;
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::admin::CoordinationCounters;
+use polyarch_model::api::ranges::RoutingCounts;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::frontier::ContestedField;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::range::Owner;
 
 use super::Ids;
-use crate::api::admin::CoordinationCounters;
 use crate::api::forward::Submission;
-use crate::api::ranges::RoutingCounts;
-use crate::cluster::catalog::Catalog;
-use crate::frontier::ContestedField;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::range::Owner;
 use crate::replica::peers::Peers;
 use crate::replica::{ReplicaConfig, StreamId};
 use batches::Batches;

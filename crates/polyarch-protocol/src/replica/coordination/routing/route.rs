@@ -15,19 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::{IdempotencyError, OwnerError, RedisWatchError};
+use polyarch_model::api::commit::{Commit, Idempotency};
+use polyarch_model::api::redis::Commands;
+use polyarch_model::cluster::catalog::{Catalog, MemberStatus};
+use polyarch_model::cluster::ownership::{Ownership, Tenure};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 use polyarch_redis::KeySpec;
 
 use super::{Queued, Router};
-use crate::api::Refusal;
-use crate::api::causes::IdempotencyError;
-use crate::api::causes::OwnerError;
-use crate::api::causes::RedisWatchError;
-use crate::api::commit::{Commit, Idempotency};
-use crate::api::redis::Commands;
-use crate::cluster::catalog::{Catalog, MemberStatus};
-use crate::cluster::ownership::{Ownership, Tenure};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 use crate::replica::Now;
 use crate::replica::coordination::writing_members;
 use crate::replica::write::sizes::check_key_in;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_model::api::controls::Login;
+use polyarch_model::api::{Refusal, Response, WireLayout};
 use polyarch_redis::Reply;
 
 use super::Router;
 use super::streams::{Queued, Rejections, Stream};
-use crate::api::controls::Login;
 use crate::api::forward::{self, ForwardedGroup, ForwardedReplies, ForwardedResults, Submission, Work};
-use crate::api::{Refusal, Response};
 use crate::replica::coordination::calls::Caller;
 use crate::replica::{Now, Requester, StreamId};
 
@@ -92,7 +92,7 @@ impl Router<'_> {
         for (index, decoded) in requests.into_iter().enumerate() {
             let tag = Requester::Member { group, index };
             let Some(mut queued) = decoded else {
-                rejections.push((tag, Refusal::Malformed("the forwarded request is invalid".to_owned())));
+                rejections.push((tag, Refusal::Malformed("the forwarded request is invalid".into())));
                 continue;
             };
             if !is_full && self.state.admit(&mut queued) {
@@ -121,7 +121,8 @@ impl Router<'_> {
         let ServedGroup { caller, bytes, results, .. } = served.groups.remove(&group)?;
         served.bytes -= bytes;
         let mut replies = Vec::new();
-        let written = |result| match result? {
+        let layout = WireLayout::of_level(self.catalog.schema().level());
+        let written = |result: Result<_, _>| match result.map_err(|refusal| layout.readable(refusal))? {
             Response::Written(written) => Ok(written),
             Response::Replies(result) => {
                 replies.push(ForwardedReplies { replies: result.encoded().into_owned() });
@@ -129,7 +130,7 @@ impl Router<'_> {
             }
             Response::Ids { ids, token } => {
                 replies.push(ForwardedReplies { replies: vec![Reply::Value(Some(forward::encode(&ids)))] });
-                Ok(crate::api::Written { dot: None, hlc: None, token })
+                Ok(polyarch_model::api::Written { dot: None, hlc: None, token })
             }
             _ => Err(Refusal::Busy),
         };
@@ -141,7 +142,7 @@ impl Router<'_> {
 }
 
 fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
-    let (request, rest) = postcard::take_from_bytes(encoded).ok()?;
+    let (request, rest) = WireLayout::take_from_bytes(encoded)?;
     let (client, timeout_ms, wait_ms, mut work): (String, u32, u32, Work) = request;
     let mut login = Login::new(client, Vec::new(), false);
     match (&mut work, rest) {

@@ -10,12 +10,12 @@
 use std::collections::VecDeque;
 
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::Refusal;
 
 use super::Routing;
 use super::batches::OpenBatch;
 use super::budget::Reservation;
 use super::flight::Flight;
-use crate::api::Refusal;
 use crate::api::forward::Submission;
 use crate::replica::{Now, RequestTag, Requester, StreamId};
 

@@ -1,16 +1,16 @@
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::commit::{Check, Commit, Condition};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Refusal, Response, Supersede, WireLayout, Written};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::ownership::{Boundary, routing_key};
+use polyarch_model::model::range::{Owner, RoutingPolicy};
 
 use super::flight::{Departure, Group, encode_request};
 use super::streams::Stream;
 use super::{Queued, Route, Router, Routing, Target};
-use crate::api::commit::{Check, Commit, Condition};
-use crate::api::edit::{Action, Edit};
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Submission, Work};
-use crate::api::{Refusal, Response, Supersede, Written};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::ownership::{Boundary, routing_key};
-use crate::model::range::{Owner, RoutingPolicy};
 use crate::replica::coordination::Ids;
 use crate::replica::coordination::calls::Caller;
 use crate::replica::fixture::{Fixture, at, dot, keyspace, keyspace_id};
@@ -64,7 +64,7 @@ impl Node {
         let mut group = Group::new(&request(0), &target);
         for mut queued in (0..count).map(request) {
             assert!(self.state.admit(&mut queued));
-            let encoded = encode_request(&queued, at(0)).unwrap();
+            let encoded = encode_request(&queued, WireLayout::Current, at(0)).unwrap();
             self.router().add_to_group(&mut group, queued, encoded, &target);
         }
         let mut stream = Stream::default();
@@ -198,7 +198,8 @@ fn a_stop_distinguishes_forwarded_from_queued_requests() {
 #[test]
 fn a_served_group_gets_one_response_in_the_order_of_its_requests() {
     let mut node = Node::linked();
-    let requests = vec![encode_request(&request(0), at(0)).unwrap(), Bytes::from_static(b"invalid")];
+    let requests =
+        vec![encode_request(&request(0), WireLayout::Current, at(0)).unwrap(), Bytes::from_static(b"invalid")];
     let body = forward::encode(&ForwardedGroup { after: AppliedSet::new(), requests });
     let (stream, mut rejections) = node.router().accept_group(CALLER, &body, at(0)).unwrap();
     let Some((Requester::Member { group, index: 1 }, malformed)) = rejections.pop() else { panic!("one is invalid") };

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::document::{elements, sums};
 use polyarch_crdt::expiry;
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
 use polyarch_redis::{CollectionType, Part, Place};
 
 use crate::background_scan::{BackgroundScan, Goal, Outlook, PageOutlook};
-use crate::cluster::catalog::Catalog;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
 
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Forecasts(BTreeMap<KeyspaceId, Forecast>);
@@ -119,10 +119,10 @@ fn is_put(change: &Change) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use polyarch_model::model::write_set::Effect;
     use polyarch_redis::{HASH, SET};
 
     use super::*;
-    use crate::model::write_set::Effect;
 
     const TIMED: Outlook = Outlook { due_ms: 100, is_plain: false };
 

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::outlived::marked_path;
 use polyarch_crdt::{expiry, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::model::write_set::{Change, WriteSet};
+use polyarch_model::storage::Storage;
 
 use super::{Next, Page, Range, Sweeper, WAIT_MS_MAX};
-use crate::api::Refusal;
 use crate::background_scan::Found;
-use crate::model::write_set::{Change, WriteSet};
 use crate::replica::coordination::Coordination;
 use crate::replica::coordination::barrier::Purpose;
 use crate::replica::write::receipts::receipt_ms;
@@ -16,7 +17,6 @@ use crate::replica::write::saved_reads;
 use crate::replica::write::sizes::change_bytes;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::call::{MemberReport, Report};
-use crate::storage::Storage;
 
 /// The size at which a write set of deletes ends.
 const WRITE_SET_BYTES: usize = 256 << 10;

@@ -1,13 +1,13 @@
-use super::absences::Absences;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Hlc};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::schema::{Quiesce, dropped_key, expiring_key, quiesce_key};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Dependencies, WriteSet};
 
+use super::absences::Absences;
 use super::{Next, Page, Range, Sweep, Sweeper, Wait};
 use crate::background_scan::{BackgroundScan, Found, Goal};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::schema::{Quiesce, dropped_key, expiring_key, quiesce_key};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::replica::coordination::Ids;
 use crate::replica::fixture::{Fixture, at, dot, keyspace, keyspace_id, record};
 use crate::replica::write::catalog::system_change;

@@ -1,13 +1,13 @@
 use bytes::Bytes;
 use polyarch_crdt::{FieldPath, Hlc, Sibling};
+use polyarch_model::api::event::Event;
+use polyarch_model::model::digest::Digest;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::replication::digest_diff::{BucketKeys, KeyHash, PeerDigest};
 
 use super::{Decided, LINK, Node, heartbeat, set};
-use crate::api::event::Event;
-use crate::model::digest::Digest;
-use crate::model::keyspace::RecordKey;
 use crate::replica::Output;
 use crate::replica::fixture::{at, dot, keyspace_id};
-use crate::replication::digest_diff::{BucketKeys, KeyHash, PeerDigest};
 use crate::replication::peer::PeerMessage;
 
 fn check(node: &mut Node, digest: u128, ms: u64) -> Decided<()> {

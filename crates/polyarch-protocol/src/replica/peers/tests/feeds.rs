@@ -1,11 +1,11 @@
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::{Event, LostEpoch};
+use polyarch_model::model::chain::ChainHead;
+use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
 
 use super::{Decided, LINK, Node, heartbeat, set};
-use crate::api::Refusal;
-use crate::api::event::{Event, LostEpoch};
-use crate::model::chain::ChainHead;
-use crate::model::write_set::{Change, Dependencies, Effect, WriteSet};
 use crate::replica::Output;
 use crate::replica::fixture::{at, dot, keyspace_id};
 use crate::replica::peers::arrivals::{Arrival, Order};

@@ -1,5 +1,6 @@
+use polyarch_model::api::event::Event;
+
 use super::{LINK, Node, heartbeat, set};
-use crate::api::event::Event;
 use crate::replica::fixture::{at, dot};
 use crate::replica::peers::heartbeats::Heard;
 use crate::replica::peers::queries::Queries;

@@ -1,6 +1,7 @@
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+
 use super::{LINK, Node, heartbeat};
-use crate::api::Refusal;
-use crate::api::event::Event;
 use crate::replica::fixture::at;
 use crate::replication::LinkId;
 use crate::replication::peer::{PeerMessage, Twin};

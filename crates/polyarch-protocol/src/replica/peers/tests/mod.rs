@@ -6,14 +6,14 @@ mod heartbeats;
 mod links;
 
 use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_model::api::CountersView;
+use polyarch_model::api::event::Event;
+use polyarch_model::frontier::Frontier;
 
 use super::heartbeats::Heard;
 use super::messages::Received;
 use super::sessions::PeerSession;
 use super::{Comparer, Feeder, Gossiper, Linker, Outbox};
-use crate::api::CountersView;
-use crate::api::event::Event;
-use crate::frontier::Frontier;
 use crate::replica::commit::Durable;
 use crate::replica::fixture::{Fixture, at};
 use crate::replica::members::Membership;

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::outlived::marked_path;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
 use polyarch_redis::{EventClass, EventFlags, EventKind, KeyChanges, KeyEvent, KeyState, Part, Place};
 
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
 use deadlines::Deadlines;
 
 /// A node that applies an older write is catching up.

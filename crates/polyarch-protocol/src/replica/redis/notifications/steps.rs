@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::voter::Quorum;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::scan::ScanBudget;
+use polyarch_model::storage::{Storage, StorageError};
 use polyarch_redis::{EventClass, EventFlags, KeyEvent, KeyState, Place};
 
 use super::deadlines::Deadlines;
 use super::{Cause, ChangedKeys, Times, changed_keys};
-use crate::api::redis::DatabaseId;
-use crate::api::voter::Quorum;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::WriteSet;
 use crate::replica::coordination::recorded_key_events;
 use crate::replica::{Now, Replica};
-use crate::scan::ScanBudget;
-use crate::storage::{Storage, StorageError};
 
 /// The most keys of one database that expire in one step.
 const EXPIRIES_MAX: usize = 1_024;

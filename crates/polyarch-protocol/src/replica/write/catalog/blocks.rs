@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::{Change, Effect};
+use polyarch_model::storage::Storage;
 
 use super::{CatalogEditor, Decision};
-use crate::api::Refusal;
-use crate::api::causes::RequestError;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::{Change, Effect};
-use crate::storage::Storage;
 
 /// Each write to the system keyspace reads all blocks.
 const BLOCKS_MAX: usize = 4_096;

@@ -1,14 +1,15 @@
 //! The settings of histories and guards.
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::controls::{Guard, HistorySetting};
+use polyarch_model::api::event::Event;
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind, SystemRecord, guard_key, history_key, history_of_key};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
+
 use super::{CatalogEditor, Decision, system_change};
-use crate::api::Refusal;
-use crate::api::controls::{Guard, HistorySetting};
-use crate::api::event::Event;
-use crate::catalog::KeyspaceSchema;
-use crate::cluster::catalog::{Catalog, KeyspaceKind, SystemRecord, guard_key, history_key, history_of_key};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn set_guard(

@@ -1,18 +1,18 @@
 //! The changes of the catalog by which a Redis database becomes certified.
 
 use polyarch_crdt::Hlc;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::cluster::catalog::{self, Catalog, KeyspaceDefinition, KeyspaceKind, SystemRecord};
+use polyarch_model::cluster::certification::{COPY_SUFFIX, reservation_key};
+use polyarch_model::cluster::schema::dropped_key;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::sequence::Sequence;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::schema::creation;
 use super::{CatalogEditor, system_change};
-use crate::api::Refusal;
-use crate::api::redis::DatabaseId;
-use crate::cluster::catalog::{self, Catalog, KeyspaceDefinition, KeyspaceKind, SystemRecord};
-use crate::cluster::certification::{COPY_SUFFIX, reservation_key};
-use crate::cluster::schema::dropped_key;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::sequence::Sequence;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(super) fn derive_certified_redis_id(&self, name: &str) -> Result<KeyspaceId, Refusal> {

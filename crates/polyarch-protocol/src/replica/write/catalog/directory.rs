@@ -1,10 +1,11 @@
 //! This member's records in the directory of placements.
 
+use polyarch_model::api::Refusal;
+use polyarch_model::cluster::catalog::{MemberStatus, SystemRecord};
+use polyarch_model::cluster::directory::{holder_key, is_placement_name};
+use polyarch_model::storage::Storage;
+
 use super::{CatalogEditor, Decision};
-use crate::api::Refusal;
-use crate::cluster::catalog::{MemberStatus, SystemRecord};
-use crate::cluster::directory::{holder_key, is_placement_name};
-use crate::storage::Storage;
 
 /// The most records of a directory. Each write to the system keyspace reads all of them.
 const RECORDS_MAX: usize = 4_096;
@@ -18,7 +19,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
     ) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
         if !is_placement_name(placement) {
-            return Err(Refusal::Malformed("the name of the placement is invalid".to_owned()));
+            return Err(Refusal::Malformed("the name of the placement is invalid".into()));
         }
         let directory = self.view.catalog.directory();
         let advertised = directory.status(placement, self.view.config.server_id);

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::cluster::catalog::{MemberStatus, SystemRecord};
+use polyarch_model::cluster::directory::is_placement_name;
+use polyarch_model::cluster::enrolment::{InvitationName, Renewal, RevokedMachine, SiteCopy, SiteRecord};
+use polyarch_model::storage::Storage;
+
 use super::{CatalogEditor, Decision};
-use crate::api::Refusal;
-use crate::cluster::catalog::{MemberStatus, SystemRecord};
-use crate::cluster::directory::is_placement_name;
-use crate::enrolment::{InvitationName, Renewal, RevokedMachine, SiteCopy, SiteRecord};
-use crate::storage::Storage;
 
 /// Each write to the system keyspace reads all renewals.
 const RENEWALS_MAX: usize = 4_096;
@@ -21,8 +23,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         reachable: &BTreeSet<u32>,
     ) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
-        let invitation =
-            InvitationName::parse(name).ok_or_else(|| Refusal::Malformed("not an invitation".to_owned()))?;
+        let invitation = InvitationName::parse(name).ok_or(RequestError::NotAnInvitation)?;
         let InvitationName { server_id, replaces, .. } = invitation;
         let catalog = self.view.catalog;
         let claims = &catalog.enrolment().claims;
@@ -58,7 +59,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn record_site(&mut self, site: SiteRecord) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
         if site.server_id == 0 || !is_placement_name(&site.name) {
-            return Err(Refusal::Malformed("not a site".to_owned()));
+            return Err(RequestError::NotASite.into());
         }
         if self.view.catalog.enrolment().sites.get(&site.server_id) == Some(&site) {
             return Ok(Decision::Nothing);
@@ -123,9 +124,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
         renewals.retain(|one| held.get(&one.key_sha256) != Some(&one.pem) && keys.insert(one.key_sha256));
         keys.extend(held.keys());
         if keys.len() > RENEWALS_MAX || renewals.iter().any(|one| one.pem.len() > PEM_BYTES_MAX) {
-            return Err(Refusal::Malformed(format!(
-                "a cluster delivers up to {RENEWALS_MAX} certificates of {PEM_BYTES_MAX} bytes"
-            )));
+            return Err(Refusal::Malformed(
+                format!("a cluster delivers up to {RENEWALS_MAX} certificates of {PEM_BYTES_MAX} bytes").into(),
+            ));
         }
         if renewals.is_empty() {
             return Ok(Decision::Nothing);

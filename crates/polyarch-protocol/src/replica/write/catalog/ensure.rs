@@ -1,13 +1,16 @@
 //! The settings that a program adds at its start.
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::cluster::catalog::{
+    KeyspaceDefinition, ModelFields, SystemRecord, history_of_key, index_key, model_key,
+};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
+
 use super::schema::creation;
 use super::{CatalogEditor, Decision, system_change};
-use crate::api::Refusal;
-use crate::catalog::KeyspaceSchema;
-use crate::cluster::catalog::{KeyspaceDefinition, ModelFields, SystemRecord, history_of_key, index_key, model_key};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     /// One write set has the keyspace and its settings, so no member accepts a document without them.

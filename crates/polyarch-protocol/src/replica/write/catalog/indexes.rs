@@ -1,13 +1,15 @@
 //! The definitions of indexes. Each has a record of its own, so that concurrent additions are all kept.
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::IndexError;
+use polyarch_model::api::query::INDEXES_MAX;
+use polyarch_model::cluster::catalog::{KeyspaceKind, SystemRecord, index_key};
+use polyarch_model::model::index::index_paths;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
+
 use super::{CatalogEditor, Decision, system_change};
-use crate::api::Refusal;
-use crate::api::causes::IndexError;
-use crate::cluster::catalog::{KeyspaceKind, SystemRecord, index_key};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
-use crate::query::{INDEXES_MAX, index_paths};
-use crate::storage::Storage;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn add_index(&mut self, name: &str, paths: Vec<String>) -> Result<Decision, Refusal> {

@@ -20,17 +20,17 @@ mod tests;
 
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, FieldPath, Hlc};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{Catalog, Member, SystemRecord, cluster_key_key, member_key};
+use polyarch_model::cluster::level::Level;
+use polyarch_model::cluster::schema::level_key;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Effect};
+use polyarch_model::storage::Storage;
 
 use super::admission::Admission;
 use super::view::WriteView;
-use crate::api::Refusal;
-use crate::api::event::Event;
-use crate::cluster::catalog::{Catalog, Member, SystemRecord, cluster_key_key, member_key};
-use crate::cluster::level::Level;
-use crate::cluster::schema::level_key;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::{Change, Effect};
-use crate::storage::Storage;
 
 /// Decides how a command changes the catalog.
 pub(in crate::replica) struct CatalogEditor<'a, S> {

@@ -11,17 +11,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::append_encoded;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::ranges::{RangesView, RoutingCounts};
+use polyarch_model::cluster::catalog::{Catalog, SystemRecord};
+use polyarch_model::cluster::ownership::{Boundary, Ownership, assignment_key, order_key, routing_key};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::{CatalogEditor, Decision, system_change};
-use crate::api::Refusal;
-use crate::api::event::Event;
-use crate::api::ranges::{RangesView, RoutingCounts};
-use crate::cluster::catalog::{Catalog, SystemRecord};
-use crate::cluster::ownership::{Boundary, Ownership, assignment_key, order_key, routing_key};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 /// The most boundaries that a node writes for one keyspace.
 const BOUNDARIES_MAX: usize = 1_024;
@@ -225,7 +225,7 @@ fn ownership_of(catalog: &Catalog, keyspace: KeyspaceId) -> Ownership {
 }
 
 fn invalid(problem: impl std::fmt::Display) -> Refusal {
-    Refusal::InvalidRange(problem.to_string())
+    Refusal::InvalidRange(problem.to_string().into())
 }
 
 fn boundary(keyspace: KeyspaceId, order: Option<KeyOrder>, start: &Bytes, owner: Owner) -> Boundary {

@@ -1,15 +1,15 @@
 //! The required fields of a document keyspace.
 
 use polyarch_crdt::document::Required;
+use polyarch_model::api::Refusal;
+use polyarch_model::cluster::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord, model_key, required_key};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::sequence::Sequence;
+use polyarch_model::storage::Storage;
 
 use super::ensure::unknown_model;
 use super::schema::{check_creation, creation};
 use super::{CatalogEditor, Decision, system_change};
-use crate::api::Refusal;
-use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord, model_key, required_key};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::sequence::Sequence;
-use crate::storage::Storage;
 
 const FEATURE: &str = "a required field";
 
@@ -38,7 +38,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.view.check_not_certified(name, FEATURE)?;
         let (id, definition) = self.view.definition(name)?;
         if self.view.catalog.history_of(id).is_some() && !members.is_empty() {
-            return Err(Refusal::FieldRules("a history keyspace cannot have required fields".to_owned()));
+            return Err(Refusal::FieldRules("a history keyspace cannot have required fields".into()));
         }
         if definition.kind != KeyspaceKind::Doc {
             let keyspace = name.to_owned();

@@ -1,14 +1,16 @@
 //! The records that trusted members keep for restricted sites, and what follows the revocation of a site.
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::cluster::catalog::{Catalog, Member, MemberStatus, SystemRecord, member_key};
+use polyarch_model::cluster::directory::{holder_key, is_placement_name};
+use polyarch_model::cluster::enrolment::Restriction;
+use polyarch_model::cluster::ownership::Ownership;
+use polyarch_model::cluster::topology::Topology;
+use polyarch_model::model::range::Owner;
+use polyarch_model::storage::Storage;
+
 use super::{CatalogEditor, Decision};
-use crate::api::Refusal;
-use crate::cluster::catalog::{Catalog, Member, MemberStatus, SystemRecord, member_key};
-use crate::cluster::directory::{holder_key, is_placement_name};
-use crate::cluster::ownership::Ownership;
-use crate::cluster::topology::Topology;
-use crate::enrolment::Restriction;
-use crate::model::range::Owner;
-use crate::storage::Storage;
 
 /// A site can write any number of records in its placement.
 const RECORDS_MAX: usize = 1_000;
@@ -19,7 +21,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let catalog = self.view.catalog;
         let server_id = wanted.server_id;
         if server_id == 0 || !wanted.placements.iter().all(|name| is_placement_name(name)) {
-            return Err(Refusal::Malformed("not a site".to_owned()));
+            return Err(RequestError::NotASite.into());
         }
         if let Some(duty) = duty_of(catalog, server_id, self.view.config.server_id) {
             return Err(Refusal::Placement(format!("member {server_id} cannot be restricted, because {duty}")));

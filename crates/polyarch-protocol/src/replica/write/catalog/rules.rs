@@ -2,26 +2,26 @@
 
 use bytes::Bytes;
 use polyarch_crdt::merge::PathPattern;
-
-use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
-use super::{CatalogEditor, Decision};
-use crate::api::Refusal;
-use crate::api::causes::RuleError;
-use crate::api::event::Event;
-use crate::api::health::MergeRuleView;
-use crate::cluster::catalog::{
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RuleError;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::health::MergeRuleView;
+use polyarch_model::cluster::catalog::{
     self, Aspect, Catalog, FieldChange, FieldRule, FieldRules, FieldSetting, FieldSettings, KeyspaceKind, MemberRules,
     SystemRecord,
 };
-use crate::model::keyspace::KeyspaceId;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::storage::Storage;
+
+use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
+use super::{CatalogEditor, Decision};
 use crate::replica::ReplicaConfig;
 use crate::replica::write::admission::Admission;
-use crate::storage::Storage;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn set_field_rules(&mut self, name: &str, rules: FieldRules) -> Result<Decision, Refusal> {
         let settings: Result<_, _> = rules.rules.into_iter().map(FieldSetting::try_from).collect();
-        self.set_fields(name, settings.map_err(Refusal::FieldRules)?, None)
+        self.set_fields(name, settings.map_err(|cause| Refusal::FieldRules(cause.into()))?, None)
     }
 
     /// Adds or replaces one assignment, and keeps the others.
@@ -32,7 +32,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             settings.remove(&pattern, Aspect::Type);
             return self.set_fields(name, settings, Some((pattern.as_str(), Aspect::Type)));
         }
-        let new = FieldSetting::try_from(assignment).map_err(Refusal::FieldRules)?;
+        let new = FieldSetting::try_from(assignment).map_err(|cause| Refusal::FieldRules(cause.into()))?;
         let aspect = new.aspect();
         self.check_rule_exists(&new)?;
         settings.assign(new);
@@ -72,7 +72,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             return Err(Refusal::WrongKind { keyspace, kind, action: "a merge rule".to_owned() });
         }
         let fields = self.view.catalog.fields(id);
-        settings.check(fields.settings()).map_err(Refusal::FieldRules)?;
+        settings.check(fields.settings()).map_err(|cause| Refusal::FieldRules(cause.into()))?;
         let changes = fields.changes_to(&settings, |place| only.is_none_or(|only| only == place));
         let ends_alarm = only.is_none() && fields.lost_lists().next().is_some();
         if changes.is_empty() && settings == *fields.settings() && !ends_alarm {

@@ -4,21 +4,21 @@
 //! rename.
 
 use polyarch_crdt::{Hlc, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::event::Event;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::cluster::catalog::{
+    self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
+};
+use polyarch_model::cluster::ownership::{assignment_key, sequence_key};
+use polyarch_model::cluster::schema::{dropped_key, expiring_key};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::sequence::Sequence;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::ensure::unknown_model;
 use super::{CatalogEditor, Decision, system_change};
-use crate::api::Refusal;
-use crate::api::event::Event;
-use crate::api::redis::DatabaseId;
-use crate::cluster::catalog::{
-    self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
-};
-use crate::cluster::ownership::{assignment_key, sequence_key};
-use crate::cluster::schema::{dropped_key, expiring_key};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::sequence::Sequence;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn create_keyspace(
@@ -283,7 +283,7 @@ pub(in crate::replica) fn check_creation(
     if !catalog::is_keyspace_name(name) {
         Err(Refusal::KeyspaceName(name.to_owned()))
     } else if sequence.capacity() == 0 {
-        Err(Refusal::InvalidRange("the id increment must be at least 1, and at most the id span".to_owned()))
+        Err(Refusal::InvalidRange("the id increment must be at least 1, and at most the id span".into()))
     } else if is_certified && !matches!(kind, KeyspaceKind::Lww | KeyspaceKind::Doc) {
         let feature = format!("a kind other than `lww` or `doc` (here `{}`)", kind.as_str());
         Err(Refusal::NotForCertified { keyspace: name.to_owned(), feature })

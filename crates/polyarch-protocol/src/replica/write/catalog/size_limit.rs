@@ -1,15 +1,15 @@
 //! Setting, removing and showing the size limit of a Redis database.
 
 use polyarch_crdt::Dot;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::cluster::catalog::{Catalog, SystemRecord, size_limit_key};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::schema::redis_creation;
 use super::{CatalogEditor, Decision, system_change};
-use crate::api::Refusal;
-use crate::api::redis::DatabaseId;
-use crate::cluster::catalog::{Catalog, SystemRecord, size_limit_key};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 const FEATURE: &str = "a size limit";
 
@@ -28,7 +28,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             (_, Some(_)) if self.view.catalog.certification().is_reserved(name) => {
                 Err(Refusal::Converting(name.to_owned()))
             }
-            (_, Some(0)) => Err(Refusal::InvalidRange("a size limit of 0 would evict every key".to_owned())),
+            (_, Some(0)) => Err(Refusal::InvalidRange("a size limit of 0 would evict every key".into())),
             (Target::Existing(id), Some(bytes)) => {
                 let held = self.held(&size_limit_key(id))?;
                 Ok(Decision::write(vec![limit_change(id, held, bytes)]))
@@ -64,10 +64,13 @@ pub fn size_limit_of(catalog: &Catalog, name: &str) -> Result<Option<u64>, Refus
 fn limit_target(catalog: &Catalog, name: &str) -> Result<Target, Refusal> {
     match catalog.keyspace(name) {
         Some((id, _)) if id.is_redis() => Ok(Target::Existing(id)),
-        Some((_, definition)) => Err(Refusal::InvalidRange(format!(
-            "only a Redis database can have {FEATURE}, and keyspace `{name}` has the kind `{}`",
-            definition.kind.as_str()
-        ))),
+        Some((_, definition)) => Err(Refusal::InvalidRange(
+            format!(
+                "only a Redis database can have {FEATURE}, and keyspace `{name}` has the kind `{}`",
+                definition.kind.as_str()
+            )
+            .into(),
+        )),
         None => DatabaseId::named(name).map(Target::Unused).ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned())),
     }
 }

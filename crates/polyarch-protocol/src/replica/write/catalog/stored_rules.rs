@@ -2,13 +2,13 @@
 
 use polyarch_crdt::merge::{check_name, is_built_in};
 use polyarch_crdt::seeded_bug;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RuleError;
+use polyarch_model::api::event::Event;
+use polyarch_model::cluster::catalog::{Catalog, RuleDefinition, SystemRecord, stored_rule_key};
+use polyarch_model::storage::Storage;
 
 use super::{CatalogEditor, Decision};
-use crate::api::Refusal;
-use crate::api::causes::RuleError;
-use crate::api::event::Event;
-use crate::cluster::catalog::{Catalog, RuleDefinition, SystemRecord, stored_rule_key};
-use crate::storage::Storage;
 
 /// The most stored rules. One response lists them all, with their sources and samples.
 const STORED_RULES_MAX: usize = 128;
@@ -20,8 +20,8 @@ impl<S: Storage> CatalogEditor<'_, S> {
         definition: RuleDefinition,
     ) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
-        check_name(name).map_err(|error| Refusal::FieldRules(error.to_string()))?;
-        definition.check_size().map_err(Refusal::FieldRules)?;
+        check_name(name).map_err(|error| Refusal::FieldRules(error.to_string().into()))?;
+        definition.check_size().map_err(|cause| Refusal::FieldRules(cause.into()))?;
         if self.view.catalog.stored_rule(name).is_none() {
             self.check_new_rule(name)?;
         }

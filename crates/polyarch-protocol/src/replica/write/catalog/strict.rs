@@ -1,12 +1,13 @@
 //! Making a keyspace strict.
 
+use polyarch_model::api::Refusal;
+use polyarch_model::api::keyspace_schema::KeyspaceSchema;
+use polyarch_model::cluster::catalog::{SystemRecord, strict_key};
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
+
 use super::{CatalogEditor, Decision, system_change};
-use crate::api::Refusal;
-use crate::catalog::KeyspaceSchema;
-use crate::cluster::catalog::{SystemRecord, strict_key};
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 impl<S: Storage> CatalogEditor<'_, S> {
     /// Of two concurrent changes, the one that makes the keyspace strict wins.

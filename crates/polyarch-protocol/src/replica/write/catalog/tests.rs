@@ -1,10 +1,11 @@
 //! The catalogs that administrators' commands produce.
 
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::cluster::catalog::{FieldRule, KeyspaceKind, MemberStatus, RuleDefinition};
+use polyarch_model::model::range::{KeyRange, Owner};
+use polyarch_model::model::sequence::Sequence;
+
 use super::*;
-use crate::api::redis::DatabaseId;
-use crate::cluster::catalog::{FieldRule, KeyspaceKind, MemberStatus, RuleDefinition};
-use crate::model::range::{KeyRange, Owner};
-use crate::model::sequence::Sequence;
 use crate::replica::write::fixture::Node;
 
 fn id(node: &Node, name: &str) -> KeyspaceId {
@@ -95,7 +96,7 @@ fn custom_rules_are_announced_once() {
     node.config.merge_rules = vec![("mine".to_owned(), 1)];
     let announcement = |node: &Node| rules::announcement(&node.config, &node.catalog, &node.admission());
     let record = announcement(&node).unwrap();
-    node.run(|editor| editor.put(crate::cluster::catalog::member_rules_key(1), &record)).unwrap();
+    node.run(|editor| editor.put(polyarch_model::cluster::catalog::member_rules_key(1), &record)).unwrap();
     assert!(announcement(&node).is_none());
 }
 

@@ -7,10 +7,9 @@ use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document::{self, Directive, DocumentError, FieldEdit, member_at, sums};
 use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{FieldPath, Record};
+use polyarch_model::api::Supersede;
+use polyarch_model::api::edit::{Action, Edit};
 use serde_json::Value;
-
-use crate::api::Supersede;
-use crate::api::edit::{Action, Edit};
 
 /// A number with more decimal places and more digits than these can have the noise of a program's floats.
 const PLACES_EXACT: i64 = 6;
@@ -54,7 +53,7 @@ pub(super) fn computed(fields: &[FieldEdit], kept: &Record) -> Result<Vec<FieldE
     let mut results: BTreeMap<&str, Value> = BTreeMap::new();
     for field in fields {
         let Some(path) = sums::number_of_totals(&field.path) else { continue };
-        let fault = |cause| DocumentError::NotASum { path: path.to_owned(), cause };
+        let fault = |cause: &str| DocumentError::NotASum { path: path.to_owned(), cause: cause.to_owned() };
         let amount = field.put.as_ref().map(|text| document::parse(text)).transpose()?.filter(Value::is_number);
         let amount = amount.as_ref().and_then(sums::amount_of).ok_or_else(|| fault("the amount is not a number"))?;
         let before = results.remove(path).map_or_else(|| value_at(&stored, path, fields), Ok).map_err(fault)?;

@@ -4,14 +4,14 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Record, counter, document, lww, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::{Check, Condition};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, elements_prefix};
+use polyarch_model::storage::Storage;
 use polyarch_redis::Summary;
 
 use super::Editor;
-use crate::api::Refusal;
-use crate::api::commit::{Check, Condition};
-use crate::cluster::catalog::KeyspaceKind;
-use crate::model::keyspace::{KeyspaceId, RecordKey, elements_prefix};
-use crate::storage::Storage;
 
 /// The most GTIDs that an error lists.
 const DOTS_REPORTED_MAX: usize = 16;

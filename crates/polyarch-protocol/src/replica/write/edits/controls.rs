@@ -8,15 +8,15 @@ use polyarch_crdt::controls::Transition;
 use polyarch_crdt::document::WritingNode;
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{FieldPath, Record, Sibling};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::controls::{EntryKind, GuardViolation, HistoryEntry, Login};
+use polyarch_model::cluster::catalog::StoredControls;
+use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::Editor;
 use super::entries::Entries;
-use crate::api::Refusal;
-use crate::api::controls::{EntryKind, GuardViolation, HistoryEntry, Login};
-use crate::cluster::catalog::StoredControls;
-use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 /// Merge rules run in the driver here, so one document gets only this many calls. Its further conflicts count as open.
 const MERGES_MAX: usize = 128;

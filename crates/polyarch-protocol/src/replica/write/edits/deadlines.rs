@@ -17,18 +17,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use polyarch_crdt::Record;
 use polyarch_crdt::document::{FieldWrite, elements, sums};
 use polyarch_crdt::expiry::{self, NEVER, Update};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::KeyExpiry;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::cluster::catalog::{KeyspaceKind, SystemRecord};
+use polyarch_model::cluster::schema::expiring_key;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::range::Owner;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::{Editor, Writer};
-use crate::api::Refusal;
-use crate::api::commit::KeyExpiry;
-use crate::api::edit::{Action, Edit};
-use crate::cluster::catalog::{KeyspaceKind, SystemRecord};
-use crate::cluster::schema::expiring_key;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::range::Owner;
-use crate::model::write_set::Change;
 use crate::replica::write::catalog::system_change;
-use crate::storage::Storage;
 
 /// The records of a write that may have or get a deadline.
 pub(super) type Updates = BTreeMap<RecordKey, Planned>;

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::document::{FieldWrite, elements, sums};
 use polyarch_crdt::{Field, FieldPath, Record, Sibling};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::ContentsError;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::Editor;
 use super::documents::Documents;
-use crate::api::Refusal;
-use crate::api::causes::ContentsError;
-use crate::model::keyspace::RecordKey;
-use crate::model::write_set::Change;
 use crate::replica::write::sizes::{CHANGE_BYTES, DOT_BYTES};
-use crate::storage::Storage;
 
 impl<S: Storage> Editor<'_, S> {
     /// Rejects a write after which one write could no longer delete or replace one of its documents.
@@ -91,7 +91,7 @@ impl<S: Storage> Editor<'_, S> {
         }
         match self.exceeded_limit(&before, &DocumentSize::of(key, &fields)) {
             None => Ok(()),
-            Some((max, unit)) => Err(ContentsError::DocumentTooLarge { max, unit }.into()),
+            Some((max, unit)) => Err(ContentsError::DocumentTooLarge { max, unit: unit.to_owned() }.into()),
         }
     }
 

@@ -6,18 +6,18 @@ use polyarch_crdt::document::{
     self, Basis, Declarations, DocumentError, Draft, FieldWrite, Operation, ParsedWrite, WritingNode, sums,
 };
 use polyarch_crdt::{FieldPath, Record, seeded_bug};
+use polyarch_model::api::edit::Action;
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::ledger::remnants;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::conditions::current_dots;
 use super::resolve::{EditTarget, dots};
 use super::under_review::keep_conflicts_open;
 use super::{Editor, Writer, additions};
-use crate::api::edit::Action;
-use crate::api::{Refusal, Supersede};
-use crate::cluster::catalog::KeyspaceKind;
-use crate::ledger::remnants;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 /// The built-in rule whose conflicts only a reviewer resolves.
 const REVIEW: &str = "review";

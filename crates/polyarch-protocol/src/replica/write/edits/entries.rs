@@ -11,18 +11,18 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::expiry::{self, Expiry};
 use polyarch_crdt::{Dot, Hlc};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::controls::{EntryKind, HistoryEntry};
+use polyarch_model::cluster::catalog::{StoredControls, SystemRecord};
+use polyarch_model::cluster::schema::expiring_key;
+use polyarch_model::limits::wire;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Effect};
+use polyarch_model::storage::Storage;
 
-use crate::api::Refusal;
-use crate::api::controls::{EntryKind, HistoryEntry};
-use crate::cluster::catalog::{StoredControls, SystemRecord};
-use crate::cluster::schema::expiring_key;
-use crate::limits::wire;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::{Change, Effect};
 use crate::replica::write::catalog::system_change;
 use crate::replica::write::staged::Staged;
 use crate::replica::write::view::WriteView;
-use crate::storage::Storage;
 
 /// It has room for the old and the new version of a document with the default limit.
 const CHANGES_BYTES_MAX: usize = 3 << 20;

@@ -25,18 +25,19 @@ use polyarch_crdt::document::elements;
 use self::documents::Documents;
 pub(super) use self::entries::Entries;
 pub(in crate::replica) use self::parsed::ParsedWrites;
+use polyarch_model::api::commit::{Check, Commit, Condition, KeyExpiry};
+use polyarch_model::api::edit::Edit;
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::ledger::remnants;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::{Change, has_duplicate_field};
+use polyarch_model::storage::Storage;
+
 use self::repetitions::Repetitions;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
-use crate::api::commit::{Check, Commit, Condition, KeyExpiry};
-use crate::api::edit::Edit;
-use crate::api::{Refusal, Supersede};
-use crate::ledger::remnants;
-use crate::model::keyspace::RecordKey;
-use crate::model::write_set::{Change, has_duplicate_field};
 use crate::replica::conflicts::Conflicts;
-use crate::storage::Storage;
 
 /// The author of an edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +129,7 @@ impl<S: Storage> Editor<'_, S> {
         if !self.restores && self.view.catalog.has_types() {
             self.check_types(&changes)?;
         }
-        debug_assert!(changes.len() <= crate::limits::wire::CHANGES_MAX, "peers could not read the write set");
+        debug_assert!(changes.len() <= polyarch_model::limits::wire::CHANGES_MAX, "peers could not read the write set");
         Ok(changes)
     }
 }

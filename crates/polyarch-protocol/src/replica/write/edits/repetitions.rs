@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::deadlines::Updates;
 use super::{Editor, Writer};
-use crate::api::Refusal;
-use crate::api::edit::{Action, Edit};
-use crate::model::keyspace::RecordKey;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 /// The values that count as repetitions in a write.
 pub(super) struct Repetitions {

@@ -8,17 +8,17 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, counter, seeded_bug};
+use polyarch_model::api::causes::SupersedeError;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::limits::wire;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
+use polyarch_model::model::write_set::{Change, Effect};
+use polyarch_model::storage::Storage;
 
 use super::documents::{Documents, check_distinct_sums};
 use super::{Editor, Writer};
-use crate::api::causes::SupersedeError;
-use crate::api::edit::{Action, Edit};
-use crate::api::{Refusal, Supersede};
-use crate::cluster::catalog::KeyspaceKind;
-use crate::limits::wire;
-use crate::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
-use crate::model::write_set::{Change, Effect};
-use crate::storage::Storage;
 
 /// The record that an edit changes.
 pub(super) struct EditTarget {
@@ -62,7 +62,7 @@ impl<S: Storage> Editor<'_, S> {
         }
         let target = EditTarget::new(keyspace, key);
         if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) && matches!(supersede, Supersede::Shown(_)) {
-            return Err(SupersedeError::NotAccepted { kind: kind.as_str() }.into());
+            return Err(SupersedeError::NotAccepted { kind: kind.as_str().to_owned() }.into());
         }
         let written_as = match writer {
             Writer::Application | Writer::Leader => kind,

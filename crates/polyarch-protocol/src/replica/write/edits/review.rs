@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Sibling};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::edit::Edit;
+use polyarch_model::ledger::review::{Claim, Review};
+use polyarch_model::ledger::{can_differ, settles_conflicts};
+use polyarch_model::limits::wire;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Effect};
+use polyarch_model::storage::Storage;
 use polyarch_redis::Place;
 
 use super::Editor;
-use crate::api::Refusal;
-use crate::api::conflict::{ReviewAction, ReviewRequest};
-use crate::api::edit::Edit;
-use crate::ledger::review::{Claim, Review};
-use crate::ledger::{can_differ, settles_conflicts};
-use crate::limits::wire;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::{Change, Effect};
 use crate::replica::Now;
 use crate::replica::write::view::WriteView;
-use crate::storage::Storage;
 
 /// The longest claim on a key's conflicts.
 const CLAIM_MS_MAX: u64 = 24 * 3_600_000;

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-
-use crate::api::Refusal;
-use crate::api::edit::{Action, Edit};
-use crate::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
 
 /// Rejects an edit that would have to replace or remove what an earlier edit of the batch writes.
 pub(super) fn check(edits: &[Edit], catalog: &Catalog) -> Result<(), Refusal> {

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::FieldPath;
+use polyarch_model::api::causes::SupersedeError;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::storage::Storage;
 
 use super::Editor;
-use crate::api::causes::SupersedeError;
-use crate::api::commit::Commit;
-use crate::api::edit::{Action, Edit};
-use crate::api::{Refusal, Supersede};
-use crate::cluster::catalog::KeyspaceKind;
-use crate::model::keyspace::RecordKey;
-use crate::storage::Storage;
 
 /// Lets the edits replace all values whose writer knows them: those with a condition on their key, and those of an undo.
 pub(in crate::replica::write) fn replace_checked(commit: &mut Commit) {

@@ -1,10 +1,11 @@
 //! The changes that edits, conditions and reviews produce.
 
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::edit::{Action, Edit};
+use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::model::keyspace::KeyspaceId;
+
 use super::*;
-use crate::api::conflict::{ReviewAction, ReviewRequest};
-use crate::api::edit::{Action, EditRequest};
-use crate::cluster::catalog::KeyspaceKind;
-use crate::model::keyspace::KeyspaceId;
 use crate::replica::Now;
 use crate::replica::write::fixture::{NOW, Node};
 
@@ -86,7 +87,7 @@ fn invalid_edits_are_rejected() {
     let increment = edit(Action::Increment(1), Supersede::Held);
     assert!(matches!(changes(&mut node, vec![increment]), Err(Refusal::WrongKind { .. })));
     node.config.limits.value_bytes_max = 2;
-    let request = EditRequest { edits: vec![put("123")] };
+    let request = [put("123")];
     assert_eq!(node.view().check_size(&request), Err(Refusal::ValueTooLong { len: 3, max: 2 }));
     node.config.limits.siblings_max = 1;
     write(&mut node, put("1"));

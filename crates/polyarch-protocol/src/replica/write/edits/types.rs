@@ -4,12 +4,12 @@ use std::cell::LazyCell;
 
 use polyarch_crdt::document::{self, ValueType, sums};
 use polyarch_crdt::{FieldChange, Hlc, Record};
+use polyarch_model::api::Refusal;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use serde_json::Value;
 
 use super::Editor;
-use crate::api::Refusal;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 impl<S: Storage> Editor<'_, S> {
     pub(super) fn check_types(&mut self, changes: &[Change]) -> Result<(), Refusal> {

@@ -9,9 +9,8 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::document::{self, EMPTY_OBJECT, FieldWrite, elements};
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record};
-
-use crate::api::Refusal;
-use crate::api::causes::ContentsError;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::ContentsError;
 
 /// Restricts the writes of an application, which has `seen` these dots, to the values that its document had.
 ///

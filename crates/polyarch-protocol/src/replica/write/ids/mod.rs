@@ -30,17 +30,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::RequestError;
+use polyarch_model::api::ranges::{IDS_MAX, IdRequest};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::sequence::{snowflake_id, snowflake_index};
+use polyarch_model::model::write_set::{Change, Effect};
+use polyarch_model::storage::Storage;
 
 use super::staged::Staged;
 use super::view::WriteView;
-use crate::api::Refusal;
-use crate::api::causes::RequestError;
-use crate::api::ranges::{IDS_MAX, IdRequest};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::sequence::{snowflake_id, snowflake_index};
-use crate::model::write_set::{Change, Effect};
 use crate::replica::Now;
-use crate::storage::Storage;
 
 /// The most sequence ids that a process reserves in advance.
 const BLOCK_IDS_MAX: u64 = 100_000;
@@ -237,8 +237,9 @@ pub(super) fn number_change(keyspace: KeyspaceId, key: Bytes, supersedes: Vec<Do
 
 #[cfg(test)]
 mod tests {
+    use polyarch_model::cluster::catalog::KeyspaceKind;
+
     use super::*;
-    use crate::cluster::catalog::KeyspaceKind;
     use crate::replica::write::edits::Editor;
     use crate::replica::write::fixture::{Memory, NOW, Node};
 

@@ -11,14 +11,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
+use polyarch_model::api::Refusal;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::range::Owner;
+use polyarch_model::model::sequence::Sequence;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use super::{BLOCK_IDS_MAX, BLOCKS_MIN, IdIssuer, Issue, Mark, Rest, number_change};
-use crate::api::Refusal;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::range::Owner;
-use crate::model::sequence::Sequence;
-use crate::model::write_set::Change;
-use crate::storage::Storage;
 
 /// The ids from one boundary to the next.
 struct Segment {

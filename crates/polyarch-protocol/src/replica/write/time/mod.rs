@@ -19,8 +19,8 @@ mod steps;
 mod tests;
 
 use polyarch_crdt::Hlc;
+use polyarch_model::api::event::Event;
 
-use crate::api::event::Event;
 use crate::replica::Now;
 
 /// A smaller change of a clock is drift or a leap second.

@@ -1,13 +1,13 @@
 //! The steps that the replica takes for its clock: the comparison with the members, and the reset of timestamps.
 
 use polyarch_crdt::Hlc;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::clocks::reset_key;
+use polyarch_model::storage::Storage;
 
 use super::{CorrectedTime, PeerClock};
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::clocks::reset_key;
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// The times by which readers must hide expired values and judge logins, unless both are the wall clock.
@@ -21,7 +21,6 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Does nothing: a machine's sleep counts as any other step of its clock.
-    #[doc(hidden)]
     pub fn note_sleep(&mut self, _slept_ms: u64) {}
 
     /// The work of each tick.

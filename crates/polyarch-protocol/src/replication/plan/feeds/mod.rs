@@ -37,9 +37,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Origin};
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
 
 use super::sources::{Candidates, Peer};
-use crate::cluster::certification::CERTIFIED_SERVER_ID;
 use crate::cluster::link_state::Distances;
 use crate::replication::LinkId;
 

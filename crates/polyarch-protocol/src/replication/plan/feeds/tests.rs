@@ -1,10 +1,10 @@
 //! The rules of feed planning, one at a time.
 
 use polyarch_crdt::Dot;
+use polyarch_model::cluster::topology::Edge;
 
 use super::*;
 use crate::cluster::link_state::{LinkState, LinkStateUpdate, LinkStates};
-use crate::cluster::topology::Edge;
 
 const ME: u32 = 1;
 const O: Origin = Origin::new(2, 7);

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_model::cluster::topology::{self, Edge, Parts, Topology};
 
 use crate::cluster::link_state::{Distances, LinkState, LinkStateUpdate, LinkStates};
-use crate::cluster::topology::{self, Edge, Parts, Topology};
 use crate::replication::LinkId;
 use crate::replication::plan::{
     FeedPlan, FeedPlanInput, FeedTimings, LinkActions, LinkPlan, LinkPlanInput, LinkTimings, Pace, Peer,

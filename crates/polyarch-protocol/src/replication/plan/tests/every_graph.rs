@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_model::cluster::topology::{Edge, Topology};
+
 use super::Cluster;
 use super::graphs::{Seeded, fixed, graphs, pairs, permutations, turns};
-use crate::cluster::topology::{Edge, Topology};
 
 /// The maximum time until all members are fed. An isolated node dials one more member every 250 ms.
 const FED_MS: u64 = 2_000;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::topology::Edge;
+use polyarch_model::cluster::topology::Edge;
 
 /// All pairs of the members 1 to `n`.
 pub(super) fn pairs(n: u32) -> Vec<Edge> {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_model::cluster::topology::{Edge, Topology};
+
 use super::Cluster;
 use super::cluster::{Node, ROUND_MS, origin};
-use crate::cluster::topology::{Edge, Topology};
 
 /// The time in which the effects of a scripted change end: dialling, a link's hold, and a feed's return.
 const STABLE_MS: u64 = 8_000;

@@ -9,10 +9,9 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::Dot;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::DatabaseId;
 use polyarch_redis::CopyPosition;
-
-use crate::api::Refusal;
-use crate::api::redis::DatabaseId;
 
 /// How long the error of a conversion is kept for the command that waits for it.
 const FAILURE_KEPT_MS: u64 = 2_000;

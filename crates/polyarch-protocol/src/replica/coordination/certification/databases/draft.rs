@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{Hlc, seeded_bug};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::model::write_set::Change;
 use polyarch_redis::{Flag, Invocation, KeyEvent, KeySpec};
 
-use crate::api::redis::{Commands, DatabaseId, Mode};
-use crate::model::write_set::Change;
 use crate::replica::write::sizes::change_bytes;
 
 /// The most bytes of changes and replies in a write set of several requests.

@@ -14,14 +14,14 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Record};
+use polyarch_model::codec;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::write_set::{Change, Effect};
 use polyarch_redis::KeyEvent;
 use serde::{Deserialize, Serialize};
 
 use crate::api::batch::Ticket;
 use crate::api::forward;
-use crate::codec;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::model::write_set::{Change, Effect};
 
 /// Follows the session in a key. It is never in UTF-8, so no client's name begins with it.
 const SEPARATOR: u8 = 0xff;

@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
 use crate::background_scan::{BackgroundScan, Goal};
-use crate::model::keyspace::{KeyspaceId, RecordKey};
 
 /// After a page with this much garbage, the next one does not wait for a tick.
 const BEHIND_KEYS: usize = 256;

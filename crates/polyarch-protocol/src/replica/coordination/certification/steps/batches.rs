@@ -5,21 +5,20 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Record, seeded_bug};
+use polyarch_model::api::causes::{IdempotencyError, RequestError};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode, Replies};
+use polyarch_model::api::{Refusal, WireLayout, Written};
+use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 
 use crate::api::batch::{Batch, Ticket, WatchId};
-use crate::api::causes::IdempotencyError;
-use crate::api::causes::RequestError;
-use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
-use crate::api::{Refusal, Written, forward};
-use crate::model::keyspace::RecordKey;
-use crate::model::write_set::Change;
 use crate::replica::coordination::certification::databases::draft::{Draft, Part};
 use crate::replica::coordination::certification::databases::receipts::Receipt;
 use crate::replica::redis::{Decision, Effects, Watches};
 use crate::replica::write::readable;
 use crate::replica::write::receipts::key_ms;
 use crate::replica::{Now, Replica, StreamId};
-use crate::storage::Storage;
 
 /// No further request of a batch runs after outcomes of this size. The next receipt may have to hold them all.
 const OUTCOME_BYTES_MAX: usize = 256 << 10;
@@ -29,6 +28,7 @@ struct Run {
     stream: StreamId,
     ticket: Option<Ticket>,
     outcomes: Vec<Bytes>,
+    layout: WireLayout,
     /// The number of receipts, and of the outcomes in them.
     receipts: u16,
     recorded: usize,
@@ -55,8 +55,18 @@ impl<S: Storage> Replica<S> {
         }
         let Batch { ticket, events_for, .. } = *batch;
         let outcomes = Vec::new();
-        let mut run =
-            Run { stream, ticket, outcomes, receipts: 0, recorded: 0, draft: None, events_for, has_stopped: false };
+        let layout = WireLayout::of_level(self.catalog.schema().level());
+        let mut run = Run {
+            stream,
+            ticket,
+            outcomes,
+            layout,
+            receipts: 0,
+            recorded: 0,
+            draft: None,
+            events_for,
+            has_stopped: false,
+        };
         self.with_leader_watches(|this, watches| {
             batch.ended_watches.drain(..).for_each(|id| watches.remove(id));
             this.run_requests(&mut run, &mut batch.requests, watches, now);
@@ -151,7 +161,7 @@ impl<S: Storage> Replica<S> {
                 watches.remove(id);
             }
             run.has_stopped |= matches!(result, Err(Refusal::ScriptStopped(_)));
-            let outcome = result.unwrap_or_else(rejection);
+            let outcome = result.unwrap_or_else(|refusal| rejection(refusal, run.layout));
             bytes += outcome.len();
             run.outcomes.push(outcome);
         }
@@ -176,11 +186,11 @@ impl<S: Storage> Replica<S> {
         match request.mode {
             Mode::Watch | Mode::WatchMore | Mode::Unwatch => {
                 watch.map_or(Ok(()), |id| self.watch_keys(watches, id, request, time_ms))?;
-                return Ok(Some(outcome(no_replies)));
+                return Ok(Some(outcome(no_replies, run.layout)));
             }
             // A watch that began under another leader is unknown here.
             Mode::Watched if !watch.is_some_and(|id| self.is_watch_intact(watches, id, time_ms)) => {
-                return Ok(Some(outcome(no_replies.with_aborted(true))));
+                return Ok(Some(outcome(no_replies.with_aborted(true), run.layout)));
             }
             Mode::Single | Mode::Transaction | Mode::Watched => {}
             _ => return Err(RequestError::Unsupported.into()),
@@ -211,7 +221,7 @@ impl<S: Storage> Replica<S> {
         if changes.is_empty() && events.as_ref().is_none_or(Vec::is_empty) {
             // It may have created a key and deleted it again.
             abort_watches(watches, &modified);
-            return Ok(Some(outcome(request.replies(values, unwritten()))));
+            return Ok(Some(outcome(request.replies(values, unwritten()), run.layout)));
         }
         // The other requests in the draft must not fail with this one.
         readable::check_changes(&changes)?;
@@ -220,7 +230,7 @@ impl<S: Storage> Replica<S> {
             None => self.writes.next_timestamp(now),
         };
         let written = Written { dot: Some(self.next_certified_dot()), hlc: Some(hlc), ..unwritten() };
-        let own = outcome(request.replies(values, written));
+        let own = outcome(request.replies(values, written), run.layout);
         let part = Part { index: run.outcomes.len(), changes, modified, events };
         if let Some(draft) = &mut run.draft {
             return Ok(draft.add(request, part, own.len()).then_some(own));
@@ -235,7 +245,7 @@ impl<S: Storage> Replica<S> {
         match self.propose_with_receipt(run, &mut draft, now) {
             Ok(()) => draft.parts.iter().for_each(|part| abort_watches(watches, &part.modified)),
             Err(refusal) => {
-                let outcome = rejection(refusal);
+                let outcome = rejection(refusal, run.layout);
                 draft.parts.iter().for_each(|part| run.outcomes[part.index] = outcome.clone());
                 self.refresh_indexes(&[]);
             }
@@ -268,12 +278,12 @@ fn abort_watches(watches: &mut Watches, modified: &[(DatabaseId, Vec<Bytes>)]) {
     }
 }
 
-fn rejection(refusal: Refusal) -> Bytes {
-    forward::encode(&Err::<Replies, _>(refusal))
+fn rejection(refusal: Refusal, layout: WireLayout) -> Bytes {
+    layout.encode(&Err::<Replies, _>(layout.readable(refusal)))
 }
 
-fn outcome(replies: Replies) -> Bytes {
-    forward::encode(&Ok::<_, Refusal>(replies))
+fn outcome(replies: Replies, layout: WireLayout) -> Bytes {
+    layout.encode(&Ok::<_, Refusal>(replies))
 }
 
 /// The response to the batch has the token.

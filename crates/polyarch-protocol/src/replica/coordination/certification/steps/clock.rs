@@ -1,13 +1,13 @@
 //! The probes of the voters' clocks, and the requests that the resulting time allows.
 
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::Commands;
+use polyarch_model::storage::Storage;
 
-use crate::api::Refusal;
-use crate::api::redis::Commands;
 use crate::replica::coordination::certification::databases::clock::{Admission, GroupClock};
 use crate::replica::{Now, Replica};
 use crate::replication::call::{CallBody, Report};
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// The time of the certified databases, in Unix milliseconds.

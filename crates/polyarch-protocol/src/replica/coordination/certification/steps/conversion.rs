@@ -2,17 +2,17 @@
 //! database.
 
 use polyarch_crdt::seeded_bug;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::model::write_set::Change;
+use polyarch_model::storage::Storage;
 use polyarch_redis::CopyPosition;
 
-use crate::api::redis::DatabaseId;
-use crate::api::{Refusal, Written};
-use crate::model::write_set::Change;
 use crate::replica::coordination::barrier::Purpose;
 use crate::replica::coordination::certification::databases::conversion::{Progress, Step};
 use crate::replica::write::catalog::databases::{copy_of, reservation};
 use crate::replica::{Now, Replica};
 use crate::replication::call::Report;
-use crate::storage::Storage;
 
 /// How long a conversion waits for all members before it stops the database. Afterwards it waits until it is cancelled.
 const REACH_MS: u64 = 10_000;
@@ -118,9 +118,12 @@ impl<S: Storage> Replica<S> {
         let keyspace = database.resolve(&self.catalog)?;
         if keyspace.is_some_and(|keyspace| self.catalog.size_limit(keyspace).is_some()) {
             let name = database.keyspace();
-            return Err(Refusal::InvalidRange(format!(
-                "a certified database cannot have a size limit; first run `polyarch keyspace limit {name} --remove`"
-            )));
+            return Err(Refusal::InvalidRange(
+                format!(
+                    "a certified database cannot have a size limit; first run `polyarch keyspace limit {name} --remove`"
+                )
+                .into(),
+            ));
         }
         let now_ms = self.writes.wall_ms();
         if let Some(until_ms) = self.catalog.schema().quiesced_until(keyspace, now_ms) {

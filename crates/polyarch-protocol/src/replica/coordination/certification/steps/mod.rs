@@ -10,22 +10,22 @@ mod voters;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::commit::Commit;
+use polyarch_model::api::voter::{CertificationView, FromVoter, Quorum, ToVoter};
+use polyarch_model::cluster::catalog::Catalog;
+use polyarch_model::cluster::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::model::write_set::WriteSet;
+use polyarch_model::storage::Storage;
 
 use super::Certification;
 use super::leader::Leadership;
 use super::route::Unrouted;
 use super::status::leader_changes;
-use crate::api::Refusal;
-use crate::api::commit::Commit;
 use crate::api::forward::Work;
-use crate::api::voter::{CertificationView, FromVoter, Quorum, ToVoter};
-use crate::cluster::catalog::Catalog;
-use crate::cluster::certification::CERTIFIED_SERVER_ID;
-use crate::model::write_set::WriteSet;
 use crate::replica::coordination::routing::{Queued, Route};
 use crate::replica::{Now, Output, Replica};
 use crate::replication::call::CallBody;
-use crate::storage::Storage;
 pub(super) use voters::Start;
 
 impl<S: Storage> Replica<S> {

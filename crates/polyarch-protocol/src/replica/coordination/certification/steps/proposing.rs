@@ -1,15 +1,16 @@
 //! The certification of requests, and the proposal of their write sets.
 
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, seeded_bug};
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::controls::Login;
+use polyarch_model::api::voter::ToVoter;
+use polyarch_model::api::{Refusal, Written};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::certification::{CERTIFIED_SERVER_ID, leader_key};
+use polyarch_model::model::write_set::{Change, Dependencies, WriteSet};
+use polyarch_model::storage::Storage;
 
-use crate::api::admin::Command;
-use crate::api::controls::Login;
 use crate::api::forward::{Submission, Work};
-use crate::api::voter::ToVoter;
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::certification::{CERTIFIED_SERVER_ID, leader_key};
-use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::replica::coordination::certification::leader::Leadership;
 use crate::replica::coordination::certification::pending::{Pending, Wait};
 use crate::replica::coordination::certification::proposals::changed_records;
@@ -17,7 +18,6 @@ use crate::replica::coordination::routing::Queued;
 use crate::replica::write::catalog::system_change;
 use crate::replica::write::edits::Writer;
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// Proposes the leader's record if the catalog has another one.
@@ -114,7 +114,7 @@ impl<S: Storage> Replica<S> {
             Command::Rename { keyspace, name } => {
                 self.change_catalog(now, |editor| editor.rename_keyspace(&keyspace, name))
             }
-            _ => Err(Refusal::Malformed("the command does not concern a certified keyspace".to_owned())),
+            _ => Err(Refusal::Malformed("the command does not concern a certified keyspace".into())),
         }
     }
 

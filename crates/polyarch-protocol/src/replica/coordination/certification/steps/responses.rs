@@ -1,16 +1,16 @@
 //! Responses to the requests that wait for Raft.
 
 use polyarch_crdt::{SessionToken, seeded_bug};
+use polyarch_model::api::redis::Replies;
+use polyarch_model::api::voter::ToVoter;
+use polyarch_model::api::{Refusal, Response, Written};
+use polyarch_model::storage::Storage;
 use polyarch_redis::Reply;
 
 use crate::api::forward::Work;
-use crate::api::redis::Replies;
-use crate::api::voter::ToVoter;
-use crate::api::{Refusal, Response, Written};
 use crate::replica::coordination::certification::pending::{Outcome, Pending, Wait};
 use crate::replica::coordination::routing::Queued;
 use crate::replica::{Now, Replica};
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     pub(super) fn wait_for_raft(&mut self, pending: Pending) {

@@ -1,11 +1,12 @@
 //! The leader's scans of certified databases, and its proposals of deletes.
 
-use crate::api::Refusal;
-use crate::api::redis::DatabaseId;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::DatabaseId;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::storage::Storage;
+
 use crate::background_scan::Found;
-use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::{Now, Output, Replica};
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// Scans the next page, if one is due.

@@ -4,18 +4,18 @@
 //! second ends any earlier group on every member and collects its write sets, and the third spreads them.
 
 use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_model::api::Refusal;
+use polyarch_model::api::admin::Command;
+use polyarch_model::api::voter::{ToVoter, VoterChange};
+use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::certification::certifier_key;
+use polyarch_model::storage::Storage;
 
-use crate::api::Refusal;
-use crate::api::admin::Command;
 use crate::api::forward::Work;
-use crate::api::voter::{ToVoter, VoterChange};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::certification::certifier_key;
 use crate::replica::coordination::barrier::Purpose;
 use crate::replica::coordination::certification::pending::{Pending, Wait};
 use crate::replica::{Now, Replica, RequestTag, Requester};
 use crate::replication::call::Report;
-use crate::storage::Storage;
 
 /// The start of a group that this node runs.
 #[derive(Debug)]

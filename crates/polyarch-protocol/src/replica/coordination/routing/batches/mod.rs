@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, SessionToken, seeded_bug};
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::redis::{Commands, Mode, Replies};
+use polyarch_model::api::{Refusal, RefusalOutcome, Response, Written};
 use polyarch_redis::Reply;
 
 use super::flight::of_leader;
@@ -17,8 +20,6 @@ use super::streams::{Queued, Rejections};
 use super::{Router, Routing};
 use crate::api::batch::{Batch, Ticket, WatchId};
 use crate::api::forward::{self, ForwardedResults, Work};
-use crate::api::redis::{Commands, Mode, Replies};
-use crate::api::{Refusal, RefusalOutcome, Response, Written};
 use crate::replica::write::receipts::key_ms;
 use crate::replica::{Now, Requester, StreamId};
 
@@ -282,11 +283,8 @@ impl Router<'_> {
             events_for: None,
         };
         let request = ("", timeout_ms as u32, COPY_WAIT_MS, Work::Batch(copy));
-        if batch.records_events {
-            forward::encode(&(request, self.config.server_id))
-        } else {
-            forward::encode(&request)
-        }
+        let layout = WireLayout::of_level(self.catalog.schema().level());
+        if batch.records_events { layout.encode(&(request, self.config.server_id)) } else { layout.encode(&request) }
     }
 
     fn ticket(&mut self, slot: u32, now: Now) -> Ticket {
@@ -318,7 +316,7 @@ fn outcomes_of(results: Option<ForwardedResults>) -> Result<(SessionToken, Vec<R
     let written = results.pop().ok_or(Refusal::Undecided)?.map_err(of_leader)?;
     let token = SessionToken::from_bytes(&written.token).map_err(|_| Refusal::Undecided)?;
     let decode = |reply| match reply {
-        Reply::Value(Some(outcome)) => forward::decode(&outcome),
+        Reply::Value(Some(outcome)) => forward::decode_any_layout(&outcome),
         _ => None,
     };
     let outcomes = replies.pop().and_then(|last| last.replies.into_iter().map(decode).collect());

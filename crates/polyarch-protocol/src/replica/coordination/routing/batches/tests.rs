@@ -1,8 +1,8 @@
+use polyarch_model::api::redis::DatabaseId;
 use polyarch_redis::{Invocation, Value};
 
 use super::*;
 use crate::api::forward::ForwardedReplies;
-use crate::api::redis::DatabaseId;
 use crate::replica::RequestTag;
 use crate::replica::coordination::Ids;
 use crate::replica::fixture::{Fixture, at};
@@ -135,7 +135,7 @@ fn a_batch_whose_retries_are_stopped_gets_one_copy_at_most() {
 #[test]
 fn a_rejected_session_is_replaced_only_if_no_copy_may_have_run() {
     let mut node = Node::new();
-    let ended = || Err(Refusal::IdempotencyUnavailable(String::new()));
+    let ended = || Err(Refusal::IdempotencyUnavailable(String::new().into()));
     let floor_ms = at(0).wall_ms + 7_200_000;
     let mut batch = node.batch(&["incr"]);
     node.send(&mut batch);

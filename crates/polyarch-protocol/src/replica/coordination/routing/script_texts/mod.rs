@@ -10,11 +10,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use polyarch_model::api::redis::Commands;
 use polyarch_redis::Invocation;
 
 use super::Router;
 use crate::api::forward::Work;
-use crate::api::redis::Commands;
 
 /// A shorter text is always sent.
 const TEXT_BYTES_MIN: usize = 256;

@@ -1,10 +1,10 @@
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::redis::{DatabaseId, Mode};
 use polyarch_redis::ScriptGrants;
 
 use super::*;
-use crate::api::Refusal;
 use crate::api::forward::{self, ForwardedGroup};
-use crate::api::redis::{DatabaseId, Mode};
 use crate::replica::coordination::Ids;
 use crate::replica::coordination::calls::Caller;
 use crate::replica::coordination::routing::flight::{Departure, Group};

@@ -1,10 +1,11 @@
 //! The steps of a client's node for certified Redis databases: it collects requests in batches, and sends their copies.
 
-use crate::api::Refusal;
-use crate::api::causes::RedisWatchError;
-use crate::api::causes::RequestError;
+use polyarch_model::api::Refusal;
+use polyarch_model::api::causes::{RedisWatchError, RequestError};
+use polyarch_model::api::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::storage::Storage;
+
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
-use crate::api::redis::{Commands, DatabaseId, Mode};
 use crate::replica::coordination::calls::Caller;
 use crate::replica::coordination::routing::batches::{Arrival, commands_of};
 use crate::replica::coordination::routing::flight::check_commands;
@@ -12,7 +13,6 @@ use crate::replica::coordination::routing::streams::Stream;
 use crate::replica::coordination::routing::{Queued, Route, session_of};
 use crate::replica::{Now, Replica, Requester, StreamId};
 use crate::replication::call::CallBody;
-use crate::storage::Storage;
 
 /// A batch ends when it has this many requests or bytes.
 const BATCH_REQUESTS_MAX: usize = 256;

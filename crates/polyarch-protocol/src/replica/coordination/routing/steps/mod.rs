@@ -4,24 +4,25 @@ mod batches;
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
+use polyarch_model::api::WireLayout;
+use polyarch_model::api::causes::OwnerError;
+use polyarch_model::api::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::api::controls::Login;
+use polyarch_model::api::redis::Mode;
+use polyarch_model::api::{Refusal, Response};
+use polyarch_model::storage::Storage;
 
 use super::flight::{Arrival, Departure, Group};
 use super::route::{self, Needs};
 use super::served::Unaccepted;
 use super::streams::{Rejections, Stream};
 use super::{Queued, Route, Router, Target};
-use crate::api::causes::OwnerError;
-use crate::api::conflict::{ReviewAction, ReviewRequest};
-use crate::api::controls::Login;
 use crate::api::forward::{self, Submission, Work};
-use crate::api::redis::Mode;
-use crate::api::{Refusal, Response};
 use crate::replica::coordination::Coordination;
 use crate::replica::coordination::calls::Caller;
 use crate::replica::redis::check_script_delay;
 use crate::replica::{Now, Replica, RequestTag, StreamId};
 use crate::replication::call::CallBody;
-use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     fn router(&mut self) -> Router<'_> {
@@ -271,7 +272,7 @@ impl<S: Storage> Replica<S> {
     /// Passes another member's results on to the clients.
     pub(in crate::replica::coordination) fn take_results(&mut self, from: u32, id: u64, body: &[u8], now: Now) {
         if let Some(stream) = self.coordination.routing.stream_of_batch(from, id) {
-            return self.take_batch_results(stream, forward::decode(body), now);
+            return self.take_batch_results(stream, forward::decode_any_layout(body), now);
         }
         let Some(Arrival { stream, decisions, responses }) = self.coordination.routing.arrive(from, id, body, now)
         else {
@@ -310,7 +311,10 @@ impl<S: Storage> Replica<S> {
         if caller.server_id == self.config.server_id {
             self.coordination.routing.batches.own_results.push((caller.id, results));
         } else {
-            self.reply(caller, CallBody::Forwarded(forward::encode(&results)));
+            self.reply(
+                caller,
+                CallBody::Forwarded(WireLayout::of_level(self.catalog.schema().level()).encode(&results)),
+            );
         }
     }
 

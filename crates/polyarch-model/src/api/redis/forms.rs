@@ -1,21 +1,57 @@
-//! The encoding of Redis commands and replies in the frozen messages, between members and in receipts.
+//! The encodings of Redis commands and replies.
 //!
-//! A client's request has at most 65,535 commands, each with the number of its database (1 byte). A request is encoded
-//! in one of three forms:
+//! A client's request has at most 65,535 commands, each with the number of its database (1 byte). The client protocol has
+//! [`argument_lists`] and [`values`]. Between members and in receipts, a request has one of three forms:
 //!
-//! - **Typed:** a mode from 0 to 4, and a sequence of typed commands.
+//! - **Typed,** only from a client of 0.9.0: a mode from 0 to 4, and a sequence of typed commands.
 //! - **Argument lists:** the number 5, a mode, and a sequence of invocations. Each reply is then
-//!   `Reply::Value(Some(bytes))`, and the bytes are an encoded `Value`. A client sends them in a frame `q` instead.
-//! - **Large argument lists,** between members: the same with the number 6. Such a request can have 1,048,576 commands,
-//!   and replies of 256 MiB instead of 15 MiB.
+//!   `Reply::Value(Some(bytes))`, and the bytes are an encoded `Value`.
+//! - **Large argument lists:** the same with the number 6. Such a request can have 1,048,576 commands, and replies of
+//!   256 MiB instead of 15 MiB.
 
 use std::borrow::Cow;
 
 use polyarch_redis::{Command, Invocation, Reply};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value, malformed_value};
+use super::{Commands, DatabaseId, Mode, Replies, decode_value, malformed_value};
 use crate::codec;
+
+/// The commands of a client's request: the mode and the invocations.
+pub(in crate::api) mod argument_lists {
+    use super::{Commands, DatabaseId, Deserialize, Deserializer, Invocation, Mode, Serialize, Serializer, codec};
+
+    pub(in crate::api) fn serialize<S: Serializer>(commands: &Commands, serializer: S) -> Result<S::Ok, S::Error> {
+        (commands.mode, commands.invocations()).serialize(serializer)
+    }
+
+    pub(in crate::api) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Commands, D::Error> {
+        #[derive(Deserialize)]
+        struct Encoded(Mode, #[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Invocation)>);
+        Encoded::deserialize(deserializer).map(|Encoded(mode, invocations)| Commands::of(mode, invocations))
+    }
+}
+
+/// The replies to a client. Each value is encoded separately, so that its decoder can limit the nesting.
+pub(in crate::api) mod values {
+    use bytes::Bytes;
+
+    use super::{Deserialize, Deserializer, Replies, Serialize, Serializer, codec, decode_value};
+    use crate::api::Written;
+
+    pub(in crate::api) fn serialize<S: Serializer>(replies: &Replies, serializer: S) -> Result<S::Ok, S::Error> {
+        let values: Vec<Bytes> = replies.values.iter().map(codec::encode_unframed).collect();
+        (values, replies.is_aborted, &replies.written).serialize(serializer)
+    }
+
+    pub(in crate::api) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Replies, D::Error> {
+        #[derive(Deserialize)]
+        struct Encoded(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>, bool, Written);
+        let Encoded(values, is_aborted, written) = Encoded::deserialize(deserializer)?;
+        let values = values.iter().map(|bytes| decode_value(bytes)).collect();
+        Ok(Replies::of_values(values, written).with_aborted(is_aborted))
+    }
+}
 
 /// The first five variants have the numbers of their modes.
 #[derive(Deserialize)]
@@ -70,8 +106,8 @@ const LARGE_TAG: u32 = 6;
 
 impl Serialize for Commands {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.typed() {
-            Some(commands) if self.mode != Mode::Unwatch => (self.mode, commands).serialize(serializer),
+        match &self.typed {
+            Some(commands) => (self.mode, commands).serialize(serializer),
             _ if self.may_be_large() => (LARGE_TAG, self.mode, self.invocations()).serialize(serializer),
             _ => (INVOCATIONS_TAG, self.mode, self.invocations()).serialize(serializer),
         }
@@ -80,12 +116,17 @@ impl Serialize for Commands {
 
 impl<L: Into<Vec<(DatabaseId, Invocation)>>> From<EncodedCommands<L>> for Commands {
     fn from(encoded: EncodedCommands<L>) -> Self {
+        let typed = |mode, commands: Vec<(DatabaseId, Command)>| {
+            let invocations = commands.iter().map(|(database, command)| (*database, command.to_invocation()));
+            let request = Self::of(mode, invocations.collect());
+            Self { typed: Some(commands.into()), ..request }
+        };
         match encoded {
-            EncodedCommands::Single(commands) => Self::new(Mode::Single, commands),
-            EncodedCommands::Transaction(commands) => Self::new(Mode::Transaction, commands),
-            EncodedCommands::Watched(commands) => Self::new(Mode::Watched, commands),
-            EncodedCommands::Watch(commands) => Self::new(Mode::Watch, commands),
-            EncodedCommands::WatchMore(commands) => Self::new(Mode::WatchMore, commands),
+            EncodedCommands::Single(commands) => typed(Mode::Single, commands),
+            EncodedCommands::Transaction(commands) => typed(Mode::Transaction, commands),
+            EncodedCommands::Watched(commands) => typed(Mode::Watched, commands),
+            EncodedCommands::Watch(commands) => typed(Mode::Watch, commands),
+            EncodedCommands::WatchMore(commands) => typed(Mode::WatchMore, commands),
             EncodedCommands::Invocations(mode, invocations) => Self::of(mode, invocations),
             EncodedCommands::Large(mode, invocations) => {
                 let mut request = Self::of(mode, invocations.into());
@@ -98,7 +139,6 @@ impl<L: Into<Vec<(DatabaseId, Invocation)>>> From<EncodedCommands<L>> for Comman
 
 impl Replies {
     /// The replies as they are sent. A value travels encoded in a [`Reply::Value`].
-    #[doc(hidden)]
     pub fn encoded(&self) -> Cow<'_, [Reply]> {
         if self.values.is_empty() {
             return Cow::Borrowed(&self.replies);
@@ -107,7 +147,6 @@ impl Replies {
     }
 
     /// Restores [`Replies::values`] in the response to argument lists that came over the network.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_decoded_values(mut self) -> Self {
         let decode = |reply| match reply {

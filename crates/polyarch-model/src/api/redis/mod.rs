@@ -1,5 +1,7 @@
 //! Requests for `redis` keyspaces.
 
+pub mod forms;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,7 +9,7 @@ use polyarch_crdt::Record;
 use polyarch_redis::{Command, ErrorReply, Flag, Invocation, KeySpec, Reply, SourcePage, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::api::adapter::{EncodedCommands, NotFromClients};
+use self::forms::{EncodedCommands, NotFromClients};
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::Catalog;
 use crate::codec;
@@ -125,26 +127,14 @@ impl TryFrom<u8> for DatabaseId {
 pub struct Commands {
     /// How they run.
     pub mode: Mode,
-    /// The typed commands of [`Commands::new`], each with its database. A request of argument lists ignores this field.
-    pub commands: Vec<(DatabaseId, Command)>,
-    /// What is authorized, routed and run, whatever the form.
     invocations: Vec<(DatabaseId, Invocation)>,
-    form: Form,
+    /// The same commands as 0.9.0 has sent them, if their sender expects [`Replies::replies`].
+    typed: Option<Box<[(DatabaseId, Command)]>>,
     may_be_large: bool,
     /// How often the leader has discarded a run to build an index.
-    #[doc(hidden)]
     pub postponements: u8,
-    #[doc(hidden)]
+    /// Whether the request is [with a fallback](Self::with_fallback).
     pub has_fallback: bool,
-}
-
-/// The form in which [`Commands`] are sent and their replies return.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Form {
-    /// Argument lists and [`Replies::values`].
-    Invocations,
-    /// [`Commands::commands`] and [`Replies::replies`].
-    Typed,
 }
 
 /// How [`Commands`] run. Watches belong to a connection. Variants are appended only.
@@ -183,7 +173,7 @@ impl Mode {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Replies {
-    /// One for each typed command that ran.
+    /// One for each typed command that ran. A node returns only [`values`](Self::values), which the client converts.
     #[serde(deserialize_with = "codec::many_changes")]
     pub replies: Vec<Reply>,
     /// One for each [`Invocation`] that ran.
@@ -201,12 +191,12 @@ impl Replies {
         Self { replies, values: Vec::new(), is_aborted: false, written }
     }
 
-    #[doc(hidden)]
+    /// Sets [`Replies::is_aborted`].
     pub fn with_aborted(self, is_aborted: bool) -> Self {
         Self { is_aborted, ..self }
     }
 
-    pub(super) fn of_values(values: Vec<Value>, written: Written) -> Self {
+    fn of_values(values: Vec<Value>, written: Written) -> Self {
         Self { values, ..Self::new(Vec::new(), written) }
     }
 }
@@ -214,15 +204,7 @@ impl Replies {
 impl Commands {
     /// A request of argument lists.
     pub fn of(mode: Mode, invocations: Vec<(DatabaseId, Invocation)>) -> Self {
-        Self {
-            mode,
-            commands: Vec::new(),
-            invocations,
-            form: Form::Invocations,
-            may_be_large: false,
-            postponements: 0,
-            has_fallback: false,
-        }
+        Self { mode, invocations, typed: None, may_be_large: false, postponements: 0, has_fallback: false }
     }
 
     /// One argument list, or several as a transaction.
@@ -237,42 +219,22 @@ impl Commands {
         Ok(Self::of(Mode::for_count(invocations.len())?, invocations))
     }
 
-    /// A request of typed commands.
-    pub fn new(mode: Mode, commands: Vec<(DatabaseId, Command)>) -> Self {
-        let mut request = Self { commands, form: Form::Typed, ..Self::of(mode, Vec::new()) };
-        request.sync_invocations();
-        request
-    }
-
-    /// Derives the invocations from [`Commands::commands`], which a program may have changed. A node calls this before it
-    /// authorizes a request that it has not decoded itself, because an owner receives the typed commands.
-    #[doc(hidden)]
-    pub fn sync_invocations(&mut self) {
-        if self.form == Form::Typed {
-            self.invocations =
-                self.commands.iter().map(|(database, command)| (*database, command.to_invocation())).collect();
-        }
-    }
-
     /// Lets the request and its replies exceed an ordinary frame. The node that receives the request decides this.
-    #[doc(hidden)]
     pub fn allow_large(&mut self, is_allowed: bool) {
         self.may_be_large = is_allowed;
     }
 
     /// The same read, which the replica rejects early if it is long, because the caller can serve it without the replica.
-    #[doc(hidden)]
     pub fn with_fallback(&self) -> Self {
         Self { has_fallback: true, ..self.clone() }
     }
 
-    #[doc(hidden)]
+    /// Whether the request [may be large](Self::allow_large).
     pub fn may_be_large(&self) -> bool {
         self.may_be_large
     }
 
     /// An empty count of the replies.
-    #[doc(hidden)]
     pub fn reply_bytes(&self) -> ReplyBytes {
         ReplyBytes { bytes: 0, max: if self.may_be_large { LARGE_REPLY_BYTES_MAX } else { REPLY_BYTES_MAX } }
     }
@@ -287,19 +249,6 @@ impl Commands {
         &self.invocations
     }
 
-    /// The typed commands, if the request is sent in that form.
-    pub fn typed(&self) -> Option<&[(DatabaseId, Command)]> {
-        match &self.form {
-            Form::Invocations => None,
-            Form::Typed => Some(&self.commands),
-        }
-    }
-
-    /// Whether a predicate holds for any of [`Commands::commands`].
-    pub fn any(&self, predicate: impl Fn(&Command) -> bool) -> bool {
-        self.commands.iter().any(|(_, command)| predicate(command))
-    }
-
     /// Whether any command has a flag.
     pub fn has(&self, flag: Flag) -> bool {
         self.invocations.iter().any(|(_, invocation)| invocation.has(flag))
@@ -307,11 +256,10 @@ impl Commands {
 
     /// Whether any command can change data.
     pub fn writes(&self) -> bool {
-        if self.form == Form::Typed { self.any(Command::writes) } else { self.has(Flag::Write) }
+        self.has(Flag::Write)
     }
 
     /// Whether the request writes, and each of its writing commands can only remove data.
-    #[doc(hidden)]
     pub fn only_deletes(&self) -> bool {
         let adds_nothing = |invocation: &Invocation| !invocation.writes() || DELETING.contains(&invocation.spec().name);
         self.has(Flag::Write) && self.invocations.iter().all(|(_, invocation)| adds_nothing(invocation))
@@ -329,7 +277,6 @@ impl Commands {
     }
 
     /// Whether stored data can change the reply of any command.
-    #[doc(hidden)]
     pub fn replies_depend_on_data(&self) -> bool {
         self.invocations.iter().any(|(_, invocation)| !invocation.has_constant_reply())
     }
@@ -349,22 +296,11 @@ impl Commands {
 
     /// The keys that the commands name.
     pub fn keys(&self) -> impl Iterator<Item = (DatabaseId, &Bytes)> {
-        let is_typed = self.form == Form::Typed;
-        let commands = self.commands.iter().take_while(move |_| is_typed);
-        let invocations = self.invocations.iter().take_while(move |_| !is_typed);
-        let typed_keys = commands.flat_map(|(database, command)| command.keys().map(|key| (*database, key)));
-        typed_keys.chain(invocations.flat_map(|(database, invocation)| invocation.keys().map(|key| (*database, key))))
+        self.invocations.iter().flat_map(|(database, invocation)| invocation.keys().map(|key| (*database, key)))
     }
 
     /// The most stored values that the replies can contain.
     pub fn returned_values_max(&self) -> usize {
-        if self.form == Form::Typed {
-            return self
-                .commands
-                .iter()
-                .map(|(_, command)| command.returned_values_max())
-                .fold(0, usize::saturating_add);
-        }
         self.invocations.iter().map(|(_, invocation)| invocation.returned_values_max()).fold(0, usize::saturating_add)
     }
 
@@ -380,13 +316,12 @@ impl Commands {
                 invocation.set_prefixes(readable(*database));
             }
         }
-        for (database, command) in &mut self.commands {
+        for (database, command) in self.typed.iter_mut().flatten() {
             command.filter_mut().into_iter().for_each(|filter| filter.prefixes = Some(readable(*database)));
         }
     }
 
     /// The commands that manage or run scripts.
-    #[doc(hidden)]
     pub fn scripts_mut(&mut self) -> impl Iterator<Item = &mut (DatabaseId, Invocation)> {
         self.invocations.iter_mut().filter(|(_, invocation)| invocation.has(Flag::Script))
     }
@@ -411,20 +346,15 @@ impl Commands {
 
     /// The result of the commands, in the form that their sender expects.
     pub fn replies(&self, values: Vec<Value>, written: Written) -> Replies {
-        if self.form != Form::Typed {
-            return Replies::of_values(values, written);
-        }
-        let replies = self.commands.iter().zip(values).map(|((_, command), value)| command.typed_reply(value));
+        let Some(typed) = &self.typed else { return Replies::of_values(values, written) };
+        let replies = typed.iter().zip(values).map(|((_, command), value)| command.typed_reply(value));
         Replies::new(replies.collect(), written)
     }
 
     /// Like [`Commands::replies`], from the replies of the owner to which the request was forwarded.
-    #[doc(hidden)]
     pub fn forwarded_replies(&self, replies: Vec<Reply>, written: Written) -> Replies {
-        match &self.form {
-            Form::Invocations => Replies::new(replies, written).with_decoded_values(),
-            Form::Typed => Replies::new(replies, written),
-        }
+        let replies = Replies::new(replies, written);
+        if self.typed.is_some() { replies } else { replies.with_decoded_values() }
     }
 }
 
@@ -466,10 +396,10 @@ impl From<ScanPage<Arc<Record>>> for SourcePage {
 }
 
 /// Decodes one reply. A malformed reply fails only its own command, and not the other requests of the connection.
-pub(super) fn decode_value(bytes: &[u8]) -> Value {
+fn decode_value(bytes: &[u8]) -> Value {
     Value::decode(bytes).unwrap_or_else(malformed_value)
 }
 
-pub(super) fn malformed_value() -> Value {
+fn malformed_value() -> Value {
     Value::Error(ErrorReply::fixed("ERR the reply is malformed, so the outcome is unknown"))
 }
