@@ -100,7 +100,7 @@ impl Topology {
     ///
     /// # Examples
     /// ```
-    /// use polyarch_model::{Edge, Topology};
+    /// use polyarch_model::cluster::topology::{Edge, Topology};
     ///
     /// let edges = Topology::Ring.edges(&[1, 2, 5].into());
     /// assert_eq!(edges, [Edge::new(1, 2), Edge::new(2, 5), Edge::new(5, 1)].into());
