@@ -550,6 +550,11 @@ pub(crate) fn as_soon_as<T>(what: &str, within: Duration, look: impl FnMut() -> 
     poll(within, POLL_MIN, look).unwrap_or_else(|| panic!("waited {within:?} for {what}"))
 }
 
+/// The full name of the calling test, for a test that runs itself again in another process.
+pub(crate) fn test_name() -> String {
+    std::thread::current().name().expect("the harness names a test's thread after the test").to_owned()
+}
+
 /// The user and system CPU time of a process.
 pub(crate) fn cpu_seconds(pid: u32) -> f64 {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("the process runs");

@@ -65,7 +65,7 @@ fn assert_one_pause(cluster: &Cluster) {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn the_second_hub_relays_while_the_first_one_is_full() {
-    run_isolated("bad_days::hubs::the_second_hub_relays_while_the_first_one_is_full", async || {
+    run_isolated(async || {
         let mut cluster = Cluster::prepare(4);
         let disk = SmallDisk::under(&mut cluster, 1, 512);
         form_stars(&mut cluster);

@@ -152,7 +152,7 @@ fn insert_repeats_no_id_after_an_image_is_restored_in_a_cut() {
 #[test]
 #[ignore = "needs root and iproute2; .ci/long runs it"]
 fn a_shop_uses_its_address_whenever_the_host_has_it() {
-    run_in_own_network("bad_days::restarts::a_shop_uses_its_address_whenever_the_host_has_it", || {
+    run_in_own_network(|| {
         let ip = |arguments: &str| {
             let mut command = Command::new("ip");
             command.args(arguments.split(' '));

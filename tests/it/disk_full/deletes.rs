@@ -41,7 +41,7 @@ fn await_reply(redis: &mut Redis, command: &str, reply: &str) {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_full_node_stays_ready_and_accepts_only_deletes() {
-    run_isolated_on_each_backend("disk_full::deletes::a_full_node_stays_ready_and_accepts_only_deletes", async || {
+    run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
         let (mut cluster, disk) = start(&format!("{STORAGE}{KEEP_LOG}"));
         cluster.at(1, "keyspace create k --kind lww").ok();
@@ -79,7 +79,7 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn deletes_free_a_full_disk() {
-    run_isolated_on_each_backend("disk_full::deletes::deletes_free_a_full_disk", async || {
+    run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
         let (cluster, disk) = start(STORAGE);
         let mut redis = cluster.redis(1);
@@ -99,8 +99,7 @@ fn deletes_free_a_full_disk() {
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
-    let test = "disk_full::deletes::deletes_continue_although_their_log_is_larger_than_the_free_space";
-    run_isolated_on_each_backend(test, async || {
+    run_isolated_on_each_backend(async || {
         let mut cluster = Cluster::prepare(1);
         let disk = SmallDisk::under(&mut cluster, 1, 2 * DISK_MIB);
         cluster.begin(&format!(
@@ -130,8 +129,7 @@ fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_disk_that_the_active_segment_fills_is_freed_without_deletes() {
-    let test = "disk_full::deletes::a_disk_that_the_active_segment_fills_is_freed_without_deletes";
-    run_isolated_on_each_backend(test, async || {
+    run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
         let (cluster, _disk) = start("[storage]\nsegment_mib = 128\ndisk_reserve_mib = 64\n");
         let mut redis = cluster.redis(1);
@@ -144,7 +142,7 @@ fn a_disk_that_the_active_segment_fills_is_freed_without_deletes() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn the_history_stays_until_writes_need_its_space() {
-    run_isolated_on_each_backend("disk_full::deletes::the_history_stays_until_writes_need_its_space", async || {
+    run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
         let (cluster, _disk) = start(STORAGE);
         let mut redis = cluster.redis(1);
@@ -170,7 +168,7 @@ fn the_history_stays_until_writes_need_its_space() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn deletes_free_a_disk_that_is_nearly_full() {
-    run_isolated_on_each_backend("disk_full::deletes::deletes_free_a_disk_that_is_nearly_full", async || {
+    run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
         let (cluster, _disk) = start(STORAGE);
         let mut redis = cluster.redis(1);

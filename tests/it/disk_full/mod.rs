@@ -63,8 +63,8 @@ fn stays_full(cluster: &Cluster) -> bool {
 }
 
 /// Runs a test with each backend. The two runs are concurrent, because they mostly wait.
-fn run_isolated_on_each_backend(test: &str, body: impl AsyncFnOnce()) {
-    run_isolated_with(test, &[&[("POLYARCH_STATE_BACKEND", "sled")], &[("POLYARCH_STATE_BACKEND", "fjall")]], body);
+fn run_isolated_on_each_backend(body: impl AsyncFnOnce()) {
+    run_isolated_with(&[&[("POLYARCH_STATE_BACKEND", "sled")], &[("POLYARCH_STATE_BACKEND", "fjall")]], body);
 }
 
 /// A cluster of two whose first node has a small disk.
@@ -150,7 +150,7 @@ impl SmallDiskCluster {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_full_disk_stops_writes_and_nothing_else() {
-    run_isolated_on_each_backend("disk_full::a_full_disk_stops_writes_and_nothing_else", async || {
+    run_isolated_on_each_backend(async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"all\"\n").await;
         fixture.disk.take(22);
@@ -240,7 +240,7 @@ async fn a_failed_state_store_raises_an_alarm_until_a_restart_even_if_the_cause_
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_full_disk_has_space_again_once_a_peer_has_the_log() {
-    run_isolated_on_each_backend("disk_full::a_full_disk_has_space_again_once_a_peer_has_the_log", async || {
+    run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
         let mut history = WriteHistory::default();
         let fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"members\"\n").await;
@@ -263,61 +263,58 @@ fn a_full_disk_has_space_again_once_a_peer_has_the_log() {
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
-    run_isolated_on_each_backend(
-        "disk_full::a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies",
-        async || {
-            let (seed, mut rng) = Rng::from_environment();
-            let mut history = WriteHistory::default();
-            let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
-            let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
-            let mut served = 0;
-            let rounds = size("POLYARCH_FULL_ROUNDS", 1);
-            for round in 0..rounds {
-                let writers = Writers::start(&clients, 2, "k", seed.wrapping_add(round));
-                assert_eq!(fixture.fill_up_to(rng.below(FILLED_MAX), &mut rng, &mut history).await, None);
-                // Fill the disk while the node writes checkpoints continuously.
-                let (disk, left) = (Arc::clone(&fixture.disk), rng.below(LEFT_MAX) * rng.below(2));
-                let taken = tokio::task::spawn_blocking(move || disk.fill_leaving(left));
-                let refusal = fixture.fill(&mut rng, &mut history).await;
-                taken.await.expect("the ballast is written");
-                assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-                assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
+    run_isolated_on_each_backend(async || {
+        let (seed, mut rng) = Rng::from_environment();
+        let mut history = WriteHistory::default();
+        let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
+        let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
+        let mut served = 0;
+        let rounds = size("POLYARCH_FULL_ROUNDS", 1);
+        for round in 0..rounds {
+            let writers = Writers::start(&clients, 2, "k", seed.wrapping_add(round));
+            assert_eq!(fixture.fill_up_to(rng.below(FILLED_MAX), &mut rng, &mut history).await, None);
+            // Fill the disk while the node writes checkpoints continuously.
+            let (disk, left) = (Arc::clone(&fixture.disk), rng.below(LEFT_MAX) * rng.below(2));
+            let taken = tokio::task::spawn_blocking(move || disk.fill_leaving(left));
+            let refusal = fixture.fill(&mut rng, &mut history).await;
+            taken.await.expect("the ballast is written");
+            assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
+            assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
 
-                fixture.cluster.node(1).kill();
-                history.merge(writers.finish().await);
-                if fixture.cluster.node(1).try_serve() {
-                    served += 1;
-                    let refusal = fixture.fill(&mut rng, &mut history).await;
-                    assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-                    fixture.disk.remove_ballast();
-                } else {
-                    let log = std::fs::read_to_string(fixture.cluster.node(1).log()).expect("it said why");
-                    let said = &log[log.len() - 400..];
-                    assert!(said.contains("free space on the disk"), "{said}");
-                    fixture.disk.remove_ballast();
-                    fixture.cluster.node(1).serve();
-                }
-                fixture.wait_until_writable(&mut history).await;
-                // Cause checkpoints, after which the log is truncated.
-                assert_eq!(fixture.fill_up_to(FILLED_MAX / 2, &mut rng, &mut history).await, None);
-                let log = fixture.cluster.node(1).data_dir().join("log");
-                eventually("the log to be cut", WITHIN, || (bytes_of(&log) < DISK_MIB << 18).then_some(()));
+            fixture.cluster.node(1).kill();
+            history.merge(writers.finish().await);
+            if fixture.cluster.node(1).try_serve() {
+                served += 1;
+                let refusal = fixture.fill(&mut rng, &mut history).await;
+                assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
+                fixture.disk.remove_ballast();
+            } else {
+                let log = std::fs::read_to_string(fixture.cluster.node(1).log()).expect("it said why");
+                let said = &log[log.len() - 400..];
+                assert!(said.contains("free space on the disk"), "{said}");
+                fixture.disk.remove_ballast();
+                fixture.cluster.node(1).serve();
             }
-            println!(
-                "{} writes acknowledged, {} unknown; {served} of {rounds} starts without room, seed {seed}",
-                history.acked_len(),
-                history.unknown_len()
-            );
-            fixture.check(&history).await;
-        },
-    );
+            fixture.wait_until_writable(&mut history).await;
+            // Cause checkpoints, after which the log is truncated.
+            assert_eq!(fixture.fill_up_to(FILLED_MAX / 2, &mut rng, &mut history).await, None);
+            let log = fixture.cluster.node(1).data_dir().join("log");
+            eventually("the log to be cut", WITHIN, || (bytes_of(&log) < DISK_MIB << 18).then_some(()));
+        }
+        println!(
+            "{} writes acknowledged, {} unknown; {served} of {rounds} starts without room, seed {seed}",
+            history.acked_len(),
+            history.unknown_len()
+        );
+        fixture.check(&history).await;
+    });
 }
 
 /// sled rewrites a leaf of many records when one of them changes, which uses far more space than the records.
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_checkpoint_waits_until_the_leaves_that_it_moves_fit() {
-    run_isolated("disk_full::a_checkpoint_waits_until_the_leaves_that_it_moves_fit", async || {
+    run_isolated(async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut history = WriteHistory::default();
         // Without the ballast, the disk must hold the log, two copies of all 48 MiB of leaves, and the claim for a third.

@@ -5,6 +5,8 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::support::test_name;
+
 /// Set in the process that can mount. A test that finds this variable runs its body.
 const INSIDE: &str = "POLYARCH_MAY_MOUNT";
 
@@ -14,12 +16,12 @@ const WAYS: [&[&str]; 2] = [&["--user", "--map-root-user", "--mount"], &["--moun
 
 /// Reruns this test in a new process and mount namespace, and runs `body` there. The mounts disappear with the process,
 /// however it ends.
-pub(crate) fn run_isolated(test: &str, body: impl AsyncFnOnce()) {
-    run_isolated_with(test, &[&[]], body);
+pub(crate) fn run_isolated(body: impl AsyncFnOnce()) {
+    run_isolated_with(&[&[]], body);
 }
 
 /// Like `run_isolated`, with one concurrent process for each set of environment variables.
-pub(crate) fn run_isolated_with(test: &str, environments: &[&[(&str, &str)]], body: impl AsyncFnOnce()) {
+pub(crate) fn run_isolated_with(environments: &[&[(&str, &str)]], body: impl AsyncFnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         return runtime.expect("a runtime can be made").block_on(body());
@@ -28,14 +30,15 @@ pub(crate) fn run_isolated_with(test: &str, environments: &[&[(&str, &str)]], bo
         "this test needs the programs `unshare` and `mount`, and a mount namespace. Run it as root, or allow user \
          namespaces (kernel.unprivileged_userns_clone, kernel.apparmor_restrict_unprivileged_userns)",
     );
+    let test = test_name();
     std::thread::scope(|scope| {
-        environments.iter().for_each(|environment| _ = scope.spawn(|| run_again(test, way, environment)));
+        environments.iter().for_each(|environment| _ = scope.spawn(|| run_again(&test, way, environment)));
     });
 }
 
 /// Like `run_isolated`, in a network of its own that has only a loopback device. It needs root.
-pub(crate) fn run_in_own_network(test: &str, body: impl FnOnce()) {
-    if std::env::var_os(INSIDE).is_some() { body() } else { run_again(test, &["--net"], &[]) }
+pub(crate) fn run_in_own_network(body: impl FnOnce()) {
+    if std::env::var_os(INSIDE).is_some() { body() } else { run_again(&test_name(), &["--net"], &[]) }
 }
 
 fn run_again(test: &str, way: &[&str], environment: &[(&str, &str)]) {

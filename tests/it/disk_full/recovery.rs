@@ -153,16 +153,14 @@ fn fill_a_replica_and_recover(disk_mib: u64, storage: &str, lengths: Lengths) {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_full_node_restarts_and_writes_again_after_half_is_deleted() {
-    let test = "disk_full::recovery::a_full_node_restarts_and_writes_again_after_half_is_deleted";
-    run_isolated_on_each_backend(test, async || fill_and_recover(SMALL_MIB, SMALL, MIXED, &[Delete::Half]));
+    run_isolated_on_each_backend(async || fill_and_recover(SMALL_MIB, SMALL, MIXED, &[Delete::Half]));
 }
 
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_node_recovers_after_another_process_took_all_free_space() {
-    let test = "disk_full::recovery::a_node_recovers_after_another_process_took_all_free_space";
     // The node keeps only the space of its data and its ballast. That must hold the reserve, and a large value four times.
-    run_isolated_on_each_backend(test, async || {
+    run_isolated_on_each_backend(async || {
         lose_the_free_space_and_recover(2 * SMALL_MIB, SMALL_BALLAST_MIB, SMALL, MIXED);
     });
 }
@@ -170,14 +168,13 @@ fn a_node_recovers_after_another_process_took_all_free_space() {
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_full_node_that_only_replicates_receives_the_deletes() {
-    let test = "disk_full::recovery::a_full_node_that_only_replicates_receives_the_deletes";
-    run_isolated_on_each_backend(test, async || fill_a_replica_and_recover(SMALL_MIB, SMALL, PAGES));
+    run_isolated_on_each_backend(async || fill_a_replica_and_recover(SMALL_MIB, SMALL, PAGES));
 }
 
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_full_node_recovers_with_values_of_any_size() {
-    run_isolated_on_each_backend("disk_full::recovery::a_full_node_recovers_with_values_of_any_size", async || {
+    run_isolated_on_each_backend(async || {
         for (disk_mib, lengths) in [(SMALL_MIB, TINY), (160, MEDIUM), (160, LARGE)] {
             fill_and_recover(disk_mib, SMALL, lengths, &[Delete::Half, Delete::All]);
         }
@@ -187,7 +184,7 @@ fn a_full_node_recovers_with_values_of_any_size() {
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_full_node_recovers_with_default_settings() {
-    run_isolated_on_each_backend("disk_full::recovery::a_full_node_recovers_with_default_settings", async || {
+    run_isolated_on_each_backend(async || {
         fill_and_recover(700, DEFAULTS, PAGES, &[Delete::Half, Delete::All]);
         lose_the_free_space_and_recover(700, DEFAULT_BALLAST_MIB, DEFAULTS, PAGES);
     });
@@ -197,8 +194,7 @@ fn a_full_node_recovers_with_default_settings() {
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn an_upgraded_node_without_space_for_a_copy_keeps_working() {
-    let test = "disk_full::recovery::an_upgraded_node_without_space_for_a_copy_keeps_working";
-    run_isolated_on_each_backend(test, async || {
+    run_isolated_on_each_backend(async || {
         let storage = "[storage]\nmemtable_mib = 2\nsegment_mib = 1\ndisk_reserve_mib = 16\nlog_hours_min = 0\n";
         let mut fixture = Fixture::start(2, 400, storage, PAGES);
         fixture.data.write(&mut fixture.cluster.redis(1), 40 << 20);
@@ -232,7 +228,7 @@ fn an_upgraded_node_without_space_for_a_copy_keeps_working() {
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn an_alarm_names_what_keeps_the_disk_full() {
-    run_isolated_on_each_backend("disk_full::recovery::an_alarm_names_what_keeps_the_disk_full", async || {
+    run_isolated_on_each_backend(async || {
         let mut fixture = Fixture::start(2, 2 * SMALL_MIB, SMALL, PAGES);
         let mut redis = fixture.cluster.redis(1);
         fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
@@ -256,9 +252,7 @@ fn an_alarm_names_what_keeps_the_disk_full() {
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_transaction_that_is_too_large_is_rejected_alone_and_certified_data_can_be_deleted() {
-    let test =
-        "disk_full::recovery::a_transaction_that_is_too_large_is_rejected_alone_and_certified_data_can_be_deleted";
-    run_isolated_on_each_backend(test, async || {
+    run_isolated_on_each_backend(async || {
         let mut fixture = Fixture::start(1, 2 * SMALL_MIB, SMALL, MIXED);
         let too_large = format!("MSET a {0} b {0} c {0} d {0}", "x".repeat(10 << 20));
         fixture.cluster.redis(1).rejects(&too_large, "OOM");
@@ -278,8 +272,7 @@ fn a_transaction_that_is_too_large_is_rejected_alone_and_certified_data_can_be_d
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn the_root_and_a_placement_leave_each_other_the_space_to_recover() {
-    let test = "disk_full::recovery::the_root_and_a_placement_leave_each_other_the_space_to_recover";
-    run_isolated_on_each_backend(test, async || {
+    run_isolated_on_each_backend(async || {
         let mut cluster = Cluster::prepare(1);
         let _disk = SmallDisk::under(&mut cluster, 1, 160);
         cluster.permit(1, "eu");

@@ -52,7 +52,7 @@ async fn promises_hold_under_faults() {
 #[ignore = "long, and needs root; .ci/long runs it"]
 fn promises_hold_under_disk_clock_and_packet_filter_faults() {
     if !namespaces::is_isolated() {
-        return namespaces::run_isolated("fault_injection::promises_hold_under_disk_clock_and_packet_filter_faults");
+        return namespaces::run_isolated();
     }
     namespaces::make_networks(NODES_MAX);
     let (seed, _) = Rng::from_environment();

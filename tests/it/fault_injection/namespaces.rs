@@ -13,6 +13,8 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::support::test_name;
+
 /// Set in the isolated process.
 const INSIDE: &str = "POLYARCH_FAULT_ISOLATED";
 const PORT: u16 = 7_400;
@@ -22,13 +24,13 @@ pub(crate) fn is_isolated() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Reruns a test in an isolated process. Its files are removed if it passes.
-pub(crate) fn run_isolated(test: &str) {
+/// Reruns this test in an isolated process. Its files are removed if it passes.
+pub(crate) fn run_isolated() {
     let mut files = TempDir::with_prefix("polyarch-faults-").expect("a temporary directory can be made");
     let executable = std::env::current_exe().expect("a process knows its program");
     let mut again = Command::new("unshare");
     again.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(executable);
-    again.args(["--exact", test, "--nocapture", "--ignored"]).env(INSIDE, "1").env("TMPDIR", files.path());
+    again.args(["--exact", &test_name(), "--nocapture", "--ignored"]).env(INSIDE, "1").env("TMPDIR", files.path());
     // Use a separate process group, so that Ctrl-C reaches the process that ends the others.
     again.process_group(0);
     let status = again.status().expect("every Linux has unshare");

@@ -131,7 +131,7 @@ async fn a_slow_disk_at_the_start_is_a_timeout() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_read_only_directory_is_named() {
-    run_isolated("storage::host::a_read_only_directory_is_named", async || {
+    run_isolated(async || {
         let mut cluster = stopped_node("state_backend = 'sled'").await;
         let data = cluster.node(1).data_dir();
         for directory in [data.clone(), data.join("state")] {

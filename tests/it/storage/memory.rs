@@ -40,7 +40,7 @@ async fn a_default_node_converts_itself_at_a_stated_limit() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_node_that_names_sled_keeps_it_and_raises_an_alarm() {
-    run_isolated("storage::memory::a_node_that_names_sled_keeps_it_and_raises_an_alarm", async || {
+    run_isolated(async || {
         let cluster = node_with("state_backend = 'sled'").await;
         fill(&cluster.client_of(1), "k", 4).await;
         cluster.at(1, "alarms").ok();
@@ -58,7 +58,7 @@ fn a_node_that_names_sled_keeps_it_and_raises_an_alarm() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_default_node_converts_itself_although_it_is_killed() {
-    run_isolated("storage::memory::a_default_node_converts_itself_although_it_is_killed", async || {
+    run_isolated(async || {
         let mut cluster = node_with("").await;
         fill(&cluster.client_of(1), "k", 24).await;
         assert_has(&cluster, "sled", 24);
@@ -80,7 +80,7 @@ fn a_default_node_converts_itself_although_it_is_killed() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_conversion_without_disk_space_is_an_alarm_until_it_fits() {
-    run_isolated("storage::memory::a_conversion_without_disk_space_is_an_alarm_until_it_fits", async || {
+    run_isolated(async || {
         let mut cluster = Cluster::prepare(1);
         let disk = SmallDisk::under(&mut cluster, 1, 200);
         cluster.begin("[storage]\nmemtable_mib = 2\nsegment_mib = 1\ndisk_reserve_mib = 8\nlog_retention = 'all'");
@@ -100,7 +100,7 @@ fn a_conversion_without_disk_space_is_an_alarm_until_it_fits() {
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_backup_that_exceeds_the_memory_is_restored_into_fjall() {
-    run_isolated("storage::memory::a_backup_that_exceeds_the_memory_is_restored_into_fjall", async || {
+    run_isolated(async || {
         let mut cluster = node_with("log_retention = 'all'").await;
         let [full, increment] = ["full", "increment"].map(|name| cluster.directory().join(name).display().to_string());
         cluster.polyarch(["backup", &full]).ok();

@@ -209,7 +209,7 @@ async fn a_node_that_meets_damage_while_it_catches_up_rebuilds() {
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn the_history_of_the_log_leaves_space_for_a_rebuild() {
-    run_isolated("storage::rebuilds::the_history_of_the_log_leaves_space_for_a_rebuild", async || {
+    run_isolated(async || {
         let mut cluster = Cluster::prepare(2);
         let _disk = SmallDisk::under(&mut cluster, 2, 200);
         cluster.begin("[storage]\nsegment_mib = 1\nmemtable_mib = 4\ndisk_reserve_mib = 8\nstate_backend = 'fjall'\n");

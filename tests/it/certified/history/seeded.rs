@@ -12,6 +12,7 @@ use super::trial::Trial;
 use super::workload::History;
 use crate::coordination::ring::{ALL, WITHIN};
 use crate::support::programs::SHELL;
+use crate::support::test_name;
 
 /// `start` would reject the prefix `POLYARCH_`.
 const CONFIG_VARIABLE: &str = "SEEDED_NODE_CONFIG";
@@ -22,7 +23,7 @@ const WRAPPER: &str = r#"SEEDED_NODE_CONFIG=$5 exec "$0" --exact "$1" --nocaptur
 const LONG_LEASE: &str = "[cluster]\nvoter_heartbeat_ms = 2000\n";
 
 /// Starts the calling test's nodes with a bug. In the process of such a node, it serves and never returns.
-fn start_with_bug(test: &str, bug: &str) -> Trial {
+fn start_with_bug(bug: &str) -> Trial {
     if let Some(config) = std::env::var_os(CONFIG_VARIABLE) {
         restore_standard_output();
         polyarch_crdt::switch_on_in_process(bug);
@@ -30,7 +31,7 @@ fn start_with_bug(test: &str, bug: &str) -> Trial {
         std::process::exit(i32::from(status != ExitCode::SUCCESS));
     }
     let binary = std::env::current_exe().expect("the test binary has a path").display().to_string();
-    let wrapper = [SHELL, "-c", WRAPPER, &binary, &format!("certified::history::seeded::{test}")].map(str::to_owned);
+    let wrapper = [SHELL, "-c", WRAPPER, &binary, &test_name()].map(str::to_owned);
     Trial::start("mesh", false, LONG_LEASE, &wrapper)
 }
 
@@ -50,14 +51,14 @@ fn assert_rejected(history: &History, anomaly: &str) {
 
 #[test]
 fn a_lost_update_is_caught() {
-    let mut trial = start_with_bug("a_lost_update_is_caught", "conditions-ignored");
+    let mut trial = start_with_bug("conditions-ignored");
     trial.append_concurrently();
     assert_rejected(&trial.finish(), "lost-update");
 }
 
 #[test]
 fn a_stale_read_is_caught() {
-    let mut trial = start_with_bug("a_stale_read_is_caught", "read-barrier-skipped");
+    let mut trial = start_with_bug("read-barrier-skipped");
     trial.isolate(4);
     trial.append(1);
     trial.read(4);
@@ -70,7 +71,7 @@ fn a_stale_read_is_caught() {
 
 #[test]
 fn a_lost_commit_is_caught() {
-    let mut trial = start_with_bug("a_lost_commit_is_caught", "acknowledged-before-commit");
+    let mut trial = start_with_bug("acknowledged-before-commit");
     let leader = trial.leader_except(None);
     // The read barrier renews the lease.
     trial.read(leader);
