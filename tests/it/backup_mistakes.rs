@@ -172,34 +172,6 @@ fn a_stop_point_after_the_end_of_the_backups_is_rejected() {
 }
 
 #[test]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-fn a_stop_time_is_rejected_if_a_fast_clock_has_dated_an_earlier_write_after_it() {
-    let mut cluster = start(1);
-    let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
-    let clock = Clock::of(&mut cluster, 1, &library);
-    run(&cluster, "backup monday").ok();
-    put(&cluster, 1, "before");
-    cluster.node(1).stop();
-    clock.set_ahead(3_600);
-    cluster.node(1).serve();
-    let fast = put(&cluster, 1, "fast");
-    let mistake = put(&cluster, 1, "mistake");
-    run(&cluster, "backup tuesday --since monday").ok();
-    let mut with_that_clock = command();
-    with_that_clock.envs([("LD_PRELOAD", &*library), ("FAKETIME", "+3700"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]);
-    with_that_clock.env("POLYARCH_PROFILE", cluster.profile()).current_dir(cluster.directory());
-    with_that_clock.args(["backup", "fast", "--since", "monday"]);
-    finish(with_that_clock, b"").ok();
-
-    let export = "export k --from-backup monday --from-backup tuesday";
-    let later = jiff::Timestamp::now().as_second() + 1;
-    run(&cluster, &format!("{} --until @{later}", export.replace("tuesday", "fast"))).exits(3).says(&fast);
-    run(&cluster, &format!("{export} --until @{later}")).exits(3).says("a clock was wrong").says(&fast);
-    assert_eq!(keys(run(&cluster, &format!("{export} --until @{later} --allow-partial"))), ["before"]);
-    assert_eq!(keys(run(&cluster, &format!("{export} --before {mistake}"))), ["before", "fast"]);
-}
-
-#[test]
 fn no_output_overwrites_a_backup() {
     let cluster = start(1);
     run(&cluster, "backup monday").ok();
@@ -221,5 +193,37 @@ fn no_output_overwrites_a_backup() {
     run(&cluster, "verify monday tuesday").ok();
     for _ in 0..2 {
         run(&cluster, "export k k.jsonl").ok();
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+    fn a_stop_time_is_rejected_if_a_fast_clock_has_dated_an_earlier_write_after_it() {
+        let mut cluster = start(1);
+        let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
+        let clock = Clock::of(&mut cluster, 1, &library);
+        run(&cluster, "backup monday").ok();
+        put(&cluster, 1, "before");
+        cluster.node(1).stop();
+        clock.set_ahead(3_600);
+        cluster.node(1).serve();
+        let fast = put(&cluster, 1, "fast");
+        let mistake = put(&cluster, 1, "mistake");
+        run(&cluster, "backup tuesday --since monday").ok();
+        let mut with_that_clock = command();
+        with_that_clock.envs([("LD_PRELOAD", &*library), ("FAKETIME", "+3700"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]);
+        with_that_clock.env("POLYARCH_PROFILE", cluster.profile()).current_dir(cluster.directory());
+        with_that_clock.args(["backup", "fast", "--since", "monday"]);
+        finish(with_that_clock, b"").ok();
+
+        let export = "export k --from-backup monday --from-backup tuesday";
+        let later = jiff::Timestamp::now().as_second() + 1;
+        run(&cluster, &format!("{} --until @{later}", export.replace("tuesday", "fast"))).exits(3).says(&fast);
+        run(&cluster, &format!("{export} --until @{later}")).exits(3).says("a clock was wrong").says(&fast);
+        assert_eq!(keys(run(&cluster, &format!("{export} --until @{later} --allow-partial"))), ["before"]);
+        assert_eq!(keys(run(&cluster, &format!("{export} --before {mistake}"))), ["before", "fast"]);
     }
 }

@@ -82,7 +82,7 @@ fn a_node_is_restored_from_the_output_of_a_backup_and_from_no_part_of_it() {
 }
 
 #[test]
-#[ignore = "needs tar; .ci/run runs it"]
+#[ignore = "needs tar"]
 fn tar_converts_between_archives_and_backup_directories() {
     let site = Site::start();
     fs::create_dir(site.cluster.directory().join("unpacked")).unwrap();

@@ -78,33 +78,6 @@ async fn a_killed_interval_node_loses_only_its_last_moments() {
     cluster.verify_equal_histories();
 }
 
-/// After a failed log write, the staged write sets stay staged and are not retried in a loop.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs prlimit; .ci/long runs it"]
-async fn an_interval_node_with_a_failed_disk_does_not_spin() {
-    let mut cluster = Cluster::prepare(1);
-    // A file size limit simulates a failing disk, provided that its signal does not end the process.
-    let script = "trap '' XFSZ; exec \"$0\" \"$@\"";
-    cluster.node(1).run_under([SHELL, "-c", script].map(str::to_owned).into());
-    cluster.begin(INTERVAL);
-    let client = cluster.client_of(1);
-    client.create_keyspace("k", KeyspaceKind::Lww).await.expect("node 1 takes writes");
-    let pid = cluster.node(1).pid().expect("it runs");
-    let limited = Command::new("prlimit").args(["--fsize=0", "--pid", &pid.to_string()]).status();
-    assert!(limited.expect("this test needs prlimit").success());
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while client.put("k", "k", "v").await.is_ok() {
-        assert!(Instant::now() < deadline, "it takes writes that it cannot keep");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    // This is the measured period, not a wait for an event.
-    let before = cpu_seconds(pid);
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let used = cpu_seconds(pid) - before;
-    assert!(cluster.node(1).is_running(), "it goes on to answer");
-    assert!(used < 0.5, "{used} s of CPU in a second");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_in_quick_succession_share_a_members_sync_and_a_single_one_is_sent_immediately() {
     const COALESCE: Duration = Duration::from_secs(1);
@@ -216,5 +189,36 @@ impl Filler {
         while let Some(ended) = self.tasks.join_next().await {
             ended.expect("a filler does not panic");
         }
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// After a failed log write, the staged write sets stay staged and are not retried in a loop.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs prlimit"]
+    async fn an_interval_node_with_a_failed_disk_does_not_spin() {
+        let mut cluster = Cluster::prepare(1);
+        // A file size limit simulates a failing disk, provided that its signal does not end the process.
+        let script = "trap '' XFSZ; exec \"$0\" \"$@\"";
+        cluster.node(1).run_under([SHELL, "-c", script].map(str::to_owned).into());
+        cluster.begin(INTERVAL);
+        let client = cluster.client_of(1);
+        client.create_keyspace("k", KeyspaceKind::Lww).await.expect("node 1 takes writes");
+        let pid = cluster.node(1).pid().expect("it runs");
+        let limited = Command::new("prlimit").args(["--fsize=0", "--pid", &pid.to_string()]).status();
+        assert!(limited.expect("this test needs prlimit").success());
+        let deadline = Instant::now() + Duration::from_secs(20);
+        while client.put("k", "k", "v").await.is_ok() {
+            assert!(Instant::now() < deadline, "it takes writes that it cannot keep");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        // This is the measured period, not a wait for an event.
+        let before = cpu_seconds(pid);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let used = cpu_seconds(pid) - before;
+        assert!(cluster.node(1).is_running(), "it goes on to answer");
+        assert!(used < 0.5, "{used} s of CPU in a second");
     }
 }

@@ -50,7 +50,7 @@ pub(crate) fn await_voters(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 async fn no_certified_write_is_lost_during_an_upgrade() {
     let mut cluster = Cluster::start_of(&OldBinary::previous().path, 3, "");
     cluster.at(1, "certify voters 1,2,3 --timeout 60s").ok();

@@ -16,7 +16,7 @@ fn keys(cluster: &Cluster, node: u32, keyspace: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn unreadable_write_sets_from_0_8_0_and_all_later_writes_reach_every_node() {
     let old = OldBinary::at_least((0, 8));
     let is_damaged = old.is_before((0, 9));

@@ -35,7 +35,7 @@ fn write_and_compare(cluster: &Cluster, round: u32) {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn a_certified_database_and_a_placement_work_during_an_upgrade() {
     let mut cluster = Cluster::prepare_of(&OldBinary::previous().path, 3);
     NODES.into_iter().for_each(|id| cluster.permit(id, "eu"));

@@ -10,7 +10,7 @@ use crate::support::{BINARY, Cluster, EQUAL_MAX};
 const NODES: [u32; 2] = [1, 2];
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn a_node_of_the_previous_release_and_an_upgraded_one_store_and_count_the_same_orders() {
     let old = OldBinary::previous();
     let mut cluster = Cluster::start_of(&old.path, 2, "");

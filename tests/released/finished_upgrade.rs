@@ -22,7 +22,7 @@ const WRITES_MAX: usize = 5_000;
 const TWO_ROUNDS: Duration = Duration::from_secs(25);
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn a_ring_with_a_restricted_site_finishes_by_itself_under_load() {
     let (mut cluster, old, mut shop) = start_chain();
     let plain = Load::start(&old, "k");
@@ -51,7 +51,7 @@ fn a_ring_with_a_restricted_site_finishes_by_itself_under_load() {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn a_shop_that_stays_off_is_left_out_and_sends_everything_after_its_upgrade() {
     let (mut cluster, old, mut shop) = start_chain();
     shop.stop();
@@ -85,7 +85,7 @@ fn a_shop_that_stays_off_is_left_out_and_sends_everything_after_its_upgrade() {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn one_member_postpones_the_finish_so_that_another_can_go_back() {
     let older = OldBinary::previous().path;
     let mut cluster = Cluster::start_of(&older, 2, "");
@@ -111,7 +111,7 @@ fn one_member_postpones_the_finish_so_that_another_can_go_back() {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn the_previous_command_line_backs_up_a_finished_node_but_cannot_undo() {
     let older = OldBinary::previous().path;
     let mut cluster = Cluster::start_of(&older, 1, "");

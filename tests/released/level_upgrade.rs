@@ -8,7 +8,7 @@ use crate::support::writers::{Rng, Writers};
 use crate::support::{Cluster, EQUAL_MAX, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 async fn the_first_upgraded_node_raises_a_ring_that_never_finished_an_upgrade() {
     // Node 1 has the data of 0.2.0, whose member 2 was removed.
     const MEMBERS: [u32; 4] = [1, 3, 4, 5];
@@ -54,7 +54,7 @@ fn restart_holding(cluster: &mut Cluster, server_id: u32, binary: &Path) {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn declared_forms_merge_alike_during_an_upgrade() {
     let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 2, "");
@@ -100,7 +100,7 @@ fn use_guard_and_history(cluster: &Cluster) {
 
 /// Twelve members are enough for the messages of large clusters.
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn a_star_replicates_through_an_old_and_a_new_hub_during_an_upgrade() {
     let mut cluster = Cluster::prepare_of(&OldBinary::previous().path, 12);
     cluster.begin_star();

@@ -6,7 +6,7 @@ use crate::old_binary::OldBinary;
 use crate::support::{BINARY, Cluster, EQUAL_MAX};
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn an_older_node_never_serves_its_root_to_a_client_of_a_placement() {
     let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 2, "");

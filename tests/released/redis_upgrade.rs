@@ -31,7 +31,7 @@ fn write_and_compare(cluster: &Cluster, round: u32) {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn all_releases_return_the_same_redis_data_during_an_upgrade() {
     let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 3, &open_gateway());
@@ -45,7 +45,7 @@ fn all_releases_return_the_same_redis_data_during_an_upgrade() {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn a_large_transaction_reaches_a_member_of_the_previous_release() {
     let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 2, &open_gateway());
@@ -79,7 +79,7 @@ fn forward_both_ways(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn redis_commands_reach_an_owner_of_either_release() {
     let older = OldBinary::previous();
     let mut cluster = Cluster::start_of(&older.path, 2, &open_gateway());
@@ -96,7 +96,7 @@ fn redis_commands_reach_an_owner_of_either_release() {
 }
 
 #[test]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn messages_pass_between_upgraded_nodes_and_the_older_node_keeps_its_links() {
     let mut cluster = Cluster::start_of(&OldBinary::previous().path, 3, &open_gateway());
     [1, 2].into_iter().for_each(|id| upgrade(&mut cluster, id));

@@ -26,7 +26,7 @@ const NOW: Now = Now { wall_ms: 1_764_950_400_000, mono_ms: 1_000 };
 // Processes.
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
     let (seed, _) = Rng::from_environment();
     let older = OldBinary::previous().path;

@@ -22,12 +22,6 @@ fn conflict_merging() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn config_sync() {
-    assert!(run("config_sync").ends_with("The limit is 250 everywhere.\n"));
-}
-
-#[test]
 fn order_desk() {
     let said = run("order_desk");
     assert!(said.contains("Site 2 took the orders 1000001 to 1000010.") && said.ends_with(" 0 conflicts.\n"), "{said}");
@@ -51,4 +45,14 @@ node 2 wrote "call first"
 Some(Job { note: "new cable; call first", phone: "555-0100", price: 55 })
 "#;
     assert_eq!(run("two_sites"), expected);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn config_sync() {
+        assert!(run("config_sync").ends_with("The limit is 250 everywhere.\n"));
+    }
 }

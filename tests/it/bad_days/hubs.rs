@@ -63,7 +63,7 @@ fn assert_one_pause(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn the_second_hub_relays_while_the_first_one_is_full() {
     run_isolated(async || {
         let mut cluster = Cluster::prepare(4);
@@ -77,40 +77,6 @@ fn the_second_hub_relays_while_the_first_one_is_full() {
     });
 }
 
-#[test]
-#[ignore = "needs strace; .ci/long runs it"]
-fn the_second_hub_relays_while_the_disk_of_the_first_one_hangs() {
-    let mut cluster = Cluster::prepare(4);
-    form_stars(&mut cluster);
-    let disk = hang_first_disk(&mut cluster);
-    sell(&cluster, 1);
-    drop(disk);
-    await_first_hub(&cluster);
-    assert_one_pause(&cluster);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs strace; .ci/long runs it"]
-async fn clients_leave_the_hub_whose_disk_hangs() {
-    let mut cluster = Cluster::prepare(4);
-    form_stars(&mut cluster);
-    let connected = Client::connect(Profile::load(cluster.profile()).unwrap()).unwrap();
-    connected.put("k", "before", "v").await.unwrap();
-    let _disk = hang_first_disk(&mut cluster);
-    cluster.at(2, "put k hangs v").ok();
-    let responder = || cluster.polyarch(["status", "--json", "--timeout", "2s"]);
-    eventually("a new client at the second hub", WITHIN, || {
-        Some(responder()).filter(|status| status.code == Some(0) && status.json()["server_id"] == 2)
-    });
-    cluster.polyarch(["put", "k", "new-client", "v", "--placement", "eu"]).ok();
-    eventually("the first hub to be stuck", WITHIN, || {
-        Some(cluster.at(1, "status --timeout 3s")).filter(|status| status.code == Some(3))
-    })
-    .says("its disk hangs");
-    assert_eq!(connected.put("k", "old-client", "v").await.unwrap().dot.unwrap().origin.server_id, 2);
-    cluster.at(1, "get k before").ok();
-}
-
 fn hang_first_disk(cluster: &mut Cluster) -> SlowDisk {
     let pid = cluster.node(1).pid().unwrap();
     let disk = SlowDisk::of(pid, 600_000);
@@ -120,4 +86,42 @@ fn hang_first_disk(cluster: &mut Cluster) -> SlowDisk {
         threads.all(|thread| std::fs::read_to_string(thread.path().join("status")).is_ok_and(is_traced)).then_some(())
     });
     disk
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs strace"]
+    fn the_second_hub_relays_while_the_disk_of_the_first_one_hangs() {
+        let mut cluster = Cluster::prepare(4);
+        form_stars(&mut cluster);
+        let disk = hang_first_disk(&mut cluster);
+        sell(&cluster, 1);
+        drop(disk);
+        await_first_hub(&cluster);
+        assert_one_pause(&cluster);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs strace"]
+    async fn clients_leave_the_hub_whose_disk_hangs() {
+        let mut cluster = Cluster::prepare(4);
+        form_stars(&mut cluster);
+        let connected = Client::connect(Profile::load(cluster.profile()).unwrap()).unwrap();
+        connected.put("k", "before", "v").await.unwrap();
+        let _disk = hang_first_disk(&mut cluster);
+        cluster.at(2, "put k hangs v").ok();
+        let responder = || cluster.polyarch(["status", "--json", "--timeout", "2s"]);
+        eventually("a new client at the second hub", WITHIN, || {
+            Some(responder()).filter(|status| status.code == Some(0) && status.json()["server_id"] == 2)
+        });
+        cluster.polyarch(["put", "k", "new-client", "v", "--placement", "eu"]).ok();
+        eventually("the first hub to be stuck", WITHIN, || {
+            Some(cluster.at(1, "status --timeout 3s")).filter(|status| status.code == Some(3))
+        })
+        .says("its disk hangs");
+        assert_eq!(connected.put("k", "old-client", "v").await.unwrap().dot.unwrap().origin.server_id, 2);
+        cluster.at(1, "get k before").ok();
+    }
 }

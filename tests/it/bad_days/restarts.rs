@@ -90,51 +90,6 @@ fn a_shop_restarts_with_an_expired_certificate_and_links_after_the_renewal() {
 }
 
 #[test]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-fn a_shop_sells_in_1970_without_lifetimes_and_no_deadline_removes_its_sales() {
-    let mut cluster = chain();
-    let clock = Clock::of(&mut cluster, SHOP, &std::env::var("POLYARCH_FAKETIME").unwrap());
-    let keys = 0..size("POLYARCH_SALES", 10);
-    for (day, is_set_while_running) in [true, false].into_iter().enumerate() {
-        cluster.node(1).serve();
-        cluster.node(SHOP).serve();
-        let expect_each = |cluster: &Cluster, server_id, commands: &str, replies| {
-            let mut redis = cluster.redis(server_id);
-            keys.clone().for_each(|key| redis.expect(&commands.replace('#', &format!("{day}:{key}")), replies));
-        };
-        expect_each(&cluster, 1, "HSET cart# old 1; PEXPIRE cart# 5000", "1; 1");
-        cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
-        cluster.node(SHOP).stop();
-        expect_each(&cluster, 1, "INCR n#; PEXPIRE n# 5000; RPUSH list# old; PEXPIRE list# 5000", "1; 1; 1; 1");
-        cluster.redis(1).expect("SET timer 1 PX 5000", "OK");
-        eventually("the deadlines", EQUAL_MAX, || (cluster.redis(1).run("EXISTS timer") == "0").then_some(()));
-        cluster.node(1).stop();
-
-        clock.set_ahead(1 - UNIX_EPOCH.elapsed().unwrap().as_secs() as i64);
-        cluster.node(SHOP).serve();
-        await_log(&mut cluster, "not valid yet by its clock");
-        await_log(&mut cluster, "behind its own last write");
-        assert!(cluster.redis(SHOP).run("SET lock 1 EX 60").contains("behind its own last write"));
-        expect_each(&cluster, SHOP, "HSET cart# tea 1; INCRBY n# 5; RPUSH list# new", "1; 5; 1");
-        cluster.node(1).serve();
-        if !is_set_while_running {
-            cluster.node(SHOP).kill();
-        }
-        clock.set_ahead(0);
-        if !is_set_while_running {
-            cluster.node(SHOP).serve();
-        }
-        cluster.wait_until_linked(EQUAL_MAX);
-        cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
-        expect_each(&cluster, 1, "HGETALL cart#; GET n#; LRANGE list# 0 -1; EXISTS lock", "[tea 1]; 5; [new]; 0");
-        cluster.redis(SHOP).expect("SET session 1 EX 60", "OK");
-        cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
-        cluster.stop();
-    }
-    cluster.verify_equal_histories();
-}
-
-#[test]
 fn insert_repeats_no_id_after_an_image_is_restored_in_a_cut() {
     let mut cluster = chain();
     cluster.node(SHOP).serve();
@@ -149,34 +104,83 @@ fn insert_repeats_no_id_after_an_image_is_restored_in_a_cut() {
     assert_ne!(first, second);
 }
 
-#[test]
-#[ignore = "needs root and iproute2; .ci/long runs it"]
-fn a_shop_uses_its_address_whenever_the_host_has_it() {
-    run_in_own_network(|| {
-        let ip = |arguments: &str| {
-            let mut command = Command::new("ip");
-            command.args(arguments.split(' '));
-            finish(command, b"").ok();
-        };
-        ip("link set lo up");
-        let mut cluster = chain();
-        let address: SocketAddr = "192.0.2.2:7401".parse().unwrap();
-        cluster.node(SHOP).place(address, address, &[]);
-        cluster.node(SHOP).set_environment("POLYARCH_METRICS_LISTEN", "192.0.2.2:9400");
-        cluster.node(SHOP).serve();
-        await_log(&mut cluster, "`listen` is 192.0.2.2:7401, which this host does not have");
-        let mut ids = sell(&cluster);
-        ip("address add 192.0.2.2/32 dev lo");
-        cluster.node(1).serve();
-        assert_headquarters_has(&cluster, &ids);
-        assert_eq!(http::get("http://192.0.2.2:9400/healthz").status, 200);
+mod long {
+    use super::*;
 
-        ip("address del 192.0.2.2/32 dev lo");
-        eventually("the loss of the link", EQUAL_MAX, || {
-            (cluster.status(1)?["peers"][0]["linked"] == false).then_some(())
+    #[test]
+    #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+    fn a_shop_sells_in_1970_without_lifetimes_and_no_deadline_removes_its_sales() {
+        let mut cluster = chain();
+        let clock = Clock::of(&mut cluster, SHOP, &std::env::var("POLYARCH_FAKETIME").unwrap());
+        let keys = 0..size("POLYARCH_SALES", 10);
+        for (day, is_set_while_running) in [true, false].into_iter().enumerate() {
+            cluster.node(1).serve();
+            cluster.node(SHOP).serve();
+            let expect_each = |cluster: &Cluster, server_id, commands: &str, replies| {
+                let mut redis = cluster.redis(server_id);
+                keys.clone().for_each(|key| redis.expect(&commands.replace('#', &format!("{day}:{key}")), replies));
+            };
+            expect_each(&cluster, 1, "HSET cart# old 1; PEXPIRE cart# 5000", "1; 1");
+            cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
+            cluster.node(SHOP).stop();
+            expect_each(&cluster, 1, "INCR n#; PEXPIRE n# 5000; RPUSH list# old; PEXPIRE list# 5000", "1; 1; 1; 1");
+            cluster.redis(1).expect("SET timer 1 PX 5000", "OK");
+            eventually("the deadlines", EQUAL_MAX, || (cluster.redis(1).run("EXISTS timer") == "0").then_some(()));
+            cluster.node(1).stop();
+
+            clock.set_ahead(1 - UNIX_EPOCH.elapsed().unwrap().as_secs() as i64);
+            cluster.node(SHOP).serve();
+            await_log(&mut cluster, "not valid yet by its clock");
+            await_log(&mut cluster, "behind its own last write");
+            assert!(cluster.redis(SHOP).run("SET lock 1 EX 60").contains("behind its own last write"));
+            expect_each(&cluster, SHOP, "HSET cart# tea 1; INCRBY n# 5; RPUSH list# new", "1; 5; 1");
+            cluster.node(1).serve();
+            if !is_set_while_running {
+                cluster.node(SHOP).kill();
+            }
+            clock.set_ahead(0);
+            if !is_set_while_running {
+                cluster.node(SHOP).serve();
+            }
+            cluster.wait_until_linked(EQUAL_MAX);
+            cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
+            expect_each(&cluster, 1, "HGETALL cart#; GET n#; LRANGE list# 0 -1; EXISTS lock", "[tea 1]; 5; [new]; 0");
+            cluster.redis(SHOP).expect("SET session 1 EX 60", "OK");
+            cluster.wait_until_equal(&[1, SHOP], EQUAL_MAX);
+            cluster.stop();
+        }
+        cluster.verify_equal_histories();
+    }
+
+    #[test]
+    #[ignore = "needs root and iproute2"]
+    fn a_shop_uses_its_address_whenever_the_host_has_it() {
+        run_in_own_network(|| {
+            let ip = |arguments: &str| {
+                let mut command = Command::new("ip");
+                command.args(arguments.split(' '));
+                finish(command, b"").ok();
+            };
+            ip("link set lo up");
+            let mut cluster = chain();
+            let address: SocketAddr = "192.0.2.2:7401".parse().unwrap();
+            cluster.node(SHOP).place(address, address, &[]);
+            cluster.node(SHOP).set_environment("POLYARCH_METRICS_LISTEN", "192.0.2.2:9400");
+            cluster.node(SHOP).serve();
+            await_log(&mut cluster, "`listen` is 192.0.2.2:7401, which this host does not have");
+            let mut ids = sell(&cluster);
+            ip("address add 192.0.2.2/32 dev lo");
+            cluster.node(1).serve();
+            assert_headquarters_has(&cluster, &ids);
+            assert_eq!(http::get("http://192.0.2.2:9400/healthz").status, 200);
+
+            ip("address del 192.0.2.2/32 dev lo");
+            eventually("the loss of the link", EQUAL_MAX, || {
+                (cluster.status(1)?["peers"][0]["linked"] == false).then_some(())
+            });
+            ids.extend(sell(&cluster));
+            ip("address add 192.0.2.2/32 dev lo");
+            assert_headquarters_has(&cluster, &ids);
         });
-        ids.extend(sell(&cluster));
-        ip("address add 192.0.2.2/32 dev lo");
-        assert_headquarters_has(&cluster, &ids);
-    });
+    }
 }

@@ -17,12 +17,6 @@ fn a_killed_rename_loses_and_doubles_no_write_of_a_cut_off_site() {
     kill_and_repeat(4_000);
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_killed_rename_of_100_000_documents_loses_and_doubles_nothing() {
-    kill_and_repeat(100_000);
-}
-
 fn kill_and_repeat(count: usize) {
     let cluster = shop(2);
     load(&cluster, "shop", &numbered(count, |n| json!({"qty": n, "items": [{"id": 1, "n": 5}], "note": "old"})));
@@ -116,4 +110,14 @@ fn the_same_update_at_two_cut_off_sites_counts_once_and_keeps_an_edit() {
         cluster.at(1, line).exits(6).says("`000001`: `/remark` has an open conflict");
     }
     assert_eq!(cluster.at(1, "get shop 000001").ok().json().get("seen"), None);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_killed_rename_of_100_000_documents_loses_and_doubles_nothing() {
+        kill_and_repeat(100_000);
+    }
 }

@@ -61,12 +61,6 @@ async fn a_rolling_restart_that_follows_readiness_needs_only_handovers() {
     restart_in_turn(SLOW_ELECTIONS, Duration::ZERO).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a measurement; .ci/long runs it"]
-async fn measure_the_pauses_of_a_rolling_restart() {
-    println!("longest pause: {:.2?}", restart_in_turn(SLOW_ELECTIONS, Duration::from_secs(10)).await);
-}
-
 /// Three voters that advertise the name `localhost`, which is outdated once they have [moved](move_to_new_address).
 fn named_voters(heartbeat: &str) -> Cluster {
     let mut cluster = Cluster::prepare(3);
@@ -170,4 +164,14 @@ fn a_voter_is_drained_as_the_manual_describes() {
     cluster.converge();
     cluster.polyarch(["node", "drain", "3"]).ok();
     cluster.commit(4, "a", "v");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "a measurement"]
+    async fn measure_the_pauses_of_a_rolling_restart() {
+        println!("longest pause: {:.2?}", restart_in_turn(SLOW_ELECTIONS, Duration::from_secs(10)).await);
+    }
 }

@@ -367,57 +367,6 @@ fn an_excessive_validity_is_rejected_with_the_maximum() {
     certs(&["node", "--server-id", "1", "--days", "30"]).ok();
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn the_demo_and_the_benchmark_leave_files_only_on_request() {
-    let parent = TempDir::with_prefix("polyarch-test-").unwrap();
-    a_demo_ends_silently_when_its_output_is_closed(parent.path());
-    a_demo_waits_for_enter(parent.path());
-    a_demo_that_is_interrupted_has_the_signals_exit_status(parent.path());
-    a_benchmark_that_is_interrupted_has_the_signals_exit_status(parent.path());
-    the_printed_commands_of_a_kept_demo_work(parent.path());
-}
-
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_benchmark_reports_the_cost_of_loads_arrivals_and_idling() {
-    let parent = TempDir::with_prefix("polyarch-test-").unwrap();
-    let bench = |words: &str| {
-        let mut command = command();
-        command.arg("bench").args(words.split(' ')).arg("--json").env("TMPDIR", parent.path());
-        let figures = finish(command, b"").ok().json();
-        nothing_is_left(parent.path());
-        figures
-    };
-    let is_positive = |figure: &Value| figure.as_f64().is_some_and(|figure| figure > 0.0);
-
-    let load = "load batch --requests 20 --clients 2 --keys 300 --distribution zipfian --nodes 4 --topology star";
-    let load = &bench(load)["runs"][0];
-    assert_eq!((&load["operations"], &load["nodes"][3]["server_id"]), (&json!(2_000), &json!(4)), "{load}");
-    for figure in ["acked_per_s", "sustained_per_s", "link_bytes_per_write"] {
-        assert!(is_positive(&load[figure]), "{figure}: {load}");
-    }
-    assert!(is_positive(&load["nodes"][0]["syncs"]) && is_positive(&load["latency_ms"]["p99"]), "{load}");
-
-    let pairs = &bench("load pair --requests 200 --clients 4 --keys 1000")["runs"][0];
-    assert!(pairs["operations"] == 400 && is_positive(&pairs["nodes"][2]["conflicts"]), "{pairs}");
-
-    let grown = &bench("growth --records 200 --seconds 1 --warm-up 0 --durability interval")["runs"];
-    let loads = [0, 1].map(|run| (&grown[run]["workload"], &grown[run]["keys"]));
-    assert_eq!(loads, [(&json!("put"), &json!(200)), (&json!("get"), &json!(200))], "{grown}");
-
-    let returned = &bench("catch-up --writes 200 --records 300 --kill")["catch_up"];
-    assert_eq!((&returned["server_id"], &returned["lacked"]), (&json!(3), &json!(200)));
-    assert_eq!((&returned["killed"], &returned["records"]), (&json!(true), &json!(300)));
-    assert!(returned["write_sets_received"].as_u64() >= Some(200), "{returned}");
-    let joined = &bench("bootstrap --records 500")["bootstrap"];
-    assert_eq!((&joined["server_id"], joined["nodes"].as_array().map(Vec::len)), (&json!(4), Some(4)));
-    assert!([returned, joined].iter().all(|arrival| is_positive(&arrival["equal_seconds"])), "{returned} {joined}");
-
-    let idle = &bench("idle --seconds 1")["idle"];
-    assert!(idle["seconds"].as_f64() >= Some(1.0), "{idle}");
-}
-
 fn a_demo_ends_silently_when_its_output_is_closed(parent: &Path) {
     let mut demo = begun(parent, &["demo"]);
     let mut lines = lines_of(&mut demo);
@@ -603,4 +552,59 @@ fn a_stopped_node_verifies_and_its_log_can_be_read(cluster: &mut Cluster) {
     let puts_a_value = |entry: &Value| entry["changes"].as_array().unwrap().iter().any(|c| c["value"] == "world");
     assert!(all.iter().any(puts_a_value), "what was put is in the log");
     cluster.polyarch(["log", "dump", "no-such-directory"]).exits(2).says("no-such-directory");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn the_demo_and_the_benchmark_leave_files_only_on_request() {
+        let parent = TempDir::with_prefix("polyarch-test-").unwrap();
+        a_demo_ends_silently_when_its_output_is_closed(parent.path());
+        a_demo_waits_for_enter(parent.path());
+        a_demo_that_is_interrupted_has_the_signals_exit_status(parent.path());
+        a_benchmark_that_is_interrupted_has_the_signals_exit_status(parent.path());
+        the_printed_commands_of_a_kept_demo_work(parent.path());
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_benchmark_reports_the_cost_of_loads_arrivals_and_idling() {
+        let parent = TempDir::with_prefix("polyarch-test-").unwrap();
+        let bench = |words: &str| {
+            let mut command = command();
+            command.arg("bench").args(words.split(' ')).arg("--json").env("TMPDIR", parent.path());
+            let figures = finish(command, b"").ok().json();
+            nothing_is_left(parent.path());
+            figures
+        };
+        let is_positive = |figure: &Value| figure.as_f64().is_some_and(|figure| figure > 0.0);
+
+        let load = "load batch --requests 20 --clients 2 --keys 300 --distribution zipfian --nodes 4 --topology star";
+        let load = &bench(load)["runs"][0];
+        assert_eq!((&load["operations"], &load["nodes"][3]["server_id"]), (&json!(2_000), &json!(4)), "{load}");
+        for figure in ["acked_per_s", "sustained_per_s", "link_bytes_per_write"] {
+            assert!(is_positive(&load[figure]), "{figure}: {load}");
+        }
+        assert!(is_positive(&load["nodes"][0]["syncs"]) && is_positive(&load["latency_ms"]["p99"]), "{load}");
+
+        let pairs = &bench("load pair --requests 200 --clients 4 --keys 1000")["runs"][0];
+        assert!(pairs["operations"] == 400 && is_positive(&pairs["nodes"][2]["conflicts"]), "{pairs}");
+
+        let grown = &bench("growth --records 200 --seconds 1 --warm-up 0 --durability interval")["runs"];
+        let loads = [0, 1].map(|run| (&grown[run]["workload"], &grown[run]["keys"]));
+        assert_eq!(loads, [(&json!("put"), &json!(200)), (&json!("get"), &json!(200))], "{grown}");
+
+        let returned = &bench("catch-up --writes 200 --records 300 --kill")["catch_up"];
+        assert_eq!((&returned["server_id"], &returned["lacked"]), (&json!(3), &json!(200)));
+        assert_eq!((&returned["killed"], &returned["records"]), (&json!(true), &json!(300)));
+        assert!(returned["write_sets_received"].as_u64() >= Some(200), "{returned}");
+        let joined = &bench("bootstrap --records 500")["bootstrap"];
+        assert_eq!((&joined["server_id"], joined["nodes"].as_array().map(Vec::len)), (&json!(4), Some(4)));
+        assert!([returned, joined].iter().all(|arrival| is_positive(&arrival["equal_seconds"])), "{returned} {joined}");
+
+        let idle = &bench("idle --seconds 1")["idle"];
+        assert!(idle["seconds"].as_f64() >= Some(1.0), "{idle}");
+    }
 }

@@ -22,7 +22,7 @@ fn check(cluster: &Cluster, [ca, cert, key]: [&str; 3], settings: &str) -> Finis
 }
 
 #[test]
-#[ignore = "needs openssl; .ci/run runs it"]
+#[ignore = "needs openssl"]
 fn common_pem_files_are_accepted_and_each_unusable_one_is_named() {
     let cluster = Cluster::prepare(1);
     shell(
@@ -73,7 +73,7 @@ fn common_pem_files_are_accepted_and_each_unusable_one_is_named() {
 }
 
 #[test]
-#[ignore = "needs openssl; .ci/run runs it"]
+#[ignore = "needs openssl"]
 fn the_openssl_recipe_of_the_manual_gives_a_working_cluster_with_an_intermediate_ca() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("certs/README.md")).unwrap();
     let recipe = page.split("```").skip(1).step_by(2).find(|block| block.contains("openssl req")).unwrap();

@@ -6,25 +6,6 @@ use serde_json::json;
 use crate::coordination::ring::{ALL, WITHIN, ring};
 use crate::support::eventually;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn with_write_concern_2_the_loss_of_the_coordinators_disk_loses_nothing() {
-    let mut cluster = ring("");
-    let keys = ["a", "b", "c", "d", "e", "f"];
-    for (key, id) in keys.into_iter().zip([2, 3, 4].into_iter().cycle()) {
-        let client = cluster.client_of(id).with_write_concern(WriteConcern::Members(2));
-        client.put("k", key, vec![b'x'; 500_000]).await.expect("two members have it");
-        let node = cluster.node(id);
-        node.kill();
-        std::fs::remove_dir_all(node.data_dir()).expect("the directory can be removed");
-        node.found();
-        node.serve();
-        eventually("the node to rejoin", WITHIN, || cluster.status(id).filter(|s| s["writes_refused"].is_null()));
-        cluster.converge();
-    }
-    ALL.iter().for_each(|id| assert_eq!(cluster.keys(*id, "k"), keys));
-}
-
 #[test]
 fn a_write_concern_that_times_out_reports_the_members_and_the_write_stands() {
     let cluster = ring("");
@@ -86,5 +67,28 @@ fn a_conditional_write_needs_local_and_writes_nothing_if_a_condition_fails() {
         cluster.at(1, &format!("{write} --if-absent --local")).ok();
         cluster.at(1, &format!("{write} --if-absent --local")).exits(3);
         cluster.at(1, &format!("{write} --if-value {value} --local")).ok();
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn with_write_concern_2_the_loss_of_the_coordinators_disk_loses_nothing() {
+        let mut cluster = ring("");
+        let keys = ["a", "b", "c", "d", "e", "f"];
+        for (key, id) in keys.into_iter().zip([2, 3, 4].into_iter().cycle()) {
+            let client = cluster.client_of(id).with_write_concern(WriteConcern::Members(2));
+            client.put("k", key, vec![b'x'; 500_000]).await.expect("two members have it");
+            let node = cluster.node(id);
+            node.kill();
+            std::fs::remove_dir_all(node.data_dir()).expect("the directory can be removed");
+            node.found();
+            node.serve();
+            eventually("the node to rejoin", WITHIN, || cluster.status(id).filter(|s| s["writes_refused"].is_null()));
+            cluster.converge();
+        }
+        ALL.iter().for_each(|id| assert_eq!(cluster.keys(*id, "k"), keys));
     }
 }

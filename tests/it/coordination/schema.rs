@@ -29,12 +29,6 @@ async fn writes_to_a_dropped_keyspace_that_return_by_log_leave_no_record() {
     drop_while_a_member_writes(false).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn writes_to_a_dropped_keyspace_that_return_by_snapshot_leave_no_record() {
-    drop_while_a_member_writes(true).await;
-}
-
 async fn drop_while_a_member_writes(by_snapshot: bool) {
     let mut cluster = ring(if by_snapshot { SHORT_LOG } else { "" });
     let old = cluster.keyspace_id("k");
@@ -146,4 +140,14 @@ fn a_rename_needs_every_member_so_that_no_drop_of_the_old_name_deletes_the_keysp
     }
     cluster.end_partition();
     ALL.iter().for_each(|id| assert_eq!(cluster.keys(*id, "orders"), ["a"]));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn writes_to_a_dropped_keyspace_that_return_by_snapshot_leave_no_record() {
+        drop_while_a_member_writes(true).await;
+    }
 }

@@ -114,47 +114,6 @@ async fn scan(client: &Client) -> BTreeMap<(Bytes, Dot), Bytes> {
     values
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_watcher_that_moves_100_times_gets_each_change_once_or_a_reset() {
-    let mut cluster = ring(SHORT_LOG);
-    let (seed, mut rng) = Rng::from_environment();
-    let clients = ALL.map(|id| cluster.client_of(id));
-    let cursor = clients[0].watch("k", "").await.expect("the node responds").cursor().clone();
-    let mut follower = Follower { cursor, values: BTreeMap::new(), seen: BTreeSet::new(), resets: Vec::new() };
-    let writers = Writers::start_paced(&clients, 1, "k", seed, Pace { every: Duration::from_millis(10), padding: 0 });
-    for step in 0..100 {
-        let id = 1 + rng.below(4) as u32;
-        if step == 60 {
-            assert_eq!(follower.resets.len(), 0, "every log is complete so far");
-            cluster.node(4).kill();
-            cluster.truncate_logs(&[1, 2, 3]);
-            cluster.node(4).serve();
-            crate::support::eventually("a snapshot", WITHIN, || {
-                cluster.has_logged(4, "merged a snapshot").then_some(())
-            });
-        } else if step % 25 == 15 {
-            cluster.node(id).kill();
-            cluster.node(id).serve();
-        }
-        follower.visit(&cluster.client_of(id), 1 + rng.below(60) as usize, Duration::from_millis(50)).await;
-    }
-    let history = writers.finish().await;
-    cluster.converge();
-    let last = cluster.client_of(1).put("k", "last", "v").await.expect("the node responds").dot.expect("it is written");
-    let deadline = Instant::now() + WITHIN;
-    while !follower.values.contains_key(&("last".into(), last)) {
-        assert!(Instant::now() < deadline, "the last write did not arrive");
-        follower.visit(&cluster.client_of(1), usize::MAX, Duration::from_millis(200)).await;
-    }
-    assert!(follower.values == scan(&cluster.client_of(1)).await, "the copy differs from a scan");
-    assert!(!follower.resets.is_empty() && follower.seen.len() > 200, "{} writes", follower.seen.len());
-    for gtid in history.all_acked().iter().filter_map(|write| write.gtid).filter(|gtid| !follower.seen.contains(gtid)) {
-        let is_reset = follower.resets.iter().any(|(before, after)| !before.includes(gtid) && after.includes(gtid));
-        assert!(is_reset, "{gtid} was skipped without a reset");
-    }
-}
-
 #[test]
 fn the_command_reports_a_reset_if_no_log_reaches_back_to_the_cursor() {
     let mut cluster = ring(SHORT_LOG);
@@ -177,21 +136,74 @@ fn resident_mib(pid: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().expect("it is a number") >> 10
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_watcher_that_does_not_read_costs_bounded_memory_and_misses_nothing() {
-    const WRITES: u64 = 400;
-    const VALUE_BYTES: u64 = 256 << 10;
-    let mut cluster = ring("[watch]\nlog_mib_min = 256\n");
-    // Nodes 2 and 4 have the same position relative to the writer.
-    let watcher = Watcher::start(&cluster, &["k", "--node", &cluster.address(2)]);
-    let (client, mut written) = (cluster.client_of(1), Vec::new());
-    for _ in 0..WRITES {
-        written.extend(client.put("k", "a", vec![b'x'; VALUE_BYTES as usize]).await.expect("the node responds").dot);
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_watcher_that_moves_100_times_gets_each_change_once_or_a_reset() {
+        let mut cluster = ring(SHORT_LOG);
+        let (seed, mut rng) = Rng::from_environment();
+        let clients = ALL.map(|id| cluster.client_of(id));
+        let cursor = clients[0].watch("k", "").await.expect("the node responds").cursor().clone();
+        let mut follower = Follower { cursor, values: BTreeMap::new(), seen: BTreeSet::new(), resets: Vec::new() };
+        let writers =
+            Writers::start_paced(&clients, 1, "k", seed, Pace { every: Duration::from_millis(10), padding: 0 });
+        for step in 0..100 {
+            let id = 1 + rng.below(4) as u32;
+            if step == 60 {
+                assert_eq!(follower.resets.len(), 0, "every log is complete so far");
+                cluster.node(4).kill();
+                cluster.truncate_logs(&[1, 2, 3]);
+                cluster.node(4).serve();
+                crate::support::eventually("a snapshot", WITHIN, || {
+                    cluster.has_logged(4, "merged a snapshot").then_some(())
+                });
+            } else if step % 25 == 15 {
+                cluster.node(id).kill();
+                cluster.node(id).serve();
+            }
+            follower.visit(&cluster.client_of(id), 1 + rng.below(60) as usize, Duration::from_millis(50)).await;
+        }
+        let history = writers.finish().await;
+        cluster.converge();
+        let last =
+            cluster.client_of(1).put("k", "last", "v").await.expect("the node responds").dot.expect("it is written");
+        let deadline = Instant::now() + WITHIN;
+        while !follower.values.contains_key(&("last".into(), last)) {
+            assert!(Instant::now() < deadline, "the last write did not arrive");
+            follower.visit(&cluster.client_of(1), usize::MAX, Duration::from_millis(200)).await;
+        }
+        assert!(follower.values == scan(&cluster.client_of(1)).await, "the copy differs from a scan");
+        assert!(!follower.resets.is_empty() && follower.seen.len() > 200, "{} writes", follower.seen.len());
+        for gtid in
+            history.all_acked().iter().filter_map(|write| write.gtid).filter(|gtid| !follower.seen.contains(gtid))
+        {
+            let is_reset = follower.resets.iter().any(|(before, after)| !before.includes(gtid) && after.includes(gtid));
+            assert!(is_reset, "{gtid} was skipped without a reset");
+        }
     }
-    cluster.converge();
-    let [watched, other] = [2, 4].map(|id| resident_mib(cluster.node(id).pid().expect("it runs")));
-    let (own, bound) = (resident_mib(watcher.pid()), (WRITES * VALUE_BYTES / 2) >> 20);
-    assert!(own < bound && watched < other + bound, "watcher {own} MiB, its node {watched} MiB, another {other} MiB");
-    written.iter().for_each(|gtid| assert_eq!(watcher.line()["gtid"], gtid.to_string()));
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_watcher_that_does_not_read_costs_bounded_memory_and_misses_nothing() {
+        const WRITES: u64 = 400;
+        const VALUE_BYTES: u64 = 256 << 10;
+        let mut cluster = ring("[watch]\nlog_mib_min = 256\n");
+        // Nodes 2 and 4 have the same position relative to the writer.
+        let watcher = Watcher::start(&cluster, &["k", "--node", &cluster.address(2)]);
+        let (client, mut written) = (cluster.client_of(1), Vec::new());
+        for _ in 0..WRITES {
+            written
+                .extend(client.put("k", "a", vec![b'x'; VALUE_BYTES as usize]).await.expect("the node responds").dot);
+        }
+        cluster.converge();
+        let [watched, other] = [2, 4].map(|id| resident_mib(cluster.node(id).pid().expect("it runs")));
+        let (own, bound) = (resident_mib(watcher.pid()), (WRITES * VALUE_BYTES / 2) >> 20);
+        assert!(
+            own < bound && watched < other + bound,
+            "watcher {own} MiB, its node {watched} MiB, another {other} MiB"
+        );
+        written.iter().for_each(|gtid| assert_eq!(watcher.line()["gtid"], gtid.to_string()));
+    }
 }

@@ -39,7 +39,7 @@ fn await_reply(redis: &mut Redis, command: &str, reply: &str) {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_full_node_stays_ready_and_accepts_only_deletes() {
     run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
@@ -77,7 +77,7 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn deletes_free_a_full_disk() {
     run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
@@ -97,37 +97,7 @@ fn deletes_free_a_full_disk() {
 }
 
 #[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
-    run_isolated_on_each_backend(async || {
-        let mut cluster = Cluster::prepare(1);
-        let disk = SmallDisk::under(&mut cluster, 1, 2 * DISK_MIB);
-        cluster.begin(&format!(
-            "{}[storage]\nmemtable_mib = 2\nsegment_mib = 128\ndisk_reserve_mib = 64\n",
-            open_gateway()
-        ));
-        // The keys take over 30 MiB of the log, and little of the state store, which compresses them.
-        let run_for_all_keys = |redis: &mut Redis, name: &str, value: &str, reply: &str| {
-            for part in 0..120 {
-                let command = |number| format!("{name} {part}-{number}-{}{value}", "k".repeat(500));
-                let commands: Vec<String> = (0..500).map(command).collect();
-                redis.expect(&commands.join("; "), &[reply; 500].join("; "));
-            }
-        };
-        run_for_all_keys(&mut cluster.redis(1), "SET", " value", "OK");
-        // Only the node's ballast is left, of which deletes may use 24 MiB.
-        cluster.node(1).stop();
-        disk.fill_leaving(0);
-        cluster.node(1).serve();
-
-        let mut redis = cluster.redis(1);
-        run_for_all_keys(&mut redis, "DEL", "", "1");
-        await_reply(&mut redis, "SET new value", "OK");
-    });
-}
-
-#[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_disk_that_the_active_segment_fills_is_freed_without_deletes() {
     run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
@@ -140,7 +110,7 @@ fn a_disk_that_the_active_segment_fills_is_freed_without_deletes() {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn the_history_stays_until_writes_need_its_space() {
     run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
@@ -166,7 +136,7 @@ fn the_history_stays_until_writes_need_its_space() {
 
 /// The node accepts writes throughout, but a compaction does not fit next to the reserve.
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn deletes_free_a_disk_that_is_nearly_full() {
     run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
@@ -180,4 +150,38 @@ fn deletes_free_a_disk_that_is_nearly_full() {
         redis.expect("FLUSHALL; DBSIZE", "OK; 0");
         eventually("the state store to shrink", WITHIN, || state_bytes().filter(|bytes| *bytes < 2 << 20));
     });
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
+        run_isolated_on_each_backend(async || {
+            let mut cluster = Cluster::prepare(1);
+            let disk = SmallDisk::under(&mut cluster, 1, 2 * DISK_MIB);
+            cluster.begin(&format!(
+                "{}[storage]\nmemtable_mib = 2\nsegment_mib = 128\ndisk_reserve_mib = 64\n",
+                open_gateway()
+            ));
+            // The keys take over 30 MiB of the log, and little of the state store, which compresses them.
+            let run_for_all_keys = |redis: &mut Redis, name: &str, value: &str, reply: &str| {
+                for part in 0..120 {
+                    let command = |number| format!("{name} {part}-{number}-{}{value}", "k".repeat(500));
+                    let commands: Vec<String> = (0..500).map(command).collect();
+                    redis.expect(&commands.join("; "), &[reply; 500].join("; "));
+                }
+            };
+            run_for_all_keys(&mut cluster.redis(1), "SET", " value", "OK");
+            // Only the node's ballast is left, of which deletes may use 24 MiB.
+            cluster.node(1).stop();
+            disk.fill_leaving(0);
+            cluster.node(1).serve();
+
+            let mut redis = cluster.redis(1);
+            run_for_all_keys(&mut redis, "DEL", "", "1");
+            await_reply(&mut redis, "SET new value", "OK");
+        });
+    }
 }

@@ -148,7 +148,7 @@ impl SmallDiskCluster {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_full_disk_stops_writes_and_nothing_else() {
     run_isolated_on_each_backend(async || {
         let (seed, mut rng) = Rng::from_environment();
@@ -237,120 +237,6 @@ async fn a_failed_state_store_raises_an_alarm_until_a_restart_even_if_the_cause_
     cluster.stop();
 }
 
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_full_disk_has_space_again_once_a_peer_has_the_log() {
-    run_isolated_on_each_backend(async || {
-        let (_, mut rng) = Rng::from_environment();
-        let mut history = WriteHistory::default();
-        let fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"members\"\n").await;
-        fixture.disk.take(16);
-        fixture.cluster.isolate(1);
-        let refusal = fixture.fill(&mut rng, &mut history).await;
-        assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-        let before = fixture.checkpoints();
-        fixture.cluster.heal(1);
-        fixture.wait_until_writable(&mut history).await;
-        println!(
-            "{} writes acknowledged, {} checkpoints made room",
-            history.acked_len(),
-            fixture.checkpoints() - before
-        );
-        fixture.check(&history).await;
-    });
-}
-
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
-    run_isolated_on_each_backend(async || {
-        let (seed, mut rng) = Rng::from_environment();
-        let mut history = WriteHistory::default();
-        let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
-        let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
-        let mut served = 0;
-        let rounds = size("POLYARCH_FULL_ROUNDS", 1);
-        for round in 0..rounds {
-            let writers = Writers::start(&clients, 2, "k", seed.wrapping_add(round));
-            assert_eq!(fixture.fill_up_to(rng.below(FILLED_MAX), &mut rng, &mut history).await, None);
-            // Fill the disk while the node writes checkpoints continuously.
-            let (disk, left) = (Arc::clone(&fixture.disk), rng.below(LEFT_MAX) * rng.below(2));
-            let taken = tokio::task::spawn_blocking(move || disk.fill_leaving(left));
-            let refusal = fixture.fill(&mut rng, &mut history).await;
-            taken.await.expect("the ballast is written");
-            assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-            assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
-
-            fixture.cluster.node(1).kill();
-            history.merge(writers.finish().await);
-            if fixture.cluster.node(1).try_serve() {
-                served += 1;
-                let refusal = fixture.fill(&mut rng, &mut history).await;
-                assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-                fixture.disk.remove_ballast();
-            } else {
-                let log = std::fs::read_to_string(fixture.cluster.node(1).log()).expect("it said why");
-                let said = &log[log.len() - 400..];
-                assert!(said.contains("free space on the disk"), "{said}");
-                fixture.disk.remove_ballast();
-                fixture.cluster.node(1).serve();
-            }
-            fixture.wait_until_writable(&mut history).await;
-            // Cause checkpoints, after which the log is truncated.
-            assert_eq!(fixture.fill_up_to(FILLED_MAX / 2, &mut rng, &mut history).await, None);
-            let log = fixture.cluster.node(1).data_dir().join("log");
-            eventually("the log to be cut", WITHIN, || (bytes_of(&log) < DISK_MIB << 18).then_some(()));
-        }
-        println!(
-            "{} writes acknowledged, {} unknown; {served} of {rounds} starts without room, seed {seed}",
-            history.acked_len(),
-            history.unknown_len()
-        );
-        fixture.check(&history).await;
-    });
-}
-
-/// sled rewrites a leaf of many records when one of them changes, which uses far more space than the records.
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_checkpoint_waits_until_the_leaves_that_it_moves_fit() {
-    run_isolated(async || {
-        let (seed, mut rng) = Rng::from_environment();
-        let mut history = WriteHistory::default();
-        // Without the ballast, the disk must hold the log, two copies of all 48 MiB of leaves, and the claim for a third.
-        let mut fixture = SmallDiskCluster::start(5 * DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
-        let client = fixture.cluster.client_of(1);
-        for first in (0..SPREAD_KEYS).step_by(SPREAD_BATCH) {
-            spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut history).await;
-        }
-        // A checkpoint with the rest of the load would fit, and leave too little room for the next one to start. Each of
-        // these writes makes a checkpoint due, and the first wait can end with one that was already running.
-        for _ in 0..2 {
-            let mut checkpoints = || fixture.node_log().matches("checkpoint position=").count();
-            let before = checkpoints();
-            replace(&client, "large", "x".repeat(1 << 20), &mut history).await.expect("node 1 takes writes");
-            eventually("a checkpoint", WITHIN, || (checkpoints() > before).then_some(()));
-        }
-        let log = fixture.cluster.node(1).data_dir().join("log");
-        eventually("the log to be cut", WITHIN, || (bytes_of(&log) < 4 << 20).then_some(()));
-        fixture.disk.fill_leaving(SPREAD_LEFT);
-        for key in (0..SPREAD_KEYS).step_by(SPREAD_STEP).chain((1..SPREAD_KEYS).step_by(SPREAD_STEP)) {
-            let value = noise(&mut rng)[..SPREAD_BYTES].to_owned();
-            replace(&client, &spread_key(key), value, &mut history).await.expect("node 1 takes writes");
-        }
-        let refusal = "not enough disk space for a checkpoint";
-        eventually("a refused checkpoint", WITHIN, || fixture.node_log().contains(refusal).then_some(()));
-        assert!(!fixture.node_log().contains("accepts no checkpoints"));
-        println!("{} writes acknowledged, seed {seed}", history.acked_len());
-        let checkpoints = fixture.checkpoints();
-        fixture.disk.remove_ballast();
-        assert_eq!(fixture.fill_up_to(FILLED_MAX * 3, &mut rng, &mut history).await, None);
-        eventually("a checkpoint", WITHIN, || (fixture.checkpoints() > checkpoints).then_some(()));
-        fixture.wait_until_writable(&mut history).await;
-        fixture.check(&history).await;
-    });
-}
-
 fn spread_key(number: usize) -> String {
     format!("spread-{number:05}")
 }
@@ -391,4 +277,123 @@ async fn replace(client: &Client, key: &str, value: String, history: &mut WriteH
 /// Incompressible text.
 fn noise(rng: &mut Rng) -> String {
     (0..FILLER_BYTES / 16).map(|_| format!("{:016x}", rng.next())).collect()
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn a_full_disk_has_space_again_once_a_peer_has_the_log() {
+        run_isolated_on_each_backend(async || {
+            let (_, mut rng) = Rng::from_environment();
+            let mut history = WriteHistory::default();
+            let fixture =
+                SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"members\"\n").await;
+            fixture.disk.take(16);
+            fixture.cluster.isolate(1);
+            let refusal = fixture.fill(&mut rng, &mut history).await;
+            assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
+            let before = fixture.checkpoints();
+            fixture.cluster.heal(1);
+            fixture.wait_until_writable(&mut history).await;
+            println!(
+                "{} writes acknowledged, {} checkpoints made room",
+                history.acked_len(),
+                fixture.checkpoints() - before
+            );
+            fixture.check(&history).await;
+        });
+    }
+
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
+        run_isolated_on_each_backend(async || {
+            let (seed, mut rng) = Rng::from_environment();
+            let mut history = WriteHistory::default();
+            let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
+            let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
+            let mut served = 0;
+            let rounds = size("POLYARCH_FULL_ROUNDS", 1);
+            for round in 0..rounds {
+                let writers = Writers::start(&clients, 2, "k", seed.wrapping_add(round));
+                assert_eq!(fixture.fill_up_to(rng.below(FILLED_MAX), &mut rng, &mut history).await, None);
+                // Fill the disk while the node writes checkpoints continuously.
+                let (disk, left) = (Arc::clone(&fixture.disk), rng.below(LEFT_MAX) * rng.below(2));
+                let taken = tokio::task::spawn_blocking(move || disk.fill_leaving(left));
+                let refusal = fixture.fill(&mut rng, &mut history).await;
+                taken.await.expect("the ballast is written");
+                assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
+                assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
+
+                fixture.cluster.node(1).kill();
+                history.merge(writers.finish().await);
+                if fixture.cluster.node(1).try_serve() {
+                    served += 1;
+                    let refusal = fixture.fill(&mut rng, &mut history).await;
+                    assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
+                    fixture.disk.remove_ballast();
+                } else {
+                    let log = std::fs::read_to_string(fixture.cluster.node(1).log()).expect("it said why");
+                    let said = &log[log.len() - 400..];
+                    assert!(said.contains("free space on the disk"), "{said}");
+                    fixture.disk.remove_ballast();
+                    fixture.cluster.node(1).serve();
+                }
+                fixture.wait_until_writable(&mut history).await;
+                // Cause checkpoints, after which the log is truncated.
+                assert_eq!(fixture.fill_up_to(FILLED_MAX / 2, &mut rng, &mut history).await, None);
+                let log = fixture.cluster.node(1).data_dir().join("log");
+                eventually("the log to be cut", WITHIN, || (bytes_of(&log) < DISK_MIB << 18).then_some(()));
+            }
+            println!(
+                "{} writes acknowledged, {} unknown; {served} of {rounds} starts without room, seed {seed}",
+                history.acked_len(),
+                history.unknown_len()
+            );
+            fixture.check(&history).await;
+        });
+    }
+
+    /// sled rewrites a leaf of many records when one of them changes, which uses far more space than the records.
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn a_checkpoint_waits_until_the_leaves_that_it_moves_fit() {
+        run_isolated(async || {
+            let (seed, mut rng) = Rng::from_environment();
+            let mut history = WriteHistory::default();
+            // Without the ballast, the disk must hold the log, two copies of all 48 MiB of leaves, and the claim for a third.
+            let mut fixture = SmallDiskCluster::start(5 * DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
+            let client = fixture.cluster.client_of(1);
+            for first in (0..SPREAD_KEYS).step_by(SPREAD_BATCH) {
+                spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut history).await;
+            }
+            // A checkpoint with the rest of the load would fit, and leave too little room for the next one to start. Each of
+            // these writes makes a checkpoint due, and the first wait can end with one that was already running.
+            for _ in 0..2 {
+                let mut checkpoints = || fixture.node_log().matches("checkpoint position=").count();
+                let before = checkpoints();
+                replace(&client, "large", "x".repeat(1 << 20), &mut history).await.expect("node 1 takes writes");
+                eventually("a checkpoint", WITHIN, || (checkpoints() > before).then_some(()));
+            }
+            let log = fixture.cluster.node(1).data_dir().join("log");
+            eventually("the log to be cut", WITHIN, || (bytes_of(&log) < 4 << 20).then_some(()));
+            fixture.disk.fill_leaving(SPREAD_LEFT);
+            for key in (0..SPREAD_KEYS).step_by(SPREAD_STEP).chain((1..SPREAD_KEYS).step_by(SPREAD_STEP)) {
+                let value = noise(&mut rng)[..SPREAD_BYTES].to_owned();
+                replace(&client, &spread_key(key), value, &mut history).await.expect("node 1 takes writes");
+            }
+            let refusal = "not enough disk space for a checkpoint";
+            eventually("a refused checkpoint", WITHIN, || fixture.node_log().contains(refusal).then_some(()));
+            assert!(!fixture.node_log().contains("accepts no checkpoints"));
+            println!("{} writes acknowledged, seed {seed}", history.acked_len());
+            let checkpoints = fixture.checkpoints();
+            fixture.disk.remove_ballast();
+            assert_eq!(fixture.fill_up_to(FILLED_MAX * 3, &mut rng, &mut history).await, None);
+            eventually("a checkpoint", WITHIN, || (fixture.checkpoints() > checkpoints).then_some(()));
+            fixture.wait_until_writable(&mut history).await;
+            fixture.check(&history).await;
+        });
+    }
 }

@@ -151,13 +151,13 @@ fn fill_a_replica_and_recover(disk_mib: u64, storage: &str, lengths: Lengths) {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_full_node_restarts_and_writes_again_after_half_is_deleted() {
     run_isolated_on_each_backend(async || fill_and_recover(SMALL_MIB, SMALL, MIXED, &[Delete::Half]));
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_node_recovers_after_another_process_took_all_free_space() {
     // The node keeps only the space of its data and its ballast. That must hold the reserve, and a large value four times.
     run_isolated_on_each_backend(async || {
@@ -165,139 +165,144 @@ fn a_node_recovers_after_another_process_took_all_free_space() {
     });
 }
 
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_full_node_that_only_replicates_receives_the_deletes() {
-    run_isolated_on_each_backend(async || fill_a_replica_and_recover(SMALL_MIB, SMALL, PAGES));
-}
+mod long {
+    use super::*;
 
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_full_node_recovers_with_values_of_any_size() {
-    run_isolated_on_each_backend(async || {
-        for (disk_mib, lengths) in [(SMALL_MIB, TINY), (160, MEDIUM), (160, LARGE)] {
-            fill_and_recover(disk_mib, SMALL, lengths, &[Delete::Half, Delete::All]);
-        }
-    });
-}
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn a_full_node_that_only_replicates_receives_the_deletes() {
+        run_isolated_on_each_backend(async || fill_a_replica_and_recover(SMALL_MIB, SMALL, PAGES));
+    }
 
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_full_node_recovers_with_default_settings() {
-    run_isolated_on_each_backend(async || {
-        fill_and_recover(700, DEFAULTS, PAGES, &[Delete::Half, Delete::All]);
-        lose_the_free_space_and_recover(700, DEFAULT_BALLAST_MIB, DEFAULTS, PAGES);
-    });
-}
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn a_full_node_recovers_with_values_of_any_size() {
+        run_isolated_on_each_backend(async || {
+            for (disk_mib, lengths) in [(SMALL_MIB, TINY), (160, MEDIUM), (160, LARGE)] {
+                fill_and_recover(disk_mib, SMALL, lengths, &[Delete::Half, Delete::All]);
+            }
+        });
+    }
 
-/// Releases up to 0.5.0 kept no space for a copy, and left no file `copy-reserved`.
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn an_upgraded_node_without_space_for_a_copy_keeps_working() {
-    run_isolated_on_each_backend(async || {
-        let storage = "[storage]\nmemtable_mib = 2\nsegment_mib = 1\ndisk_reserve_mib = 16\nlog_hours_min = 0\n";
-        let mut fixture = Fixture::start(2, 400, storage, PAGES);
-        fixture.data.write(&mut fixture.cluster.redis(1), 40 << 20);
-        // sled's files grow until they have a free slot for each leaf that a checkpoint moves.
-        (0..4).for_each(|_| fixture.overwrite_until_checkpoint(1));
-        let data = fixture.cluster.node(1).data_dir();
-        eventually("the log to be cut", WITHIN, || (bytes_of(&data.join("log")) < 8 << 20).then_some(()));
-        fixture.cluster.node(1).stop();
-        std::fs::remove_file(data.join("copy-reserved")).unwrap();
-        std::fs::remove_file(data.join("ballast")).unwrap();
-        fixture.disk.fill_leaving(44 << 20);
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn a_full_node_recovers_with_default_settings() {
+        run_isolated_on_each_backend(async || {
+            fill_and_recover(700, DEFAULTS, PAGES, &[Delete::Half, Delete::All]);
+            lose_the_free_space_and_recover(700, DEFAULT_BALLAST_MIB, DEFAULTS, PAGES);
+        });
+    }
 
-        fixture.cluster.node(1).serve();
-        fixture.wait_for_alarm("ALARM disk-low");
-        fixture.cluster.node(1).kill();
-        fixture.cluster.node(1).serve();
-        fixture.wait_for_alarm("Enlarge the file system");
-        // The alarm can end with any checkpoint, because sled truncates a file whose last slots have become free.
-        for id in [1, 2, 1, 2] {
-            fixture.overwrite_until_checkpoint(id);
-        }
-        fixture.restart();
-        fixture.data.write(&mut fixture.cluster.redis(1), 1);
+    /// Releases up to 0.5.0 kept no space for a copy, and left no file `copy-reserved`.
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn an_upgraded_node_without_space_for_a_copy_keeps_working() {
+        run_isolated_on_each_backend(async || {
+            let storage = "[storage]\nmemtable_mib = 2\nsegment_mib = 1\ndisk_reserve_mib = 16\nlog_hours_min = 0\n";
+            let mut fixture = Fixture::start(2, 400, storage, PAGES);
+            fixture.data.write(&mut fixture.cluster.redis(1), 40 << 20);
+            // sled's files grow until they have a free slot for each leaf that a checkpoint moves.
+            (0..4).for_each(|_| fixture.overwrite_until_checkpoint(1));
+            let data = fixture.cluster.node(1).data_dir();
+            eventually("the log to be cut", WITHIN, || (bytes_of(&data.join("log")) < 8 << 20).then_some(()));
+            fixture.cluster.node(1).stop();
+            std::fs::remove_file(data.join("copy-reserved")).unwrap();
+            std::fs::remove_file(data.join("ballast")).unwrap();
+            fixture.disk.fill_leaving(44 << 20);
 
-        fixture.disk.remove_ballast();
-        eventually("the end of the waiver", WITHIN, || data.join("copy-reserved").exists().then_some(()));
-        assert!(!fixture.cluster.at(1, "alarms").text().contains("disk-low"));
-    });
-}
+            fixture.cluster.node(1).serve();
+            fixture.wait_for_alarm("ALARM disk-low");
+            fixture.cluster.node(1).kill();
+            fixture.cluster.node(1).serve();
+            fixture.wait_for_alarm("Enlarge the file system");
+            // The alarm can end with any checkpoint, because sled truncates a file whose last slots have become free.
+            for id in [1, 2, 1, 2] {
+                fixture.overwrite_until_checkpoint(id);
+            }
+            fixture.restart();
+            fixture.data.write(&mut fixture.cluster.redis(1), 1);
 
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn an_alarm_names_what_keeps_the_disk_full() {
-    run_isolated_on_each_backend(async || {
-        let mut fixture = Fixture::start(2, 2 * SMALL_MIB, SMALL, PAGES);
-        let mut redis = fixture.cluster.redis(1);
-        fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
-        fixture.cluster.node(2).stop();
-        fixture.data.fill(&mut redis);
-        fixture.wait_for_alarm("The log is kept for members that are missing it (2)");
-        fixture.cluster.node(2).serve();
-        fixture.data.fill(&mut redis);
-        fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
-        fixture.fill();
+            fixture.disk.remove_ballast();
+            eventually("the end of the waiver", WITHIN, || data.join("copy-reserved").exists().then_some(()));
+            assert!(!fixture.cluster.at(1, "alarms").text().contains("disk-low"));
+        });
+    }
 
-        fixture.disk.fill_beside_idle(fixture.cluster.node(1), SMALL_BALLAST_MIB, 0);
-        fixture.data.delete_half(&mut redis);
-        fixture.wait_for_alarm("delete more data, or free disk space");
-        fixture.disk.remove_ballast();
-        fixture.data.write(&mut redis, 4 << 20);
-        fixture.data.check(&mut redis);
-    });
-}
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn an_alarm_names_what_keeps_the_disk_full() {
+        run_isolated_on_each_backend(async || {
+            let mut fixture = Fixture::start(2, 2 * SMALL_MIB, SMALL, PAGES);
+            let mut redis = fixture.cluster.redis(1);
+            fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
+            fixture.cluster.node(2).stop();
+            fixture.data.fill(&mut redis);
+            fixture.wait_for_alarm("The log is kept for members that are missing it (2)");
+            fixture.cluster.node(2).serve();
+            fixture.data.fill(&mut redis);
+            fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
+            fixture.fill();
 
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_transaction_that_is_too_large_is_rejected_alone_and_certified_data_can_be_deleted() {
-    run_isolated_on_each_backend(async || {
-        let mut fixture = Fixture::start(1, 2 * SMALL_MIB, SMALL, MIXED);
-        let too_large = format!("MSET a {0} b {0} c {0} d {0}", "x".repeat(10 << 20));
-        fixture.cluster.redis(1).rejects(&too_large, "OOM");
-        fixture.data.write(&mut fixture.cluster.redis(1), 1);
-        fixture.data.delete_all(&mut fixture.cluster.redis(1));
+            fixture.disk.fill_beside_idle(fixture.cluster.node(1), SMALL_BALLAST_MIB, 0);
+            fixture.data.delete_half(&mut redis);
+            fixture.wait_for_alarm("delete more data, or free disk space");
+            fixture.disk.remove_ballast();
+            fixture.data.write(&mut redis, 4 << 20);
+            fixture.data.check(&mut redis);
+        });
+    }
 
-        fixture.cluster.decided(1, "certify voters 1").ok();
-        fixture.cluster.decided(1, "keyspace certify redis-0").ok();
-        fixture.cluster.redis(1).rejects(&too_large, "OOM");
-        fixture.data.fill(&mut fixture.cluster.redis(1));
-        fixture.print_usage();
-        fixture.restart();
-        fixture.delete_and_write(1, Delete::Half);
-    });
-}
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn a_transaction_that_is_too_large_is_rejected_alone_and_certified_data_can_be_deleted() {
+        run_isolated_on_each_backend(async || {
+            let mut fixture = Fixture::start(1, 2 * SMALL_MIB, SMALL, MIXED);
+            let too_large = format!("MSET a {0} b {0} c {0} d {0}", "x".repeat(10 << 20));
+            fixture.cluster.redis(1).rejects(&too_large, "OOM");
+            fixture.data.write(&mut fixture.cluster.redis(1), 1);
+            fixture.data.delete_all(&mut fixture.cluster.redis(1));
 
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn the_root_and_a_placement_leave_each_other_the_space_to_recover() {
-    run_isolated_on_each_backend(async || {
-        let mut cluster = Cluster::prepare(1);
-        let _disk = SmallDisk::under(&mut cluster, 1, 160);
-        cluster.permit(1, "eu");
-        cluster.begin(&format!("{}{SMALL}[placement_storage]\nmemtable_mib = 2\nsegment_mib = 1\n", open_gateway()));
-        cluster.create_placement("eu", &[1]);
-        cluster.at(1, "user add app --write * --placement eu").ok();
-        let login = format!("AUTH {}", cluster.at(1, "user token app --placement eu").ok().text().trim());
-        let connect = |cluster: &Cluster| -> [Redis; 2] {
-            let mut placement = cluster.redis(1);
-            eventually("the placement", WITHIN, || (placement.run(&login) == "OK").then_some(()));
-            [cluster.redis(1), placement]
-        };
-        let [mut root, mut placement] = connect(&cluster);
-        let mut of_root = Data::new(PAGES);
-        let mut of_placement = Data::new(PAGES);
-        of_root.write(&mut root, 30 << 20);
-        of_placement.fill(&mut placement);
-        of_root.fill(&mut root);
-        cluster.node(1).kill();
-        cluster.node(1).serve();
+            fixture.cluster.decided(1, "certify voters 1").ok();
+            fixture.cluster.decided(1, "keyspace certify redis-0").ok();
+            fixture.cluster.redis(1).rejects(&too_large, "OOM");
+            fixture.data.fill(&mut fixture.cluster.redis(1));
+            fixture.print_usage();
+            fixture.restart();
+            fixture.delete_and_write(1, Delete::Half);
+        });
+    }
 
-        let [mut root, mut placement] = connect(&cluster);
-        of_root.delete_half(&mut root);
-        of_placement.write(&mut placement, 4 << 20);
-        of_root.check(&mut root);
-        of_placement.check(&mut placement);
-    });
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn the_root_and_a_placement_leave_each_other_the_space_to_recover() {
+        run_isolated_on_each_backend(async || {
+            let mut cluster = Cluster::prepare(1);
+            let _disk = SmallDisk::under(&mut cluster, 1, 160);
+            cluster.permit(1, "eu");
+            cluster
+                .begin(&format!("{}{SMALL}[placement_storage]\nmemtable_mib = 2\nsegment_mib = 1\n", open_gateway()));
+            cluster.create_placement("eu", &[1]);
+            cluster.at(1, "user add app --write * --placement eu").ok();
+            let login = format!("AUTH {}", cluster.at(1, "user token app --placement eu").ok().text().trim());
+            let connect = |cluster: &Cluster| -> [Redis; 2] {
+                let mut placement = cluster.redis(1);
+                eventually("the placement", WITHIN, || (placement.run(&login) == "OK").then_some(()));
+                [cluster.redis(1), placement]
+            };
+            let [mut root, mut placement] = connect(&cluster);
+            let mut of_root = Data::new(PAGES);
+            let mut of_placement = Data::new(PAGES);
+            of_root.write(&mut root, 30 << 20);
+            of_placement.fill(&mut placement);
+            of_root.fill(&mut root);
+            cluster.node(1).kill();
+            cluster.node(1).serve();
+
+            let [mut root, mut placement] = connect(&cluster);
+            of_root.delete_half(&mut root);
+            of_placement.write(&mut placement, 4 << 20);
+            of_root.check(&mut root);
+            of_placement.check(&mut placement);
+        });
+    }
 }

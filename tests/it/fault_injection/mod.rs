@@ -48,19 +48,23 @@ async fn promises_hold_under_faults() {
     run::run("on loopback", seed, lasts(15)).await;
 }
 
-#[test]
-#[ignore = "long, and needs root; .ci/long runs it"]
-fn promises_hold_under_disk_clock_and_packet_filter_faults() {
-    if !namespaces::is_isolated() {
-        return namespaces::run_isolated();
-    }
-    namespaces::make_networks(NODES_MAX);
-    let (seed, _) = Rng::from_environment();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let body = run::run("with networks and disks of its own", seed, lasts(300));
-    runtime.expect("a runtime can be made").block_on(body);
-}
-
 fn lasts(seconds: u64) -> Duration {
     Duration::from_secs(size("POLYARCH_FAULT_SECONDS", seconds))
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long, and needs root"]
+    fn promises_hold_under_disk_clock_and_packet_filter_faults() {
+        if !namespaces::is_isolated() {
+            return namespaces::run_isolated();
+        }
+        namespaces::make_networks(NODES_MAX);
+        let (seed, _) = Rng::from_environment();
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+        let body = run::run("with networks and disks of its own", seed, lasts(300));
+        runtime.expect("a runtime can be made").block_on(body);
+    }
 }

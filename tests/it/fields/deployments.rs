@@ -32,39 +32,44 @@ fn a_placement_has_its_own_declarations_and_a_certified_keyspace_rejects_them() 
     cluster.at(1, "increment d k 1 --field /stock/inner").exits(3).says("not an object");
 }
 
-#[test]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-fn sums_and_the_order_of_a_list_do_not_depend_on_clocks() {
-    let mut cluster = Cluster::start(2);
-    let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
-    let clock = Clock::of(&mut cluster, 2, &library);
-    cluster.node(2).stop();
-    cluster.node(2).serve();
-    cluster.wait_until_linked(EQUAL_MAX);
-    DECLARE.iter().for_each(|line| _ = cluster.at(1, line).ok());
-    cluster.at(1, r#"put d k {"name":"tea","stock":0} --write-concern all"#).ok();
+mod long {
+    use super::*;
 
-    let mut items = Vec::new();
-    for seconds in [900, -300, 0] {
-        clock.set_ahead(seconds);
-        eventually("the step of the clock", EQUAL_MAX, || {
-            let probe = cluster.at(2, r#"put d probe {"name":1} --ttl 100h --write-concern all"#);
-            // A clock that has fallen behind the node's last write sets no deadline.
-            if probe.code != Some(0) {
-                return (seconds < 0).then_some(());
+    #[test]
+    #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+    fn sums_and_the_order_of_a_list_do_not_depend_on_clocks() {
+        let mut cluster = Cluster::start(2);
+        let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
+        let clock = Clock::of(&mut cluster, 2, &library);
+        cluster.node(2).stop();
+        cluster.node(2).serve();
+        cluster.wait_until_linked(EQUAL_MAX);
+        DECLARE.iter().for_each(|line| _ = cluster.at(1, line).ok());
+        cluster.at(1, r#"put d k {"name":"tea","stock":0} --write-concern all"#).ok();
+
+        let mut items = Vec::new();
+        for seconds in [900, -300, 0] {
+            clock.set_ahead(seconds);
+            eventually("the step of the clock", EQUAL_MAX, || {
+                let probe = cluster.at(2, r#"put d probe {"name":1} --ttl 100h --write-concern all"#);
+                // A clock that has fallen behind the node's last write sets no deadline.
+                if probe.code != Some(0) {
+                    return (seconds < 0).then_some(());
+                }
+                let ttl_ms = cluster.at(1, "ttl d probe --json").ok().json()["ttl_ms"].as_i64()?;
+                ((ttl_ms / 1_000 - 360_000 - seconds).abs() < 100).then_some(())
+            });
+            for server_id in [2, 1] {
+                items.push(format!(r#"{{"id":{}}}"#, 9 - items.len()));
+                let context =
+                    cluster.at(server_id, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
+                let document = format!(r#"{{"name":"tea","stock":{},"items":[{}]}}"#, items.len(), items.join(","));
+                cluster.at(server_id, &format!("put d k {document} --context {context} --write-concern all")).ok();
             }
-            let ttl_ms = cluster.at(1, "ttl d probe --json").ok().json()["ttl_ms"].as_i64()?;
-            ((ttl_ms / 1_000 - 360_000 - seconds).abs() < 100).then_some(())
-        });
-        for server_id in [2, 1] {
-            items.push(format!(r#"{{"id":{}}}"#, 9 - items.len()));
-            let context = cluster.at(server_id, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
-            let document = format!(r#"{{"name":"tea","stock":{},"items":[{}]}}"#, items.len(), items.join(","));
-            cluster.at(server_id, &format!("put d k {document} --context {context} --write-concern all")).ok();
         }
-    }
-    let expected = format!(r#"{{"items":[{}],"name":"tea","stock":6}}"#, items.join(","));
-    for server_id in [1, 2] {
-        assert_eq!(cluster.at(server_id, "get d k").ok().text().trim_end(), expected);
+        let expected = format!(r#"{{"items":[{}],"name":"tea","stock":6}}"#, items.join(","));
+        for server_id in [1, 2] {
+            assert_eq!(cluster.at(server_id, "get d k").ok().text().trim_end(), expected);
+        }
     }
 }

@@ -188,8 +188,12 @@ async fn a_conversion_folds_the_totals_of_many_processes_and_a_deleted_document_
     check_growth(17, 100).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_million_changes_and_a_hundred_restarts_leave_a_small_record() {
-    check_growth(100, 10_000).await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_million_changes_and_a_hundred_restarts_leave_a_small_record() {
+        check_growth(100, 10_000).await;
+    }
 }

@@ -228,24 +228,6 @@ fn short_pages_of_large_elements_omit_and_repeat_nothing() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_page_is_shorter_if_its_elements_exceed_the_limit_of_a_reply() {
-    let sites = Sites::start(1, &open_gateway());
-    let mut db = Database { api: sites.admin(1), redis: sites.cluster.redis(1), keyspace: "redis-0".to_owned() };
-    let large = "v".repeat(300_000);
-    for value in ["small"; 20].into_iter().chain([large.as_str(); 1_000]) {
-        db.redis.run(&format!("RPUSH list {value}"));
-    }
-    // 14 large elements fill a page.
-    for (start, len) in [("0", 34), ("20", 14)] {
-        let page = db.post("/elements", "list", json!({"start": start, "limit": 1000})).ok();
-        assert_eq!(column(&page["items"], "name").len(), len);
-        let next = db.post("/elements", "list", json!({"after": page["next"], "limit": 1})).ok();
-        assert_eq!(column(&next["items"], "name"), ["34"]);
-    }
-}
-
-#[test]
 fn the_counting_of_sets_is_bounded_for_a_whole_request() {
     let sites = Sites::start(1, "");
     let api = sites.admin(1);
@@ -258,5 +240,27 @@ fn the_counting_of_sets_is_bounded_for_a_whole_request() {
     for (index, length, has_more) in [(0, 300, false), (99, 300, false), (100, 100, true), (101, 2, false)] {
         assert_eq!(items[index]["length"], length, "{index}");
         assert_eq!(items[index]["has_more"], has_more, "{index}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_page_is_shorter_if_its_elements_exceed_the_limit_of_a_reply() {
+        let sites = Sites::start(1, &open_gateway());
+        let mut db = Database { api: sites.admin(1), redis: sites.cluster.redis(1), keyspace: "redis-0".to_owned() };
+        let large = "v".repeat(300_000);
+        for value in ["small"; 20].into_iter().chain([large.as_str(); 1_000]) {
+            db.redis.run(&format!("RPUSH list {value}"));
+        }
+        // 14 large elements fill a page.
+        for (start, len) in [("0", 34), ("20", 14)] {
+            let page = db.post("/elements", "list", json!({"start": start, "limit": 1000})).ok();
+            assert_eq!(column(&page["items"], "name").len(), len);
+            let next = db.post("/elements", "list", json!({"after": page["next"], "limit": 1})).ok();
+            assert_eq!(column(&next["items"], "name"), ["34"]);
+        }
     }
 }

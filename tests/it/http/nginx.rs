@@ -78,7 +78,7 @@ impl Drop for Proxy {
 }
 
 #[test]
-#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
+#[ignore = "needs nginx, curl and openssl"]
 fn the_configuration_of_the_manual_works() {
     let proxy = Proxy::start(str::to_owned);
     let api = proxy.log_in(&proxy.guest);
@@ -102,7 +102,7 @@ fn the_configuration_of_the_manual_works() {
 }
 
 #[test]
-#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
+#[ignore = "needs nginx, curl and openssl"]
 fn the_etag_of_a_compressed_response_matches() {
     let proxy = Proxy::with("gzip on; gzip_types *;");
     let api = proxy.admin();
@@ -116,7 +116,7 @@ fn the_etag_of_a_compressed_response_matches() {
 }
 
 #[test]
-#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
+#[ignore = "needs nginx, curl and openssl"]
 fn a_login_works_behind_the_password_of_a_proxy() {
     let proxy = Proxy::with("auth_basic db; auth_basic_user_file passwords;");
     proxy.guest.get("/me").is(401);
@@ -126,7 +126,7 @@ fn a_login_works_behind_the_password_of_a_proxy() {
 }
 
 #[test]
-#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
+#[ignore = "needs nginx, curl and openssl"]
 fn a_host_without_its_port_works_for_the_same_origin_or_is_named_as_the_cause() {
     let proxy = Proxy::start(|block| block.replace("$http_host", "$host"));
     proxy.log_in(&proxy.guest.with("Sec-Fetch-Site", "same-origin")).put(KEY, "v").ok();
@@ -139,7 +139,7 @@ fn a_host_without_its_port_works_for_the_same_origin_or_is_named_as_the_cause() 
 }
 
 #[test]
-#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
+#[ignore = "needs nginx, curl and openssl"]
 fn a_path_in_proxy_pass_breaks_keys_as_the_manual_warns() {
     let proxy = Proxy::start(|block| block.replace(":7405;", ":7405/;"));
     assert!(proxy.admin().put("/keyspaces/lww/keys/a%2Fb", "v").fails(404, "unknown-route").text().contains("proxy"));

@@ -29,7 +29,7 @@ fn statuses(mut stream: TcpStream) -> Vec<u16> {
 }
 
 #[test]
-#[ignore = "needs curl; .ci/run runs it"]
+#[ignore = "needs curl"]
 fn one_cookie_jar_holds_a_login_for_each_node_until_it_ends() {
     let sites = Sites::start(2, "");
     let set_password =
@@ -73,7 +73,7 @@ fn a_shared_connection_keeps_no_credentials() {
 }
 
 #[test]
-#[ignore = "needs curl and openssl; .ci/run runs it"]
+#[ignore = "needs curl and openssl"]
 fn over_tls_a_client_certificate_names_the_caller() {
     let (mut cluster, mut openssl) = (Cluster::prepare(1), Command::new("openssl"));
     openssl.args("req -x509 -newkey ed25519 -nodes -subj /CN=web -keyout web.key -out web.pem".split(' '));
@@ -177,15 +177,20 @@ fn connections_are_bounded() {
     eventually("a free connection", EQUAL_MAX, || (statuses(connect(address, LAST_REQUEST)) == [401]).then_some(()));
 }
 
-#[test]
-#[ignore = "waits 30 s for the timeouts; .ci/long runs it"]
-fn stalled_connections_are_closed() {
-    let sites = Sites::start(1, "anonymous_role = 'write'");
-    sites.admin(1).put("/keyspaces/lww/keys/k", vec![b'x'; 1 << 20]).ok();
-    let head = "/v1/keyspaces/lww/keys/k HTTP/1.1\r\nHost: localhost\r\nAccept: application/octet-stream\r\n";
-    let (half_body, reads) = (format!("PUT {head}Content-Length: 9\r\n\r\nhalf"), format!("GET {head}\r\n").repeat(64));
-    let [idle, half_head, half_body, mut unread] =
-        ["", "GET / HT", &half_body, &reads].map(|request| connect(sites.cluster.gateway(1, "http"), request));
-    assert_eq!([idle, half_head, half_body].map(statuses), [vec![], vec![], vec![408]]);
-    eventually("the end of a connection that does not read", 4 * EQUAL_MAX, || unread.write_all(b"\r\n").err());
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "waits 30 s for the timeouts"]
+    fn stalled_connections_are_closed() {
+        let sites = Sites::start(1, "anonymous_role = 'write'");
+        sites.admin(1).put("/keyspaces/lww/keys/k", vec![b'x'; 1 << 20]).ok();
+        let head = "/v1/keyspaces/lww/keys/k HTTP/1.1\r\nHost: localhost\r\nAccept: application/octet-stream\r\n";
+        let (half_body, reads) =
+            (format!("PUT {head}Content-Length: 9\r\n\r\nhalf"), format!("GET {head}\r\n").repeat(64));
+        let [idle, half_head, half_body, mut unread] =
+            ["", "GET / HT", &half_body, &reads].map(|request| connect(sites.cluster.gateway(1, "http"), request));
+        assert_eq!([idle, half_head, half_body].map(statuses), [vec![], vec![], vec![408]]);
+        eventually("the end of a connection that does not read", 4 * EQUAL_MAX, || unread.write_all(b"\r\n").err());
+    }
 }

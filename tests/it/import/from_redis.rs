@@ -24,7 +24,7 @@ fn words(count: usize) -> String {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn all_types_databases_and_deadlines_are_copied_once() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let (mut target, many, binary) = (Redis::of(&cluster, 1), words(10_000), &b"\0\xff\r\n"[..]);
@@ -55,7 +55,7 @@ fn all_types_databases_and_deadlines_are_copied_once() {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn existing_values_stay_unless_they_are_replaced() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let mut target = Redis::of(&cluster, 1);
@@ -77,7 +77,7 @@ fn existing_values_stay_unless_they_are_replaced() {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let (long, value) = ("k".repeat(20_000), "v".repeat(17 << 20));
@@ -99,7 +99,7 @@ fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn long_keys_and_members_are_copied() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let key = "k".repeat(16 << 10);
@@ -116,7 +116,7 @@ fn long_keys_and_members_are_copied() {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn a_deadline_that_alone_has_changed_is_reported_and_copied_with_replace() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let mut target = Redis::of(&cluster, 1);
@@ -139,7 +139,7 @@ fn a_deadline_that_alone_has_changed_is_reported_and_copied_with_replace() {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
     let limits =
         "[limits]\nkey_bytes_max = 3500\nvalue_bytes_max = 2000\nchanges_max = 500\nwrite_set_bytes_max = 1500000\n";
@@ -178,7 +178,7 @@ fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn a_shard_or_an_unsynchronized_replica_is_reported_to_a_user_who_can_only_read() {
     let cluster = cluster(1);
     let import_as_reader = |server: &RedisServer, source: &mut Redis, more: &str| {
@@ -198,7 +198,7 @@ fn a_shard_or_an_unsynchronized_replica_is_reported_to_a_user_who_can_only_read(
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn tls_and_restricted_users_work_and_no_error_shows_the_password() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     source.script(&format!("HSET a f 1; ACL SETUSER reader on >{PASSWORD} ~* +@read +select -memory"));

@@ -204,7 +204,7 @@ async fn client_commands_reach_the_owner_and_honour_the_write_concern() {
 }
 
 #[test]
-#[ignore = "needs bash, grep and redis-cli; .ci/run runs it"]
+#[ignore = "needs bash, grep and redis-cli"]
 fn the_two_sites_of_the_example_agree() {
     let ports = ReservedPorts::reserve(8).unwrap();
     let mut example = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/redis_sites/run.sh"));

@@ -33,7 +33,7 @@ fn import(cluster: &Cluster, arguments: &str, file: &[u8]) -> [u64; 3] {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn every_type_survives_an_import_from_redis_an_export_and_its_import() {
     let cluster = cluster(1);
     let (server, source) = RedisServer::start();

@@ -135,25 +135,29 @@ fn a_node_without_an_issuer_names_the_table_and_does_not_use_the_anonymous_role(
     assert_eq!(sites.guest(1).bearer("wrong").get("/me").is(401).json().get("reason"), None);
 }
 
-#[test]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-fn a_wrong_clock_changes_which_tokens_are_valid_but_not_their_grants() {
-    let keys = KeyFile::secret();
-    let mut sites = keys.start(1, TEAM_GRANTS);
-    let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
-    let clock = Clock::of(&mut sites.cluster, 1, &library);
-    sites.cluster.node(1).stop();
-    sites.cluster.node(1).serve();
-    let current = token(json!({"nbf": now()}));
-    let old = token(json!({"nbf": now() - 900.0, "exp": now() - 600.0}));
-    let lasting = holder(&sites, json!({"exp": now() + 864_000.0}));
-    lasting.put("/keyspaces/doc/keys/red%2F1", "{}").ok();
-    sites.admin(1).put("/keyspaces/doc/keys/blue%2F1", "{}").ok();
-    for (offset, expected) in [(0, "accepted"), (7_200, "expired"), (-7_200, "accepted"), (0, "accepted")] {
-        clock.set_ahead(offset);
-        eventually(expected, EQUAL_MAX, || (verdict(&sites, &current) == expected).then_some(()));
-        eventually("an old token's expiry", EQUAL_MAX, || (verdict(&sites, &old) == "expired").then_some(()));
-        lasting.get("/keyspaces/doc/keys/red%2F1").ok();
-        lasting.get("/keyspaces/doc/keys/blue%2F1").fails(403, "forbidden");
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+    fn a_wrong_clock_changes_which_tokens_are_valid_but_not_their_grants() {
+        let keys = KeyFile::secret();
+        let mut sites = keys.start(1, TEAM_GRANTS);
+        let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
+        let clock = Clock::of(&mut sites.cluster, 1, &library);
+        sites.cluster.node(1).stop();
+        sites.cluster.node(1).serve();
+        let current = token(json!({"nbf": now()}));
+        let old = token(json!({"nbf": now() - 900.0, "exp": now() - 600.0}));
+        let lasting = holder(&sites, json!({"exp": now() + 864_000.0}));
+        lasting.put("/keyspaces/doc/keys/red%2F1", "{}").ok();
+        sites.admin(1).put("/keyspaces/doc/keys/blue%2F1", "{}").ok();
+        for (offset, expected) in [(0, "accepted"), (7_200, "expired"), (-7_200, "accepted"), (0, "accepted")] {
+            clock.set_ahead(offset);
+            eventually(expected, EQUAL_MAX, || (verdict(&sites, &current) == expected).then_some(()));
+            eventually("an old token's expiry", EQUAL_MAX, || (verdict(&sites, &old) == "expired").then_some(()));
+            lasting.get("/keyspaces/doc/keys/red%2F1").ok();
+            lasting.get("/keyspaces/doc/keys/blue%2F1").fails(403, "forbidden");
+        }
     }
 }

@@ -4,7 +4,7 @@ use super::testbed::{Running, Testbed, WITHIN};
 use crate::support::eventually;
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn archiving_asks_first_and_names_the_placements_that_it_leaves_out() {
     let bed = Testbed::start(&["shop-*"]);
     for shop in ["shop-1", "shop-2"] {
@@ -28,7 +28,7 @@ fn archiving_asks_first_and_names_the_placements_that_it_leaves_out() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn concurrent_edits_are_kept() {
     let bed = Testbed::start(&["", ""]);
     bed.cluster.at(1, "keyspace require orders /id").ok();
@@ -58,7 +58,7 @@ fn concurrent_edits_are_kept() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn owned_and_certified_documents_can_be_mirrored_and_archived() {
     let bed = Testbed::start(&["", ""]);
     bed.cluster.at(1, "ranges set orders ..m=1 n..=2 --bytes").ok();
@@ -77,7 +77,7 @@ fn owned_and_certified_documents_can_be_mirrored_and_archived() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_kill_at_each_step_loses_and_repeats_no_document() {
     let mut bed = Testbed::start(&[""]);
     bed.cluster.at(1, "keyspace require orders /id").ok();
@@ -126,7 +126,7 @@ fn a_kill_at_each_step_loses_and_repeats_no_document() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_document_with_a_remnant_stays() {
     let bed = Testbed::start(&["", ""]);
     bed.cluster.at(1, "keyspace require orders /id /items/*/id").ok();
@@ -143,7 +143,7 @@ fn a_document_with_a_remnant_stays() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_history_can_be_archived() {
     let bed = Testbed::start(&[""]);
     bed.cluster.at(1, "keyspace history orders --into entries").ok();
@@ -153,7 +153,7 @@ fn a_history_can_be_archived() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_rejected_delete_stops_with_its_cause_and_leaves_no_row() {
     let bed = Testbed::start(&[""]);
     let schema = b"[keyspaces.orders]\nkind = 'doc'\nrequire = ['/id']\nguards.is-final.when = ['/id=1']";
@@ -173,7 +173,7 @@ fn a_rejected_delete_stops_with_its_cause_and_leaves_no_row() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_document_stays_if_a_trigger_skips_its_row() {
     let bed = Testbed::start(&[""]);
     bed.cluster.at(1, "keyspace require orders /id").ok();
@@ -186,7 +186,7 @@ fn a_document_stays_if_a_trigger_skips_its_row() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_document_that_matches_after_the_count_is_archived() {
     let bed = Testbed::start(&["shop-*"]);
     for shop in ["shop-1", "shop-2"] {
@@ -205,7 +205,7 @@ fn a_document_that_matches_after_the_count_is_archived() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_second_row_of_a_key_is_reported() {
     let bed = Testbed::start(&["shop-*"]);
     bed.add_shop("shop-1", &[1]);

@@ -5,7 +5,7 @@ use crate::support::finish;
 use crate::support::programs::send_signal;
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn the_table_follows_merges_deletes_expiry_a_truncation_and_a_new_placement() {
     let mut bed = Testbed::start(&["shop-1", "shop-*"]);
     bed.add_shop("shop-1", &[1, 2]);
@@ -85,35 +85,13 @@ fn survives_kills(rounds: u32) {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn the_table_survives_kills_of_the_mirror_the_database_and_the_nodes() {
     survives_kills(3);
 }
 
 #[test]
-#[ignore = "long, and needs PostgreSQL; .ci/long runs it"]
-fn the_table_survives_many_kills() {
-    survives_kills(30);
-}
-
-#[test]
-#[ignore = "long, and needs PostgreSQL; .ci/long runs it"]
-fn a_standby_replaces_a_mirror_that_hangs() {
-    let bed = Testbed::start(&[""]);
-    let first = bed.run("orders");
-    bed.wait_for_states(&["current"]);
-    send_signal("STOP", first.process.id());
-    bed.import("", 0..1, "old");
-    bed.import("", 0..1, "new");
-    let _second = bed.run("orders");
-    assert_eq!(bed.wait_until_mirrored(""), 1);
-    send_signal("CONT", first.process.id());
-    first.wait_for_log("standby");
-    assert_eq!(bed.rows("orders", ""), bed.scan(""));
-}
-
-#[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_node_that_is_missing_mirrored_writes_is_followed_only_after_a_reload() {
     let mut bed = Testbed::start(&[""]);
     bed.import("", 0..2, "");
@@ -155,7 +133,7 @@ fn a_node_that_is_missing_mirrored_writes_is_followed_only_after_a_reload() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn only_the_mirror_changes_its_rows() {
     let bed = Testbed::start(&[""]);
     bed.import("", 0..2, "");
@@ -185,7 +163,7 @@ fn only_the_mirror_changes_its_rows() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn the_mirror_catches_up_after_the_database_went_back() {
     let bed = Testbed::start(&[""]);
     bed.import("", 0..2, "");
@@ -204,4 +182,30 @@ fn the_mirror_catches_up_after_the_database_went_back() {
     bed.postgres.wait_for("SELECT count(*) FROM orders_view", "5");
     bed.postgres.sql("DROP TABLE orders CASCADE");
     assert_eq!(bed.wait_until_mirrored(""), 5);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long, and needs PostgreSQL"]
+    fn the_table_survives_many_kills() {
+        survives_kills(30);
+    }
+
+    #[test]
+    #[ignore = "long, and needs PostgreSQL"]
+    fn a_standby_replaces_a_mirror_that_hangs() {
+        let bed = Testbed::start(&[""]);
+        let first = bed.run("orders");
+        bed.wait_for_states(&["current"]);
+        send_signal("STOP", first.process.id());
+        bed.import("", 0..1, "old");
+        bed.import("", 0..1, "new");
+        let _second = bed.run("orders");
+        assert_eq!(bed.wait_until_mirrored(""), 1);
+        send_signal("CONT", first.process.id());
+        first.wait_for_log("standby");
+        assert_eq!(bed.rows("orders", ""), bed.scan(""));
+    }
 }

@@ -9,7 +9,7 @@ use super::testbed::{Running, Testbed, WITHIN};
 use crate::support::{eventually, finish};
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_new_type_keeps_the_options_and_grants_of_the_view_and_a_date_keeps_its_day() {
     let bed = Testbed::start(&[""]);
     bed.cluster.at(1, "keyspace type orders /day=time /n=number").ok();
@@ -33,7 +33,7 @@ fn a_new_type_keeps_the_options_and_grants_of_the_view_and_a_date_keeps_its_day(
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_locked_table_stops_no_other_and_an_absent_shop_is_shown() {
     let mut bed = Testbed::start(&["shop-*", "shop-*"]);
     let shops: Vec<String> = (0..6).map(|number| format!("shop-{number}")).collect();
@@ -57,7 +57,7 @@ fn a_locked_table_stops_no_other_and_an_absent_shop_is_shown() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn pgbouncer_works_in_session_mode_and_is_refused_in_transaction_mode() {
     let bed = Testbed::start(&[""]);
     bed.import("", 0..3, "");
@@ -83,7 +83,7 @@ fn pgbouncer_works_in_session_mode_and_is_refused_in_transaction_mode() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn the_certificates_of_the_manual_and_a_new_password_work() {
     let mut bed = Testbed::start(&[""]);
     let self_signed = "openssl req -new -x509 -nodes -out data/server.crt -keyout data/server.key -subj /CN=db

@@ -5,7 +5,7 @@ use super::testbed::{Running, Testbed};
 use crate::support::{Cluster, finish};
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_password_works_over_verified_tls_and_is_never_logged() {
     let bed = Testbed::start(&[""]);
     let ca = bed.cluster.directory().join("ca.pem");
@@ -48,7 +48,7 @@ fn a_password_works_over_verified_tls_and_is_never_logged() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn no_login_continues_in_clear_text_after_the_server_has_agreed_to_tls() {
     let mut bed = Testbed::start(&[""]);
     for (kind, curve, cause) in

@@ -7,13 +7,13 @@ use crate::support::archives::{install_released_hub, unpack_released};
 
 /// The node raises the level, which can change what a read returns.
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn the_table_and_the_archive_of_0_8_0_are_continued_after_one_listing() {
     continue_mirror("0.8.0", (1.0, 4.0));
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn the_table_and_the_archive_of_0_9_0_are_continued_without_a_listing() {
     continue_mirror("0.9.0", (0.0, 3.0));
 }

@@ -7,7 +7,7 @@ use super::testbed::Testbed;
 const SQL: &str = r#"a\'"); DROP TABLE own; --$$"#;
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn names_keys_and_values_stay_data() {
     let bed = Testbed::start(&[""]);
     bed.postgres.sql("CREATE TABLE own AS SELECT 1; ALTER DATABASE reports SET standard_conforming_strings = off");
@@ -43,7 +43,7 @@ fn names_keys_and_values_stay_data() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn the_mirror_changes_no_table_that_it_has_not_created() {
     let bed = Testbed::start(&[""]);
     assert!(bed.run("ordrs").exits(3).contains("`ordrs`"));
@@ -73,7 +73,7 @@ fn the_mirror_changes_no_table_that_it_has_not_created() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn the_view_has_typed_columns_and_keeps_the_views_that_depend_on_it() {
     let bed = Testbed::start(&[""]);
     bed.cluster.at(1, r#"put orders 1 {"total":"19.99","at":"2026-03-01","to":{"paid":true}}"#).ok();
@@ -104,7 +104,7 @@ fn the_view_has_typed_columns_and_keeps_the_views_that_depend_on_it() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL; .ci/run runs it"]
+#[ignore = "needs PostgreSQL"]
 fn a_column_keeps_its_type_while_placements_disagree() {
     let bed = Testbed::start(&["shop-*"]);
     for shop in ["shop-1", "shop-2"] {

@@ -113,58 +113,63 @@ async fn the_checker_catches_conditions_that_are_not_decided_by_an_owner() {
     assert_eq!(check(&cluster, &mut history).await, (CheckResult::Illegal, 1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_counter_is_exact_under_moves_partitions_and_a_restored_disk() {
-    let mut cluster = ring_with_owners().await;
-    let admin = cluster.client_of(2);
-    admin.put("k", KEY, START).await.unwrap();
-    cluster.converge();
-    let image = cluster.node(1).stop_and_take_image();
-    cluster.node(1).serve();
-    let client = |id| cluster.client_of(id).with_write_concern(WriteConcern::Members(2));
-    let load = Load::start(ALL.map(|id| client(id).with_timeout(Duration::from_secs(2))), async |client, name| {
-        let operation = increment(&client, &name, false).await;
-        (matches!(operation, Some(Operation { op: Op::Succeeded { .. }, .. })), operation)
-    });
-    for to in [3, 4, 2, 1] {
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_counter_is_exact_under_moves_partitions_and_a_restored_disk() {
+        let mut cluster = ring_with_owners().await;
+        let admin = cluster.client_of(2);
+        admin.put("k", KEY, START).await.unwrap();
+        cluster.converge();
+        let image = cluster.node(1).stop_and_take_image();
+        cluster.node(1).serve();
+        let client = |id| cluster.client_of(id).with_write_concern(WriteConcern::Members(2));
+        let load = Load::start(ALL.map(|id| client(id).with_timeout(Duration::from_secs(2))), async |client, name| {
+            let operation = increment(&client, &name, false).await;
+            (matches!(operation, Some(Operation { op: Op::Succeeded { .. }, .. })), operation)
+        });
+        for to in [3, 4, 2, 1] {
+            load.advance(20);
+            admin.move_range("k", range_of(1), to).await.unwrap();
+        }
         load.advance(20);
-        admin.move_range("k", range_of(1), to).await.unwrap();
+
+        // Both sides have an owner and two members. Only the old owner may decide conditions.
+        cluster.partition();
+        cluster.client_of(3).force_move_range("k", range_of(1), 3).await.unwrap();
+        load.advance(20);
+        let refused =
+            cluster.client_of(3).with_timeout(Duration::from_secs(2)).batch().if_absent("k", KEY).commit().await;
+        assert!(matches!(refused, Err(Error::Refused(Refusal::Unconfirmed { .. }))), "{refused:?}");
+        cluster.heal_partition();
+        admin.synchronize().await.unwrap();
+        load.advance(20);
+        admin.move_range("k", range_of(1), 1).await.unwrap();
+        load.advance(20);
+
+        // The owner returns with a disk on which it is the owner and the counter is 0.
+        cluster.node(1).kill();
+        let killed = now();
+        cluster.node(1).restore_image(&image);
+        cluster.node(1).serve();
+        load.advance(40);
+
+        let mut history: Vec<_> = load.finish().await.into_iter().flatten().collect();
+        // A failed condition is a read of the owner's disk, and can have seen a write that was lost with that disk.
+        let is_unknown = |operation: &&Operation<Register>| matches!(operation.op, Op::Unknown { .. });
+        let in_flight = history.iter().filter(is_unknown).map(|operation| operation.call_time);
+        let first_lost = in_flight.filter(|called| (killed - 2_000_000_000..killed).contains(called)).min();
+        history.retain(|operation| {
+            let saw_lost = first_lost.is_some_and(|lost| operation.return_time > lost && operation.call_time < killed);
+            !(matches!(operation.op, Op::Failed { .. }) && saw_lost)
+        });
+        let (verdict, counted) = check(&cluster, &mut history).await;
+        let succeeded = history.iter().filter(|operation| matches!(operation.op, Op::Succeeded { .. })).count();
+        let unknown = history.iter().filter(is_unknown).count();
+        println!("{} operations: {succeeded} succeeded, {unknown} unknown; the counter is {counted}", history.len());
+        assert_eq!(verdict, CheckResult::Ok, "{history:#?}");
+        assert!((succeeded..=succeeded + unknown).contains(&counted));
     }
-    load.advance(20);
-
-    // Both sides have an owner and two members. Only the old owner may decide conditions.
-    cluster.partition();
-    cluster.client_of(3).force_move_range("k", range_of(1), 3).await.unwrap();
-    load.advance(20);
-    let refused = cluster.client_of(3).with_timeout(Duration::from_secs(2)).batch().if_absent("k", KEY).commit().await;
-    assert!(matches!(refused, Err(Error::Refused(Refusal::Unconfirmed { .. }))), "{refused:?}");
-    cluster.heal_partition();
-    admin.synchronize().await.unwrap();
-    load.advance(20);
-    admin.move_range("k", range_of(1), 1).await.unwrap();
-    load.advance(20);
-
-    // The owner returns with a disk on which it is the owner and the counter is 0.
-    cluster.node(1).kill();
-    let killed = now();
-    cluster.node(1).restore_image(&image);
-    cluster.node(1).serve();
-    load.advance(40);
-
-    let mut history: Vec<_> = load.finish().await.into_iter().flatten().collect();
-    // A failed condition is a read of the owner's disk, and can have seen a write that was lost with that disk.
-    let is_unknown = |operation: &&Operation<Register>| matches!(operation.op, Op::Unknown { .. });
-    let in_flight = history.iter().filter(is_unknown).map(|operation| operation.call_time);
-    let first_lost = in_flight.filter(|called| (killed - 2_000_000_000..killed).contains(called)).min();
-    history.retain(|operation| {
-        let saw_lost = first_lost.is_some_and(|lost| operation.return_time > lost && operation.call_time < killed);
-        !(matches!(operation.op, Op::Failed { .. }) && saw_lost)
-    });
-    let (verdict, counted) = check(&cluster, &mut history).await;
-    let succeeded = history.iter().filter(|operation| matches!(operation.op, Op::Succeeded { .. })).count();
-    let unknown = history.iter().filter(is_unknown).count();
-    println!("{} operations: {succeeded} succeeded, {unknown} unknown; the counter is {counted}", history.len());
-    assert_eq!(verdict, CheckResult::Ok, "{history:#?}");
-    assert!((succeeded..=succeeded + unknown).contains(&counted));
 }

@@ -81,36 +81,6 @@ async fn draw_under_faults(faketime: Option<&str>) {
     assert!(issued.0.iter().all(|ids| ids.len() >= 300_000));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn no_id_repeats_with_kills_and_members_that_join_on_two_sides() {
-    draw_under_faults(None).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-async fn no_id_repeats_when_the_clock_also_steps_back() {
-    let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
-    draw_under_faults(Some(&library)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn with_write_concern_2_no_sequence_id_repeats_when_an_image_is_restored_twice() {
-    let mut cluster = ring("");
-    let image = cluster.node(1).stop_and_take_image();
-    let mut issued = HashSet::new();
-    for _ in 0..3 {
-        cluster.node(1).serve();
-        let client = cluster.client_of(1).with_timeout(WITHIN).with_write_concern(WriteConcern::Members(2));
-        let ids = client.next_ids("k", IdScheme::Sequence, 120_000).await.unwrap();
-        cluster.node(1).kill();
-        cluster.node(1).restore_image(&image);
-        issued.extend(ids);
-    }
-    assert_eq!(issued.len(), 360_000);
-}
-
 #[test]
 fn a_node_that_is_cut_off_before_its_first_request_still_issues_sequence_ids() {
     let cluster = ring("");
@@ -129,4 +99,38 @@ async fn an_insert_never_replaces_a_record() {
     assert!(matches!(error.refusal(), Some(Refusal::Changed { .. })), "{error}");
     assert_eq!(cluster.at(1, "insert k new").ok().text(), "3\n");
     ["get k 1", "get k 2"].into_iter().for_each(|line| assert_eq!(cluster.at(1, line).ok().text(), "old"));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn no_id_repeats_with_kills_and_members_that_join_on_two_sides() {
+        draw_under_faults(None).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+    async fn no_id_repeats_when_the_clock_also_steps_back() {
+        let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
+        draw_under_faults(Some(&library)).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn with_write_concern_2_no_sequence_id_repeats_when_an_image_is_restored_twice() {
+        let mut cluster = ring("");
+        let image = cluster.node(1).stop_and_take_image();
+        let mut issued = HashSet::new();
+        for _ in 0..3 {
+            cluster.node(1).serve();
+            let client = cluster.client_of(1).with_timeout(WITHIN).with_write_concern(WriteConcern::Members(2));
+            let ids = client.next_ids("k", IdScheme::Sequence, 120_000).await.unwrap();
+            cluster.node(1).kill();
+            cluster.node(1).restore_image(&image);
+            issued.extend(ids);
+        }
+        assert_eq!(issued.len(), 360_000);
+    }
 }

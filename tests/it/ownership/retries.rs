@@ -55,46 +55,50 @@ async fn relay(client: &Connection, dialler: &Endpoint, node: SocketAddr, respon
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn the_sum_is_exact_when_every_third_response_is_lost_and_nodes_are_killed() {
-    let mut cluster = ring("");
-    let admin = cluster.client_of(1);
-    for keyspace in ["free", "pinned"] {
-        admin.create_keyspace(keyspace, KeyspaceKind::Counter).await.unwrap();
-    }
-    admin.pin_keyspace("pinned", 2).await.unwrap();
-    cluster.converge();
-    let (mut profile, responses) = (Profile::load(cluster.profile()).unwrap(), Arc::default());
-    profile.nodes = ALL.map(|id| start_proxy(&cluster, id, Arc::clone(&responses))).into();
-    // After a lost connection a client moves to the next node.
-    let client = |index| Client::builder(profile.clone()).prefer(index).connect().unwrap().with_timeout(WITHIN);
-    let load = Load::start((0..4).map(client), async |client, _| {
-        client.keyspace("free").increment("sum", 1).await.unwrap();
-        // By default, the client would omit the key while the restarted owner is not confirmed.
-        while let Err(error) = client.batch().increment("pinned", "sum", 1).idempotent().commit().await {
-            let is_owner_away = matches!(
-                error.refusal(),
-                Some(
-                    Refusal::IdempotencyUnavailable(_)
-                        | Refusal::OwnerUnreachable { .. }
-                        | Refusal::OwnerUnavailable { .. }
-                )
-            );
-            assert!(is_owner_away, "{error}");
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn the_sum_is_exact_when_every_third_response_is_lost_and_nodes_are_killed() {
+        let mut cluster = ring("");
+        let admin = cluster.client_of(1);
+        for keyspace in ["free", "pinned"] {
+            admin.create_keyspace(keyspace, KeyspaceKind::Counter).await.unwrap();
         }
-        (true, ())
-    });
-    for id in [1, 2, 3] {
+        admin.pin_keyspace("pinned", 2).await.unwrap();
+        cluster.converge();
+        let (mut profile, responses) = (Profile::load(cluster.profile()).unwrap(), Arc::default());
+        profile.nodes = ALL.map(|id| start_proxy(&cluster, id, Arc::clone(&responses))).into();
+        // After a lost connection a client moves to the next node.
+        let client = |index| Client::builder(profile.clone()).prefer(index).connect().unwrap().with_timeout(WITHIN);
+        let load = Load::start((0..4).map(client), async |client, _| {
+            client.keyspace("free").increment("sum", 1).await.unwrap();
+            // By default, the client would omit the key while the restarted owner is not confirmed.
+            while let Err(error) = client.batch().increment("pinned", "sum", 1).idempotent().commit().await {
+                let is_owner_away = matches!(
+                    error.refusal(),
+                    Some(
+                        Refusal::IdempotencyUnavailable(_)
+                            | Refusal::OwnerUnreachable { .. }
+                            | Refusal::OwnerUnavailable { .. }
+                    )
+                );
+                assert!(is_owner_away, "{error}");
+            }
+            (true, ())
+        });
+        for id in [1, 2, 3] {
+            load.advance(30);
+            cluster.node(id).kill();
+            cluster.node(id).serve();
+        }
         load.advance(30);
-        cluster.node(id).kill();
-        cluster.node(id).serve();
-    }
-    load.advance(30);
-    let sum = load.finish().await.len();
-    cluster.converge();
-    assert!(responses.load(Ordering::Relaxed) >= 3 * sum - 2, "a third of the responses were lost");
-    for keyspace in ["free", "pinned"] {
-        assert_eq!(cluster.client_of(4).keyspace(keyspace).counter("sum").await.unwrap(), Some(sum as i128));
+        let sum = load.finish().await.len();
+        cluster.converge();
+        assert!(responses.load(Ordering::Relaxed) >= 3 * sum - 2, "a third of the responses were lost");
+        for keyspace in ["free", "pinned"] {
+            assert_eq!(cluster.client_of(4).keyspace(keyspace).counter("sum").await.unwrap(), Some(sum as i128));
+        }
     }
 }

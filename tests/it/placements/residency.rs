@@ -96,12 +96,6 @@ fn ten_megabytes_stay_in_the_eu() {
     eu_data_stays_in_the_eu(10_000_000);
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_hundred_megabytes_stay_in_the_eu() {
-    eu_data_stays_in_the_eu(100_000_000);
-}
-
 fn credentials(cluster: &Cluster, name: &str) -> Credentials {
     let file = |name: String| cluster.directory().join(name);
     Credentials::load(file("ca.pem".to_owned()), file(format!("{name}.pem")), file(format!("{name}.key"))).unwrap()
@@ -153,4 +147,14 @@ async fn a_forged_record_gives_a_member_no_link() {
     assert_eq!(cluster.status_in("eu", 1).unwrap()["peers"], serde_json::json!([]));
     assert_eq!(cluster.status(1).unwrap()["applied"], root[0]["applied"]);
     assert!(!cluster.has_on_disk(2, MARKER));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_hundred_megabytes_stay_in_the_eu() {
+        eu_data_stays_in_the_eu(100_000_000);
+    }
 }

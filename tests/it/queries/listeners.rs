@@ -100,58 +100,65 @@ fn cost_of(pid: u32, writes: impl FnOnce()) -> f64 {
     cpu_seconds(pid) - before - idle_share * start.elapsed().as_secs_f64()
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn idle_listeners_add_little_to_the_cost_of_other_writes() {
-    const LISTENERS: usize = 2_000;
-    const WRITES: u32 = 3_000;
-    assert!(raise_descriptor_limit_by(LISTENERS) > LISTENERS, "this test needs a file descriptor for each listener");
-    let mut sites = Sites::start(1, "");
-    let pid = sites.cluster.node(1).pid().unwrap();
-    let api = sites.admin(1);
-    let write = |keyspace: &str| {
-        (0..WRITES).for_each(|number| _ = api.put(&format!("/keyspaces/{keyspace}/keys/other{number}"), "1").ok());
-    };
-    let costs = || ["lww", "doc"].map(|keyspace| cost_of(pid, || write(keyspace)));
-    let alone = costs();
-    let prefix = |number: usize| format!("own{number:04}");
-    let mut watches: Vec<Stream> = (0..LISTENERS).step_by(2).map(|n| watch(&api, "doc", &prefix(n))).collect();
-    let open_view = |number| View::open(&api, &format!("keyspace=doc&prefix={}", prefix(number)));
-    let mut views: Vec<View> = (1..LISTENERS).step_by(2).map(open_view).collect();
-    let followed = costs();
-    println!(
-        "CPU seconds of {WRITES} writes to another keyspace and prefix: {alone:.2?}, with listeners {followed:.2?}"
-    );
-    // A measurement can include an extra burst of heartbeats. Waking every listener would cost far more.
-    for (alone, followed) in alone.into_iter().zip(followed) {
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn idle_listeners_add_little_to_the_cost_of_other_writes() {
+        const LISTENERS: usize = 2_000;
+        const WRITES: u32 = 3_000;
+        assert!(
+            raise_descriptor_limit_by(LISTENERS) > LISTENERS,
+            "this test needs a file descriptor for each listener"
+        );
+        let mut sites = Sites::start(1, "");
+        let pid = sites.cluster.node(1).pid().unwrap();
+        let api = sites.admin(1);
+        let write = |keyspace: &str| {
+            (0..WRITES).for_each(|number| _ = api.put(&format!("/keyspaces/{keyspace}/keys/other{number}"), "1").ok());
+        };
+        let costs = || ["lww", "doc"].map(|keyspace| cost_of(pid, || write(keyspace)));
+        let alone = costs();
+        let prefix = |number: usize| format!("own{number:04}");
+        let mut watches: Vec<Stream> = (0..LISTENERS).step_by(2).map(|n| watch(&api, "doc", &prefix(n))).collect();
+        let open_view = |number| View::open(&api, &format!("keyspace=doc&prefix={}", prefix(number)));
+        let mut views: Vec<View> = (1..LISTENERS).step_by(2).map(open_view).collect();
+        let followed = costs();
+        println!(
+            "CPU seconds of {WRITES} writes to another keyspace and prefix: {alone:.2?}, with listeners {followed:.2?}"
+        );
+        // A measurement can include an extra burst of heartbeats. Waking every listener would cost far more.
+        for (alone, followed) in alone.into_iter().zip(followed) {
+            assert!(followed < 2.0 * alone + 1.0);
+        }
+
+        (0..LISTENERS).for_each(|number| _ = api.put(&format!("/keyspaces/doc/keys/{}", prefix(number)), "1").ok());
+        for (number, (stream, view)) in (0..).step_by(2).zip(watches.iter_mut().zip(&mut views)) {
+            assert_eq!(next_key(stream), prefix(number));
+            view.reaches(&[&prefix(number + 1)]);
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn views_of_other_values_add_little_to_the_cost_of_a_write() {
+        const VIEWS: usize = 1_000;
+        assert!(raise_descriptor_limit_by(VIEWS) > VIEWS, "this test needs a file descriptor for each view");
+        let mut sites = Sites::start(1, "");
+        let pid = sites.cluster.node(1).pid().unwrap();
+        let api = sites.admin(1);
+        let put = |key: usize, assignee: usize| {
+            _ = api.put(&format!("/keyspaces/doc/keys/{key}"), json!({"assignee": assignee}).to_string()).ok();
+        };
+        let cost = || cost_of(pid, || (0..3_000).for_each(|number| put(number % 100, VIEWS + number)));
+        let alone = cost();
+        let mut views: Vec<View> =
+            (0..VIEWS).map(|own| View::filtered(&api, &json!([{"path": "/assignee", "value": own}]))).collect();
+        let followed = cost();
+        println!("CPU seconds of 3000 writes: {alone:.2}, beside {VIEWS} views {followed:.2}");
         assert!(followed < 2.0 * alone + 1.0);
+        put(1, 7);
+        views[7].reaches(&["1"]);
     }
-
-    (0..LISTENERS).for_each(|number| _ = api.put(&format!("/keyspaces/doc/keys/{}", prefix(number)), "1").ok());
-    for (number, (stream, view)) in (0..).step_by(2).zip(watches.iter_mut().zip(&mut views)) {
-        assert_eq!(next_key(stream), prefix(number));
-        view.reaches(&[&prefix(number + 1)]);
-    }
-}
-
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn views_of_other_values_add_little_to_the_cost_of_a_write() {
-    const VIEWS: usize = 1_000;
-    assert!(raise_descriptor_limit_by(VIEWS) > VIEWS, "this test needs a file descriptor for each view");
-    let mut sites = Sites::start(1, "");
-    let pid = sites.cluster.node(1).pid().unwrap();
-    let api = sites.admin(1);
-    let put = |key: usize, assignee: usize| {
-        _ = api.put(&format!("/keyspaces/doc/keys/{key}"), json!({"assignee": assignee}).to_string()).ok();
-    };
-    let cost = || cost_of(pid, || (0..3_000).for_each(|number| put(number % 100, VIEWS + number)));
-    let alone = cost();
-    let mut views: Vec<View> =
-        (0..VIEWS).map(|own| View::filtered(&api, &json!([{"path": "/assignee", "value": own}]))).collect();
-    let followed = cost();
-    println!("CPU seconds of 3000 writes: {alone:.2}, beside {VIEWS} views {followed:.2}");
-    assert!(followed < 2.0 * alone + 1.0);
-    put(1, 7);
-    views[7].reaches(&["1"]);
 }

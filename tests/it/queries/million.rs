@@ -83,35 +83,6 @@ fn check_abandoned_query(sites: &Sites, pid: u32) {
     assert!(spent < 3.0, "the node has worked for {spent} s");
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_query_of_a_million_documents_delays_no_other_client_and_ends_with_its_own() {
-    let mut sites = Sites::start(1, "");
-    let pid = sites.cluster.node(1).pid().unwrap();
-    let documents = Documents::at(sites.admin(1));
-    documents.fill((0..COUNT).map(|n| (format!("{n:07}"), json!({"customer": n % CUSTOMERS, "created": n}))));
-    // This also fills the cache of the state store.
-    let totals = documents.run(&json!({"sum": "/created"}));
-    assert_eq!(*totals.totals(), json!([{"count": COUNT, "sum": COUNT * (COUNT - 1) / 2}]));
-    wait_until_idle(pid);
-    check_other_clients(&documents, pid);
-    check_abandoned_query(&sites, pid);
-
-    let resident_before = resident_mib(pid);
-    let start = Instant::now();
-    documents.post("indexes", json!({"paths": ["/customer", "/created"]})).ok();
-    let index = as_soon_as("the index", WITHIN, || documents.indexes().pop().filter(|index| index["state"] == "ready"));
-    let rate = COUNT as f64 / start.elapsed().as_secs_f64();
-    let reported = index["bytes"].as_u64().unwrap() / COUNT;
-    let resident = (resident_mib(pid).saturating_sub(resident_before) << 20) / COUNT;
-    println!("index: {rate:.0} documents a second; {reported} bytes each as reported, {resident} of resident memory");
-    assert_eq!(index["entries"], COUNT);
-    let mut query = newest();
-    query["where"] = json!([{"path": "/customer", "value": 7}]);
-    let pages = first_page(&documents, &query);
-    assert_eq!((pages.keys()[0].as_str(), pages.examined()), ("0990007", pages.keys().len() as u64));
-}
-
 /// The responses up to the first that has documents.
 fn first_page(documents: &Documents, query: &Value) -> Pages {
     let mut pages = Pages::of(query);
@@ -119,4 +90,40 @@ fn first_page(documents: &Documents, query: &Value) -> Pages {
         pages.advance(documents);
     }
     pages
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_query_of_a_million_documents_delays_no_other_client_and_ends_with_its_own() {
+        let mut sites = Sites::start(1, "");
+        let pid = sites.cluster.node(1).pid().unwrap();
+        let documents = Documents::at(sites.admin(1));
+        documents.fill((0..COUNT).map(|n| (format!("{n:07}"), json!({"customer": n % CUSTOMERS, "created": n}))));
+        // This also fills the cache of the state store.
+        let totals = documents.run(&json!({"sum": "/created"}));
+        assert_eq!(*totals.totals(), json!([{"count": COUNT, "sum": COUNT * (COUNT - 1) / 2}]));
+        wait_until_idle(pid);
+        check_other_clients(&documents, pid);
+        check_abandoned_query(&sites, pid);
+
+        let resident_before = resident_mib(pid);
+        let start = Instant::now();
+        documents.post("indexes", json!({"paths": ["/customer", "/created"]})).ok();
+        let index =
+            as_soon_as("the index", WITHIN, || documents.indexes().pop().filter(|index| index["state"] == "ready"));
+        let rate = COUNT as f64 / start.elapsed().as_secs_f64();
+        let reported = index["bytes"].as_u64().unwrap() / COUNT;
+        let resident = (resident_mib(pid).saturating_sub(resident_before) << 20) / COUNT;
+        println!(
+            "index: {rate:.0} documents a second; {reported} bytes each as reported, {resident} of resident memory"
+        );
+        assert_eq!(index["entries"], COUNT);
+        let mut query = newest();
+        query["where"] = json!([{"path": "/customer", "value": 7}]);
+        let pages = first_page(&documents, &query);
+        assert_eq!((pages.keys()[0].as_str(), pages.examined()), ("0990007", pages.keys().len() as u64));
+    }
 }

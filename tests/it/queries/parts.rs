@@ -279,25 +279,29 @@ async fn the_rust_client_resumes_differences_that_exceed_a_page() {
     check_mirror(900, 6_000).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn the_rust_client_resumes_100_megabytes_of_differences() {
-    check_mirror(100_000, 1_000).await;
-}
+mod long {
+    use super::*;
 
-/// The reader takes 16 kB/s for longer than the node waits for a blocked write.
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_slow_download_is_not_taken_for_a_stalled_one() {
-    let sites = Sites::start(1, "");
-    let api = sites.admin(1);
-    for number in 0..16 {
-        api.put(&format!("/keyspaces/lww/keys/{number}"), "x".repeat(900_000)).ok();
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn the_rust_client_resumes_100_megabytes_of_differences() {
+        check_mirror(100_000, 1_000).await;
     }
-    let mut stream = BufReader::new(api.stream("/changes?state&keyspace=lww"));
-    for _ in 0..45 {
-        stream.read_exact(&mut [0; 16_000]).unwrap();
-        std::thread::sleep(Duration::from_secs(1));
+
+    /// The reader takes 16 kB/s for longer than the node waits for a blocked write.
+    #[test]
+    #[ignore = "long"]
+    fn a_slow_download_is_not_taken_for_a_stalled_one() {
+        let sites = Sites::start(1, "");
+        let api = sites.admin(1);
+        for number in 0..16 {
+            api.put(&format!("/keyspaces/lww/keys/{number}"), "x".repeat(900_000)).ok();
+        }
+        let mut stream = BufReader::new(api.stream("/changes?state&keyspace=lww"));
+        for _ in 0..45 {
+            stream.read_exact(&mut [0; 16_000]).unwrap();
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        assert!(stream.lines().any(|line| line.unwrap() == "event: synced"));
     }
-    assert!(stream.lines().any(|line| line.unwrap() == "event: synced"));
 }

@@ -232,27 +232,31 @@ fn a_certified_query_needs_the_leader_and_an_index_ends_only_with_its_keyspace()
     }
 }
 
-#[test]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-fn an_index_that_was_built_under_a_wrong_clock_has_every_document() {
-    let mut sites = Sites::start(2, "");
-    let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
-    let clock = Clock::of(&mut sites.cluster, 2, &library);
-    sites.cluster.node(2).stop();
-    sites.cluster.node(2).serve();
-    sites.cluster.wait_until_linked(WITHIN);
-    let [one, two] = [1, 2].map(|server_id| Documents::at(sites.admin(server_id)));
-    one.put("kept", &json!({"n": 3}));
-    one.edit("expiring", json!({"document": {"n": 7}, "ttl": 900}));
-    sites.converge();
-    let wait_for_documents = |count| eventually("the clock", WITHIN, || (two.scan().len() == count).then_some(()));
+mod long {
+    use super::*;
 
-    clock.set_ahead(1_800);
-    wait_for_documents(1);
-    one.add_index(&INDEX);
-    check(&two, "kept");
-    check(&one, "kept expiring");
-    clock.set_ahead(0);
-    wait_for_documents(2);
-    check(&two, "kept expiring");
+    #[test]
+    #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+    fn an_index_that_was_built_under_a_wrong_clock_has_every_document() {
+        let mut sites = Sites::start(2, "");
+        let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
+        let clock = Clock::of(&mut sites.cluster, 2, &library);
+        sites.cluster.node(2).stop();
+        sites.cluster.node(2).serve();
+        sites.cluster.wait_until_linked(WITHIN);
+        let [one, two] = [1, 2].map(|server_id| Documents::at(sites.admin(server_id)));
+        one.put("kept", &json!({"n": 3}));
+        one.edit("expiring", json!({"document": {"n": 7}, "ttl": 900}));
+        sites.converge();
+        let wait_for_documents = |count| eventually("the clock", WITHIN, || (two.scan().len() == count).then_some(()));
+
+        clock.set_ahead(1_800);
+        wait_for_documents(1);
+        one.add_index(&INDEX);
+        check(&two, "kept");
+        check(&one, "kept expiring");
+        clock.set_ahead(0);
+        wait_for_documents(2);
+        check(&two, "kept expiring");
+    }
 }

@@ -86,19 +86,6 @@ fn work(cluster: &Cluster, server_id: u32, timeout: &str) -> std::thread::JoinHa
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn blocked_and_subscribed_clients_outlast_the_stall_timeout_and_do_not_delay_a_stop() {
-    let mut cluster = cluster(1);
-    let mut waiter = block(cluster.redis(1), "BLPOP q 0; BLPOP q 0");
-    let mut subscriber = cluster.redis(1);
-    subscriber.expect("SUBSCRIBE c", "[subscribe c 1]");
-    cluster.redis(1).expect("BLPOP timer 35; RPUSH q a; PUBLISH c m", "nil; 1; 1");
-    assert_eq!([waiter.receive(), subscriber.receive()], ["[q a]", "[message c m]"]);
-    cluster.stop();
-    assert!(waiter.0.recv_response().is_err());
-}
-
-#[test]
 fn waiters_keep_their_order_at_the_first_write_of_a_database() {
     let cluster = cluster(1);
     let mut waiters: Vec<_> = (0..100).map(|_| block(cluster.redis(1), "BLPOP q 0")).collect();
@@ -124,4 +111,21 @@ fn each_group_serves_its_consumers_in_order_and_its_end_wakes_all_of_them() {
     }
     redis.expect("XGROUP DESTROY s g; DEL s", "1; 1");
     groups.iter_mut().flatten().for_each(|consumer| assert!(consumer.receive().starts_with("NOGROUP")));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn blocked_and_subscribed_clients_outlast_the_stall_timeout_and_do_not_delay_a_stop() {
+        let mut cluster = cluster(1);
+        let mut waiter = block(cluster.redis(1), "BLPOP q 0; BLPOP q 0");
+        let mut subscriber = cluster.redis(1);
+        subscriber.expect("SUBSCRIBE c", "[subscribe c 1]");
+        cluster.redis(1).expect("BLPOP timer 35; RPUSH q a; PUBLISH c m", "nil; 1; 1");
+        assert_eq!([waiter.receive(), subscriber.receive()], ["[q a]", "[message c m]"]);
+        cluster.stop();
+        assert!(waiter.0.recv_response().is_err());
+    }
 }

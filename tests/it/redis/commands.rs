@@ -153,7 +153,7 @@ fn native_commands_use_logical_keys() {
 }
 
 #[test]
-#[ignore = "needs redis-cli; .ci/run runs it"]
+#[ignore = "needs redis-cli"]
 fn redis_cli_pipes_and_scans() {
     let cluster = cluster(1);
     let cli = |arguments: &str, input: &str| {

@@ -19,14 +19,14 @@ const SEQUENCE_STEPS: usize = 60;
 type Words = Vec<&'static str>;
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn random_commands_get_the_replies_of_redis() {
     let cluster = super::cluster(1);
     compare_with_redis(cluster.redis(1), 180, with_explicit_ids);
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn random_commands_get_the_replies_of_redis_in_a_certified_database_at_a_follower() {
     let cluster = super::certified::cluster(3, "");
     let [follower, _] = other_voters(cluster.wait_for_voters(&VOTERS));
@@ -57,7 +57,7 @@ fn compare_with_redis(mut node: Redis, sequences: u64, adapt: fn(Vec<Words>) -> 
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn sparse_and_dense_hyperloglogs_move_between_redis_and_a_node() {
     let (_server, mut reference) = RedisServer::start();
     let cluster = super::cluster(1);

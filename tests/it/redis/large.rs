@@ -183,53 +183,6 @@ fn kill_during_transaction(cluster: &mut Cluster, entry: u32, victim: u32, direc
     VOTERS.into_iter().for_each(|id| eventually("a reply", WITHIN, || is_settled(id)));
 }
 
-#[test]
-#[ignore = "takes minutes; .ci/long runs it"]
-fn a_killed_node_has_all_of_a_large_transaction_or_nothing() {
-    let settings = "[storage]\nlog_retention = 'all'\n";
-    let mut plain = Cluster::start_with(3, &format!("{}{settings}", open_gateway()));
-    kill_during_transaction(&mut plain, 1, 1, "log", "origin");
-    kill_during_transaction(&mut plain, 1, 2, "log", "peer");
-    plain.stop();
-    plain.verify_equal_histories();
-
-    let (mut cluster, follower) = with_follower(settings);
-    let leader = cluster.wait_for_voters(&VOTERS);
-    kill_during_transaction(&mut cluster, follower, leader, "raft", "leader");
-    let leader = cluster.wait_for_voters(&VOTERS);
-    kill_during_transaction(&mut cluster, leader, other_voters(leader)[0], "raft", "follower");
-    cluster.stop();
-    cluster.verify_equal_histories();
-}
-
-#[tokio::test]
-#[ignore = "long, and needs all cores; .ci/long runs it"]
-async fn a_large_message_for_many_subscribers_causes_no_election() {
-    let cluster = certified::cluster(3, "");
-    let leader = cluster.wait_for_voters(&VOTERS);
-    let term = cluster.term(leader);
-    let subscribe = |_| {
-        let mut stream = TcpStream::connect(cluster.gateway(leader, "redis")).unwrap();
-        stream.set_read_timeout(Some(WITHIN)).unwrap();
-        stream.write_all(b"SUBSCRIBE c\r\n").unwrap();
-        stream.read_exact(&mut [0; 30]).unwrap();
-        stream.set_nonblocking(true).unwrap();
-        tokio::net::TcpStream::from_std(stream).unwrap()
-    };
-    let subscribers: Vec<_> = (0..800).map(subscribe).collect();
-    cluster.redis(leader).expect(&format!("PUBLISH c {}", "v".repeat(4 << 20)), "800");
-    let receive = async |mut subscriber: tokio::net::TcpStream| {
-        let mut part = vec![0; 64 << 10];
-        for number in 0..64 {
-            tokio::time::timeout(WITHIN, subscriber.read_exact(&mut part)).await.unwrap().unwrap();
-            assert!(number > 0 || part.starts_with(b"*3\r\n$7\r\nmessage\r\n"));
-        }
-    };
-    // All read concurrently, because the node disconnects a subscriber whose socket stays full for 30 s.
-    futures_util::future::join_all(subscribers.into_iter().map(receive)).await;
-    assert_eq!(cluster.term(leader), term);
-}
-
 /// Sends `input` a number of times between `MULTI` and `EXEC`, and returns the last line of the replies.
 fn repeat_in_transaction(cluster: &Cluster, input: &str, times: usize) -> String {
     let mut stream = TcpStream::connect(cluster.gateway(1, "redis")).unwrap();
@@ -240,25 +193,79 @@ fn repeat_in_transaction(cluster: &Cluster, input: &str, times: usize) -> String
     BufReader::new(stream).lines().nth(1 + times).unwrap().unwrap()
 }
 
-#[test]
-#[ignore = "takes minutes; .ci/long runs it"]
-fn requests_beyond_the_limits_have_no_effect_and_need_less_than_2_gib() {
-    let mut cluster = cluster(1);
-    let mut redis = cluster.redis(1);
-    for (script, error) in [
-        ("for i = 1, 1e9 do redis.call('set', i, ('v'):rep(1e7)) end", "bytes, the limit is 335544320"),
-        ("for i = 1, 1e9 do redis.call('sadd', 's', unpack({i, -i, i + 0.5, -i - 0.5})) end", "nothing was written"),
-        ("local t = {} for i = 1, 1e9 do t[i] = ('v'):rep(1e6 + i) end", "MiB of memory"),
-        ("local t = {} for i = 1, 25 do t = {t, t, t} end return t", "nothing was written"),
-    ] {
-        redis.rejects(&eval(&format!("redis.call('set', 'k', 1) {script}"), "k"), error);
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes minutes"]
+    fn a_killed_node_has_all_of_a_large_transaction_or_nothing() {
+        let settings = "[storage]\nlog_retention = 'all'\n";
+        let mut plain = Cluster::start_with(3, &format!("{}{settings}", open_gateway()));
+        kill_during_transaction(&mut plain, 1, 1, "log", "origin");
+        kill_during_transaction(&mut plain, 1, 2, "log", "peer");
+        plain.stop();
+        plain.verify_equal_histories();
+
+        let (mut cluster, follower) = with_follower(settings);
+        let leader = cluster.wait_for_voters(&VOTERS);
+        kill_during_transaction(&mut cluster, follower, leader, "raft", "leader");
+        let leader = cluster.wait_for_voters(&VOTERS);
+        kill_during_transaction(&mut cluster, leader, other_voters(leader)[0], "raft", "follower");
+        cluster.stop();
+        cluster.verify_equal_histories();
     }
-    redis.rejects(&large_transaction("k", 330), "more than 335544320 bytes");
-    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n{}\r\n", "v".repeat(1 << 20));
-    assert!(repeat_in_transaction(&cluster, &set, 3_000).starts_with("-EXECABORT"));
-    assert!(repeat_in_transaction(&cluster, "INCR k\r\n", 1_100_000).starts_with("-EXECABORT"));
-    redis.expect("DBSIZE", "0");
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.node(1).pid().unwrap())).unwrap();
-    let peak_kib: u64 = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
-    assert!(peak_kib < 2 << 20, "{peak_kib} KiB");
+
+    #[tokio::test]
+    #[ignore = "long, and needs all cores"]
+    async fn a_large_message_for_many_subscribers_causes_no_election() {
+        let cluster = certified::cluster(3, "");
+        let leader = cluster.wait_for_voters(&VOTERS);
+        let term = cluster.term(leader);
+        let subscribe = |_| {
+            let mut stream = TcpStream::connect(cluster.gateway(leader, "redis")).unwrap();
+            stream.set_read_timeout(Some(WITHIN)).unwrap();
+            stream.write_all(b"SUBSCRIBE c\r\n").unwrap();
+            stream.read_exact(&mut [0; 30]).unwrap();
+            stream.set_nonblocking(true).unwrap();
+            tokio::net::TcpStream::from_std(stream).unwrap()
+        };
+        let subscribers: Vec<_> = (0..800).map(subscribe).collect();
+        cluster.redis(leader).expect(&format!("PUBLISH c {}", "v".repeat(4 << 20)), "800");
+        let receive = async |mut subscriber: tokio::net::TcpStream| {
+            let mut part = vec![0; 64 << 10];
+            for number in 0..64 {
+                tokio::time::timeout(WITHIN, subscriber.read_exact(&mut part)).await.unwrap().unwrap();
+                assert!(number > 0 || part.starts_with(b"*3\r\n$7\r\nmessage\r\n"));
+            }
+        };
+        // All read concurrently, because the node disconnects a subscriber whose socket stays full for 30 s.
+        futures_util::future::join_all(subscribers.into_iter().map(receive)).await;
+        assert_eq!(cluster.term(leader), term);
+    }
+
+    #[test]
+    #[ignore = "takes minutes"]
+    fn requests_beyond_the_limits_have_no_effect_and_need_less_than_2_gib() {
+        let mut cluster = cluster(1);
+        let mut redis = cluster.redis(1);
+        for (script, error) in [
+            ("for i = 1, 1e9 do redis.call('set', i, ('v'):rep(1e7)) end", "bytes, the limit is 335544320"),
+            (
+                "for i = 1, 1e9 do redis.call('sadd', 's', unpack({i, -i, i + 0.5, -i - 0.5})) end",
+                "nothing was written",
+            ),
+            ("local t = {} for i = 1, 1e9 do t[i] = ('v'):rep(1e6 + i) end", "MiB of memory"),
+            ("local t = {} for i = 1, 25 do t = {t, t, t} end return t", "nothing was written"),
+        ] {
+            redis.rejects(&eval(&format!("redis.call('set', 'k', 1) {script}"), "k"), error);
+        }
+        redis.rejects(&large_transaction("k", 330), "more than 335544320 bytes");
+        let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n{}\r\n", "v".repeat(1 << 20));
+        assert!(repeat_in_transaction(&cluster, &set, 3_000).starts_with("-EXECABORT"));
+        assert!(repeat_in_transaction(&cluster, "INCR k\r\n", 1_100_000).starts_with("-EXECABORT"));
+        redis.expect("DBSIZE", "0");
+        let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.node(1).pid().unwrap())).unwrap();
+        let peak_kib: u64 = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
+        assert!(peak_kib < 2 << 20, "{peak_kib} KiB");
+    }
 }

@@ -80,7 +80,7 @@ fn commands_have_the_events_of_redis_in_a_certified_database_at_a_follower() {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+#[ignore = "needs redis-server and openssl"]
 fn the_expected_events_and_those_of_random_commands_are_those_of_redis() {
     let (server, _) = RedisServer::start();
     let connect = || {
@@ -288,59 +288,63 @@ fn a_placement_has_its_own_events_and_scripts() {
     assert_eq!(events(&mut outside, &mut cluster.redis(1)), "");
 }
 
-#[test]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
-fn keys_expire_at_their_deadlines_after_a_clock_was_ahead() {
-    let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
-    let mut cluster = cluster(1);
-    cluster.node(1).stop();
-    let clock = Clock::of(&mut cluster, 1, &library);
-    cluster.node(1).serve();
-    let mut redis = cluster.redis(1);
-    let mut subscriber = cluster.redis(1);
-    subscriber.run("CONFIG SET notify-keyspace-events Ex; PSUBSCRIBE __keyevent@0__:*");
-    redis.expect("SET early v EX 600", "OK");
-    clock.set_ahead(1_800);
-    assert_eq!(next(&mut subscriber), "expired early");
-    clock.set_ahead(0);
-    eventually("the correct time", WITHIN, || (redis.run("EXISTS early") == "1").then_some(()));
-    redis.expect("SET later v PX 1500", "OK");
-    assert_eq!(next(&mut subscriber), "expired later");
-}
+mod long {
+    use super::*;
 
-#[test]
-#[ignore = "needs traefik; .ci/long runs it"]
-fn traefik_follows_the_changes_of_another_site() {
-    struct Traefik(std::process::Child);
-    impl Drop for Traefik {
-        fn drop(&mut self) {
-            programs::kill(&mut self.0);
-        }
+    #[test]
+    #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+    fn keys_expire_at_their_deadlines_after_a_clock_was_ahead() {
+        let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
+        let mut cluster = cluster(1);
+        cluster.node(1).stop();
+        let clock = Clock::of(&mut cluster, 1, &library);
+        cluster.node(1).serve();
+        let mut redis = cluster.redis(1);
+        let mut subscriber = cluster.redis(1);
+        subscriber.run("CONFIG SET notify-keyspace-events Ex; PSUBSCRIBE __keyevent@0__:*");
+        redis.expect("SET early v EX 600", "OK");
+        clock.set_ahead(1_800);
+        assert_eq!(next(&mut subscriber), "expired early");
+        clock.set_ahead(0);
+        eventually("the correct time", WITHIN, || (redis.run("EXISTS early") == "1").then_some(()));
+        redis.expect("SET later v PX 1500", "OK");
+        assert_eq!(next(&mut subscriber), "expired later");
     }
 
-    let cluster = cluster(2);
-    let mut redis = cluster.redis(1);
-    let router = |name: &str, options: &str| {
-        let key = format!("traefik/http/routers/{name}");
-        format!("MULTI; SET {key}/rule Path(`/{name}`){options}; SET {key}/service noop@internal{options}; EXEC")
-    };
-    redis.run(&format!("{}; WAIT 1 0", router("first", "")));
-    let address = cluster.unused_address();
-    let mut command = Command::new("traefik");
-    command.args(["--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"]);
-    command.arg(format!("--entryPoints.web.address={address}"));
-    command.arg(format!("--providers.redis.endpoints={}", cluster.gateway(2, "redis")));
-    let _traefik = Traefik(command.stdout(Stdio::null()).spawn().unwrap());
-    eventually("Traefik's port", WITHIN, || std::net::TcpStream::connect(&address).ok());
-    let wait_for = |name: &str, status: u16| {
-        let url = format!("http://{address}/{name}");
-        eventually(&format!("{status} from {url}"), WITHIN, || (http::get(&url).status == status).then_some(()));
-    };
-    // Its service for tests responds with 418.
-    wait_for("first", 418);
-    eventually("its subscription", WITHIN, || (redis.run("PUBSUB NUMPAT") != "0").then_some(()));
-    redis.run(&router("second", " EX 900"));
-    wait_for("second", 418);
-    redis.run(&router("second", " PX 3000"));
-    wait_for("second", 404);
+    #[test]
+    #[ignore = "needs traefik"]
+    fn traefik_follows_the_changes_of_another_site() {
+        struct Traefik(std::process::Child);
+        impl Drop for Traefik {
+            fn drop(&mut self) {
+                programs::kill(&mut self.0);
+            }
+        }
+
+        let cluster = cluster(2);
+        let mut redis = cluster.redis(1);
+        let router = |name: &str, options: &str| {
+            let key = format!("traefik/http/routers/{name}");
+            format!("MULTI; SET {key}/rule Path(`/{name}`){options}; SET {key}/service noop@internal{options}; EXEC")
+        };
+        redis.run(&format!("{}; WAIT 1 0", router("first", "")));
+        let address = cluster.unused_address();
+        let mut command = Command::new("traefik");
+        command.args(["--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"]);
+        command.arg(format!("--entryPoints.web.address={address}"));
+        command.arg(format!("--providers.redis.endpoints={}", cluster.gateway(2, "redis")));
+        let _traefik = Traefik(command.stdout(Stdio::null()).spawn().unwrap());
+        eventually("Traefik's port", WITHIN, || std::net::TcpStream::connect(&address).ok());
+        let wait_for = |name: &str, status: u16| {
+            let url = format!("http://{address}/{name}");
+            eventually(&format!("{status} from {url}"), WITHIN, || (http::get(&url).status == status).then_some(()));
+        };
+        // Its service for tests responds with 418.
+        wait_for("first", 418);
+        eventually("its subscription", WITHIN, || (redis.run("PUBSUB NUMPAT") != "0").then_some(()));
+        redis.run(&router("second", " EX 900"));
+        wait_for("second", 418);
+        redis.run(&router("second", " PX 3000"));
+        wait_for("second", 404);
+    }
 }

@@ -132,8 +132,12 @@ fn endless_scripts_of_64_clients_cause_no_election_and_no_lost_link() {
     run_endless_scripts(&format!("{gateway}\n[gossip]\nidle_timeout_ms = 10000\n{SLOW_ELECTIONS}"));
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn endless_scripts_cause_no_election_with_the_default_heartbeat() {
-    run_endless_scripts(&gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 2000"));
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn endless_scripts_cause_no_election_with_the_default_heartbeat() {
+        run_endless_scripts(&gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 2000"));
+    }
 }

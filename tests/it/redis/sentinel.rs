@@ -119,7 +119,7 @@ fn node_redis_learns_that_its_node_is_drained_and_then_gets_an_error() {
 }
 
 #[test]
-#[ignore = "needs redis-cli; .ci/run runs it"]
+#[ignore = "needs redis-cli"]
 fn a_tls_client_gets_the_host_name_that_it_has_asked_for() {
     let cluster = Cluster::start_with(1, &gateways::settings("redis", "anonymous_role = 'read'\ntls = true"));
     let port = cluster.gateway(1, "redis").port().to_string();

@@ -78,23 +78,6 @@ async fn concurrent_commands_have_the_documented_outcomes_and_a_flush_leaves_no_
     cluster.wait_until_swept(&cluster.keyspace_id("redis-0")).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_session_that_one_site_extends_survives_and_expired_keys_leave_no_record() {
-    let cluster = cluster(2);
-    let [mut a, mut b] = [1, 2].map(|id| cluster.redis(id));
-    b.run(&each(0..2_000, "; ", |key| format!("INCR n{key}; HINCRBY h{key} f 1; EXPIRE n{key} 1; EXPIRE h{key} 1")));
-    b.expect("WAIT 1 0; SELECT 1; SET session v EX 15; WAIT 1 0", "1; OK; OK; 1");
-    cluster.cut(1, 2);
-    b.expect("EXPIRE session 3600", "1");
-    // Long enough for a pass of the sweeper after the old deadline, and for its barrier to time out.
-    a.run("SELECT 1; SET timer v EX 40");
-    eventually("the timer", WITHIN, || (a.run("EXISTS timer session") == "0").then_some(()));
-    cluster.mend(1, 2);
-    cluster.wait_until_swept(&cluster.keyspace_id("redis-0")).await;
-    [a, b].iter_mut().for_each(|redis| redis.expect("GET session", "v"));
-}
-
 #[test]
 fn a_token_carries_a_session_to_another_node() {
     let cluster = cluster(2);
@@ -151,4 +134,27 @@ fn set_nx_in_a_pinned_database_is_a_cluster_wide_lock() {
         other.run("SET late v NX").contains("unreachable").then_some(())
     });
     other.expect("GET first; SELECT 1; SET free v", "v; OK; OK");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_session_that_one_site_extends_survives_and_expired_keys_leave_no_record() {
+        let cluster = cluster(2);
+        let [mut a, mut b] = [1, 2].map(|id| cluster.redis(id));
+        b.run(&each(0..2_000, "; ", |key| {
+            format!("INCR n{key}; HINCRBY h{key} f 1; EXPIRE n{key} 1; EXPIRE h{key} 1")
+        }));
+        b.expect("WAIT 1 0; SELECT 1; SET session v EX 15; WAIT 1 0", "1; OK; OK; 1");
+        cluster.cut(1, 2);
+        b.expect("EXPIRE session 3600", "1");
+        // Long enough for a pass of the sweeper after the old deadline, and for its barrier to time out.
+        a.run("SELECT 1; SET timer v EX 40");
+        eventually("the timer", WITHIN, || (a.run("EXISTS timer session") == "0").then_some(()));
+        cluster.mend(1, 2);
+        cluster.wait_until_swept(&cluster.keyspace_id("redis-0")).await;
+        [a, b].iter_mut().for_each(|redis| redis.expect("GET session", "v"));
+    }
 }

@@ -10,7 +10,7 @@ use super::Replicas;
 use crate::support::{START_MAX, finish};
 
 #[test]
-#[ignore = "needs curl; .ci/run runs it"]
+#[ignore = "needs curl"]
 fn replicas_create_one_cluster_and_a_repeat_keeps_what_an_operator_changed() {
     let mut replicas = Replicas::new(3);
     replicas.start(3);
@@ -124,7 +124,7 @@ fn two_founders_create_no_cluster() {
 }
 
 #[test]
-#[ignore = "needs curl; .ci/run runs it"]
+#[ignore = "needs curl"]
 fn an_interrupted_creation_is_repeated_and_a_lost_identity_is_not() {
     let mut replicas = Replicas::new(1);
     replicas.start_all(&[1]);

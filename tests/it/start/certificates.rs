@@ -64,7 +64,7 @@ fn a_list_of_hosts_can_end_with_a_comma_but_cannot_be_empty() {
 }
 
 #[test]
-#[ignore = "needs curl; .ci/run runs it"]
+#[ignore = "needs curl"]
 fn a_gateway_certificate_is_valid_for_its_hosts_and_its_expiry_is_monitored_across_a_reload() {
     let mut replicas = Replicas::new(1);
     replicas.run("certs gateway --host *.shop.test,127.0.0.1 --days 5 --overwrite").ok();

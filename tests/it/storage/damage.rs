@@ -234,25 +234,29 @@ async fn a_single_node_with_a_pruned_log_keeps_its_state_store_and_promises_no_r
     assert!(report.contains("the log cannot rebuild it") && !report.contains("rebuilds it"), "{report}");
 }
 
-/// Some of these leaves compress to exactly the size that sled damages.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "writes 100 MB; .ci/long runs it"]
-async fn values_of_500_bytes_survive_a_clean_restart() {
-    const KEYS: usize = 200_000;
-    let mut cluster = Cluster::start_with(1, "[storage]\nlog_hours_min = 0\nmemtable_mib = 16\nsegment_mib = 8\n");
-    let client = cluster.client_of(1);
-    client.create_keyspace("k", KeyspaceKind::Lww).await.unwrap();
-    let mut rng = Rng(62);
-    for first in (0..KEYS).step_by(1_000) {
-        let mut batch = client.batch();
-        for number in first..first + 1_000 {
-            let value: Vec<u8> = (0..491 + rng.next() % 31).map(|_| rng.next() as u8).collect();
-            batch = batch.put("k", format!("{number:08}"), value);
+mod long {
+    use super::*;
+
+    /// Some of these leaves compress to exactly the size that sled damages.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "writes 100 MB"]
+    async fn values_of_500_bytes_survive_a_clean_restart() {
+        const KEYS: usize = 200_000;
+        let mut cluster = Cluster::start_with(1, "[storage]\nlog_hours_min = 0\nmemtable_mib = 16\nsegment_mib = 8\n");
+        let client = cluster.client_of(1);
+        client.create_keyspace("k", KeyspaceKind::Lww).await.unwrap();
+        let mut rng = Rng(62);
+        for first in (0..KEYS).step_by(1_000) {
+            let mut batch = client.batch();
+            for number in first..first + 1_000 {
+                let value: Vec<u8> = (0..491 + rng.next() % 31).map(|_| rng.next() as u8).collect();
+                batch = batch.put("k", format!("{number:08}"), value);
+            }
+            batch.commit().await.unwrap();
         }
-        batch.commit().await.unwrap();
+        cluster.node(1).stop();
+        cluster.verify_equal_histories();
+        cluster.node(1).serve();
+        assert_eq!(cluster.at(1, "export k").ok().text().lines().count(), KEYS);
     }
-    cluster.node(1).stop();
-    cluster.verify_equal_histories();
-    cluster.node(1).serve();
-    assert_eq!(cluster.at(1, "export k").ok().text().lines().count(), KEYS);
 }

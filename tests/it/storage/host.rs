@@ -129,7 +129,7 @@ async fn a_slow_disk_at_the_start_is_a_timeout() {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_read_only_directory_is_named() {
     run_isolated(async || {
         let mut cluster = stopped_node("state_backend = 'sled'").await;

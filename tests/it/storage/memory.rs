@@ -38,7 +38,7 @@ async fn a_default_node_converts_itself_at_a_stated_limit() {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_node_that_names_sled_keeps_it_and_raises_an_alarm() {
     run_isolated(async || {
         let cluster = node_with("state_backend = 'sled'").await;
@@ -56,7 +56,7 @@ fn a_node_that_names_sled_keeps_it_and_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_default_node_converts_itself_although_it_is_killed() {
     run_isolated(async || {
         let mut cluster = node_with("").await;
@@ -78,7 +78,7 @@ fn a_default_node_converts_itself_although_it_is_killed() {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_conversion_without_disk_space_is_an_alarm_until_it_fits() {
     run_isolated(async || {
         let mut cluster = Cluster::prepare(1);
@@ -98,7 +98,7 @@ fn a_conversion_without_disk_space_is_an_alarm_until_it_fits() {
 }
 
 #[test]
-#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_backup_that_exceeds_the_memory_is_restored_into_fjall() {
     run_isolated(async || {
         let mut cluster = node_with("log_retention = 'all'").await;

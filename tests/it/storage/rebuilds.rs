@@ -167,14 +167,6 @@ async fn history_through_rebuilds(backend: &str, damaged: &[u32]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn no_read_goes_back_while_each_voter_rebuilds_on_either_backend() {
-    for backend in BACKENDS {
-        history_through_rebuilds(backend, &[1, 2, 3]).await;
-    }
-}
-
 /// The recovered write sets can be applied only in a second pass, after the snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_read_after_a_rebuild_has_the_last_unreplicated_write() {
@@ -206,24 +198,37 @@ async fn a_node_that_meets_damage_while_it_catches_up_rebuilds() {
     assert_has_the_filling(&cluster, 2, "");
 }
 
-#[test]
-#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn the_history_of_the_log_leaves_space_for_a_rebuild() {
-    run_isolated(async || {
-        let mut cluster = Cluster::prepare(2);
-        let _disk = SmallDisk::under(&mut cluster, 2, 200);
-        cluster.begin("[storage]\nsegment_mib = 1\nmemtable_mib = 4\ndisk_reserve_mib = 8\nstate_backend = 'fjall'\n");
-        let client = cluster.client_of(1);
-        client.create_keyspace("k", KeyspaceKind::Mv).await.unwrap();
-        fill(&client, "k", 30).await;
-        for round in 0..200u8 {
-            client.put("k", "padding", vec![round; 1_000_000]).await.unwrap();
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn no_read_goes_back_while_each_voter_rebuilds_on_either_backend() {
+        for backend in BACKENDS {
+            history_through_rebuilds(backend, &[1, 2, 3]).await;
         }
-        cluster.wait_until_equal(&[1, 2], WITHIN);
-        let data = cluster.node(2).data_dir();
-        assert!(bytes_of(&data.join("log")) > 20 << 20, "there is a history");
-        flip_bits(&data);
-        eventually("the rebuild", WITHIN, || data.join("state.damaged-1").exists().then_some(()));
-        cluster.wait_until_linked(WITHIN);
-    });
+    }
+
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn the_history_of_the_log_leaves_space_for_a_rebuild() {
+        run_isolated(async || {
+            let mut cluster = Cluster::prepare(2);
+            let _disk = SmallDisk::under(&mut cluster, 2, 200);
+            cluster
+                .begin("[storage]\nsegment_mib = 1\nmemtable_mib = 4\ndisk_reserve_mib = 8\nstate_backend = 'fjall'\n");
+            let client = cluster.client_of(1);
+            client.create_keyspace("k", KeyspaceKind::Mv).await.unwrap();
+            fill(&client, "k", 30).await;
+            for round in 0..200u8 {
+                client.put("k", "padding", vec![round; 1_000_000]).await.unwrap();
+            }
+            cluster.wait_until_equal(&[1, 2], WITHIN);
+            let data = cluster.node(2).data_dir();
+            assert!(bytes_of(&data.join("log")) > 20 << 20, "there is a history");
+            flip_bits(&data);
+            eventually("the rebuild", WITHIN, || data.join("state.damaged-1").exists().then_some(()));
+            cluster.wait_until_linked(WITHIN);
+        });
+    }
 }

@@ -62,12 +62,6 @@ async fn a_bad_deployment_is_undone_among_good_writes() {
     bad_deployment(600).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_bad_deployment_of_ten_thousand_documents_is_undone_among_good_writes() {
-    bad_deployment(10_000).await;
-}
-
 /// It sets every price to 0, while others set states. During the undo, they also set new prices.
 async fn bad_deployment(documents: u64) {
     let cluster = Cluster::start(3);
@@ -154,5 +148,15 @@ async fn a_killed_undo_is_completed_by_the_next_and_subtracts_nothing_twice() {
         let lines = cluster.at(1, &format!("scan {keyspace} --json")).ok().json_lines();
         assert_eq!(lines.len(), KEYS);
         assert!(lines.iter().all(|line| line["siblings"][0]["value"] == "101"));
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    #[ignore = "long"]
+    async fn a_bad_deployment_of_ten_thousand_documents_is_undone_among_good_writes() {
+        bad_deployment(10_000).await;
     }
 }

@@ -54,7 +54,7 @@ async fn a_connection_over_the_limit_gets_an_error_and_the_listener_stops_with_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "needs openssl; .ci/run runs it"]
+#[ignore = "needs openssl"]
 async fn a_client_certificate_is_optional_and_names_the_client_until_it_is_revoked() {
     let node = Embedded::start(&gateways::settings("redis", "tls = true")).await;
     let (address, _) = serve(&node);
@@ -69,7 +69,7 @@ async fn a_client_certificate_is_optional_and_names_the_client_until_it_is_revok
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "needs openssl; .ci/run runs it"]
+#[ignore = "needs openssl"]
 async fn a_gateway_certificate_of_another_ca_is_served_and_reloaded() {
     let node = Embedded::start(&gateways::settings("redis", "tls = true\ncert = 'own.pem'\nkey = 'own.key'")).await;
     let issue =

@@ -13,17 +13,6 @@ use crate::wan::sites::{ARRIVES_WITHIN, Sites};
 const METERED: &str = "[gossip]\ngossip_interval_ms = 20000\nidle_timeout_ms = 60000\n";
 const OBSERVED: Duration = Duration::from_secs(180);
 
-#[test]
-#[ignore = "takes three minutes, and prints the idle traffic of benches/scale.md; .ci/long runs it"]
-fn measure_idle_traffic_with_default_and_metered_settings() {
-    let runs = [(BRANCH, ""), (BRANCH, METERED), (SATELLITE, ""), (SATELLITE, METERED)];
-    let [branch, metered_branch, satellite, metered_satellite] = std::thread::scope(|scope| {
-        let running = runs.map(|(link, settings)| scope.spawn(move || megabytes_per_day(link, settings)));
-        running.map(|run| run.join().expect("the run passes"))
-    });
-    assert!(metered_branch < branch / 4.0 && metered_satellite < satellite / 4.0);
-}
-
 fn megabytes_per_day(link: Link, settings: &str) -> f64 {
     let mut sites = Sites::start(link, 2, settings);
     sites.start_far();
@@ -39,4 +28,19 @@ fn megabytes_per_day(link: Link, settings: &str) -> f64 {
     assert_eq!(sites.events(2, "is down"), links_lost, "{}: the link was lost", link.name);
     sites.assert_no_alarm_was_raised();
     megabytes
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes three minutes, and prints the idle traffic of benches/scale.md"]
+    fn measure_idle_traffic_with_default_and_metered_settings() {
+        let runs = [(BRANCH, ""), (BRANCH, METERED), (SATELLITE, ""), (SATELLITE, METERED)];
+        let [branch, metered_branch, satellite, metered_satellite] = std::thread::scope(|scope| {
+            let running = runs.map(|(link, settings)| scope.spawn(move || megabytes_per_day(link, settings)));
+            running.map(|run| run.join().expect("the run passes"))
+        });
+        assert!(metered_branch < branch / 4.0 && metered_satellite < satellite / 4.0);
+    }
 }

@@ -32,33 +32,6 @@ fn a_branch_office_receives_everything() {
     everything_arrives(BRANCH, SHORT);
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_satellite_site_receives_everything() {
-    everything_arrives(SATELLITE, SHORT);
-}
-
-#[test]
-#[ignore = "takes about six minutes, and prints the transfer times for the links of benches/scale.md; .ci/long runs it"]
-fn measure_the_largest_transfers_on_every_link() {
-    // Enough to leave the start-up of the congestion controller behind.
-    let fast = Sizes { records: 40_000, ..FULL };
-    let runs = [
-        (SLOW_BRANCH, FULL),
-        (BRANCH, FULL),
-        (INTERCONTINENTAL, fast),
-        (MOBILE, FULL),
-        (REORDERING_MOBILE, FULL),
-        (SATELLITE, FULL),
-    ];
-    let only = std::env::var("POLYARCH_WAN_LINK").unwrap_or_default();
-    std::thread::scope(|scope| {
-        for (link, sizes) in runs.into_iter().filter(|(link, _)| link.name.contains(&only)) {
-            scope.spawn(move || everything_arrives(link, sizes));
-        }
-    });
-}
-
 fn everything_arrives(link: Link, sizes: Sizes) {
     let (mut sites, mut rng) = (Sites::start(link, 2, SMALL_SEGMENTS), Rng(1));
     let report = |what: &str, transfer: Transfer| {
@@ -114,4 +87,35 @@ fn a_client_works_across_the_link(sites: &Sites, value: &str, records: &[u8]) {
     assert_eq!(exported.json_lines().len(), records.iter().filter(|byte| **byte == b'\n').count());
     assert!(exported.stdout == sites.at(1, &["export", "c"], b"").stdout, "the export differs from a local one");
     assert_eq!(sites.remote(&["scan", "c", "--prefix", "client0000", "--json"], b"").json_lines().len(), 100);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_satellite_site_receives_everything() {
+        everything_arrives(SATELLITE, SHORT);
+    }
+
+    #[test]
+    #[ignore = "takes about six minutes, and prints the transfer times for the links of benches/scale.md"]
+    fn measure_the_largest_transfers_on_every_link() {
+        // Enough to leave the start-up of the congestion controller behind.
+        let fast = Sizes { records: 40_000, ..FULL };
+        let runs = [
+            (SLOW_BRANCH, FULL),
+            (BRANCH, FULL),
+            (INTERCONTINENTAL, fast),
+            (MOBILE, FULL),
+            (REORDERING_MOBILE, FULL),
+            (SATELLITE, FULL),
+        ];
+        let only = std::env::var("POLYARCH_WAN_LINK").unwrap_or_default();
+        std::thread::scope(|scope| {
+            for (link, sizes) in runs.into_iter().filter(|(link, _)| link.name.contains(&only)) {
+                scope.spawn(move || everything_arrives(link, sizes));
+            }
+        });
+    }
 }

@@ -17,18 +17,6 @@ const STEPS: usize = 60;
 /// Two values of a key, ordered by GTID.
 type Pair = [(Dot, Option<String>); 2];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn three_members_report_the_conflicts_of_a_random_history() {
-    check_history(3).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn five_members_report_the_conflicts_of_a_random_history() {
-    check_history(5).await;
-}
-
 async fn check_history(nodes: u32) {
     let _turn = turn().await;
     let mut history = History::of(cluster_of(nodes, SHORT_LOG).await);
@@ -151,4 +139,20 @@ fn pairs(values: impl Iterator<Item = (Dot, Option<String>)>) -> Vec<Pair> {
 
 fn text(value: &[u8]) -> String {
     String::from_utf8_lossy(value).into_owned()
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn three_members_report_the_conflicts_of_a_random_history() {
+        check_history(3).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn five_members_report_the_conflicts_of_a_random_history() {
+        check_history(5).await;
+    }
 }

@@ -32,41 +32,6 @@ enum Outcome {
     PutBack,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn corrupt_files_of_a_stopped_node_are_never_served_or_replicated() {
-    let _turn = turn().await;
-    let (_, mut random) = Rng::from_environment();
-    let mut cluster = cluster(SMALL).await;
-    for id in [1, 2, 3] {
-        put(&cluster.client_of(id), &format!("of-{id}"), KEYS).await;
-    }
-    cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
-    let shown = try_all(&cluster.client_of(1)).await.unwrap();
-    cluster.node(3).stop();
-    let whole = cluster.directory().join("whole");
-    copy(&cluster.node(3).data_dir(), &whole);
-    let digest = digest(&cluster);
-
-    let mut outcomes = std::collections::BTreeMap::new();
-    for number in 0..size("POLYARCH_DAMAGES", 20) {
-        let data = cluster.node(3).data_dir();
-        fs::remove_dir_all(&data).unwrap();
-        copy(&whole, &data);
-        let what = damage(&data, &mut random);
-        println!("{number}: {what}");
-        let outcome = recover(&mut cluster, &whole, &shown).await;
-        println!("{number}: {outcome:?}");
-        *outcomes.entry(outcome).or_insert(0) += 1;
-        // Node 3 had no data of its own, so the other nodes must be unchanged.
-        assert_eq!(self::digest(&cluster), digest, "{what}");
-        assert_eq!(try_all(&cluster.client_of(1)).await.unwrap(), shown, "{what}");
-        cluster.node(3).kill();
-    }
-    // The kinds of outcomes depend on the seed. The loop has asserted that each one ended in recovery.
-    println!("{outcomes:?}");
-}
-
 /// Recovers node 3 from corrupt files as an operator would, until it has the same contents as the others.
 async fn recover(cluster: &mut Cluster, whole: &Path, shown: &Shown) -> Outcome {
     let mut outcome = Outcome::Served;
@@ -191,4 +156,43 @@ fn last_lines(path: &Path) -> String {
     let text = fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = text.lines().rev().take(12).collect();
     lines.into_iter().rev().collect::<Vec<_>>().join("\n")
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn corrupt_files_of_a_stopped_node_are_never_served_or_replicated() {
+        let _turn = turn().await;
+        let (_, mut random) = Rng::from_environment();
+        let mut cluster = cluster(SMALL).await;
+        for id in [1, 2, 3] {
+            put(&cluster.client_of(id), &format!("of-{id}"), KEYS).await;
+        }
+        cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
+        let shown = try_all(&cluster.client_of(1)).await.unwrap();
+        cluster.node(3).stop();
+        let whole = cluster.directory().join("whole");
+        copy(&cluster.node(3).data_dir(), &whole);
+        let digest = digest(&cluster);
+
+        let mut outcomes = std::collections::BTreeMap::new();
+        for number in 0..size("POLYARCH_DAMAGES", 20) {
+            let data = cluster.node(3).data_dir();
+            fs::remove_dir_all(&data).unwrap();
+            copy(&whole, &data);
+            let what = damage(&data, &mut random);
+            println!("{number}: {what}");
+            let outcome = recover(&mut cluster, &whole, &shown).await;
+            println!("{number}: {outcome:?}");
+            *outcomes.entry(outcome).or_insert(0) += 1;
+            // Node 3 had no data of its own, so the other nodes must be unchanged.
+            assert_eq!(self::digest(&cluster), digest, "{what}");
+            assert_eq!(try_all(&cluster.client_of(1)).await.unwrap(), shown, "{what}");
+            cluster.node(3).kill();
+        }
+        // The kinds of outcomes depend on the seed. The loop has asserted that each one ended in recovery.
+        println!("{outcomes:?}");
+    }
 }

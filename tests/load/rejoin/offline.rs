@@ -29,29 +29,6 @@ async fn a_member_rejoins_after_a_long_absence_and_no_deleted_key_reappears() {
     away.verify().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn donor_and_receiver_may_be_killed_at_any_moment() {
-    let _turn = turn().await;
-    let (seed, mut rng) = Rng::from_environment();
-    let mut away = OfflineMember::begin().await;
-    let watch = Watch::start(&away.cluster, away.deleted);
-    away.cluster.node(3).serve();
-    for kill in 0..size("POLYARCH_REJOIN_KILLS", 4) {
-        // The kill should fall into connecting, fetching or merging. This is not a wait for an event.
-        tokio::time::sleep(Duration::from_millis(rng.below(2_500))).await;
-        let victim = [3, 3, 1, 2][rng.below(4) as usize];
-        println!("seed {seed}, kill {kill}: node {victim}");
-        away.cluster.node(victim).kill();
-        away.cluster.node(victim).serve();
-        // Add writes that it has missed, so that there is always something to fetch.
-        put(&away.cluster.client_of(1), &format!("kill-{kill}"), 500).await;
-    }
-    away.cluster.wait_until_equal(&[1, 2, 3], 2 * EQUAL_WITHIN);
-    watch.finish().await;
-    away.verify().await;
-}
-
 /// A cluster whose node 3 is down. That node is missing write sets that the others have truncated, and has write sets
 /// that they are missing.
 struct OfflineMember {
@@ -169,4 +146,31 @@ fn segments(cluster: &mut Cluster, id: u32) -> (u64, u64) {
         let (first, last) = numbers.fold((u64::MAX, 0), |(first, last), n: u64| (first.min(n), last.max(n)));
         (last > 0).then_some((first, last))
     })
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn donor_and_receiver_may_be_killed_at_any_moment() {
+        let _turn = turn().await;
+        let (seed, mut rng) = Rng::from_environment();
+        let mut away = OfflineMember::begin().await;
+        let watch = Watch::start(&away.cluster, away.deleted);
+        away.cluster.node(3).serve();
+        for kill in 0..size("POLYARCH_REJOIN_KILLS", 4) {
+            // The kill should fall into connecting, fetching or merging. This is not a wait for an event.
+            tokio::time::sleep(Duration::from_millis(rng.below(2_500))).await;
+            let victim = [3, 3, 1, 2][rng.below(4) as usize];
+            println!("seed {seed}, kill {kill}: node {victim}");
+            away.cluster.node(victim).kill();
+            away.cluster.node(victim).serve();
+            // Add writes that it has missed, so that there is always something to fetch.
+            put(&away.cluster.client_of(1), &format!("kill-{kill}"), 500).await;
+        }
+        away.cluster.wait_until_equal(&[1, 2, 3], 2 * EQUAL_WITHIN);
+        watch.finish().await;
+        away.verify().await;
+    }
 }

@@ -43,13 +43,6 @@ async fn invalid_certificates_are_rejected_with_a_reason_and_no_session_is_resum
     reject_callers(testbed).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "compares latencies; .ci/long runs it"]
-async fn invalid_certificates_and_attempts_to_resume_delay_no_other_client() {
-    let _turn = turn_alone().await;
-    reject_callers(Testbed::open().await).await;
-}
-
 async fn reject_callers(mut testbed: Testbed) {
     let (rejected_callers, target, logged) = (rejected_callers(&testbed), testbed.target(), testbed.log_len());
     let ended = Instant::now() + window();
@@ -156,4 +149,15 @@ fn rejected_callers(testbed: &Testbed) -> Vec<RejectedCaller> {
             "doesn't support any known protocol",
         ),
     ]
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "compares latencies"]
+    async fn invalid_certificates_and_attempts_to_resume_delay_no_other_client() {
+        let _turn = turn_alone().await;
+        reject_callers(Testbed::open().await).await;
+    }
 }

@@ -28,54 +28,6 @@ const OVERHEAD_MIB: u64 = 16;
 /// The time after an attack within which the connection must be closed. The node's stall timeout is one second.
 const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_client_that_ignores_limits_uses_bounded_memory_and_loses_its_connection() {
-    let _turn = turn_alone().await;
-    let mut testbed = Testbed::open().await;
-    let (target, logged) = (testbed.target(), testbed.log_len());
-    // `eve` has no role, and `app` may read and write.
-    let (eve, app) = (testbed.client_certificate("eve"), testbed.client_certificate("app"));
-    let client = testbed.cluster.client_of(TARGET);
-    client.put("k", "long", vec![7; 1 << 20]).await.expect("the node takes writes");
-    client.create_keyspace("c", KeyspaceKind::Mv).await.expect("the node takes writes");
-    for byte in 0..2 {
-        let half = vec![byte; 512 << 10];
-        client.put_with("c", "long", half, Supersede::Nothing).await.expect("the node takes writes");
-    }
-
-    let end = testbed.under("a request of 1 GiB", OVERHEAD_MIB, begins_a_gigabyte(target, &eve)).await;
-    assert!(end.contains("a frame of 1073741824 bytes was announced, the limit is"), "{end}");
-
-    let windows = CONNECTIONS as u64 * WINDOWS_MIB + OVERHEAD_MIB;
-    let ends = testbed.under("half requests", windows + REQUESTS_MIB, of_many(target, &eve, half_requests)).await;
-    assert!(ends.iter().any(|end| end.contains("stalled for 1s")), "{ends:#?}");
-
-    let long = Request::from(Read::Get { keyspace: "k".to_owned(), key: "long".into(), is_stale: false });
-    // A digest response has 64 KiB, and comes from the driver instead of the disk. The conflict ledger is read on
-    // separate threads.
-    let conflicts = Request::from(Report::Conflicts(Box::new(ConflictQuery {
-        keyspace: None,
-        key: None,
-        states: Vec::new(),
-        since_ms: 0,
-        limit: 1_000,
-        order: ConflictOrder::Newest,
-        after: None,
-    })));
-    let unread =
-        [("unread answers", long), ("unread digests", Request::from(Report::Digest)), ("unread conflicts", conflicts)];
-    for (name, request) in unread {
-        let unread = |caller| unread_answers(caller, request.clone());
-        let ends = testbed.under(name, windows + ANSWERS_MIB, of_many(target, &app, unread)).await;
-        assert!(ends.iter().any(|end| end.contains("did not read its responses for 1s")), "{ends:#?}");
-    }
-    for words in ["a frame of 1073741824 bytes", "stalled for 1s", "did not read its responses for 1s"] {
-        testbed.wait_for_log(logged, words);
-    }
-    testbed.close();
-}
-
 async fn begins_a_gigabyte(target: SocketAddr, identity: &RawIdentity) -> String {
     let mut caller = RawCaller::dial(target, identity, CLIENT).await.expect("its certificate is good");
     // The node may close the connection before this returns.
@@ -124,4 +76,59 @@ async fn unread_answers(mut caller: RawCaller, request: Request) -> String {
 
 async fn ended(caller: &RawCaller) -> String {
     timeout(CLOSED_WITHIN + window(), caller.closed()).await.expect("the node closes it")
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_client_that_ignores_limits_uses_bounded_memory_and_loses_its_connection() {
+        let _turn = turn_alone().await;
+        let mut testbed = Testbed::open().await;
+        let (target, logged) = (testbed.target(), testbed.log_len());
+        // `eve` has no role, and `app` may read and write.
+        let (eve, app) = (testbed.client_certificate("eve"), testbed.client_certificate("app"));
+        let client = testbed.cluster.client_of(TARGET);
+        client.put("k", "long", vec![7; 1 << 20]).await.expect("the node takes writes");
+        client.create_keyspace("c", KeyspaceKind::Mv).await.expect("the node takes writes");
+        for byte in 0..2 {
+            let half = vec![byte; 512 << 10];
+            client.put_with("c", "long", half, Supersede::Nothing).await.expect("the node takes writes");
+        }
+
+        let end = testbed.under("a request of 1 GiB", OVERHEAD_MIB, begins_a_gigabyte(target, &eve)).await;
+        assert!(end.contains("a frame of 1073741824 bytes was announced, the limit is"), "{end}");
+
+        let windows = CONNECTIONS as u64 * WINDOWS_MIB + OVERHEAD_MIB;
+        let ends = testbed.under("half requests", windows + REQUESTS_MIB, of_many(target, &eve, half_requests)).await;
+        assert!(ends.iter().any(|end| end.contains("stalled for 1s")), "{ends:#?}");
+
+        let long = Request::from(Read::Get { keyspace: "k".to_owned(), key: "long".into(), is_stale: false });
+        // A digest response has 64 KiB, and comes from the driver instead of the disk. The conflict ledger is read on
+        // separate threads.
+        let conflicts = Request::from(Report::Conflicts(Box::new(ConflictQuery {
+            keyspace: None,
+            key: None,
+            states: Vec::new(),
+            since_ms: 0,
+            limit: 1_000,
+            order: ConflictOrder::Newest,
+            after: None,
+        })));
+        let unread = [
+            ("unread answers", long),
+            ("unread digests", Request::from(Report::Digest)),
+            ("unread conflicts", conflicts),
+        ];
+        for (name, request) in unread {
+            let unread = |caller| unread_answers(caller, request.clone());
+            let ends = testbed.under(name, windows + ANSWERS_MIB, of_many(target, &app, unread)).await;
+            assert!(ends.iter().any(|end| end.contains("did not read its responses for 1s")), "{ends:#?}");
+        }
+        for words in ["a frame of 1073741824 bytes", "stalled for 1s", "did not read its responses for 1s"] {
+            testbed.wait_for_log(logged, words);
+        }
+        testbed.close();
+    }
 }

@@ -19,27 +19,6 @@ const GROWTH_MIB_MAX: u64 = 16;
 /// The memory of 128 idle connections, and what their handshakes leave allocated.
 const CONNECTED_MIB_MAX: u64 = 32;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn neither_one_address_nor_one_client_can_exhaust_the_connection_slots() {
-    let _turn = turn_alone().await;
-    let mut testbed = Testbed::open().await;
-    let (target, logged) = (testbed.target(), testbed.log_len());
-    let (eve, friend) = (testbed.credentials("client/eve"), testbed.credentials("client/friend"));
-
-    let held =
-        testbed.under("connections of one client", CONNECTED_MIB_MAX, connects_again(target, eve.clone(), friend));
-    assert_eq!(held.await, TransportConfig::default().connections_per_identity_max);
-    testbed.wait_for_log(logged, "polyarch://dev/client/eve has reached the limit of 128 connections per identity");
-
-    let member = testbed.credentials("node/9");
-    let discarded =
-        testbed.under("half-open handshakes", GROWTH_MIB_MAX, never_ends_a_handshake(target, eve, member)).await;
-    assert!(discarded > 64, "the handshakes got nowhere");
-    testbed.wait_for_log(logged, "too many pending handshakes from its address");
-    testbed.close();
-}
-
 /// Opens as many connections as possible and keeps trying to open more. Returns the number that it opened.
 async fn connects_again(target: SocketAddr, eve: Credentials, friend: Credentials) -> usize {
     let ended = Instant::now() + window();
@@ -121,4 +100,29 @@ impl Drop for BlackHole {
 /// RFC 9000, section 17.2.5: a long header of type 3.
 fn is_retry(datagram: &[u8]) -> bool {
     datagram.first().is_some_and(|first| first & 0xf0 == 0xf0)
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn neither_one_address_nor_one_client_can_exhaust_the_connection_slots() {
+        let _turn = turn_alone().await;
+        let mut testbed = Testbed::open().await;
+        let (target, logged) = (testbed.target(), testbed.log_len());
+        let (eve, friend) = (testbed.credentials("client/eve"), testbed.credentials("client/friend"));
+
+        let held =
+            testbed.under("connections of one client", CONNECTED_MIB_MAX, connects_again(target, eve.clone(), friend));
+        assert_eq!(held.await, TransportConfig::default().connections_per_identity_max);
+        testbed.wait_for_log(logged, "polyarch://dev/client/eve has reached the limit of 128 connections per identity");
+
+        let member = testbed.credentials("node/9");
+        let discarded =
+            testbed.under("half-open handshakes", GROWTH_MIB_MAX, never_ends_a_handshake(target, eve, member)).await;
+        assert!(discarded > 64, "the handshakes got nowhere");
+        testbed.wait_for_log(logged, "too many pending handshakes from its address");
+        testbed.close();
+    }
 }

@@ -52,87 +52,6 @@ impl Node {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn malicious_members_lose_their_links_and_change_nothing() {
-    let _turn = turn_alone().await;
-    let mut testbed = Testbed::open().await;
-    let (node, logged) = (Node::of(&testbed, TARGET).await, testbed.log_len());
-    let [another, gap, forger, long, long_feed, fork] = [11, 12, 13, 14, 15, 16].map(|id| member(&testbed, id));
-    let attack = async {
-        claims_another_identity(node, another).await;
-        omits_a_write_set(node, gap).await;
-        sends_an_oversized_message(node, long).await;
-        sends_an_oversized_group(node, long_feed).await;
-        subscribes_from_another_history(node, fork).await;
-        forges_a_write_set(node, forger).await;
-    };
-    testbed.under("members that lie", GROWTH_MIB_MAX, attack).await;
-    let forged = testbed.cluster.client_of(TARGET).get("k", "forged").await.expect("the node answers");
-    assert!(forged.is_none(), "a member wrote in the name of another");
-    testbed.wait_for_log(logged, "certificate has server id 11, but its hello has 1");
-    testbed.wait_for_log(logged, "a frame of 4194305 bytes was announced");
-
-    let client = testbed.cluster.client_of(TARGET);
-    for number in 0..LONG_MIB {
-        client.put("k", format!("long-{number}"), vec![number as u8; 1 << 20]).await.expect("the node takes writes");
-    }
-    // That data is still being replicated to the other nodes and written to their disks.
-    testbed.until_baseline().await;
-    let non_readers = [21, 22, 23, 24].map(|id| member(&testbed, id));
-    let growth = non_readers.len() as u64 * LINK_MIB + GROWTH_MIB_MAX;
-    testbed.under("members that do not read", growth, subscribe_and_do_not_read(node, non_readers)).await;
-    testbed.close();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_member_that_sends_two_nodes_different_histories_is_detected() {
-    let _turn = turn_alone().await;
-    let mut testbed = Testbed::open().await;
-    let (one, two) = (Node::of(&testbed, TARGET).await, Node::of(&testbed, 2).await);
-    let credentials = member(&testbed, 31);
-    let attack = async {
-        sends_write_sets(one, credentials.clone(), &["x1", "x2"]).await;
-        sends_write_sets(two, credentials, &["y1", "y2", "y3"]).await;
-    };
-    // The second node must not receive the first node's version beforehand.
-    testbed.cluster.isolate(2);
-    testbed.under("a member with two histories", GROWTH_MIB_MAX, attack).await;
-    let short_history = serde_json::json!(format!("{}:2", Origin::new(31, EPOCH)));
-    eventually("node 3 to have the first version", EQUAL_MAX, || {
-        testbed.cluster.status(3)?["applied"].as_array()?.contains(&short_history).then_some(())
-    });
-    testbed.cluster.heal(2);
-
-    // The node with the shorter history subscribes to the other node, whose hash chain differs.
-    let (liar, mut cluster) = (Origin::new(31, EPOCH).to_string(), testbed.end_load());
-    let is_forked = |cluster: &Cluster, id| {
-        let paused = cluster.status(id)?["paused"].as_array().expect("it is a list").clone();
-        paused.iter().any(|paused| paused["cause"] == "fork" && paused["origin"] == liar.as_str()).then_some(())
-    };
-    for id in [TARGET, 3] {
-        eventually("the fork to be found", EQUAL_MAX, || is_forked(&cluster, id));
-    }
-    // An operator keeps the second node's branch. A node that still ran with the other one could send it again.
-    [TARGET, 3].into_iter().for_each(|id| cluster.node(id).stop());
-    for id in [TARGET, 3] {
-        let left_out = cluster.directory().join(format!("left-out-{id}.jsonl"));
-        let mut keep = command();
-        keep.args(["fork", "keep", &liar, "--node", &cluster.address(2), "--profile"]).arg(cluster.profile());
-        keep.arg("--config").arg(cluster.node(id).config()).arg("--left-out").arg(left_out);
-        finish(keep, b"").ok();
-        cluster.node(id).serve();
-    }
-    for id in cluster.server_ids() {
-        // A retry has no effect on a node that has not quarantined the feed.
-        cluster.polyarch(["quarantine", "retry", "--node", &cluster.address(id)]).ok();
-    }
-    cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
-    cluster.stop();
-    cluster.verify_equal_histories();
-}
-
 /// Sends the member's own write sets to a node, and disconnects when they are applied.
 async fn sends_write_sets(node: Node, credentials: Credentials, keys: &[&str]) {
     let (mut rogue, subscription, origin) = subscribed(node, credentials, keys.len() as u64).await;
@@ -238,4 +157,92 @@ fn member(testbed: &Testbed, server_id: u32) -> Credentials {
 fn applied(status: &Value) -> Vec<Dot> {
     let gtids = status["applied"].as_array().expect("it is a list").iter();
     gtids.map(|gtid| gtid.as_str().expect("it is text").parse().expect("it is a GTID")).collect()
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn malicious_members_lose_their_links_and_change_nothing() {
+        let _turn = turn_alone().await;
+        let mut testbed = Testbed::open().await;
+        let (node, logged) = (Node::of(&testbed, TARGET).await, testbed.log_len());
+        let [another, gap, forger, long, long_feed, fork] = [11, 12, 13, 14, 15, 16].map(|id| member(&testbed, id));
+        let attack = async {
+            claims_another_identity(node, another).await;
+            omits_a_write_set(node, gap).await;
+            sends_an_oversized_message(node, long).await;
+            sends_an_oversized_group(node, long_feed).await;
+            subscribes_from_another_history(node, fork).await;
+            forges_a_write_set(node, forger).await;
+        };
+        testbed.under("members that lie", GROWTH_MIB_MAX, attack).await;
+        let forged = testbed.cluster.client_of(TARGET).get("k", "forged").await.expect("the node answers");
+        assert!(forged.is_none(), "a member wrote in the name of another");
+        testbed.wait_for_log(logged, "certificate has server id 11, but its hello has 1");
+        testbed.wait_for_log(logged, "a frame of 4194305 bytes was announced");
+
+        let client = testbed.cluster.client_of(TARGET);
+        for number in 0..LONG_MIB {
+            client
+                .put("k", format!("long-{number}"), vec![number as u8; 1 << 20])
+                .await
+                .expect("the node takes writes");
+        }
+        // That data is still being replicated to the other nodes and written to their disks.
+        testbed.until_baseline().await;
+        let non_readers = [21, 22, 23, 24].map(|id| member(&testbed, id));
+        let growth = non_readers.len() as u64 * LINK_MIB + GROWTH_MIB_MAX;
+        testbed.under("members that do not read", growth, subscribe_and_do_not_read(node, non_readers)).await;
+        testbed.close();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_member_that_sends_two_nodes_different_histories_is_detected() {
+        let _turn = turn_alone().await;
+        let mut testbed = Testbed::open().await;
+        let (one, two) = (Node::of(&testbed, TARGET).await, Node::of(&testbed, 2).await);
+        let credentials = member(&testbed, 31);
+        let attack = async {
+            sends_write_sets(one, credentials.clone(), &["x1", "x2"]).await;
+            sends_write_sets(two, credentials, &["y1", "y2", "y3"]).await;
+        };
+        // The second node must not receive the first node's version beforehand.
+        testbed.cluster.isolate(2);
+        testbed.under("a member with two histories", GROWTH_MIB_MAX, attack).await;
+        let short_history = serde_json::json!(format!("{}:2", Origin::new(31, EPOCH)));
+        eventually("node 3 to have the first version", EQUAL_MAX, || {
+            testbed.cluster.status(3)?["applied"].as_array()?.contains(&short_history).then_some(())
+        });
+        testbed.cluster.heal(2);
+
+        // The node with the shorter history subscribes to the other node, whose hash chain differs.
+        let (liar, mut cluster) = (Origin::new(31, EPOCH).to_string(), testbed.end_load());
+        let is_forked = |cluster: &Cluster, id| {
+            let paused = cluster.status(id)?["paused"].as_array().expect("it is a list").clone();
+            paused.iter().any(|paused| paused["cause"] == "fork" && paused["origin"] == liar.as_str()).then_some(())
+        };
+        for id in [TARGET, 3] {
+            eventually("the fork to be found", EQUAL_MAX, || is_forked(&cluster, id));
+        }
+        // An operator keeps the second node's branch. A node that still ran with the other one could send it again.
+        [TARGET, 3].into_iter().for_each(|id| cluster.node(id).stop());
+        for id in [TARGET, 3] {
+            let left_out = cluster.directory().join(format!("left-out-{id}.jsonl"));
+            let mut keep = command();
+            keep.args(["fork", "keep", &liar, "--node", &cluster.address(2), "--profile"]).arg(cluster.profile());
+            keep.arg("--config").arg(cluster.node(id).config()).arg("--left-out").arg(left_out);
+            finish(keep, b"").ok();
+            cluster.node(id).serve();
+        }
+        for id in cluster.server_ids() {
+            // A retry has no effect on a node that has not quarantined the feed.
+            cluster.polyarch(["quarantine", "retry", "--node", &cluster.address(id)]).ok();
+        }
+        cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
+        cluster.stop();
+        cluster.verify_equal_histories();
+    }
 }

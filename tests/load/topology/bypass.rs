@@ -29,19 +29,6 @@ async fn a_ring_closes_around_a_killed_member() {
     kill_and_return(&Case { nodes: 5, words: "ring", topology: "ring", victim: 3 }).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn the_next_hub_takes_over_from_a_killed_one() {
-    let words = "star --hubs 1,2";
-    kill_and_return(&Case { nodes: 5, words, topology: "star:1,2", victim: 1 }).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_mesh_continues_without_a_killed_member() {
-    kill_and_return(&Case { nodes: 6, words: "mesh", topology: "mesh", victim: 4 }).await;
-}
-
 async fn kill_and_return(case: &Case) {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();
@@ -116,4 +103,21 @@ async fn fed_once(case: &Case, of_live: &Watch) -> u64 {
     let end = of_live.now().await;
     assert_eq!(skipped(&begin), skipped(&end), "nodes were fed twice");
     begin.iter().map(|(id, status)| end[id].counters.received - status.counters.received).sum()
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn the_next_hub_takes_over_from_a_killed_one() {
+        let words = "star --hubs 1,2";
+        kill_and_return(&Case { nodes: 5, words, topology: "star:1,2", victim: 1 }).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_mesh_continues_without_a_killed_member() {
+        kill_and_return(&Case { nodes: 6, words: "mesh", topology: "mesh", victim: 4 }).await;
+    }
 }

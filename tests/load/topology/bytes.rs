@@ -17,32 +17,6 @@ const WRITES_OF_EACH: usize = 200;
 /// Bytes on the wire for each byte that has to cross.
 const CROSSINGS_MAX: f64 = 1.1;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn bytes_on_links_are_close_to_one_crossing_for_each_receiver() {
-    let _turn = turn().await;
-    let mut cluster = cluster_with_keyspace(NODES as u32, KeyspaceKind::Lww, "").await;
-    let all = cluster.server_ids();
-    let watch = Watch::of(&cluster, &all);
-    let clients: Vec<_> = all.iter().map(|id| cluster.client_of(*id)).collect();
-    for (seed, (words, topology)) in (0..).zip([("ring", "ring"), ("star --hubs 1", "star:1"), ("mesh", "mesh")]) {
-        set_topology(&cluster, words);
-        watch.until_shaped(topology, SHAPED_WITHIN).await;
-        until_fed_by_nearest(&watch).await;
-        cluster.wait_until_equal(&all, EQUAL_WITHIN);
-        let before = watch.now().await;
-        write(&clients, seed).await;
-        cluster.wait_until_equal(&all, EQUAL_WITHIN);
-        let after = watch.now().await;
-        let crossings = crossings(&before, &after);
-        println!("{topology}: {crossings:.3} crossings for each receiver");
-        assert!((0.9..=CROSSINGS_MAX).contains(&crossings), "{topology}: {crossings:.3} crossings");
-        assert_eq!(skipped(&before), skipped(&after), "nodes were fed twice");
-    }
-    cluster.stop();
-    cluster.verify_equal_histories();
-}
-
 /// Waits until each origin is replicated directly from its server if that is linked, and otherwise over any link.
 async fn until_fed_by_nearest(watch: &Watch) {
     let is_nearest = |statuses: &Statuses| {
@@ -80,4 +54,34 @@ fn crossings(before: &Statuses, after: &Statuses) -> f64 {
     let write_set_bytes = grown(|s| s.counters.log_bytes) as f64 / grown(applied) as f64;
     let write_sets = grown(applied) as f64 / NODES as f64;
     grown(|s| s.counters.link_bytes_sent) as f64 / ((NODES - 1) as f64 * write_sets * write_set_bytes)
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn bytes_on_links_are_close_to_one_crossing_for_each_receiver() {
+        let _turn = turn().await;
+        let mut cluster = cluster_with_keyspace(NODES as u32, KeyspaceKind::Lww, "").await;
+        let all = cluster.server_ids();
+        let watch = Watch::of(&cluster, &all);
+        let clients: Vec<_> = all.iter().map(|id| cluster.client_of(*id)).collect();
+        for (seed, (words, topology)) in (0..).zip([("ring", "ring"), ("star --hubs 1", "star:1"), ("mesh", "mesh")]) {
+            set_topology(&cluster, words);
+            watch.until_shaped(topology, SHAPED_WITHIN).await;
+            until_fed_by_nearest(&watch).await;
+            cluster.wait_until_equal(&all, EQUAL_WITHIN);
+            let before = watch.now().await;
+            write(&clients, seed).await;
+            cluster.wait_until_equal(&all, EQUAL_WITHIN);
+            let after = watch.now().await;
+            let crossings = crossings(&before, &after);
+            println!("{topology}: {crossings:.3} crossings for each receiver");
+            assert!((0.9..=CROSSINGS_MAX).contains(&crossings), "{topology}: {crossings:.3} crossings");
+            assert_eq!(skipped(&before), skipped(&after), "nodes were fed twice");
+        }
+        cluster.stop();
+        cluster.verify_equal_histories();
+    }
 }

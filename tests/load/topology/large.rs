@@ -49,31 +49,6 @@ async fn until_equal(watch: &Watch) {
     assert!(statuses.values().zip(statuses.values().skip(1)).all(|(one, next)| one.digest == next.digest));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_star_of_64_settles_after_its_hub_is_killed() {
-    let _turn = turn_alone().await;
-    let (seed, _) = Rng::from_environment();
-    let mut cluster = start(64, "star --hubs 1,2", "star:1,2").await;
-    let (all, live) = (cluster.server_ids(), cluster.server_ids().split_off(1));
-    let (of_all, of_live) = (Watch::of(&cluster, &all), Watch::of(&cluster, &live));
-    let clients: Vec<_> = all.iter().map(|id| cluster.client_of(*id)).collect();
-    let writers = Writers::start_paced(&clients, 1, "k", seed, Pace { every: Duration::from_secs(4), padding: 0 });
-    of_all.until_written(1).await;
-
-    let killed = Instant::now();
-    cluster.node(1).kill();
-    of_live.until_shaped("star:1,2", SETTLED_WITHIN).await;
-    print_result("sites", &["a star of 64 gets a new hub"], &json!({"seconds": killed.elapsed().as_secs_f64()}));
-    let history = writers.finish().await;
-    until_equal(&of_live).await;
-
-    cluster.node(1).serve();
-    of_all.until_shaped("star:1,2", SETTLED_WITHIN).await;
-    until_equal(&of_all).await;
-    assert_nothing_lost(&cluster, &history, &[1, 2, 64], seed).await;
-}
-
 /// The bytes that all nodes have sent on links, and their CPU seconds.
 async fn spent(cluster: &mut Cluster, watch: &Watch) -> (u64, f64) {
     let bytes = watch.now().await.values().map(|status| status.counters.link_bytes_sent).sum();
@@ -81,27 +56,56 @@ async fn spent(cluster: &mut Cluster, watch: &Watch) -> (u64, f64) {
     (bytes, (1..=32).map(cpu).sum())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn writes_in_a_mesh_of_32_cause_little_control_traffic() {
-    let _turn = turn_alone().await;
-    let mut cluster = start(32, "mesh", "mesh").await;
-    let watch = Watch::of(&cluster, &cluster.server_ids());
-    let clients: Vec<_> = (1..=32).map(|id| cluster.client_of(id)).collect();
-    for client in &clients {
-        client.status().await.expect("the node responds");
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_star_of_64_settles_after_its_hub_is_killed() {
+        let _turn = turn_alone().await;
+        let (seed, _) = Rng::from_environment();
+        let mut cluster = start(64, "star --hubs 1,2", "star:1,2").await;
+        let (all, live) = (cluster.server_ids(), cluster.server_ids().split_off(1));
+        let (of_all, of_live) = (Watch::of(&cluster, &all), Watch::of(&cluster, &live));
+        let clients: Vec<_> = all.iter().map(|id| cluster.client_of(*id)).collect();
+        let writers = Writers::start_paced(&clients, 1, "k", seed, Pace { every: Duration::from_secs(4), padding: 0 });
+        of_all.until_written(1).await;
+
+        let killed = Instant::now();
+        cluster.node(1).kill();
+        of_live.until_shaped("star:1,2", SETTLED_WITHIN).await;
+        print_result("sites", &["a star of 64 gets a new hub"], &json!({"seconds": killed.elapsed().as_secs_f64()}));
+        let history = writers.finish().await;
+        until_equal(&of_live).await;
+
+        cluster.node(1).serve();
+        of_all.until_shaped("star:1,2", SETTLED_WITHIN).await;
+        until_equal(&of_all).await;
+        assert_nothing_lost(&cluster, &history, &[1, 2, 64], seed).await;
     }
-    let (since, before) = (Instant::now(), spent(&mut cluster, &watch).await);
-    for (number, client) in clients.iter().cycle().take(100).enumerate() {
-        client.put("k", number.to_string(), "value").await.expect("the node takes writes");
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn writes_in_a_mesh_of_32_cause_little_control_traffic() {
+        let _turn = turn_alone().await;
+        let mut cluster = start(32, "mesh", "mesh").await;
+        let watch = Watch::of(&cluster, &cluster.server_ids());
+        let clients: Vec<_> = (1..=32).map(|id| cluster.client_of(id)).collect();
+        for client in &clients {
+            client.status().await.expect("the node responds");
+        }
+        let (since, before) = (Instant::now(), spent(&mut cluster, &watch).await);
+        for (number, client) in clients.iter().cycle().take(100).enumerate() {
+            client.put("k", number.to_string(), "value").await.expect("the node takes writes");
+        }
+        until_equal(&watch).await;
+        let after = spent(&mut cluster, &watch).await;
+        let bytes = after.0 - before.0;
+        let seconds = since.elapsed().as_secs_f64();
+        let values = json!({"seconds": seconds, "cpu_seconds": after.1 - before.1, "sent_mb": bytes as f64 / 1e6});
+        print_result("sites", &["a mesh of 32 replicates 100 writes"], &values);
+        // Each write set crosses 31 links. Heartbeats add to that with time, and not with each write.
+        let heartbeats = 32 * 31 * since.elapsed().as_secs().max(1);
+        assert!(bytes < 100 * 31 * 1_000 + heartbeats * 600, "{bytes} bytes");
     }
-    until_equal(&watch).await;
-    let after = spent(&mut cluster, &watch).await;
-    let bytes = after.0 - before.0;
-    let seconds = since.elapsed().as_secs_f64();
-    let values = json!({"seconds": seconds, "cpu_seconds": after.1 - before.1, "sent_mb": bytes as f64 / 1e6});
-    print_result("sites", &["a mesh of 32 replicates 100 writes"], &values);
-    // Each write set crosses 31 links. Heartbeats add to that with time, and not with each write.
-    let heartbeats = 32 * 31 * since.elapsed().as_secs().max(1);
-    assert!(bytes < 100 * 31 * 1_000 + heartbeats * 600, "{bytes} bytes");
 }

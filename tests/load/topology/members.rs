@@ -54,34 +54,6 @@ async fn a_member_is_drained_under_load_removed_and_readmitted() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_removed_node_logs_its_removal_once_and_stops_redialling() {
-    let mut cluster = Cluster::start(2);
-    cluster.node(2).kill();
-    cluster.polyarch(["node", "remove", "2", "--force", "--node", &cluster.address(1)]).ok();
-    let log = |cluster: &mut Cluster, id| fs::read_to_string(cluster.node(id).log()).expect("the node has a log");
-    cluster.node(2).serve();
-    eventually("node 2 to learn of its removal", SHAPED_WITHIN, || {
-        cluster.status(2).filter(|status| status["status"] == "removed")
-    });
-    // Each dial is logged, and without the pause one of the two nodes would dial at least every two seconds.
-    let (mut logs, mut quiet_since) = ([String::new(), String::new()], Instant::now());
-    eventually("both logs to stay unchanged for seven seconds", 2 * SHAPED_WITHIN, || {
-        let now = [1, 2].map(|id| log(&mut cluster, id));
-        if now != logs {
-            (logs, quiet_since) = (now, Instant::now());
-        }
-        (quiet_since.elapsed() > Duration::from_secs(7)).then_some(())
-    });
-    assert_eq!(
-        logs[1].lines().filter(|line| line.contains("WARN") && line.contains("removed")).count(),
-        1,
-        "{}",
-        logs[1]
-    );
-}
-
-#[test]
 fn a_member_that_cannot_be_dialled_is_logged_as_a_warning() {
     let mut cluster = Cluster::start(2);
     cluster.node(2).stop();
@@ -127,45 +99,6 @@ async fn nodes_that_meet_each_other_before_any_member_still_find_the_cluster() {
     cluster.node(1).serve();
     cluster.wait_until_linked(SHAPED_WITHIN);
     cluster.stop();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn two_processes_with_one_server_id_accept_only_plain_writes_until_one_is_gone() {
-    let _turn = turn().await;
-    let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Mv, "").await;
-    cluster.client_of(2).put("k", "before", "the copy").await.expect("node 2 takes writes");
-    let addresses = [cluster.address(2), cluster.unused_address()];
-    let names_both = |text: &str| addresses.iter().all(|address| text.contains(address));
-    let twin = Twin::start(&mut cluster, 2, &addresses[1]);
-    for address in &addresses {
-        let client = client_at(&cluster, address);
-        eventually(&format!("the process at {address} to name both"), SHAPED_WITHIN, || {
-            twin_alarm(&cluster, address)?.filter(|text| names_both(text))
-        });
-        client.put("k", address.clone(), "sold").await.expect("both accept plain writes");
-        let refused = client.create_keyspace("other", KeyspaceKind::Lww).await.expect_err("that needs one process");
-        assert!(refused.is_refusal(), "{refused}");
-        let told = alarms(&cluster, address);
-        let is_told = told.contains("two running processes have server id 2") && names_both(&told);
-        assert!(is_told, "no alarm with both addresses at {address}: {told}");
-    }
-    let others = [1, 3].map(|id| alarms(&cluster, &cluster.address(id)));
-    assert!(others.iter().any(|alarms| names_both(alarms)), "no other member names both addresses: {others:#?}");
-    for address in &addresses {
-        eventually("the writes of both to arrive", Duration::from_secs(40), || {
-            (cluster.polyarch(["get", "k", address, "--node", &cluster.address(1)]).code == Some(0)).then_some(())
-        });
-    }
-    drop(twin);
-    // The alarm lasts for 15 s after the last report of a duplicate.
-    eventually("the alarm of node 2 to end", Duration::from_secs(40), || {
-        twin_alarm(&cluster, &addresses[0])?.is_none().then_some(())
-    });
-    cluster.client_of(2).put("k", "after", "alone again").await.expect("node 2 is alone again");
-    cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
-    cluster.stop();
-    cluster.verify_equal_histories();
 }
 
 /// The active alarms of the process at this address, if `twin` is among them. `None` if it does not respond.
@@ -226,5 +159,76 @@ fn copy_directory(from: &Path, to: &Path) {
             true => copy_directory(&path, &copy),
             false => drop(fs::copy(&path, &copy).expect("it can be copied")),
         }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_removed_node_logs_its_removal_once_and_stops_redialling() {
+        let mut cluster = Cluster::start(2);
+        cluster.node(2).kill();
+        cluster.polyarch(["node", "remove", "2", "--force", "--node", &cluster.address(1)]).ok();
+        let log = |cluster: &mut Cluster, id| fs::read_to_string(cluster.node(id).log()).expect("the node has a log");
+        cluster.node(2).serve();
+        eventually("node 2 to learn of its removal", SHAPED_WITHIN, || {
+            cluster.status(2).filter(|status| status["status"] == "removed")
+        });
+        // Each dial is logged, and without the pause one of the two nodes would dial at least every two seconds.
+        let (mut logs, mut quiet_since) = ([String::new(), String::new()], Instant::now());
+        eventually("both logs to stay unchanged for seven seconds", 2 * SHAPED_WITHIN, || {
+            let now = [1, 2].map(|id| log(&mut cluster, id));
+            if now != logs {
+                (logs, quiet_since) = (now, Instant::now());
+            }
+            (quiet_since.elapsed() > Duration::from_secs(7)).then_some(())
+        });
+        assert_eq!(
+            logs[1].lines().filter(|line| line.contains("WARN") && line.contains("removed")).count(),
+            1,
+            "{}",
+            logs[1]
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn two_processes_with_one_server_id_accept_only_plain_writes_until_one_is_gone() {
+        let _turn = turn().await;
+        let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Mv, "").await;
+        cluster.client_of(2).put("k", "before", "the copy").await.expect("node 2 takes writes");
+        let addresses = [cluster.address(2), cluster.unused_address()];
+        let names_both = |text: &str| addresses.iter().all(|address| text.contains(address));
+        let twin = Twin::start(&mut cluster, 2, &addresses[1]);
+        for address in &addresses {
+            let client = client_at(&cluster, address);
+            eventually(&format!("the process at {address} to name both"), SHAPED_WITHIN, || {
+                twin_alarm(&cluster, address)?.filter(|text| names_both(text))
+            });
+            client.put("k", address.clone(), "sold").await.expect("both accept plain writes");
+            let refused = client.create_keyspace("other", KeyspaceKind::Lww).await.expect_err("that needs one process");
+            assert!(refused.is_refusal(), "{refused}");
+            let told = alarms(&cluster, address);
+            let is_told = told.contains("two running processes have server id 2") && names_both(&told);
+            assert!(is_told, "no alarm with both addresses at {address}: {told}");
+        }
+        let others = [1, 3].map(|id| alarms(&cluster, &cluster.address(id)));
+        assert!(others.iter().any(|alarms| names_both(alarms)), "no other member names both addresses: {others:#?}");
+        for address in &addresses {
+            eventually("the writes of both to arrive", Duration::from_secs(40), || {
+                (cluster.polyarch(["get", "k", address, "--node", &cluster.address(1)]).code == Some(0)).then_some(())
+            });
+        }
+        drop(twin);
+        // The alarm lasts for 15 s after the last report of a duplicate.
+        eventually("the alarm of node 2 to end", Duration::from_secs(40), || {
+            twin_alarm(&cluster, &addresses[0])?.is_none().then_some(())
+        });
+        cluster.client_of(2).put("k", "after", "alone again").await.expect("node 2 is alone again");
+        cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
+        cluster.stop();
+        cluster.verify_equal_histories();
     }
 }

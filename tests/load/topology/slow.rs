@@ -23,49 +23,6 @@ const KEYS: u64 = 100;
 /// The length of the slices whose latencies are compared.
 const SLICE: Duration = Duration::from_secs(1);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
-async fn a_stalled_peer_delays_no_writer_and_fills_no_memory() {
-    let _turn = turn_alone().await;
-    let lasts = window(6);
-    let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Lww, SETTINGS).await;
-    let watch = Watch::of(&cluster, &[1, 2]);
-    let clients: Vec<_> = (1..=2).map(|id| cluster.client_of(id)).collect();
-    let load = Load::start(&clients);
-    watch.until_written(2_000).await;
-    let before = Instant::now();
-    // This is the duration of the load, not a wait for an event.
-    tokio::time::sleep(lasts).await;
-    let resident = resident_kib(&mut cluster);
-    let bytes = log_bytes(&watch).await;
-    let stopped = Instant::now();
-    cluster.node(3).signal("STOP");
-    tokio::time::sleep(lasts).await;
-    // The peer's backlog must far exceed the allowed memory growth.
-    let is_enough = |s: &Statuses| s.values().zip(&bytes).all(|(s, was)| s.counters.log_bytes >= was + BYTES_MIN);
-    watch.until("the log to grow", Duration::from_secs(60), is_enough).await;
-    let (resident_after, bytes_after) = (resident_kib(&mut cluster), log_bytes(&watch).await);
-    let ended = Instant::now();
-    cluster.node(3).signal("CONT");
-    let acks = load.finish().await;
-    let resumed = Instant::now();
-    cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN + lasts);
-    let caught_up = resumed.elapsed();
-
-    let (baseline, stop) = (Phase::of(&acks, before, stopped), Phase::of(&acks, stopped, ended));
-    println!("before:  {baseline:?}\nstopped: {stop:?}\nequal {caught_up:?} after the load");
-    for at in 0..2 {
-        let (was, is) = (resident[at], resident_after[at]);
-        let written = (bytes_after[at] - bytes[at]) >> 10;
-        println!("node {}: {was} KiB resident before, {is} KiB after, {written} KiB of log written between", at + 1);
-        assert!(is <= was + GROWTH_KIB_MAX, "node {} keeps what the other does not take", at + 1);
-    }
-    assert!(stop.p99 <= baseline.p99 * 2, "a peer that stands still delays the writers of others");
-    assert!(stop.longest_gap <= baseline.longest_gap * 2 + SLICE, "writers stood still");
-    cluster.stop();
-    cluster.verify_equal_histories();
-}
-
 /// The time and the latency of an acknowledgement.
 type Ack = (Instant, Duration);
 
@@ -158,5 +115,55 @@ impl Load {
         }
         acks.sort();
         acks
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_stalled_peer_delays_no_writer_and_fills_no_memory() {
+        let _turn = turn_alone().await;
+        let lasts = window(6);
+        let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Lww, SETTINGS).await;
+        let watch = Watch::of(&cluster, &[1, 2]);
+        let clients: Vec<_> = (1..=2).map(|id| cluster.client_of(id)).collect();
+        let load = Load::start(&clients);
+        watch.until_written(2_000).await;
+        let before = Instant::now();
+        // This is the duration of the load, not a wait for an event.
+        tokio::time::sleep(lasts).await;
+        let resident = resident_kib(&mut cluster);
+        let bytes = log_bytes(&watch).await;
+        let stopped = Instant::now();
+        cluster.node(3).signal("STOP");
+        tokio::time::sleep(lasts).await;
+        // The peer's backlog must far exceed the allowed memory growth.
+        let is_enough = |s: &Statuses| s.values().zip(&bytes).all(|(s, was)| s.counters.log_bytes >= was + BYTES_MIN);
+        watch.until("the log to grow", Duration::from_secs(60), is_enough).await;
+        let (resident_after, bytes_after) = (resident_kib(&mut cluster), log_bytes(&watch).await);
+        let ended = Instant::now();
+        cluster.node(3).signal("CONT");
+        let acks = load.finish().await;
+        let resumed = Instant::now();
+        cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN + lasts);
+        let caught_up = resumed.elapsed();
+
+        let (baseline, stop) = (Phase::of(&acks, before, stopped), Phase::of(&acks, stopped, ended));
+        println!("before:  {baseline:?}\nstopped: {stop:?}\nequal {caught_up:?} after the load");
+        for at in 0..2 {
+            let (was, is) = (resident[at], resident_after[at]);
+            let written = (bytes_after[at] - bytes[at]) >> 10;
+            println!(
+                "node {}: {was} KiB resident before, {is} KiB after, {written} KiB of log written between",
+                at + 1
+            );
+            assert!(is <= was + GROWTH_KIB_MAX, "node {} keeps what the other does not take", at + 1);
+        }
+        assert!(stop.p99 <= baseline.p99 * 2, "a peer that stands still delays the writers of others");
+        assert!(stop.longest_gap <= baseline.longest_gap * 2 + SLICE, "writers stood still");
+        cluster.stop();
+        cluster.verify_equal_histories();
     }
 }

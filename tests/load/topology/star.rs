@@ -89,28 +89,32 @@ impl Star {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs an optimized binary in POLYARCH_MEASURED_BINARY; .ci/long runs it"]
-async fn all_writes_arrive_in_a_large_star_after_the_loss_of_its_hub_and_a_restart_of_all_spokes() {
-    let _turn = turn_alone().await;
-    let sites = size("POLYARCH_STAR_SITES", 160) as u32;
-    let mut star = Star { cluster: Cluster::prepare(sites), sites, written: 0, phase_began: Instant::now() };
-    star.cluster.begin_star();
-    star.until_settled(1).await;
-    star.end_phase("forms");
-    star.write_everywhere(1).await;
-    star.end_phase("writes");
-    star.measure_idle_nodes().await;
+mod long {
+    use super::*;
 
-    star.cluster.node(1).kill();
-    star.write_everywhere(2).await;
-    star.end_phase("loses its hub, and writes");
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs an optimized binary in POLYARCH_MEASURED_BINARY"]
+    async fn all_writes_arrive_in_a_large_star_after_the_loss_of_its_hub_and_a_restart_of_all_spokes() {
+        let _turn = turn_alone().await;
+        let sites = size("POLYARCH_STAR_SITES", 160) as u32;
+        let mut star = Star { cluster: Cluster::prepare(sites), sites, written: 0, phase_began: Instant::now() };
+        star.cluster.begin_star();
+        star.until_settled(1).await;
+        star.end_phase("forms");
+        star.write_everywhere(1).await;
+        star.end_phase("writes");
+        star.measure_idle_nodes().await;
 
-    star.cluster.node(1).serve();
-    star.write_everywhere(1).await;
-    star.end_phase("regains its hub, and writes");
+        star.cluster.node(1).kill();
+        star.write_everywhere(2).await;
+        star.end_phase("loses its hub, and writes");
 
-    star.cluster.restart_together(&Vec::from_iter(3..=sites));
-    star.write_everywhere(1).await;
-    star.end_phase("restarts all spokes, and writes");
+        star.cluster.node(1).serve();
+        star.write_everywhere(1).await;
+        star.end_phase("regains its hub, and writes");
+
+        star.cluster.restart_together(&Vec::from_iter(3..=sites));
+        star.write_everywhere(1).await;
+        star.end_phase("restarts all spokes, and writes");
+    }
 }

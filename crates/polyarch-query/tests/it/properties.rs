@@ -97,8 +97,12 @@ fn random_queries_equal_a_filtered_scan_with_and_without_an_index() {
     check_random_queries(20);
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn many_random_queries_equal_a_filtered_scan_with_and_without_an_index() {
-    check_random_queries(500);
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn many_random_queries_equal_a_filtered_scan_with_and_without_an_index() {
+        check_random_queries(500);
+    }
 }

@@ -455,21 +455,6 @@ fn a_failed_checkpoint_is_retried_and_nothing_is_missing_meanwhile() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_log_larger_than_memory_is_replayed_in_parts() {
-    let mut world = World::new(8, config());
-    for n in 0..4_000 {
-        world.write(&Write { origin: n % 3, changes: vec![(n, Sees::All, true)] });
-    }
-    world.sync().unwrap();
-    world.disk.restart();
-    world.state.crash(Rollback::Unflushed);
-    world.reopen().unwrap();
-    assert!(world.node.store.checkpointed() > LogPosition { segment: 2, offset: 0 });
-    assert!(world.state.len() > 2_000);
-}
-
-#[test]
 fn the_log_is_removed_only_up_to_the_second_to_last_checkpoint() {
     let mut world = World::new(9, config());
     let round = |world: &mut World| {
@@ -629,4 +614,23 @@ fn a_log_with_an_invalid_write_set_is_an_error() {
     assert!(matches!(refused, OpenError::WriteSet { .. }), "{refused}");
     let report = verify_parts(&world.disk.clone().into(), &mut MemoryOpener::new(world.state.clone()), 10).unwrap();
     assert_eq!(report.problems.len(), 1);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_log_larger_than_memory_is_replayed_in_parts() {
+        let mut world = World::new(8, config());
+        for n in 0..4_000 {
+            world.write(&Write { origin: n % 3, changes: vec![(n, Sees::All, true)] });
+        }
+        world.sync().unwrap();
+        world.disk.restart();
+        world.state.crash(Rollback::Unflushed);
+        world.reopen().unwrap();
+        assert!(world.node.store.checkpointed() > LogPosition { segment: 2, offset: 0 });
+        assert!(world.state.len() > 2_000);
+    }
 }

@@ -42,15 +42,6 @@ fn the_first_seeds_break_no_invariant() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn every_seeded_bug_is_detected() {
-    for bug in BUGS {
-        let is_detected = |seed| run(Workload::Lists, seed, Some(bug), Sink::Nowhere).violation.is_some();
-        assert!((first_seed(bug)..100).any(is_detected), "{}", bug.name);
-    }
-}
-
-#[test]
 fn after_the_three_faults_the_group_is_safe_or_stops_until_its_repair() {
     let mut counts = Counts::default();
     for seed in 0..3 {
@@ -82,12 +73,25 @@ fn the_first_redis_seeds_break_no_invariant() {
     assert!(counts.replies > 0 && counts.watched > 0 && counts.shared > 0 && counts.leaderships > 2, "{counts}");
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn every_seeded_bug_of_redis_databases_is_detected() {
-    for bug in databases::BUGS {
-        let is_detected = |seed| run(Workload::Databases, seed, Some(bug), Sink::Nowhere).violation.is_some();
-        let seeds = databases::seeds_for(bug).skip_while(|seed| *seed < first_seed(bug));
-        assert!(seeds.take(20).any(is_detected), "{}", bug.name);
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn every_seeded_bug_is_detected() {
+        for bug in BUGS {
+            let is_detected = |seed| run(Workload::Lists, seed, Some(bug), Sink::Nowhere).violation.is_some();
+            assert!((first_seed(bug)..100).any(is_detected), "{}", bug.name);
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn every_seeded_bug_of_redis_databases_is_detected() {
+        for bug in databases::BUGS {
+            let is_detected = |seed| run(Workload::Databases, seed, Some(bug), Sink::Nowhere).violation.is_some();
+            let seeds = databases::seeds_for(bug).skip_while(|seed| *seed < first_seed(bug));
+            assert!(seeds.take(20).any(is_detected), "{}", bug.name);
+        }
     }
 }

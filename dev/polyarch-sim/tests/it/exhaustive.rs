@@ -46,31 +46,10 @@ fn every_order_of_four_puts_deletes_feeds_and_power_cuts_keeps_the_promises() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn every_order_of_three_events_on_two_existing_keys_keeps_the_promises() {
-    for kind in [KeyspaceKind::Mv, KeyspaceKind::Lww] {
-        let orders = found(&search(Scope { events: 3, keys: 2, kind, has_values: true, ..ALL })).orders;
-        assert!(orders[3] > 1_000, "{orders:?}");
-    }
-}
-
-#[test]
 fn the_omitted_equivalent_orders_keep_the_promises_too() {
     let few = found(&search(Scope { events: 2, ..ALL }));
     let all = found(&Search { leaves_out_alike: false, ..search(Scope { events: 2, ..ALL }) });
     assert!(all.orders.iter().sum::<u64>() >= few.renamed, "{all} against {few}");
-}
-
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn each_seeded_bug_is_exposed_by_the_expected_number_of_events() {
-    for (name, events) in BROKEN_BY {
-        let bug = bugs::find(name);
-        assert!(bug.is_some(), "there is no bug {name}");
-        let found = Search { bug, ..search(ALL) }.run().expect("the nodes come up");
-        let broken = found.broken.map(|broken| broken.order.0.len());
-        assert_eq!(broken, Some(events), "{name}");
-    }
 }
 
 /// The length of the shortest ordering that exposes each bug.
@@ -92,3 +71,28 @@ const BROKEN_BY: [(&str, usize); 16] = [
     ("context-is-a-maximum", 4),
     ("apply-out-of-order", 4),
 ];
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn every_order_of_three_events_on_two_existing_keys_keeps_the_promises() {
+        for kind in [KeyspaceKind::Mv, KeyspaceKind::Lww] {
+            let orders = found(&search(Scope { events: 3, keys: 2, kind, has_values: true, ..ALL })).orders;
+            assert!(orders[3] > 1_000, "{orders:?}");
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn each_seeded_bug_is_exposed_by_the_expected_number_of_events() {
+        for (name, events) in BROKEN_BY {
+            let bug = bugs::find(name);
+            assert!(bug.is_some(), "there is no bug {name}");
+            let found = Search { bug, ..search(ALL) }.run().expect("the nodes come up");
+            let broken = found.broken.map(|broken| broken.order.0.len());
+            assert_eq!(broken, Some(events), "{name}");
+        }
+    }
+}

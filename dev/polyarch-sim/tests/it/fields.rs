@@ -36,13 +36,17 @@ fn a_current_read_of_an_array_in_two_forms_is_not_outdated() {
     assert_eq!(run(1_206).err(), None);
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn each_seeded_bug_is_detected() {
-    for bug in BUGS {
-        polyarch_crdt::switch_on(Some(bug));
-        let is_detected = (0..BUG_SEEDS_MAX).any(|seed| run(seed).is_err());
-        polyarch_crdt::switch_on(None);
-        assert!(is_detected, "{bug} is not detected");
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn each_seeded_bug_is_detected() {
+        for bug in BUGS {
+            polyarch_crdt::switch_on(Some(bug));
+            let is_detected = (0..BUG_SEEDS_MAX).any(|seed| run(seed).is_err());
+            polyarch_crdt::switch_on(None);
+            assert!(is_detected, "{bug} is not detected");
+        }
     }
 }

@@ -40,12 +40,6 @@ fn histories_in_a_ring_are_strictly_serializable() {
     run("ring", "", &Fault::ALL);
 }
 
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn with_all_members_histories_with_unnoticed_restores_are_strictly_serializable() {
-    run("mesh", &format!("[cluster]\n{ALL_MEMBERS}"), &[&Fault::ALL[..], &[Fault::UnnoticedRestore]].concat());
-}
-
 /// The heartbeat keeps its default. It must exceed the round trip through the relay and two loaded nodes.
 fn run(topology: &str, settings: &str, faults: &[Fault]) {
     let has_disks = size("POLYARCH_CERTIFIED_DISKS", 0) > 0;
@@ -75,4 +69,14 @@ fn run(topology: &str, settings: &str, faults: &[Fault]) {
         panic!("{}: anomalies {:?}, lost appends {lost:?}: {first:#?}", path.display(), report.anomaly_types);
     }
     trial.cluster.assert_one_history(&ALL);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn with_all_members_histories_with_unnoticed_restores_are_strictly_serializable() {
+        run("mesh", &format!("[cluster]\n{ALL_MEMBERS}"), &[&Fault::ALL[..], &[Fault::UnnoticedRestore]].concat());
+    }
 }

@@ -47,13 +47,6 @@ fn an_interrupted_conversion_loses_no_write() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn a_conversion_loses_no_write_whatever_is_killed_at_any_step() {
-    let victims = [Victim::Leader, Victim::Member, Victim::Command];
-    interrupt([Step::Reach, Step::Barrier, Step::Copy].map(|step| victims.map(|victim| (step, victim))).as_flattened());
-}
-
-#[test]
 fn a_cancelled_conversion_leaves_an_active_active_database_with_all_writes() {
     let mut cluster = cluster(4, "");
     let expected = populate(&cluster, 1);
@@ -328,5 +321,18 @@ impl Writer {
             outcomes
         });
         Self { acknowledged, thread }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_conversion_loses_no_write_whatever_is_killed_at_any_step() {
+        let victims = [Victim::Leader, Victim::Member, Victim::Command];
+        interrupt(
+            [Step::Reach, Step::Barrier, Step::Copy].map(|step| victims.map(|victim| (step, victim))).as_flattened(),
+        );
     }
 }

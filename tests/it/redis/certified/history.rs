@@ -33,18 +33,6 @@ fn histories_under_kills_pauses_and_partitions_are_linearizable() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
-fn histories_under_all_faults_are_linearizable() {
-    run("mesh", false, &all_faults(), size("POLYARCH_CERTIFIED_SECONDS", 90));
-}
-
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn histories_in_a_ring_of_slow_and_lossy_links_are_linearizable() {
-    run("ring", true, &all_faults(), size("POLYARCH_CERTIFIED_SECONDS", 90));
-}
-
-#[test]
 fn the_checker_rejects_the_histories_of_an_active_active_database() {
     let mut cluster = super::prepare(2);
     cluster.begin("");
@@ -263,4 +251,20 @@ fn random_command(held: &mut Option<u64>, rng: &mut Rng) -> Command {
 fn now() -> i64 {
     static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
     EPOCH.elapsed().as_micros() as i64
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn histories_under_all_faults_are_linearizable() {
+        run("mesh", false, &all_faults(), size("POLYARCH_CERTIFIED_SECONDS", 90));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn histories_in_a_ring_of_slow_and_lossy_links_are_linearizable() {
+        run("ring", true, &all_faults(), size("POLYARCH_CERTIFIED_SECONDS", 90));
+    }
 }

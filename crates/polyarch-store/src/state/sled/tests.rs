@@ -178,12 +178,6 @@ fn leaves_at_the_boundaries_of_the_slabs_survive_a_reopen() {
 }
 
 #[test]
-#[ignore = "writes 3 GB; .ci/long runs it"]
-fn leaves_at_the_boundaries_of_the_large_slabs_survive_a_reopen() {
-    sweep((1 << 20) + 1..=32 << 20);
-}
-
-#[test]
 fn records_of_many_sizes_survive_checkpoints_and_reopens_in_both_backends() {
     for backend in [StateBackend::Sled, StateBackend::Fjall] {
         let mut fixture = Fixture::new(backend);
@@ -437,4 +431,14 @@ fn a_scan_in_short_pages_does_not_keep_its_leaves_in_memory() {
         read_bytes() - before
     });
     assert!(second > first / 4, "{second} bytes after {first}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "writes 3 GB"]
+    fn leaves_at_the_boundaries_of_the_large_slabs_survive_a_reopen() {
+        sweep((1 << 20) + 1..=32 << 20);
+    }
 }

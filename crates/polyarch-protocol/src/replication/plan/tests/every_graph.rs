@@ -58,15 +58,6 @@ fn in_a_mesh() {
     slowest.print("mesh");
 }
 
-/// Graphs of six members are tested up to rotation and reflection of the ring.
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn in_a_ring() {
-    let mut slowest = small("ring");
-    slowest.over(6, "ring", graphs(6, &turns(6)));
-    slowest.print("ring");
-}
-
 /// Graphs of six members are tested up to renaming of all members but the first hub.
 #[test]
 fn in_a_star() {
@@ -140,4 +131,17 @@ fn after_links_and_members_have_come_and_gone() {
         slowest.note(cluster);
     }
     slowest.print("come and gone");
+}
+
+mod long {
+    use super::*;
+
+    /// Graphs of six members are tested up to rotation and reflection of the ring.
+    #[test]
+    #[ignore = "long"]
+    fn in_a_ring() {
+        let mut slowest = small("ring");
+        slowest.over(6, "ring", graphs(6, &turns(6)));
+        slowest.print("ring");
+    }
 }
