@@ -103,13 +103,6 @@ fn a_large_bitmap_is_exported_and_imported_again() {
 }
 
 #[test]
-fn values_of_16_mib_are_certified() {
-    let (cluster, follower) = with_follower(SLOW_ELECTIONS);
-    write_many_bytes(&cluster, follower, &VOTERS);
-    cluster.wait_until_equal(&VOTERS, WITHIN);
-}
-
-#[test]
 fn a_transaction_has_more_commands_and_changes_than_a_native_write() {
     let (cluster, follower) = with_follower(SLOW_ELECTIONS);
     make_many_changes(&mut cluster.redis(follower), 70_000, 70_000);
@@ -267,5 +260,13 @@ mod long {
         let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.node(1).pid().unwrap())).unwrap();
         let peak_kib: u64 = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
         assert!(peak_kib < 2 << 20, "{peak_kib} KiB");
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn values_of_16_mib_are_certified() {
+        let (cluster, follower) = with_follower(SLOW_ELECTIONS);
+        write_many_bytes(&cluster, follower, &VOTERS);
+        cluster.wait_until_equal(&VOTERS, WITHIN);
     }
 }

@@ -80,39 +80,6 @@ fn commands_have_the_events_of_redis_in_a_certified_database_at_a_follower() {
 }
 
 #[test]
-#[ignore = "needs redis-server and openssl"]
-fn the_expected_events_and_those_of_random_commands_are_those_of_redis() {
-    let (server, _) = RedisServer::start();
-    let connect = || {
-        let mut redis = Redis::connect(server.ports.address(2));
-        redis.expect(&format!("AUTH {PASSWORD}"), "OK");
-        redis
-    };
-    check_commands(connect(), connect());
-    let cluster = super::certified::cluster(3, "");
-    let [follower, _] = other_voters(cluster.wait_for_voters(&VOTERS));
-    let (seed, mut rng) = Rng::from_environment();
-    for database in [0, 1] {
-        let mut servers = [[connect(), connect()], [follower; 2].map(|id| cluster.redis(id))];
-        for [writer, subscriber] in &mut servers {
-            writer.expect(&format!("SELECT {database}; CONFIG SET notify-keyspace-events KEA"), "OK; OK");
-            subscriber.run(&format!("PSUBSCRIBE __key*@{database}__:*"));
-        }
-        for _ in 0..size("POLYARCH_SEQUENCES", 12) {
-            let commands = differential::commands_with_events(&mut rng);
-            let [expected, actual] = servers.each_mut().map(|[writer, subscriber]| {
-                differential::replies(&mut writer.0, &commands);
-                writer.run("SET end 1");
-                let messages = std::iter::repeat_with(|| subscriber.receive());
-                messages.take_while(|message| !message.ends_with("__:set end]")).collect::<Vec<_>>()
-            });
-            assert!(!expected.is_empty());
-            assert_eq!(actual, expected, "POLYARCH_SEED={seed}, database {database}: {commands:?}");
-        }
-    }
-}
-
-#[test]
 fn every_site_announces_a_change_once_with_the_nearest_event() {
     let cluster = super::certified::cluster(3, "");
     // A subscriber at the writer's node changes nothing at the others.
@@ -346,5 +313,38 @@ mod long {
         wait_for("second", 418);
         redis.run(&router("second", " PX 3000"));
         wait_for("second", 404);
+    }
+
+    #[test]
+    #[ignore = "long, and needs redis-server and openssl"]
+    fn the_expected_events_and_those_of_random_commands_are_those_of_redis() {
+        let (server, _) = RedisServer::start();
+        let connect = || {
+            let mut redis = Redis::connect(server.ports.address(2));
+            redis.expect(&format!("AUTH {PASSWORD}"), "OK");
+            redis
+        };
+        check_commands(connect(), connect());
+        let cluster = crate::redis::certified::cluster(3, "");
+        let [follower, _] = other_voters(cluster.wait_for_voters(&VOTERS));
+        let (seed, mut rng) = Rng::from_environment();
+        for database in [0, 1] {
+            let mut servers = [[connect(), connect()], [follower; 2].map(|id| cluster.redis(id))];
+            for [writer, subscriber] in &mut servers {
+                writer.expect(&format!("SELECT {database}; CONFIG SET notify-keyspace-events KEA"), "OK; OK");
+                subscriber.run(&format!("PSUBSCRIBE __key*@{database}__:*"));
+            }
+            for _ in 0..size("POLYARCH_SEQUENCES", 12) {
+                let commands = differential::commands_with_events(&mut rng);
+                let [expected, actual] = servers.each_mut().map(|[writer, subscriber]| {
+                    differential::replies(&mut writer.0, &commands);
+                    writer.run("SET end 1");
+                    let messages = std::iter::repeat_with(|| subscriber.receive());
+                    messages.take_while(|message| !message.ends_with("__:set end]")).collect::<Vec<_>>()
+                });
+                assert!(!expected.is_empty());
+                assert_eq!(actual, expected, "POLYARCH_SEED={seed}, database {database}: {commands:?}");
+            }
+        }
     }
 }

@@ -126,12 +126,6 @@ fn run_endless_scripts(settings: &str) {
     assert_eq!((cluster.term(leader), lost_links()), (term, lost_before));
 }
 
-#[test]
-fn endless_scripts_of_64_clients_cause_no_election_and_no_lost_link() {
-    let gateway = gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 250");
-    run_endless_scripts(&format!("{gateway}\n[gossip]\nidle_timeout_ms = 10000\n{SLOW_ELECTIONS}"));
-}
-
 mod long {
     use super::*;
 
@@ -139,5 +133,12 @@ mod long {
     #[ignore = "long"]
     fn endless_scripts_cause_no_election_with_the_default_heartbeat() {
         run_endless_scripts(&gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 2000"));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn endless_scripts_of_64_clients_cause_no_election_and_no_lost_link() {
+        let gateway = gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 250");
+        run_endless_scripts(&format!("{gateway}\n[gossip]\nidle_timeout_ms = 10000\n{SLOW_ELECTIONS}"));
     }
 }

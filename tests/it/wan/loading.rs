@@ -55,36 +55,41 @@ fn a_new_node_with_a_part_of_the_data_serves_none_even_after_a_restart() {
     assert_serves_data(&sites.cluster, 2, &token, "last");
 }
 
-#[test]
-fn members_that_replace_their_disks_do_not_count_each_other_as_a_source() {
-    let mut sites = Sites::start(BRANCH, 3, &open_gateways());
-    enable_probes(&mut sites.cluster, 3);
-    sites.start_far();
-    for server_id in [2, 3] {
-        let is_active = || sites.cluster.status(server_id).filter(|status| status["status"] == "active");
-        eventually("the member to be active", EQUAL_MAX, is_active);
-    }
-    let token = add_user(&sites.cluster);
-    for server_id in [2, 3] {
-        sites.cluster.node(server_id).stop();
-        std::fs::remove_dir_all(sites.cluster.node(server_id).data_dir()).unwrap();
-    }
-    sites.cluster.node(2).found();
-    fill(&sites);
-    interrupt_loading(&mut sites);
+mod long {
+    use super::*;
 
-    sites.cluster.node(1).kill();
-    sites.cluster.node(3).kill();
-    sites.relay.set_down(false);
-    sites.cluster.node(2).serve();
-    sites.cluster.node(3).serve();
-    for status in sites.cluster.wait_until_equal(&[2, 3], ARRIVES_WITHIN) {
-        assert_eq!(status["status"], "active", "the member's earlier record has arrived");
-    }
-    assert_serves_no_data(&sites.cluster, 3, &token, LOADING, "LOADING");
-    sites.cluster.redis(2).rejects("GET a", "LOADING");
+    #[test]
+    #[ignore = "long"]
+    fn members_that_replace_their_disks_do_not_count_each_other_as_a_source() {
+        let mut sites = Sites::start(BRANCH, 3, &open_gateways());
+        enable_probes(&mut sites.cluster, 3);
+        sites.start_far();
+        for server_id in [2, 3] {
+            let is_active = || sites.cluster.status(server_id).filter(|status| status["status"] == "active");
+            eventually("the member to be active", EQUAL_MAX, is_active);
+        }
+        let token = add_user(&sites.cluster);
+        for server_id in [2, 3] {
+            sites.cluster.node(server_id).stop();
+            std::fs::remove_dir_all(sites.cluster.node(server_id).data_dir()).unwrap();
+        }
+        sites.cluster.node(2).found();
+        fill(&sites);
+        interrupt_loading(&mut sites);
 
-    sites.cluster.node(1).serve();
-    sites.converge();
-    assert_serves_data(&sites.cluster, 3, &token, "last");
+        sites.cluster.node(1).kill();
+        sites.cluster.node(3).kill();
+        sites.relay.set_down(false);
+        sites.cluster.node(2).serve();
+        sites.cluster.node(3).serve();
+        for status in sites.cluster.wait_until_equal(&[2, 3], ARRIVES_WITHIN) {
+            assert_eq!(status["status"], "active", "the member's earlier record has arrived");
+        }
+        assert_serves_no_data(&sites.cluster, 3, &token, LOADING, "LOADING");
+        sites.cluster.redis(2).rejects("GET a", "LOADING");
+
+        sites.cluster.node(1).serve();
+        sites.converge();
+        assert_serves_data(&sites.cluster, 3, &token, "last");
+    }
 }

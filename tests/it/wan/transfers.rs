@@ -27,11 +27,6 @@ const SHORT: Sizes = Sizes { records: 400, value_bytes: 500_000, batch_value_byt
 const FULL: Sizes =
     Sizes { records: 4_000, value_bytes: 1 << 20, batch_value_bytes: (1 << 20) - 256, client_records: 1_500 };
 
-#[test]
-fn a_branch_office_receives_everything() {
-    everything_arrives(BRANCH, SHORT);
-}
-
 fn everything_arrives(link: Link, sizes: Sizes) {
     let (mut sites, mut rng) = (Sites::start(link, 2, SMALL_SEGMENTS), Rng(1));
     let report = |what: &str, transfer: Transfer| {
@@ -117,5 +112,11 @@ mod long {
                 scope.spawn(move || everything_arrives(link, sizes));
             }
         });
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_branch_office_receives_everything() {
+        everything_arrives(BRANCH, SHORT);
     }
 }

@@ -66,22 +66,6 @@ fn a_stalled_leader_and_owner_stays_and_all_clients_get_their_replies() {
 }
 
 #[test]
-fn the_stalled_hub_of_a_star_relays_between_the_voters() {
-    let cluster = cluster(4, 13_000, "");
-    cluster.at(1, "topology set star --hubs 4").ok();
-    for id in cluster.server_ids() {
-        let is_star = || cluster.at(id, "topology show").ok().text().contains("3 links up, 0 planned but down, 0 unp");
-        eventually("the star", WITHIN, || is_star().then_some(()));
-    }
-    let leader = cluster.wait_for_voters(&VOTERS);
-    // After 8 s the spokes also link around the hub, and close the links that they do not need for that.
-    let lost_at_hub = || lost_links(&cluster)[3];
-    let before = (cluster.term(leader), lost_at_hub());
-    count_during(&cluster, stall(&cluster, 4, 1), &[0]);
-    assert_eq!((cluster.term(leader), lost_at_hub()), before);
-}
-
-#[test]
 fn a_stuck_leader_is_replaced() {
     let mut cluster = cluster(3, 65_000, "stall_timeout_ms = 200\n");
     let leader = cluster.wait_for_voters(&VOTERS);
@@ -99,4 +83,26 @@ fn a_stuck_leader_is_replaced() {
     }
     eventually("the next leader", WITHIN, || (count(1, "is the leader of term") > leaders).then_some(()));
     cluster.redis(other).expect("INCR n", "1");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn the_stalled_hub_of_a_star_relays_between_the_voters() {
+        let cluster = cluster(4, 13_000, "");
+        cluster.at(1, "topology set star --hubs 4").ok();
+        for id in cluster.server_ids() {
+            let is_star =
+                || cluster.at(id, "topology show").ok().text().contains("3 links up, 0 planned but down, 0 unp");
+            eventually("the star", WITHIN, || is_star().then_some(()));
+        }
+        let leader = cluster.wait_for_voters(&VOTERS);
+        // After 8 s the spokes also link around the hub, and close the links that they do not need for that.
+        let lost_at_hub = || lost_links(&cluster)[3];
+        let before = (cluster.term(leader), lost_at_hub());
+        count_during(&cluster, stall(&cluster, 4, 1), &[0]);
+        assert_eq!((cluster.term(leader), lost_at_hub()), before);
+    }
 }
