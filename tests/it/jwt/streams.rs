@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -60,6 +61,8 @@ fn a_busy_stream_delivers_each_write_once_across_an_expiry() {
     let expiry = now() + LIFETIME_SECONDS;
     let mut watch = Stream::open(&holder(&sites, json!({"exp": expiry})), "keyspace=doc");
     assert_eq!(watch.event().0, "ready");
+    // Only the writes around the expiry matter, and the loop occupies a core.
+    std::thread::sleep(Duration::from_secs_f64((expiry - 1.5 - now()).max(0.0)));
     for number in 0.. {
         let is_late = now() >= expiry;
         let key = format!("red/{number}");
