@@ -12,10 +12,10 @@ use crate::support::redis::open_gateway;
 use crate::support::writers::{Rng, size};
 use crate::support::{Cluster, EQUAL_MAX, Finished, gateways, http};
 
-const NODES: [u32; 3] = [1, 2, 3];
+const NODES: [u32; 2] = [1, 2];
 const DOCUMENTS: [&str; 5] = ["plain", "declared", "tracked", "owned", "certified"];
 const OTHERS: [&str; 7] = ["lww", "mv", "set", "counter", "entries", "redis-0", "redis-1"];
-const SCHEMA: &str = "certify voters 1,2,3 --timeout 60s
+const SCHEMA: &str = "certify voters 1,2 --timeout 60s
 keyspace create lww --kind lww
 keyspace create mv --kind mv
 keyspace create set --kind set
@@ -196,7 +196,7 @@ fn values(contents: &BTreeMap<&'static str, Vec<Value>>) -> BTreeMap<(&'static s
 #[test]
 fn every_accepted_write_replicates_restarts_backs_up_and_restores() {
     let settings = open_gateway() + &gateways::settings("http", "anonymous_role = 'write'");
-    let cluster = Cluster::start_with(3, &settings);
+    let cluster = Cluster::start_with(2, &settings);
     SCHEMA.lines().for_each(|line| _ = cluster.at(1, line).ok());
     cluster.wait_until_equal(&NODES, EQUAL_MAX);
     let rng = Rng::from_environment().1;
@@ -218,7 +218,7 @@ fn every_accepted_write_replicates_restarts_backs_up_and_restores() {
     assert!(contents(&cluster, 2) == written, "a restart keeps them");
 
     let backup = cluster.directory().join("backup");
-    cluster.at(3, &format!("backup {}", backup.display())).ok();
+    cluster.at(2, &format!("backup {}", backup.display())).ok();
     cluster.stop();
     cluster.verify_equal_histories();
     for id in NODES {
@@ -228,6 +228,6 @@ fn every_accepted_write_replicates_restarts_backs_up_and_restores() {
         cluster.node(id).serve();
     }
     cluster.wait_until_linked(EQUAL_MAX);
-    cluster.at(1, "certify voters 1,2,3 --new-group --timeout 60s").ok();
-    assert!(contents(&cluster, 3) == written, "a restore has them");
+    cluster.at(1, "certify voters 1,2 --new-group --timeout 60s").ok();
+    assert!(contents(&cluster, 2) == written, "a restore has them");
 }

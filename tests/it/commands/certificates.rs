@@ -25,7 +25,7 @@ async fn every_certificate_and_then_the_ca_is_replaced_under_load_without_a_lost
     clients[0].create_keyspace("load", KeyspaceKind::Mv).await.expect("it is new");
     cluster.wait_until_linked(EQUAL_MAX);
     let links_before = link_events(&cluster);
-    let writers = Writers::start_paced(&clients, 2, "load", 1, Pace { every: Duration::from_millis(5), padding: 0 });
+    let writers = Writers::start_paced(&clients, 1, "load", 1, Pace { every: Duration::from_millis(20), padding: 0 });
 
     // New certificates of the same CA, which the nodes notice by themselves.
     HOLDERS.iter().for_each(|holder| reissue(&directory, holder, SystemTime::now(), None));

@@ -78,26 +78,6 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
 
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root)"]
-fn deletes_free_a_full_disk() {
-    run_isolated_on_each_backend(async || {
-        let (_, mut rng) = Rng::from_environment();
-        let (cluster, disk) = start(STORAGE);
-        let mut redis = cluster.redis(1);
-        let keys = fill(&mut redis, &mut rng);
-        assert!(keys > 30, "{keys} keys");
-        // Keeps the node full while it releases its log.
-        disk.take(8);
-        redis.expect("FLUSHALL; DBSIZE", "OK; 0");
-        eventually("the state store to shrink", WITHIN, || {
-            let disk = cluster.status(1)?["disk"].clone();
-            (disk["state_bytes"].as_u64()? < keys * FILLER_BYTES as u64 / 2).then_some(())
-        });
-        await_reply(&mut redis, "SET new value", "OK");
-    });
-}
-
-#[test]
-#[ignore = "needs mounts (`unshare -rm` or root)"]
 fn a_disk_that_the_active_segment_fills_is_freed_without_deletes() {
     run_isolated_on_each_backend(async || {
         let (_, mut rng) = Rng::from_environment();
@@ -181,6 +161,26 @@ mod long {
 
             let mut redis = cluster.redis(1);
             run_for_all_keys(&mut redis, "DEL", "", "1");
+            await_reply(&mut redis, "SET new value", "OK");
+        });
+    }
+
+    #[test]
+    #[ignore = "long, and needs mounts (`unshare -rm` or root)"]
+    fn deletes_free_a_full_disk() {
+        run_isolated_on_each_backend(async || {
+            let (_, mut rng) = Rng::from_environment();
+            let (cluster, disk) = start(STORAGE);
+            let mut redis = cluster.redis(1);
+            let keys = fill(&mut redis, &mut rng);
+            assert!(keys > 30, "{keys} keys");
+            // Keeps the node full while it releases its log.
+            disk.take(8);
+            redis.expect("FLUSHALL; DBSIZE", "OK; 0");
+            eventually("the state store to shrink", WITHIN, || {
+                let disk = cluster.status(1)?["disk"].clone();
+                (disk["state_bytes"].as_u64()? < keys * FILLER_BYTES as u64 / 2).then_some(())
+            });
             await_reply(&mut redis, "SET new value", "OK");
         });
     }

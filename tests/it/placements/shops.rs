@@ -81,18 +81,6 @@ fn three_shops_have_only_their_own_data() {
     each_shop_has_only_its_own_data(3);
 }
 
-#[test]
-#[ignore = "needs bash"]
-fn the_example_keeps_the_orders_of_each_shop_apart() {
-    let ports = ReservedPorts::reserve(4).unwrap();
-    let mut example = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/shops/run.sh"));
-    example.env("POLYARCH", BINARY).arg(ports.base().to_string());
-    let text = finish(example, b"").ok().text();
-    assert_eq!(text.matches("reads the price: 2.50").count(), 3, "{text}");
-    assert!(text.contains("stores: shop-1 shop-2 shop-3\n") && text.contains("shop-2 stores: shop-2\n"), "{text}");
-    assert!(text.ends_with("1001\t3 apples at shop-3\n1002\twritten offline\n"), "{text}");
-}
-
 mod long {
     use super::*;
 
@@ -100,5 +88,17 @@ mod long {
     #[ignore = "long, and needs all cores"]
     fn thirty_shops_have_only_their_own_data() {
         each_shop_has_only_its_own_data(30);
+    }
+
+    #[test]
+    #[ignore = "long, and needs bash"]
+    fn the_example_keeps_the_orders_of_each_shop_apart() {
+        let ports = ReservedPorts::reserve(4).unwrap();
+        let mut example = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/shops/run.sh"));
+        example.env("POLYARCH", BINARY).arg(ports.base().to_string());
+        let text = finish(example, b"").ok().text();
+        assert_eq!(text.matches("reads the price: 2.50").count(), 3, "{text}");
+        assert!(text.contains("stores: shop-1 shop-2 shop-3\n") && text.contains("shop-2 stores: shop-2\n"), "{text}");
+        assert!(text.ends_with("1001\t3 apples at shop-3\n1002\twritten offline\n"), "{text}");
     }
 }

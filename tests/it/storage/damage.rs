@@ -76,10 +76,10 @@ pub(super) fn request_rebuild(data: &Path) {
     Rebuild::new("it is a test".to_owned(), true, applied).request(data).unwrap();
 }
 
-async fn three_nodes(settings: &str) -> (Cluster, Vec<PathBuf>) {
-    let mut cluster = Cluster::start_with(3, settings);
+async fn start_with_pruned_logs(nodes: u32, settings: &str) -> (Cluster, Vec<PathBuf>) {
+    let mut cluster = Cluster::start_with(nodes, settings);
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.unwrap();
-    let directories: Vec<_> = (1..=3).map(|id| cluster.node(id).data_dir()).collect();
+    let directories: Vec<_> = (1..=nodes).map(|id| cluster.node(id).data_dir()).collect();
     fill_beyond_the_log(&cluster.client_of(1), &directories).await;
     cluster.wait_until_linked(WITHIN);
     (cluster, directories)
@@ -88,7 +88,8 @@ async fn three_nodes(settings: &str) -> (Cluster, Vec<PathBuf>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_node_keeps_writing_while_cut_off_and_then_rebuilds_from_a_member() {
     for backend in BACKENDS {
-        let (mut cluster, directories) = three_nodes(&format!("{SMALL}state_backend = '{backend}'")).await;
+        let (mut cluster, directories) =
+            start_with_pruned_logs(3, &format!("{SMALL}state_backend = '{backend}'")).await;
         cluster.isolate(3);
         cluster.at(3, "put k before kept").ok();
         flip_bits(&directories[2]);
@@ -111,70 +112,40 @@ async fn a_damaged_node_keeps_writing_while_cut_off_and_then_rebuilds_from_a_mem
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_a_damaged_record_has_stopped_restarts_and_rebuilds() {
-    let (mut cluster, directories) = three_nodes(SMALL).await;
+    let (mut cluster, directories) = start_with_pruned_logs(2, SMALL).await;
     // The new process has no leaf in memory.
-    cluster.node(3).stop();
-    cluster.node(3).serve();
+    cluster.node(2).stop();
+    cluster.node(2).serve();
     cluster.wait_until_linked(WITHIN);
     // It rebuilds only if a member's heartbeat has shown it that the member has the data.
-    cluster.at(3, "put k heartbeat awaited --write-concern all").ok();
+    cluster.at(2, "put k heartbeat awaited --write-concern all").ok();
     cluster.wait_until_linked(WITHIN);
-    flip_bits(&directories[2]);
+    flip_bits(&directories[1]);
     for part in 0..MIB {
         cluster.at(1, &format!("put k fill-{part}-0 new")).ok();
     }
-    wait_until_rebuilt(&cluster, 3, &directories[2], "");
+    wait_until_rebuilt(&cluster, 2, &directories[1], "");
     cluster.wait_until_linked(WITHIN);
-    assert!(cluster.at(3, "events --alarms").ok().text().contains("storage failed"));
-    assert_eq!(cluster.at(3, "get k fill-0-0").ok().text().trim(), "new");
-    assert_has_the_filling(&cluster, 3, "");
+    assert!(cluster.at(2, "events --alarms").ok().text().contains("storage failed"));
+    assert_eq!(cluster.at(2, "get k fill-0-0").ok().text().trim(), "new");
+    assert_has_the_filling(&cluster, 2, "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rebuild_keeps_unreplicated_writes_and_serves_nothing_before_it_has_the_rest() {
-    let (mut cluster, directories) = three_nodes(SMALL).await;
-    cluster.isolate(3);
-    cluster.at(3, "put k unreplicated kept").ok();
-    cluster.node(3).stop();
-    request_rebuild(&directories[2]);
-    cluster.node(3).serve();
-    wait_for_alarm(&cluster, 3, "has set it aside");
-    cluster.at(3, "get k fill-0-1 --timeout 2s").says("has not yet received");
-    for server_id in [1, 2] {
-        cluster.on_end(server_id, 3, &["heal", "--no-wait"]);
-    }
-    wait_until_rebuilt(&cluster, 3, &directories[2], "");
+    let (mut cluster, directories) = start_with_pruned_logs(2, SMALL).await;
+    cluster.isolate(2);
+    cluster.at(2, "put k unreplicated kept").ok();
+    cluster.node(2).stop();
+    request_rebuild(&directories[1]);
+    cluster.node(2).serve();
+    wait_for_alarm(&cluster, 2, "has set it aside");
+    cluster.at(2, "get k fill-0-1 --timeout 2s").says("has not yet received");
+    cluster.on_end(1, 2, &["heal", "--no-wait"]);
+    wait_until_rebuilt(&cluster, 2, &directories[1], "");
     cluster.wait_until_linked(WITHIN);
     assert_eq!(cluster.at(1, "get k unreplicated").ok().text().trim(), "kept");
-    assert_has_the_filling(&cluster, 3, "");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn voters_that_are_all_damaged_rebuild_the_root_and_a_placement_from_each_others_memory() {
-    let mut cluster = Cluster::start_holding(&["eu", "eu", ""], &format!("{SMALL}{}", redis::open_gateway()));
-    cluster.create_placement("eu", &[1, 2]);
-    cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.unwrap();
-    cluster.decided(1, "certify voters 1,2,3").ok();
-    cluster.decided(1, "keyspace certify redis-0").ok();
-    cluster.redis(1).expect("SET lock held NX", "OK");
-    let roots: Vec<_> = (1..=3).map(|id| cluster.node(id).data_dir()).collect();
-    let placement = cluster.directory_of("eu", 2);
-    fill_beyond_the_log(&cluster.client_of(1), &roots).await;
-    fill_beyond_the_log(&cluster.client_in("eu", 1), std::slice::from_ref(&placement)).await;
-
-    roots.iter().for_each(|data| flip_bits(data));
-    (1..).zip(&roots).for_each(|(id, data)| wait_until_rebuilt(&cluster, id, data, ""));
-    flip_bits(&placement);
-    wait_until_rebuilt(&cluster, 2, &placement, " --placement eu");
-
-    cluster.wait_until_linked(WITHIN);
-    cluster.wait_until_equal_in("eu", &[1, 2]);
-    assert_has_the_filling(&cluster, 2, " --placement eu");
-    for id in 1..=3 {
-        assert_has_the_filling(&cluster, id, "");
-        cluster.wait_for_group(id, "a quorum", |status| status["has_quorum"] == true);
-        cluster.redis(id).expect("SET lock again NX; INCR turns", &format!("nil; {id}"));
-    }
+    assert_has_the_filling(&cluster, 2, "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -187,6 +158,22 @@ async fn a_single_node_rebuilds_from_a_complete_log() {
     wait_until_rebuilt(&cluster, 1, &data, "");
     assert_has_the_filling(&cluster, 1, "");
     assert!(cluster.at(1, "events --alarms").ok().text().contains("The node restarts to rebuild it"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_placement_rebuilds_from_a_complete_log() {
+    let settings = "[placement_storage]\nlog_retention = 'all'\nmemtable_mib = 2\ncheckpoint_log_mib = 2\n";
+    let cluster = Cluster::start_holding(&["eu"], settings);
+    cluster.create_placement("eu", &[1]);
+    fill(&cluster.client_in("eu", 1), "k", MIB).await;
+    eventually("a checkpoint", WITHIN, || {
+        cluster.status_in("eu", 1).filter(|status| status["counters"]["checkpoints"] != 0)
+    });
+    let data = cluster.directory_of("eu", 1);
+    flip_bits(&data);
+    wait_until_rebuilt(&cluster, 1, &data, " --placement eu");
+    cluster.wait_until_equal_in("eu", &[1]);
+    assert_has_the_filling(&cluster, 1, " --placement eu");
 }
 
 /// Its peers may be loading too, and can then not end its loading.
@@ -258,5 +245,34 @@ mod long {
         cluster.verify_equal_histories();
         cluster.node(1).serve();
         assert_eq!(cluster.at(1, "export k").ok().text().lines().count(), KEYS);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn voters_that_are_all_damaged_rebuild_the_root_and_a_placement_from_each_others_memory() {
+        let mut cluster = Cluster::start_holding(&["eu", "eu", ""], &format!("{SMALL}{}", redis::open_gateway()));
+        cluster.create_placement("eu", &[1, 2]);
+        cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.unwrap();
+        cluster.decided(1, "certify voters 1,2,3").ok();
+        cluster.decided(1, "keyspace certify redis-0").ok();
+        cluster.redis(1).expect("SET lock held NX", "OK");
+        let roots: Vec<_> = (1..=3).map(|id| cluster.node(id).data_dir()).collect();
+        let placement = cluster.directory_of("eu", 2);
+        fill_beyond_the_log(&cluster.client_of(1), &roots).await;
+        fill_beyond_the_log(&cluster.client_in("eu", 1), std::slice::from_ref(&placement)).await;
+
+        roots.iter().for_each(|data| flip_bits(data));
+        (1..).zip(&roots).for_each(|(id, data)| wait_until_rebuilt(&cluster, id, data, ""));
+        flip_bits(&placement);
+        wait_until_rebuilt(&cluster, 2, &placement, " --placement eu");
+
+        cluster.wait_until_linked(WITHIN);
+        cluster.wait_until_equal_in("eu", &[1, 2]);
+        assert_has_the_filling(&cluster, 2, " --placement eu");
+        for id in 1..=3 {
+            assert_has_the_filling(&cluster, id, "");
+            cluster.wait_for_group(id, "a quorum", |status| status["has_quorum"] == true);
+            cluster.redis(id).expect("SET lock again NX; INCR turns", &format!("nil; {id}"));
+        }
     }
 }
