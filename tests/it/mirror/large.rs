@@ -24,30 +24,6 @@ fn transfers_only_the_changes(changed: u32) {
     assert_eq!(bed.wait_until_mirrored("shop-1") as u32, 900 + changed);
 }
 
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn differences_beyond_one_event_cause_no_listing() {
-    transfers_only_the_changes(3_000);
-}
-
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn a_large_update_does_not_wait_for_listings() {
-    let bed = Testbed::start(&[""]);
-    for name in ["a", "b", "c", "d"] {
-        bed.cluster.at(1, &format!("keyspace create {name} --kind doc")).ok();
-    }
-    let mirror = bed.run("orders a b c d");
-    bed.wait_for_states(&["current"; 5]);
-    drop(mirror);
-    bed.postgres.sql("UPDATE polyarch_streams SET cursor = NULL WHERE keyspace <> 'orders'");
-    let _held = bed.postgres.hold("LOCK a, b, c, d");
-    let _mirror = bed.run("orders a b c d");
-    bed.postgres.wait_until_blocked();
-    bed.import("", 0..200, &"x".repeat(2_000));
-    assert_eq!(bed.wait_until_mirrored(""), 200);
-}
-
 mod long {
     use super::*;
 
@@ -126,5 +102,29 @@ mod long {
         bed.cluster.node(1).serve();
         assert_eq!(bed.wait_until_mirrored(""), 3_000);
         assert_eq!(mirror.log().matches("listing all").count(), 1);
+    }
+
+    #[test]
+    #[ignore = "long, and needs PostgreSQL"]
+    fn differences_beyond_one_event_cause_no_listing() {
+        transfers_only_the_changes(3_000);
+    }
+
+    #[test]
+    #[ignore = "long, and needs PostgreSQL"]
+    fn a_large_update_does_not_wait_for_listings() {
+        let bed = Testbed::start(&[""]);
+        for name in ["a", "b", "c", "d"] {
+            bed.cluster.at(1, &format!("keyspace create {name} --kind doc")).ok();
+        }
+        let mirror = bed.run("orders a b c d");
+        bed.wait_for_states(&["current"; 5]);
+        drop(mirror);
+        bed.postgres.sql("UPDATE polyarch_streams SET cursor = NULL WHERE keyspace <> 'orders'");
+        let _held = bed.postgres.hold("LOCK a, b, c, d");
+        let _mirror = bed.run("orders a b c d");
+        bed.postgres.wait_until_blocked();
+        bed.import("", 0..200, &"x".repeat(2_000));
+        assert_eq!(bed.wait_until_mirrored(""), 200);
     }
 }

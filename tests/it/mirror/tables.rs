@@ -42,83 +42,88 @@ fn names_keys_and_values_stay_data() {
     bed.postgres.wait_for("SELECT count(*), count(raw), count(long_key) FROM orders", "3|0|0");
 }
 
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn the_mirror_changes_no_table_that_it_has_not_created() {
-    let bed = Testbed::start(&[""]);
-    assert!(bed.run("ordrs").exits(3).contains("`ordrs`"));
-    assert!(bed.run("orders --placement shop-*").exits(2).contains("no placement"));
-    assert!(bed.run(&"a".repeat(60)).exits(2).contains("63 bytes"));
-    bed.cluster.at(1, "keyspace create plain --kind lww").ok();
-    assert!(bed.run("plain").exits(3).contains("kind doc"));
-    bed.postgres.sql("CREATE VIEW orders_view AS SELECT 1");
-    assert!(bed.run("orders").exits(3).contains("has not created"));
-    assert_eq!(
-        bed.postgres.sql("DROP VIEW orders_view; SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"),
-        "0"
-    );
-    bed.finish("status").exits(1).says("no mirrored table");
+mod long {
+    use super::*;
 
-    let mirror = bed.run("orders");
-    bed.wait_for_states(&["current"]);
-    bed.postgres.sql("BEGIN; ALTER TABLE orders RENAME TO old; CREATE TABLE orders (LIKE old INCLUDING ALL); COMMIT");
-    bed.import("", 0..1, "");
-    mirror.wait_for_log("has not created");
-    drop(mirror);
-    assert!(bed.run("orders").exits(3).contains("has not created"));
-    let _mirror = bed.run("orders --schema a\";b");
-    bed.postgres.wait_for(r#"SELECT count(*) FROM "a"";b".orders_view"#, "1");
-    assert_eq!(bed.postgres.sql("SELECT count(*) FROM orders; CREATE TABLE orders_archive ()"), "0");
-    bed.finish("archive orders /id=0 --dry-run").exits(3).says("has not created");
-}
+    #[test]
+    #[ignore = "long, and needs PostgreSQL"]
+    fn the_mirror_changes_no_table_that_it_has_not_created() {
+        let bed = Testbed::start(&[""]);
+        assert!(bed.run("ordrs").exits(3).contains("`ordrs`"));
+        assert!(bed.run("orders --placement shop-*").exits(2).contains("no placement"));
+        assert!(bed.run(&"a".repeat(60)).exits(2).contains("63 bytes"));
+        bed.cluster.at(1, "keyspace create plain --kind lww").ok();
+        assert!(bed.run("plain").exits(3).contains("kind doc"));
+        bed.postgres.sql("CREATE VIEW orders_view AS SELECT 1");
+        assert!(bed.run("orders").exits(3).contains("has not created"));
+        assert_eq!(
+            bed.postgres.sql("DROP VIEW orders_view; SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"),
+            "0"
+        );
+        bed.finish("status").exits(1).says("no mirrored table");
 
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn the_view_has_typed_columns_and_keeps_the_views_that_depend_on_it() {
-    let bed = Testbed::start(&[""]);
-    bed.cluster.at(1, r#"put orders 1 {"total":"19.99","at":"2026-03-01","to":{"paid":true}}"#).ok();
-    bed.cluster.at(1, r#"put orders 2 {"total":1,"at":"2026-03-01t00:59:59.999999999+01:00"}"#).ok();
-    bed.cluster.at(1, r#"put orders 3 {"total":"NaN","at":"2026-02-30","to":{"paid":"yes"}}"#).ok();
-    bed.cluster.at(1, r#"put orders 4 {"total":"1e999999","at":"now","to":7}"#).ok();
-    bed.cluster.at(1, "keyspace type orders /total=number /at=time /to/paid=boolean /items/*/qty=integer").ok();
-    let mirror = bed.run("orders");
-    bed.wait_for_states(&["current"]);
-    assert_eq!(
-        bed.postgres.sql(r#"SELECT total + 1, at, "to/paid" FROM orders_view ORDER BY key"#),
-        "20.99|2026-03-01 00:00:00+00|t\n2|2026-02-28 23:59:59.999999+00|\n||\n||"
-    );
-    bed.postgres.sql("CREATE VIEW report AS SELECT sum(total) FROM orders_view");
-    drop(mirror);
-    bed.cluster.at(1, "keyspace type orders /added=text").ok();
-    let mirror = bed.run("orders");
-    bed.postgres.wait_for("SELECT count(added) FROM orders_view", "0");
-    bed.cluster.at(1, "keyspace type orders /at=string").ok();
-    mirror.wait_for_log("is outdated");
-    bed.cluster.at(1, r#"put orders 5 {"total":2}"#).ok();
-    bed.postgres.wait_for("SELECT sum FROM report, polyarch_relations WHERE warning IS NOT NULL", "22.99");
-    bed.finish("status").exits(1).says("depend on it");
-    drop(mirror);
-    bed.postgres.sql("DROP VIEW report");
-    let _mirror = bed.run("orders");
-    bed.postgres.wait_for("SELECT at FROM orders_view WHERE key = '4'", "now");
-}
-
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn a_column_keeps_its_type_while_placements_disagree() {
-    let bed = Testbed::start(&["shop-*"]);
-    for shop in ["shop-1", "shop-2"] {
-        bed.add_shop(shop, &[1]);
-        bed.import(shop, 1..2, "");
+        let mirror = bed.run("orders");
+        bed.wait_for_states(&["current"]);
+        bed.postgres
+            .sql("BEGIN; ALTER TABLE orders RENAME TO old; CREATE TABLE orders (LIKE old INCLUDING ALL); COMMIT");
+        bed.import("", 0..1, "");
+        mirror.wait_for_log("has not created");
+        drop(mirror);
+        assert!(bed.run("orders").exits(3).contains("has not created"));
+        let _mirror = bed.run("orders --schema a\";b");
+        bed.postgres.wait_for(r#"SELECT count(*) FROM "a"";b".orders_view"#, "1");
+        assert_eq!(bed.postgres.sql("SELECT count(*) FROM orders; CREATE TABLE orders_archive ()"), "0");
+        bed.finish("archive orders /id=0 --dry-run").exits(3).says("has not created");
     }
-    bed.cluster.at(1, "keyspace type orders /id=number --placement shop-1").ok();
-    let mirror = bed.run("orders --placement shop-*");
-    bed.wait_for_states(&["current"; 2]);
-    drop(mirror);
-    bed.cluster.at(1, "keyspace type orders /id=string --placement shop-2").ok();
-    let _mirror = bed.run("orders --placement shop-*");
-    bed.wait_for_states(&["current"; 2]);
-    bed.postgres.wait_for("SELECT count(warning) FROM polyarch_relations", "1");
-    bed.finish("status").exits(1).says("different types in shop-1 and shop-2");
-    assert_eq!(bed.postgres.sql("SELECT sum(id) FROM orders_view"), "2");
+
+    #[test]
+    #[ignore = "long, and needs PostgreSQL"]
+    fn the_view_has_typed_columns_and_keeps_the_views_that_depend_on_it() {
+        let bed = Testbed::start(&[""]);
+        bed.cluster.at(1, r#"put orders 1 {"total":"19.99","at":"2026-03-01","to":{"paid":true}}"#).ok();
+        bed.cluster.at(1, r#"put orders 2 {"total":1,"at":"2026-03-01t00:59:59.999999999+01:00"}"#).ok();
+        bed.cluster.at(1, r#"put orders 3 {"total":"NaN","at":"2026-02-30","to":{"paid":"yes"}}"#).ok();
+        bed.cluster.at(1, r#"put orders 4 {"total":"1e999999","at":"now","to":7}"#).ok();
+        bed.cluster.at(1, "keyspace type orders /total=number /at=time /to/paid=boolean /items/*/qty=integer").ok();
+        let mirror = bed.run("orders");
+        bed.wait_for_states(&["current"]);
+        assert_eq!(
+            bed.postgres.sql(r#"SELECT total + 1, at, "to/paid" FROM orders_view ORDER BY key"#),
+            "20.99|2026-03-01 00:00:00+00|t\n2|2026-02-28 23:59:59.999999+00|\n||\n||"
+        );
+        bed.postgres.sql("CREATE VIEW report AS SELECT sum(total) FROM orders_view");
+        drop(mirror);
+        bed.cluster.at(1, "keyspace type orders /added=text").ok();
+        let mirror = bed.run("orders");
+        bed.postgres.wait_for("SELECT count(added) FROM orders_view", "0");
+        bed.cluster.at(1, "keyspace type orders /at=string").ok();
+        mirror.wait_for_log("is outdated");
+        bed.cluster.at(1, r#"put orders 5 {"total":2}"#).ok();
+        bed.postgres.wait_for("SELECT sum FROM report, polyarch_relations WHERE warning IS NOT NULL", "22.99");
+        bed.finish("status").exits(1).says("depend on it");
+        drop(mirror);
+        bed.postgres.sql("DROP VIEW report");
+        let _mirror = bed.run("orders");
+        bed.postgres.wait_for("SELECT at FROM orders_view WHERE key = '4'", "now");
+    }
+
+    #[test]
+    #[ignore = "long, and needs PostgreSQL"]
+    fn a_column_keeps_its_type_while_placements_disagree() {
+        let bed = Testbed::start(&["shop-*"]);
+        for shop in ["shop-1", "shop-2"] {
+            bed.add_shop(shop, &[1]);
+            bed.import(shop, 1..2, "");
+        }
+        bed.cluster.at(1, "keyspace type orders /id=number --placement shop-1").ok();
+        let mirror = bed.run("orders --placement shop-*");
+        bed.wait_for_states(&["current"; 2]);
+        drop(mirror);
+        bed.cluster.at(1, "keyspace type orders /id=string --placement shop-2").ok();
+        let _mirror = bed.run("orders --placement shop-*");
+        bed.wait_for_states(&["current"; 2]);
+        bed.postgres.wait_for("SELECT count(warning) FROM polyarch_relations", "1");
+        bed.finish("status").exits(1).says("different types in shop-1 and shop-2");
+        assert_eq!(bed.postgres.sql("SELECT sum(id) FROM orders_view"), "2");
+    }
 }
