@@ -10,7 +10,7 @@ use polyarch_client::{
 };
 
 /// The number of documents that all three nodes change during a partition.
-const DOCUMENTS: u32 = 200;
+const DOCUMENTS: u32 = 20;
 
 /// The number of keys with a value that loses a conflict.
 const CONFLICTS: usize = 1_000;

@@ -54,20 +54,6 @@ fn a_fill_yields_to_the_value_of_a_cut_off_site() {
 }
 
 #[test]
-fn a_report_finds_the_one_open_conflict_among_many_documents() {
-    let cluster = shop(2);
-    cluster.at(1, "keyspace require shop /id").ok();
-    load(&cluster, "shop", &numbered(20_000, |id| json!({"id": id, "total": 1})));
-    cluster.isolate(2);
-    for node in [1, 2] {
-        cluster.at(node, &format!(r#"patch shop 019999 {{"total":{node}0}}"#)).ok();
-    }
-    cluster.heal(2);
-    converge(&cluster);
-    cluster.at(1, "report shop --sum /total").ok().says("open conflict, as in `019999`");
-}
-
-#[test]
 fn an_edited_export_keeps_later_sales_deletes_and_changes() {
     let cluster = shop(1);
     let mut expected = numbered(5, |at| json!({"name": format!("item{at}"), "price": 4, "qty": 10}));
@@ -148,5 +134,24 @@ fn an_undo_names_a_counter_whose_later_increment_it_has_judged() {
     for option in ["--dry-run", "--yes"] {
         let undone = cluster.at(1, &format!("undo {} {option}", mistake["gtid"].as_str().unwrap())).ok();
         assert!(undone.text().contains("sign or size"), "{}", undone.text());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_report_finds_the_one_open_conflict_among_many_documents() {
+        let cluster = shop(2);
+        cluster.at(1, "keyspace require shop /id").ok();
+        load(&cluster, "shop", &numbered(20_000, |id| json!({"id": id, "total": 1})));
+        cluster.isolate(2);
+        for node in [1, 2] {
+            cluster.at(node, &format!(r#"patch shop 019999 {{"total":{node}0}}"#)).ok();
+        }
+        cluster.heal(2);
+        converge(&cluster);
+        cluster.at(1, "report shop --sum /total").ok().says("open conflict, as in `019999`");
     }
 }

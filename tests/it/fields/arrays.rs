@@ -76,7 +76,7 @@ fn a_conflict_inside_an_element_or_between_forms_is_resolved_and_recorded() {
 
 #[test]
 fn elements_without_distinct_ids_and_edits_of_absent_elements_are_rejected() {
-    let shop = Shop::start(&DECLARED, &[]);
+    let shop = Shop::alone(&DECLARED);
     shop.fill(&["k"], &json!({"items": [item("a", 1)]}));
     for list in [json!([1]), json!([{"qty": 1}]), json!([{"id": null}]), json!([{"id": 1}, {"id": 1.0}])] {
         let problem = shop.api(1).send("PUT", &path("k"), json!({"items": list})).fails(422, "document");
@@ -113,7 +113,7 @@ async fn a_change_of_one_item_among_500_replicates_only_that_item() {
 
 #[test]
 fn an_index_in_a_field_edit_is_rejected_instead_of_replacing_the_array() {
-    let shop = Shop::start(&["/items/*/qty=@sum"], &[]);
+    let shop = Shop::alone(&["/items/*/qty=@sum"]);
     let order = json!({"items": [item("a", 1)], "tags": ["a"]});
     let add = json!({"path": "/items/0/qty", "add": 1});
     shop.fill(&["old"], &order);

@@ -13,19 +13,24 @@ use serde_json::{Value, json};
 
 use crate::http::api::{Api, Reply, Sites, text};
 
-/// Two sites with the document keyspace `shop`.
+/// One or two sites with the document keyspace `shop`.
 struct Shop {
     sites: Sites,
 }
 
 impl Shop {
-    /// `declarations` are written as `PATTERN=RULE`.
+    /// Starts two sites. `declarations` are written as `PATTERN=RULE`.
     fn start(declarations: &[&str], required: &[&str]) -> Self {
-        Self::start_with(declarations, required, "")
+        Self::of(Sites::start(2, ""), declarations, required)
     }
 
-    fn start_with(declarations: &[&str], required: &[&str], settings: &str) -> Self {
-        let shop = Self { sites: Sites::start(2, settings) };
+    /// Starts only site 1.
+    fn alone(declarations: &[&str]) -> Self {
+        Self::of(Sites::start(1, ""), declarations, &[])
+    }
+
+    fn of(sites: Sites, declarations: &[&str], required: &[&str]) -> Self {
+        let shop = Self { sites };
         shop.api(1).send("PUT", "/keyspaces/shop", json!({"kind": "doc", "required": required})).is(201);
         declarations.iter().for_each(|declaration| shop.declare(declaration));
         shop.sites.converge();
@@ -41,7 +46,7 @@ impl Shop {
         self.api(1).post("/keyspaces/shop/rules", json!({"fields": fields, "rule": rule})).ok();
     }
 
-    /// Puts documents at site 1, and waits until site 2 has them.
+    /// Puts documents at site 1, and waits until every site has them.
     fn fill(&self, keys: &[&str], document: &Value) {
         keys.iter().for_each(|key| _ = self.api(1).send("PUT", &path(key), document).ok());
         self.sites.converge();
@@ -52,12 +57,14 @@ impl Shop {
         self.api(site).get(&path(key)).json()
     }
 
-    /// The document, which must be the same at both sites. It is `null` if the key is absent.
+    /// The document, which must be the same at every site. It is `null` if the key is absent.
     #[track_caller]
     fn document(&self, key: &str) -> Value {
-        let [one, other] = [1, 2].map(|site| self.read(site, key)["document"].clone());
-        assert_eq!(one, other);
-        one
+        let document = self.read(1, key)["document"].clone();
+        for site in self.sites.cluster.server_ids().into_iter().skip(1) {
+            assert_eq!(self.read(site, key)["document"], document);
+        }
+        document
     }
 
     /// Changes a document with the context of a new read.

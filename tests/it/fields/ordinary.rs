@@ -41,7 +41,7 @@ fn a_concurrent_write_hides_neither_a_deadline_nor_a_removed_shape() {
 
 #[test]
 fn the_undo_of_a_first_sale_keeps_the_default_for_the_next() {
-    let shop = Shop::start(&["/stock=@sum"], &[]);
+    let shop = Shop::alone(&["/stock=@sum"]);
     shop.fill(&["k"], &json!({"name": "Tea"}));
     let sell = || shop.edit(1, "k", json!({"fields": [{"path": "/stock", "add": -1, "default": "10"}]})).ok();
     let first = sell();

@@ -92,7 +92,7 @@ fn an_inner_remnant_survives_a_write_back_and_an_incomplete_write_is_rejected_wi
 
 #[test]
 fn an_omitted_array_is_completed_as_a_whole() {
-    let shop = Shop::start(&[], &[]);
+    let shop = Shop::alone(&[]);
     shop.fill(&["k"], &json!({"name": "order", "items": [{"qty": 1}]}));
     shop.api(1).send("PUT", "/keyspaces/shop/required", json!({"members": ["/items/*/id"], "force": true})).ok();
     shop.resolve("k", json!({"fields": [{"path": "/items/0/id", "value": "5"}]})).fails(422, "document");
@@ -116,7 +116,7 @@ fn an_edit_that_is_concurrent_with_a_deadline_becomes_a_remnant_without_a_write(
 
 #[test]
 fn requiring_counts_affected_documents_resets_live_state_and_can_be_undone() {
-    let shop = Shop::start(&[], &[]);
+    let shop = Shop::alone(&[]);
     shop.fill(&["a", "b"], &json!({"price": 1}));
     shop.fill(&["c"], &json!({"name": "tea"}));
     let api = shop.api(1);

@@ -6,7 +6,7 @@ use polyarch_client::{BucketScan, Client, DIGEST_BUCKETS, RecordOutline};
 use serde_json::{Value, json};
 
 use super::{Shop, path};
-use crate::http::api::text;
+use crate::http::api::{Sites, text};
 use crate::support::{EQUAL_MAX, eventually};
 
 /// A pass of the sweeper begins every ten seconds, and a mark needs two of them.
@@ -68,7 +68,7 @@ fn a_sale_that_is_concurrent_with_a_delete_is_a_remnant_whose_amount_the_ledger_
 
 #[test]
 fn a_put_that_would_add_needs_an_idempotency_key_and_then_counts_once() {
-    let shop = Shop::start(&["/stock=@sum"], &[]);
+    let shop = Shop::alone(&["/stock=@sum"]);
     shop.fill(&["k"], &json!({"stock": 10, "name": "tea"}));
     let api = shop.api(1).with("Polyarch-Context", text(&shop.read(1, "k")["context"]));
     let sold = json!({"stock": 9, "name": "tea"});
@@ -113,7 +113,7 @@ fn changes_of_a_number_that_was_stored_as_a_string_add_up() {
 
 #[test]
 fn a_batch_cannot_change_one_sum_twice() {
-    let shop = Shop::start(&["/stock=@sum"], &[]);
+    let shop = Shop::alone(&["/stock=@sum"]);
     shop.fill(&["k"], &json!({"stock": 10}));
     let batch = |name: &str, second: Value| {
         let add = json!({"keyspace": "shop", "key": "k", "fields": [{"path": "/stock", "add": -1}]});
@@ -151,7 +151,7 @@ async fn records(client: &Client) -> Vec<RecordOutline> {
 async fn check_growth(processes: u64, additions: u64) {
     // One record never fills the memtable. Without checkpoints, each start would replay all earlier additions.
     let settings = "[storage]\ncheckpoint_log_mib = 1\n";
-    let mut shop = Shop::start_with(&["/stock=@sum", "/items=@list:id"], &[], settings);
+    let mut shop = Shop::of(Sites::start(2, settings), &["/stock=@sum", "/items=@list:id"], &[]);
     shop.fill(&["k"], &json!({"stock": 0, "items": [{"id": 1}]}));
     for _ in 0..processes {
         let client = shop.sites.cluster.client_of(2).with_plain_increments();

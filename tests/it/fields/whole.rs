@@ -47,7 +47,7 @@ fn concurrent_changes_of_a_whole_object_conflict_instead_of_mixing() {
 
 #[test]
 fn an_edit_of_one_leaf_needs_the_object_that_was_read() {
-    let shop = Shop::start(&["/address=@whole"], &[]);
+    let shop = Shop::alone(&["/address=@whole"]);
     shop.fill(&["k"], &paris());
     let context = shop.read(1, "k")["context"].clone();
     let street = json!({"fields": [{"path": "/address/street", "value": "\"9 Rue Cler\""}], "context": context});

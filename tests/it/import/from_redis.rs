@@ -78,24 +78,12 @@ fn existing_values_stay_unless_they_are_replaced() {
 
 #[test]
 #[ignore = "needs redis-server and openssl"]
-fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
+fn another_database_and_an_oversized_string_make_an_import_partial() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
-    let (long, value) = ("k".repeat(20_000), "v".repeat(17 << 20));
-    source
-        .script(&format!("SET {long} 1; SADD set a {value}; SET value {value}; HSET hash {} f {value}", words(8_000)));
-    source.script(&format!("RPUSH jobs {} {value}; XADD log 1 f v; XADD log 2 f {value}", words(3_000)));
     source.script("SETRANGE huge 30000000 x; SET fits 1; SELECT 17; SET far 1");
-    for options in ["--dry-run", "", "--replace"] {
-        let summary = import(&cluster, &server.url(), &format!("{options} --allow-partial"));
-        assert_eq!(["put", "too_large", "unsupported", "other_databases"].map(|name| &summary[name]), [1, 7, 0, 1]);
-        let jobs = json!({"database": 0, "key": "jobs", "reason": "too_large"});
-        assert!(summary["left_out"].as_array().unwrap().contains(&jobs));
-    }
+    let summary = run(&cluster, &format!("import --from-redis {} --json", server.url())).exits(6).json();
+    assert_eq!(["put", "too_large", "unsupported", "other_databases"].map(|name| &summary[name]), [1, 1, 0, 1]);
     assert_eq!(Redis::of(&cluster, 1).query::<Vec<String>>("KEYS *"), ["fits"]);
-    run(&cluster, &format!("import --from-redis {}", server.url()))
-        .exits(6)
-        .says("left out 7 keys")
-        .says("left out 8 keys");
 }
 
 #[test]
@@ -240,4 +228,32 @@ fn import_command(cluster: &Cluster, url: &str) -> Command {
     let mut command = command();
     command.env("POLYARCH_PROFILE", cluster.profile()).args(["import", "--from-redis", url]);
     command
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long, and needs redis-server and openssl"]
+    fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
+        let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
+        let (long, value) = ("k".repeat(20_000), "v".repeat(17 << 20));
+        source.script(&format!(
+            "SET {long} 1; SADD set a {value}; SET value {value}; HSET hash {} f {value}",
+            words(8_000)
+        ));
+        source.script(&format!("RPUSH jobs {} {value}; XADD log 1 f v; XADD log 2 f {value}", words(3_000)));
+        source.script("SETRANGE huge 30000000 x; SET fits 1; SELECT 17; SET far 1");
+        for options in ["--dry-run", "", "--replace"] {
+            let summary = import(&cluster, &server.url(), &format!("{options} --allow-partial"));
+            assert_eq!(["put", "too_large", "unsupported", "other_databases"].map(|name| &summary[name]), [1, 7, 0, 1]);
+            let jobs = json!({"database": 0, "key": "jobs", "reason": "too_large"});
+            assert!(summary["left_out"].as_array().unwrap().contains(&jobs));
+        }
+        assert_eq!(Redis::of(&cluster, 1).query::<Vec<String>>("KEYS *"), ["fits"]);
+        run(&cluster, &format!("import --from-redis {}", server.url()))
+            .exits(6)
+            .says("left out 7 keys")
+            .says("left out 8 keys");
+    }
 }

@@ -102,6 +102,11 @@ fn each_key_arrives_once_from_nodes_whose_logs_have_different_orders() {
 
 #[test]
 fn a_copy_includes_the_writes_between_its_parts() {
+    write_between_parts(12);
+}
+
+/// The copies are completed and compared after every twelfth round.
+fn write_between_parts(rounds: u32) {
     let (sites, nodes) = two_sites();
     nodes[0].add_index(&["/n"]);
     fill(&nodes[0], 0..100, 1);
@@ -112,7 +117,7 @@ fn a_copy_includes_the_writes_between_its_parts() {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (seed >> 33) % end
     };
-    for round in 1..=36 {
+    for round in 1..=rounds {
         let writer = &nodes[below(2) as usize];
         fill(writer, (below(20)..120).step_by(3 + below(30) as usize), below(3).min(1));
         writer.delete(&key(below(120)));
@@ -303,5 +308,11 @@ mod long {
             std::thread::sleep(Duration::from_secs(1));
         }
         assert!(stream.lines().any(|line| line.unwrap() == "event: synced"));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_completed_copy_includes_the_writes_between_its_later_parts() {
+        write_between_parts(36);
     }
 }
