@@ -289,8 +289,8 @@ async fn each_balance_is_what_its_programs_meant() {
     let (_, mut rng) = Rng::from_environment();
     let accounts: Vec<Scenario> =
         (0..40).map(|number| random_account(number, &mut |end| rng.below(end as u64) as usize)).collect();
-    run(Sites::remote(), &accounts, |document| json!((100.0 * document["stock"].as_f64().unwrap()).round() as i64))
-        .await;
+    let sites = Sites::Embedded(TestCluster::start(3).await.unwrap());
+    run(sites, &accounts, |document| json!((100.0 * document["stock"].as_f64().unwrap()).round() as i64)).await;
 }
 
 #[tokio::test]

@@ -23,11 +23,16 @@ fn a_new_node_serves_no_data_until_it_has_received_the_clusters() {
     cluster.node(2).serve();
 
     await_readiness(&cluster, 503);
-    assert_serves_no_data(&cluster, 2, &token, "has not yet received its cluster's data", "LOADING");
-    let backup = cluster.directory().join("backup");
-    cluster.at(2, &format!("backup {}", backup.display())).exits(3).says("has not yet received");
+    let backup = format!("backup {}", cluster.directory().join("backup").display());
+    // The commands run concurrently, because each retries until its timeout.
+    std::thread::scope(|scope| {
+        for line in [backup.as_str(), "upgrade status"] {
+            let cluster = &cluster;
+            scope.spawn(move || cluster.at(2, line).exits(3).says("has not yet received"));
+        }
+        assert_serves_no_data(&cluster, 2, &token, "has not yet received its cluster's data", "LOADING");
+    });
     assert!(!cluster.at(2, "status").ok().text().contains("upgrade status"));
-    cluster.at(2, "upgrade status").exits(3).says("has not yet received");
 
     cluster.node(1).serve();
     assert_serves_data(&cluster, 2, &token, "old");

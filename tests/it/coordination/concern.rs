@@ -3,7 +3,7 @@
 use polyarch_client::WriteConcern;
 use serde_json::json;
 
-use crate::coordination::ring::{ALL, WITHIN, ring};
+use crate::coordination::ring::{ALL, WITHIN, ring, single_node};
 use crate::support::eventually;
 
 #[test]
@@ -36,7 +36,7 @@ fn a_write_concern_that_times_out_reports_the_members_and_the_write_stands() {
 
 #[test]
 fn a_conditional_write_needs_local_and_writes_nothing_if_a_condition_fails() {
-    let cluster = ring("");
+    let cluster = single_node();
     cluster.at(1, "put k a one --if-absent").exits(3).says("--local");
     let first = cluster.at(1, "put k a one --if-absent --local --json").ok().json();
     let failed = cluster.at(1, "put k a two --if-absent --local --json").exits(3).json();

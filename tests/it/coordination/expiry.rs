@@ -1,6 +1,6 @@
 //! Expiry across partitions, skewed clocks and backups.
 
-use crate::coordination::ring::{ALL, WITHIN, ring};
+use crate::coordination::ring::{ALL, WITHIN, ring, single_node, while_cut};
 use crate::support::clock::Clock;
 use crate::support::records::stored_records;
 use crate::support::{Cluster, eventually};
@@ -12,7 +12,7 @@ fn wait_until_expired(cluster: &Cluster, server_id: u32, place: &str) {
 
 #[test]
 fn an_expired_key_is_absent_for_reads_and_exports() {
-    let cluster = ring("");
+    let cluster = single_node();
     cluster.at(1, "put k short v --ttl 2s").ok();
     cluster.at(1, "put k kept v --ttl 1h").ok();
     cluster.at(1, "persist k kept").ok();
@@ -39,13 +39,12 @@ fn an_expired_key_is_absent_for_reads_and_exports() {
 
 #[test]
 fn an_lww_key_has_the_deadline_of_its_winner() {
-    let cluster = ring("");
+    let cluster = Cluster::start(2);
     cluster.at(1, "keyspace create offers --kind lww --write-concern all").ok();
-    cluster.partition();
-    cluster.at(1, "put offers tea old").ok();
-    cluster.at(3, "put offers tea brief --ttl 1h").ok();
-    cluster.end_partition();
-    cluster.converge();
+    while_cut(&cluster, || {
+        cluster.at(1, "put offers tea old").ok();
+        cluster.at(2, "put offers tea brief --ttl 1h").ok();
+    });
     assert_eq!(cluster.at(1, "get offers tea").ok().text(), "brief");
     assert!(cluster.at(1, "ttl offers tea --json").ok().json()["deadline_ms"].is_u64());
     assert!(cluster.at(1, "export offers").ok().text().contains("deadline_ms"));

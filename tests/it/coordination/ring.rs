@@ -1,4 +1,4 @@
-//! A ring of four nodes, and the faults that the tests apply to it.
+//! A ring of four nodes, smaller clusters for tests that need no relaying, and the faults that the tests apply.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,6 +24,22 @@ pub(crate) fn ring(settings: &str) -> Cluster {
     });
     cluster.converge();
     cluster
+}
+
+/// One node with the `mv` keyspace `k`.
+pub(super) fn single_node() -> Cluster {
+    let cluster = Cluster::start(1);
+    cluster.at(1, "keyspace create k --kind mv").ok();
+    cluster
+}
+
+/// Runs `writes` while the two nodes of a cluster are cut off from each other. The nodes are equal before and after.
+pub(super) fn while_cut(pair: &Cluster, writes: impl FnOnce()) {
+    pair.wait_until_equal(&[1, 2], WITHIN);
+    pair.cut(1, 2);
+    writes();
+    pair.mend(1, 2);
+    pair.wait_until_linked(WITHIN);
 }
 
 impl Cluster {

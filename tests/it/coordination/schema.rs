@@ -2,20 +2,21 @@
 
 use serde_json::json;
 
-use crate::coordination::ring::{ALL, SHORT_LOG, ring};
+use crate::coordination::ring::{ALL, SHORT_LOG, ring, while_cut};
+use crate::support::Cluster;
 use crate::support::records::stored_records;
 
 #[test]
 fn a_keyspace_created_on_both_sides_of_a_partition_has_the_writes_of_both() {
-    let cluster = ring("");
-    cluster.partition();
-    for (id, kind) in [(1, "lww"), (3, "doc")] {
-        cluster.at(id, "keyspace create orders --kind lww").ok();
-        cluster.at(id, &format!("put orders from-{id} v")).ok();
-        cluster.at(id, &format!("keyspace create mixed --kind {kind}")).ok();
-    }
-    cluster.end_partition();
-    ALL.iter().for_each(|id| assert_eq!(cluster.keys(*id, "orders"), ["from-1", "from-3"]));
+    let cluster = Cluster::start(2);
+    while_cut(&cluster, || {
+        for (id, kind) in [(1, "lww"), (2, "doc")] {
+            cluster.at(id, "keyspace create orders --kind lww").ok();
+            cluster.at(id, &format!("put orders from-{id} v")).ok();
+            cluster.at(id, &format!("keyspace create mixed --kind {kind}")).ok();
+        }
+    });
+    [1, 2].iter().for_each(|id| assert_eq!(cluster.keys(*id, "orders"), ["from-1", "from-2"]));
 
     assert!(cluster.at(2, "alarms").exits(1).text().contains("keyspace-name-shared"));
     let keyspaces = cluster.at(2, "keyspace list --json").ok().json_lines();
@@ -76,9 +77,10 @@ fn a_keyspace_is_altered_only_under_a_quiesce_and_can_be_renamed_and_truncated()
     assert_eq!(cluster.at(2, "keyspace stats renamed --json").ok().json()["keys"], 0);
 }
 
-#[test]
-fn a_prefix_is_deleted_in_every_kind_also_beyond_the_limits_of_one_write() {
-    let cluster = ring("[limits]\nchanges_max = 16\nvalue_bytes_max = 50000\nwrite_set_bytes_max = 65536\n");
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefix_is_deleted_in_every_kind_also_beyond_the_limits_of_one_write() {
+    let limits = "[limits]\nchanges_max = 16\nvalue_bytes_max = 50000\nwrite_set_bytes_max = 65536\n";
+    let cluster = Cluster::start_with(2, limits);
     for kind in ["lww", "mv", "doc", "set", "counter"] {
         cluster.at(1, &format!("keyspace create {kind} --kind {kind}")).ok();
         let line = |key: String| match kind {
@@ -89,16 +91,16 @@ fn a_prefix_is_deleted_in_every_kind_also_beyond_the_limits_of_one_write() {
         cluster.at_with_input(1, &format!("import {kind} - --write-concern all"), input.as_bytes()).ok();
     }
     // A set that spans pages, and a document that concurrent writers have made too large for one write.
+    let client = cluster.client_of(1);
     for at in 0..63 {
-        let elements: Vec<String> = (0..16).map(|element| format!("{at}.{element}")).collect();
-        cluster.at(1, &format!("add set p/0 {}", elements.join(" "))).ok();
+        client.add("set", "p/0", (0..16).map(|element| format!("{at}.{element}"))).await.unwrap();
     }
-    cluster.partition();
-    for id in [1, 3] {
-        let fields: serde_json::Map<_, _> = (0..10).map(|at| (format!("{id}.{at:03500}"), json!(at))).collect();
-        cluster.at(id, &format!("patch doc p/0 {}", json!(fields))).ok();
-    }
-    cluster.end_partition();
+    while_cut(&cluster, || {
+        for id in [1, 2] {
+            let fields: serde_json::Map<_, _> = (0..10).map(|at| (format!("{id}.{at:03500}"), json!(at))).collect();
+            cluster.at(id, &format!("patch doc p/0 {}", json!(fields))).ok();
+        }
+    });
     cluster.at(2, "delete doc p/0").exits(3);
 
     for kind in ["lww", "mv", "doc", "set", "counter"] {
@@ -111,14 +113,14 @@ fn a_prefix_is_deleted_in_every_kind_also_beyond_the_limits_of_one_write() {
 
 #[test]
 fn deleting_a_document_concurrently_with_a_patch_leaves_the_patched_fields() {
-    let cluster = ring("");
+    let cluster = Cluster::start(2);
     cluster.at(1, "keyspace create users --kind doc").ok();
     cluster.at(1, r#"put users ada {"name":"Ada","city":"London"} --write-concern all"#).ok();
-    cluster.partition();
-    cluster.at(1, "delete users ada").ok();
-    cluster.at(3, r#"patch users ada {"city":"Paris"}"#).ok();
-    cluster.end_partition();
-    assert_eq!(cluster.at(2, "get users ada").ok().json(), json!({"city": "Paris"}));
+    while_cut(&cluster, || {
+        cluster.at(1, "delete users ada").ok();
+        cluster.at(2, r#"patch users ada {"city":"Paris"}"#).ok();
+    });
+    assert_eq!(cluster.at(1, "get users ada").ok().json(), json!({"city": "Paris"}));
 }
 
 #[test]
