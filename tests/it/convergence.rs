@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::Cluster;
-use crate::support::writers::{Rng, Writers, size};
+use crate::support::writers::{Pace, Rng, Writers, size};
 use polyarch_client::KeyspaceKind;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -15,7 +15,8 @@ async fn nodes_converge_after_partitions_and_lose_nothing() {
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(20));
     let clients: Vec<_> = (1..=3).map(|server_id| cluster.client_of(server_id)).collect();
-    let writers = Writers::start(&clients, 4, "k", seed);
+    let pace = Pace { every: Duration::from_millis(25), ..Pace::default() };
+    let writers = Writers::start_paced(&clients, 4, "k", seed, pace);
     let end = Instant::now() + lasts;
     let mut cuts = 0;
     while Instant::now() < end {

@@ -49,11 +49,15 @@ fn four_of_five_voters_commit_after_two_have_restarted() {
 
 #[test]
 fn the_restarts_of_a_follower_start_no_term() {
+    restart_a_follower(2);
+}
+
+fn restart_a_follower(rounds: u32) {
     let mut cluster = certified(3, SLOW_ELECTIONS);
     let leader = cluster.wait_for_voters(&VOTERS);
     let [follower, _] = other_voters(leader);
     let term = cluster.term(leader);
-    for round in 0..6 {
+    for round in 0..rounds {
         cluster.node(follower).kill();
         cluster.commit(leader, "a", &round.to_string());
         cluster.node(follower).serve();
@@ -165,4 +169,14 @@ fn a_voters_directory_is_verified_and_repaired_like_any_other() {
     cluster.commit(1, "d", "four");
     cluster.node(3).serve();
     assert_votes_again(&mut cluster);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn many_restarts_of_a_follower_start_no_term() {
+        restart_a_follower(6);
+    }
 }

@@ -1,7 +1,7 @@
-//! Connections with every kind of invalid certificate, while the node serves other clients.
+//! Connections with every kind of invalid certificate.
 
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use polyarch_rogue::{
     BOTH_USES, ExtendedKeyUsagePurpose, RawIdentity, Resumer, SanType, alert, dns, raw_connect_error, uri,
@@ -11,11 +11,14 @@ use polyarch_transport::certs::{self, CertificateOptions};
 
 use crate::security::testbed::{TARGET, Testbed};
 use crate::security::{turn_alone, window};
+use crate::turn;
 
 const PEER: &str = "polyarch-peer/2";
 const CLIENT: &str = "polyarch-client/7";
 /// The allowed memory growth for a few hundred concurrent handshakes: TLS and QUIC buffers that the allocator keeps.
 const GROWTH_MIB_MAX: u64 = 16;
+/// The least number of connections of each caller.
+const ATTEMPTS_MIN: u32 = 5;
 
 /// A caller that the node must reject.
 struct RejectedCaller {
@@ -35,44 +38,36 @@ enum ExpectedError {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn invalid_certificates_are_rejected_with_a_reason_and_no_session_is_resumed() {
-    let _turn = turn_alone().await;
-    let mut testbed = Testbed::open().await;
-    testbed.checks_latency = false;
-    reject_callers(testbed).await;
-}
-
-async fn reject_callers(mut testbed: Testbed) {
-    let (rejected_callers, target, logged) = (rejected_callers(&testbed), testbed.target(), testbed.log_len());
-    let ended = Instant::now() + window();
-    let attack = async {
-        let mut calls = 0;
-        while calls == 0 || Instant::now() < ended {
-            for caller in &rejected_callers {
-                assert_eq!(caller.call(target).await, caller.expected_error, "{}", caller.who);
-                calls += 1;
-            }
-        }
-        calls
-    };
-    let calls = testbed.under("wrong certificates", GROWTH_MIB_MAX, attack).await;
-    println!("{calls} callers were refused");
-    for caller in &rejected_callers {
-        testbed.wait_for_log(logged, caller.logged);
-    }
-
-    let resumer = Resumer::new(target, &testbed.client_certificate("eve"), CLIENT);
-    testbed.under("resumption and early data", GROWTH_MIB_MAX, never_resumes(resumer)).await;
+    let _turn = turn().await;
+    let mut testbed = Testbed::without_load().await;
+    let (callers, target, logged) = (rejected_callers(&testbed), testbed.target(), testbed.log_len());
+    reject(&callers, target, Duration::ZERO).await;
+    callers.iter().for_each(|caller| testbed.wait_for_log(logged, caller.logged));
+    never_resumes(Resumer::new(target, &testbed.client_certificate("eve"), CLIENT), Duration::ZERO).await;
+    testbed.cluster.client_of(TARGET).put("k", "a", "v").await.expect("the node still serves other clients");
     testbed.close();
 }
 
-/// A client with a valid certificate must present it on every connection.
-async fn never_resumes(resumer: Resumer) {
-    let ended = Instant::now() + window();
+/// Connects as each caller in turn for at least `lasts`, and asserts the errors.
+async fn reject(callers: &[RejectedCaller], target: SocketAddr, lasts: Duration) {
+    let ended = Instant::now() + lasts;
     let mut attempts = 0;
-    // The second attempt could resume, if the first had been given a ticket.
-    while attempts < 2 || Instant::now() < ended {
+    while attempts < ATTEMPTS_MIN || Instant::now() < ended {
+        for caller in callers {
+            assert_eq!(caller.call(target).await, caller.expected_error, "{}", caller.who);
+        }
+        attempts += 1;
+    }
+    println!("each caller was rejected {attempts} times");
+}
+
+/// A client with a valid certificate must present it on every connection.
+async fn never_resumes(resumer: Resumer, lasts: Duration) {
+    let ended = Instant::now() + lasts;
+    let mut attempts = 0;
+    // A later attempt could resume, if an earlier attempt had been given a ticket.
+    while attempts < ATTEMPTS_MIN || Instant::now() < ended {
         assert!(!resumer.connect().await.expect("its certificate is good"), "early data was taken");
         attempts += 1;
     }
@@ -158,6 +153,12 @@ mod long {
     #[ignore = "compares latencies"]
     async fn invalid_certificates_and_attempts_to_resume_delay_no_other_client() {
         let _turn = turn_alone().await;
-        reject_callers(Testbed::open().await).await;
+        let mut testbed = Testbed::open().await;
+        let (callers, target, logged) = (rejected_callers(&testbed), testbed.target(), testbed.log_len());
+        testbed.under("wrong certificates", GROWTH_MIB_MAX, reject(&callers, target, window())).await;
+        callers.iter().for_each(|caller| testbed.wait_for_log(logged, caller.logged));
+        let resumer = Resumer::new(target, &testbed.client_certificate("eve"), CLIENT);
+        testbed.under("resumption and early data", GROWTH_MIB_MAX, never_resumes(resumer, window())).await;
+        testbed.close();
     }
 }

@@ -31,27 +31,35 @@ pub(crate) const TARGET: u32 = 1;
 /// Three nodes with honest clients at each.
 pub(crate) struct Testbed {
     pub(crate) cluster: Cluster,
-    load: Load,
+    load: Option<Load>,
     baseline: Duration,
-    /// Whether an attack must leave the honest clients' latency within its bound. That depends on the host's other load.
-    pub(crate) checks_latency: bool,
 }
 
 impl Testbed {
     /// Starts the cluster and measures the baseline latency of the honest clients.
     pub(crate) async fn open() -> Self {
+        let cluster = Self::without_load().await.cluster;
+        let nodes = cluster.server_ids().into_iter().map(|id| cluster.address(id)).collect();
+        let load = Load::start(cluster.profile(), nodes);
+        // The first calls connect.
+        tokio::time::sleep(window() / 4).await;
+        let baseline = baseline(&load).await;
+        Self { cluster, load: Some(load), baseline }
+    }
+
+    /// Starts the cluster without the honest clients, for a test that measures nothing.
+    pub(crate) async fn without_load() -> Self {
         let mut cluster = Cluster::prepare(3);
         // Log every rejection, instead of only the first one per second.
         cluster.node(TARGET).set_environment("RUST_LOG", "info,polyarch_transport=debug");
         cluster.begin(SETTINGS);
         cluster.client_of(TARGET).create_keyspace("k", KeyspaceKind::Lww).await.expect("the node takes writes");
         cluster.wait_until_equal(&cluster.server_ids(), EQUAL_MAX);
-        let nodes = cluster.server_ids().into_iter().map(|id| cluster.address(id)).collect();
-        let load = Load::start(cluster.profile(), nodes);
-        // The first calls connect.
-        tokio::time::sleep(window() / 4).await;
-        let baseline = baseline(&load).await;
-        Self { cluster, load, baseline, checks_latency: true }
+        Self { cluster, load: None, baseline: Duration::ZERO }
+    }
+
+    fn load(&self) -> &Load {
+        self.load.as_ref().expect("a measurement needs the honest clients")
     }
 
     /// Runs an attack for at least one window, and checks that the honest clients are unaffected. Memory may grow by
@@ -67,7 +75,7 @@ impl Testbed {
                 () = tokio::time::sleep(POLL_INTERVAL) => peak = peak.max(resident_kib(pid)),
             }
         };
-        let p99 = self.load.p99(begun, Instant::now());
+        let p99 = self.load().p99(begun, Instant::now());
         let growth_kib = peak.max(resident_kib(pid)) - resident;
         println!(
             "{name}: {:.1?}, p99 {p99:.1?} (before {:.1?}), memory +{:.1} MiB (allowed {growth_mib_max})",
@@ -76,12 +84,9 @@ impl Testbed {
             growth_kib as f64 / 1024.0
         );
         assert!(growth_kib <= growth_mib_max << 10, "{name}: the node grew by {growth_kib} KiB");
-        if !self.checks_latency {
-            return outcome;
-        }
         if p99 > self.baseline.max(P99_FLOOR) * SLOWER_MAX {
             // Other load on the machine may have started since. In that case the baseline is slower too.
-            self.baseline = self.baseline.max(baseline(&self.load).await);
+            self.baseline = self.baseline.max(baseline(self.load()).await);
             println!("{name}: p99 {:.1?} after it", self.baseline);
         }
         assert!(p99 <= self.baseline.max(P99_FLOOR) * SLOWER_MAX, "{name}: honest clients waited {p99:?}");
@@ -91,7 +96,7 @@ impl Testbed {
     /// Waits until the latency of the honest clients is back at the baseline.
     pub(crate) async fn until_baseline(&self) {
         let deadline = Instant::now() + EQUAL_MAX;
-        while baseline(&self.load).await > self.baseline.max(P99_FLOOR) * 2 {
+        while baseline(self.load()).await > self.baseline.max(P99_FLOOR) * 2 {
             assert!(Instant::now() < deadline, "the nodes do not come to rest within {EQUAL_MAX:?}");
         }
     }
@@ -106,8 +111,9 @@ impl Testbed {
 
     /// Ends the load and checks that no honest request failed.
     pub(crate) fn end_load(self) -> Cluster {
-        let answers = self.load.finish();
-        assert!(answers > 1_000, "{answers} honest calls are too few to say anything");
+        if let Some(answers) = self.load.map(Load::finish) {
+            assert!(answers > 1_000, "{answers} honest calls are too few to say anything");
+        }
         self.cluster
     }
 

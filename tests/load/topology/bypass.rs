@@ -6,7 +6,7 @@ use polyarch_client::{Dot, KeyspaceKind, StatusView, Topology};
 use serde_json::Value;
 
 use crate::support::Cluster;
-use crate::support::writers::{Rng, Writers};
+use crate::support::writers::{Pace, Rng, Writers};
 use crate::topology::watch::{Statuses, Watch, has_planned_links, skipped, surplus};
 use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, set_topology, turn, window};
 
@@ -22,11 +22,13 @@ struct Case {
     words: &'static str,
     topology: &'static str,
     victim: u32,
+    pace: Pace,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ring_closes_around_a_killed_member() {
-    kill_and_return(&Case { nodes: 5, words: "ring", topology: "ring", victim: 3 }).await;
+    let pace = Pace { every: Duration::from_millis(25), ..Pace::default() };
+    kill_and_return(&Case { nodes: 5, words: "ring", topology: "ring", victim: 3, pace }).await;
 }
 
 async fn kill_and_return(case: &Case) {
@@ -43,7 +45,7 @@ async fn kill_and_return(case: &Case) {
     let before = of_live.now().await;
 
     let clients: Vec<_> = all.iter().map(|id| cluster.client_of(*id)).collect();
-    let writers = Writers::start(&clients, 2, "k", seed);
+    let writers = Writers::start_paced(&clients, 2, "k", seed, case.pace);
     of_all.until_written(100).await;
     let bypass = kill(&mut cluster, case, &of_live).await;
     let fed_once = fed_once(case, &of_live).await;
@@ -110,14 +112,20 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long"]
+    async fn a_ring_under_full_load_closes_around_a_killed_member() {
+        kill_and_return(&Case { nodes: 5, words: "ring", topology: "ring", victim: 3, pace: Pace::default() }).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
     async fn the_next_hub_takes_over_from_a_killed_one() {
         let words = "star --hubs 1,2";
-        kill_and_return(&Case { nodes: 5, words, topology: "star:1,2", victim: 1 }).await;
+        kill_and_return(&Case { nodes: 5, words, topology: "star:1,2", victim: 1, pace: Pace::default() }).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long"]
     async fn a_mesh_continues_without_a_killed_member() {
-        kill_and_return(&Case { nodes: 6, words: "mesh", topology: "mesh", victim: 4 }).await;
+        kill_and_return(&Case { nodes: 6, words: "mesh", topology: "mesh", victim: 4, pace: Pace::default() }).await;
     }
 }

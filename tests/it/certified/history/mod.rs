@@ -1,7 +1,8 @@
 //! List-append histories under faults, checked for strict serializability by `adya`.
 //!
 //! ```sh
-//! POLYARCH_CERTIFIED_SECONDS=600 POLYARCH_CERTIFIED_DISKS=1 cargo test-all --test it strictly -- --nocapture
+//! POLYARCH_CERTIFIED_SECONDS=600 POLYARCH_CERTIFIED_DISKS=1 \
+//!     cargo test-all --test it strictly -- --include-ignored --nocapture
 //! ```
 //!
 //! `POLYARCH_CERTIFIED_SECONDS` is the least duration (default 20); each kind of fault occurs at least once.
@@ -33,11 +34,6 @@ use trial::Trial;
 #[test]
 fn histories_in_a_mesh_are_strictly_serializable() {
     run("mesh", "", &Fault::ALL);
-}
-
-#[test]
-fn histories_in_a_ring_are_strictly_serializable() {
-    run("ring", "", &Fault::ALL);
 }
 
 /// The heartbeat keeps its default. It must exceed the round trip through the relay and two loaded nodes.
@@ -78,5 +74,11 @@ mod long {
     #[ignore = "long"]
     fn with_all_members_histories_with_unnoticed_restores_are_strictly_serializable() {
         run("mesh", &format!("[cluster]\n{ALL_MEMBERS}"), &[&Fault::ALL[..], &[Fault::UnnoticedRestore]].concat());
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn histories_in_a_ring_are_strictly_serializable() {
+        run("ring", "", &Fault::ALL);
     }
 }
