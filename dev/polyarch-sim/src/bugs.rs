@@ -97,8 +97,8 @@ impl Bug {
         }
     }
 
-    /// The first seed of `polyarch-sim bugs --near`: just below a seed that exposes the bug, or 0. A change of the
-    /// generators can move that seed; `bugs` without `--near` prints the first one.
+    /// Where the tests and `polyarch-sim bugs --near` begin to search: at or just below a seed that exposes the bug. A
+    /// change of the generators can move that seed; `bugs` without `--near` prints the first one.
     pub fn first_seed(self) -> u64 {
         match self.name {
             "twin-ignored" => 550,
@@ -106,13 +106,18 @@ impl Bug {
             "absorb-removed-at-once" => 392,
             "no-sync-at-recovery" => 53,
             "late-writes-unswept" => 19,
-            "sweep-by-own-clock" => 12,
-            "sweep-without-grace" => 43,
+            "sweep-by-own-clock" => 13,
+            "sweep-without-grace" => 44,
+            "deadline-not-kept" => 3,
+            "passed-deadline-copied" | "timestamp-passes-deadline" => 6,
+            "clock-correction-ignored" | "receipt-floor-ignored" | "future-floor-rejects-keys" => 7,
             "index-survives-snapshot" => 31,
-            "timestamp-passes-deadline" | "clock-correction-ignored" => 6,
-            "young-receipt-swept" => 36,
-            "owner-ignores-lost-writes" => 35,
             "move-without-owner" => 9,
+            "owner-ignores-lost-writes" => 37,
+            "id-mark-ignored" => 30,
+            "unanswered-forward-repeated" => 10,
+            "first-attempt-unconfirmed" => 39,
+            "young-receipt-swept" => 69,
             _ => 0,
         }
     }

@@ -1,9 +1,11 @@
 //! The coordination scenarios pass, exercise every mechanism, and detect their seeded bugs.
 
 use polyarch_sim::Sink;
-use polyarch_sim::bugs::BUGS;
+use polyarch_sim::bugs::Bug;
 use polyarch_sim::coordination::{Outcome, SEEDS};
 use polyarch_sim::run::{run_seed, run_seeds};
+
+use crate::families::assert_bugs_are_detected;
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
 const COUNT: u64 = 20;
@@ -25,12 +27,7 @@ fn every_seed_keeps_all_invariants_and_every_outcome_occurs() {
 
 #[test]
 fn each_seeded_bug_is_detected_by_the_invariant_of_its_mechanism() {
-    for (bug, invariant) in BUGS.into_iter().filter_map(|bug| Some((bug, bug.coordination_invariant()?))) {
-        let first = bug.seeds_begin() + bug.first_seed();
-        let mut failures =
-            (first..first + BUG_SEEDS_MAX).filter_map(|seed| run_seed(seed, Some(bug), Sink::Nowhere).err());
-        assert!(failures.any(|failure| failure.violation.invariant == invariant), "{} is not detected", bug.name);
-    }
+    assert_bugs_are_detected(Bug::coordination_invariant, BUG_SEEDS_MAX);
 }
 
 /// In these runs a member reports write sets to a barrier and then loses them with its disk.

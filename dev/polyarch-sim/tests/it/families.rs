@@ -18,11 +18,16 @@ pub(crate) fn assert_seeds_pass(first: u64, count: u64, outcomes: &[impl Debug])
     assert!(missing.is_empty(), "{missing:?} in {}", totals.coverage);
 }
 
-/// The invariant of each bug that has one detects it within `seeds_max` seeds.
+/// The invariant of each bug that has one detects it within `seeds_max` seeds. It prints the number for
+/// [`Bug::first_seed`], because each seed before that one takes about a second.
 pub(crate) fn assert_bugs_are_detected(invariant_of: fn(Bug) -> Option<&'static str>, seeds_max: u64) {
     for (bug, invariant) in BUGS.into_iter().filter_map(|bug| Some((bug, invariant_of(bug)?))) {
-        let first = bug.seeds_begin() + bug.first_seed();
-        let mut failures = (first..first + seeds_max).filter_map(|seed| run_seed(seed, Some(bug), Sink::Nowhere).err());
-        assert!(failures.any(|failure| failure.violation.invariant == invariant), "{} is not detected", bug.name);
+        let is_detected = |seed: &u64| {
+            let result = run_seed(bug.seeds_begin() + seed, Some(bug), Sink::Nowhere);
+            result.is_err_and(|failure| failure.violation.invariant == invariant)
+        };
+        let first = bug.first_seed();
+        let seed = (first..first + seeds_max).find(is_detected);
+        println!("{}: {}", bug.name, seed.unwrap_or_else(|| panic!("{} is not detected", bug.name)));
     }
 }
