@@ -47,12 +47,7 @@ Some(Job { note: "new cable; call first", phone: "555-0100", price: 55 })
     assert_eq!(run("two_sites"), expected);
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    #[ignore = "long"]
-    fn config_sync() {
-        assert!(run("config_sync").ends_with("The limit is 250 everywhere.\n"));
-    }
+#[test]
+fn config_sync() {
+    assert!(run("config_sync").ends_with("The limit is 250 everywhere.\n"));
 }
