@@ -1,5 +1,6 @@
 //! Tests of real `polyarch` processes under sustained load. They take turns, so that a test which compares latencies or
-//! memory does not measure another test.
+//! memory does not measure another test. cargo-nextest runs each test in its own process, so `.config/nextest.toml`
+//! repeats these limits.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -12,7 +12,6 @@ mod cycles;
 mod documents;
 mod features;
 mod gitignore;
-mod ignored_tests;
 mod layers;
 mod metrics;
 mod monitoring;
@@ -22,6 +21,7 @@ mod promises;
 mod purity;
 mod shell;
 mod text;
+mod tiers;
 mod tree;
 mod versions;
 

@@ -6,7 +6,7 @@ use crate::{assert_clean, assert_objects};
 /// A path that starts with one of these folders is relative to the repository root. `certs/` is not listed, because
 /// the files in it are generated.
 const ROOT_FOLDERS: &[&str] =
-    &[".cargo/", ".ci/", "benches/", "crates/", "deploy/", "dev/", "docs/", "examples/", "src/", "tests/"];
+    &[".cargo/", ".ci/", ".config/", "benches/", "crates/", "deploy/", "dev/", "docs/", "examples/", "src/", "tests/"];
 
 /// Extensions that only repository files have. Other names, such as `log.toml`, can be files of a running node.
 const SOURCE_EXTENSIONS: &[&str] = &[".rs", ".md", ".sh"];
