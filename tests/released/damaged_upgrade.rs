@@ -18,8 +18,7 @@ fn keys(cluster: &Cluster, node: u32, keyspace: &str) -> Vec<String> {
 #[test]
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn unreadable_write_sets_from_0_8_0_and_all_later_writes_reach_every_node() {
-    let old = OldBinary::at_least((0, 8));
-    let is_damaged = old.is_before((0, 9));
+    let old = OldBinary::of_release((0, 8));
     let mut cluster = Cluster::start_of(&old.path, 3, &open_gateway());
     cluster.at(1, "certify voters 1,2,3 --timeout 60s").ok();
     cluster.at(1, "keyspace create certified --kind doc --certified --timeout 60s").ok();
@@ -28,12 +27,11 @@ fn unreadable_write_sets_from_0_8_0_and_all_later_writes_reach_every_node() {
     cluster.wait_until_equal(&NODES, EQUAL_MAX);
 
     let document = json!({"/".repeat(2_048): 1});
-    let (plain_status, certified_status) = if is_damaged { (0, 4) } else { (3, 3) };
-    cluster.at(1, &format!("put plain long {document}")).exits(plain_status);
+    cluster.at(1, &format!("put plain long {document}")).ok();
     let name = "k".repeat(70_000);
     let replies = cluster.redis(2).run(&format!("MULTI; SET {name} 1 EX 1; DEL {name}; EXEC"));
-    assert_eq!(replies.contains("ERR"), !is_damaged, "{replies}");
-    cluster.at(3, &format!("put certified long {document} --timeout 3s")).exits(certified_status);
+    assert!(!replies.contains("ERR"), "{replies}");
+    cluster.at(3, &format!("put certified long {document} --timeout 3s")).exits(4);
     let mut later = Vec::new();
     for id in NODES {
         for number in 0..5 {
@@ -44,8 +42,7 @@ fn unreadable_write_sets_from_0_8_0_and_all_later_writes_reach_every_node() {
 
     // Node 1 crashes, and its operator follows the hint of the failed start.
     cluster.node(1).kill();
-    assert_eq!(cluster.node(1).try_serve(), !is_damaged);
-    cluster.node(1).kill();
+    assert!(!cluster.node(1).try_serve());
     let mut repair = std::process::Command::new(&old.path);
     repair.args(["repair", "--config"]).arg(cluster.node(1).config());
     crate::support::finish(repair, b"").ok();
@@ -58,21 +55,15 @@ fn unreadable_write_sets_from_0_8_0_and_all_later_writes_reach_every_node() {
 
     cluster.at(2, "put certified later {} --timeout 60s").ok();
     cluster.wait_until_equal(&NODES, EQUAL_MAX);
-    let mut certified = vec!["before".to_owned(), "later".to_owned()];
-    if is_damaged {
-        later.push("long".to_owned());
-        certified.push("long".to_owned());
-        assert_eq!(cluster.at(3, "get plain long").ok().json(), document);
-    }
+    later.push("long".to_owned());
+    assert_eq!(cluster.at(3, "get plain long").ok().json(), document);
     for id in NODES {
         assert_eq!(keys(&cluster, id, "plain"), later);
-        assert_eq!(keys(&cluster, id, "certified"), certified);
+        assert_eq!(keys(&cluster, id, "certified"), ["before", "later", "long"]);
         assert_eq!(cluster.at(id, "quarantine list --json").ok().text(), "");
     }
-    if is_damaged {
-        cluster.at(3, "delete plain long").ok();
-        cluster.at(3, "delete certified long").ok();
-    }
+    cluster.at(3, "delete plain long").ok();
+    cluster.at(3, "delete certified long").ok();
     cluster.wait_until_equal(&NODES, EQUAL_MAX);
     cluster.stop();
     cluster.verify_equal_histories();

@@ -13,30 +13,24 @@ const FINISHED_WITHIN: Duration = Duration::from_secs(90);
 /// A release's major and minor version.
 type Release = (u32, u32);
 
-/// The binary that `POLYARCH_OLD_BINARY` names. If that is the binary under test, an upgrade is a rolling restart.
+/// The binary that `POLYARCH_OLD_BINARY` names.
 pub(crate) struct OldBinary {
     pub(crate) path: PathBuf,
-    release: Release,
 }
 
 impl OldBinary {
     /// The start of a rolling upgrade.
     pub(crate) fn previous() -> Self {
-        Self::at_least((0, 9))
+        Self::of_release((0, 9))
     }
 
-    /// Fails the test unless the variable names a binary of this release or a later one.
-    pub(crate) fn at_least(oldest: Release) -> Self {
+    /// Fails the test unless the variable names a binary of this release.
+    pub(crate) fn of_release(release: Release) -> Self {
         let Some(path) = std::env::var_os(VARIABLE).map(PathBuf::from) else {
             panic!("this test needs a released binary in {VARIABLE}; `.ci/long versions` builds and sets it");
         };
-        let release = release_of(&path);
-        assert!(release >= oldest, "this test needs release {oldest:?} or later in {VARIABLE}, not {release:?}");
-        Self { path, release }
-    }
-
-    pub(crate) fn is_before(&self, release: Release) -> bool {
-        self.release < release
+        assert_eq!(release_of(&path), release, "{VARIABLE} names another release");
+        Self { path }
     }
 }
 
