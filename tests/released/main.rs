@@ -20,6 +20,7 @@ mod declared_upgrade;
 mod documents;
 mod embedded;
 mod finished_upgrade;
+mod frozen;
 mod guards;
 mod invitations;
 mod level_upgrade;

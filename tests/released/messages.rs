@@ -17,7 +17,7 @@ use polyarch_model::replication::undo_filter::UndoFilter;
 use polyarch_protocol::peer::PeerMessage;
 
 use crate::fixture_text;
-use crate::upgrade::unhex;
+use crate::frozen::unhex;
 
 /// The names and bytes of a fixture.
 pub(crate) fn samples(version: &str, kind: &str) -> Vec<(String, Vec<u8>)> {
