@@ -29,8 +29,8 @@ prepare() {
     rm -rf "$data"
     mkdir "$data"
     while :; do
-        # Ephemeral ports start at 32768.
-        port=$((20000 + RANDOM % 12000))
+        # Local clusters reserve ports from 20480, and ephemeral ports follow those.
+        port=$((10000 + RANDOM % 10000))
         for ((at = port; at < port + 40; at++)); do
             ! (: < "/dev/tcp/127.0.0.1/$at") 2> /dev/null || continue 2
         done
