@@ -62,21 +62,6 @@ fn assert_one_pause(cluster: &Cluster) {
     }
 }
 
-#[test]
-#[ignore = "needs mounts (`unshare -rm` or root)"]
-fn the_second_hub_relays_while_the_first_one_is_full() {
-    run_isolated(async || {
-        let mut cluster = Cluster::prepare(4);
-        let disk = SmallDisk::under(&mut cluster, 1, 512);
-        form_stars(&mut cluster);
-        disk.fill_leaving(0);
-        sell(&cluster, 12);
-        disk.remove_ballast();
-        await_first_hub(&cluster);
-        assert_one_pause(&cluster);
-    });
-}
-
 fn hang_first_disk(cluster: &mut Cluster) -> SlowDisk {
     let pid = cluster.node(1).pid().unwrap();
     let disk = SlowDisk::of(pid, 600_000);
@@ -86,6 +71,25 @@ fn hang_first_disk(cluster: &mut Cluster) -> SlowDisk {
         threads.all(|thread| std::fs::read_to_string(thread.path().join("status")).is_ok_and(is_traced)).then_some(())
     });
     disk
+}
+
+mod mounts {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs mounts (`unshare -rm` or root)"]
+    fn the_second_hub_relays_while_the_first_one_is_full() {
+        run_isolated(async || {
+            let mut cluster = Cluster::prepare(4);
+            let disk = SmallDisk::under(&mut cluster, 1, 512);
+            form_stars(&mut cluster);
+            disk.fill_leaving(0);
+            sell(&cluster, 12);
+            disk.remove_ballast();
+            await_first_hub(&cluster);
+            assert_one_pause(&cluster);
+        });
+    }
 }
 
 mod long {

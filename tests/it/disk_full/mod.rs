@@ -147,53 +147,6 @@ impl SmallDiskCluster {
     }
 }
 
-#[test]
-#[ignore = "needs mounts (`unshare -rm` or root)"]
-fn a_full_disk_stops_writes_and_nothing_else() {
-    run_isolated_on_each_backend(async || {
-        let (seed, mut rng) = Rng::from_environment();
-        let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"all\"\n").await;
-        fixture.disk.take(22);
-        let pid = fixture.cluster.node(1).pid();
-        let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
-        let mut history = Writers::start(&clients, 2, "k", seed).finish().await;
-        let refusal = fixture.fill(&mut rng, &mut history).await;
-        assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-        let node = fixture.cluster.address(1);
-        let said = refusal.to_string();
-        fixture.cluster.polyarch(["put", "k", "key", "value", "--node", &node]).exits(3).says(&said);
-        let status = fixture.cluster.status(1).expect("it answers");
-        assert_eq!(status["writes_refused"], said);
-        let alarms = fixture.cluster.polyarch(["alarms", "--node", &node]).exits(1).text();
-        assert!(alarms.contains("ALARM disk-full  node 1 since 2"), "{alarms}");
-
-        let alarms_raised =
-            |cluster: &Cluster| cluster.at(1, "events --alarms").ok().text().matches("the disk is full").count();
-        let raised = alarms_raised(&fixture.cluster);
-
-        // Node 2 accepts writes, which node 1 stores only until they have used half of its reserve.
-        for _ in 0..(10 << 20) / FILLER_BYTES {
-            replace(&clients[1], "other", noise(&mut rng), &mut history).await.expect("node 2 takes writes");
-        }
-        for number in 0..200 {
-            let key = format!("missed-{number}");
-            replace(&clients[1], &key, number.to_string(), &mut history).await.expect("node 2 takes writes");
-        }
-        let is_behind = |status: &Value| status["peers"][0]["behind"].as_u64() >= Some(200);
-        eventually("node 1 to report its lag", WITHIN, || fixture.cluster.status(1).filter(is_behind));
-        assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
-        assert!(history.violations(&clients[0], "k").await.len() > 100, "it took what it had no room for");
-
-        fixture.disk.remove_ballast();
-        fixture.wait_until_writable(&mut history).await;
-        fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
-        assert_eq!((fixture.cluster.node(1).is_running(), fixture.cluster.node(1).pid()), (true, pid));
-        assert_eq!(alarms_raised(&fixture.cluster), raised, "the alarm is not raised again while the disk stays full");
-        println!("{} writes acknowledged, seed {seed}", history.acked_len());
-        fixture.check(&history).await;
-    });
-}
-
 /// Simulates log output that goes to a file on the full disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
@@ -277,6 +230,62 @@ async fn replace(client: &Client, key: &str, value: String, history: &mut WriteH
 /// Incompressible text.
 fn noise(rng: &mut Rng) -> String {
     (0..FILLER_BYTES / 16).map(|_| format!("{:016x}", rng.next())).collect()
+}
+
+mod mounts {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs mounts (`unshare -rm` or root)"]
+    fn a_full_disk_stops_writes_and_nothing_else() {
+        run_isolated_on_each_backend(async || {
+            let (seed, mut rng) = Rng::from_environment();
+            let mut fixture =
+                SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"all\"\n").await;
+            fixture.disk.take(22);
+            let pid = fixture.cluster.node(1).pid();
+            let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
+            let mut history = Writers::start(&clients, 2, "k", seed).finish().await;
+            let refusal = fixture.fill(&mut rng, &mut history).await;
+            assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
+            let node = fixture.cluster.address(1);
+            let said = refusal.to_string();
+            fixture.cluster.polyarch(["put", "k", "key", "value", "--node", &node]).exits(3).says(&said);
+            let status = fixture.cluster.status(1).expect("it answers");
+            assert_eq!(status["writes_refused"], said);
+            let alarms = fixture.cluster.polyarch(["alarms", "--node", &node]).exits(1).text();
+            assert!(alarms.contains("ALARM disk-full  node 1 since 2"), "{alarms}");
+
+            let alarms_raised =
+                |cluster: &Cluster| cluster.at(1, "events --alarms").ok().text().matches("the disk is full").count();
+            let raised = alarms_raised(&fixture.cluster);
+
+            // Node 2 accepts writes, which node 1 stores only until they have used half of its reserve.
+            for _ in 0..(10 << 20) / FILLER_BYTES {
+                replace(&clients[1], "other", noise(&mut rng), &mut history).await.expect("node 2 takes writes");
+            }
+            for number in 0..200 {
+                let key = format!("missed-{number}");
+                replace(&clients[1], &key, number.to_string(), &mut history).await.expect("node 2 takes writes");
+            }
+            let is_behind = |status: &Value| status["peers"][0]["behind"].as_u64() >= Some(200);
+            eventually("node 1 to report its lag", WITHIN, || fixture.cluster.status(1).filter(is_behind));
+            assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
+            assert!(history.violations(&clients[0], "k").await.len() > 100, "it took what it had no room for");
+
+            fixture.disk.remove_ballast();
+            fixture.wait_until_writable(&mut history).await;
+            fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
+            assert_eq!((fixture.cluster.node(1).is_running(), fixture.cluster.node(1).pid()), (true, pid));
+            assert_eq!(
+                alarms_raised(&fixture.cluster),
+                raised,
+                "the alarm is not raised again while the disk stays full"
+            );
+            println!("{} writes acknowledged, seed {seed}", history.acked_len());
+            fixture.check(&history).await;
+        });
+    }
 }
 
 mod long {

@@ -150,19 +150,23 @@ fn fill_a_replica_and_recover(disk_mib: u64, storage: &str, lengths: Lengths) {
     fixture.restart();
 }
 
-#[test]
-#[ignore = "needs mounts (`unshare -rm` or root)"]
-fn a_full_node_restarts_and_writes_again_after_half_is_deleted() {
-    run_isolated_on_each_backend(async || fill_and_recover(SMALL_MIB, SMALL, MIXED, &[Delete::Half]));
-}
+mod mounts {
+    use super::*;
 
-#[test]
-#[ignore = "needs mounts (`unshare -rm` or root)"]
-fn a_node_recovers_after_another_process_took_all_free_space() {
-    // The node keeps only the space of its data and its ballast. That must hold the reserve, and a large value four times.
-    run_isolated_on_each_backend(async || {
-        lose_the_free_space_and_recover(2 * SMALL_MIB, SMALL_BALLAST_MIB, SMALL, MIXED);
-    });
+    #[test]
+    #[ignore = "needs mounts (`unshare -rm` or root)"]
+    fn a_full_node_restarts_and_writes_again_after_half_is_deleted() {
+        run_isolated_on_each_backend(async || fill_and_recover(SMALL_MIB, SMALL, MIXED, &[Delete::Half]));
+    }
+
+    #[test]
+    #[ignore = "needs mounts (`unshare -rm` or root)"]
+    fn a_node_recovers_after_another_process_took_all_free_space() {
+        // The node keeps only the space of its data and its ballast. That must hold the reserve, and a large value four times.
+        run_isolated_on_each_backend(async || {
+            lose_the_free_space_and_recover(2 * SMALL_MIB, SMALL_BALLAST_MIB, SMALL, MIXED);
+        });
+    }
 }
 
 mod long {

@@ -128,29 +128,6 @@ async fn a_slow_disk_at_the_start_is_a_timeout() {
     assert_intact(&mut cluster);
 }
 
-#[test]
-#[ignore = "needs mounts (`unshare -rm` or root)"]
-fn a_read_only_directory_is_named() {
-    run_isolated(async || {
-        let mut cluster = stopped_node("state_backend = 'sled'").await;
-        let data = cluster.node(1).data_dir();
-        for directory in [data.clone(), data.join("state")] {
-            assert!(
-                Command::new("mount").args(["--bind", "-o", "ro"]).args([&directory; 2]).status().unwrap().success()
-            );
-            match directory == data {
-                true => assert_all_refuse(&mut cluster, "", "Read-only file system"),
-                // Without --force, `repair` verifies a copy of the state store and finds nothing to do.
-                false => [&["start"][..], &["repair", "--force"]].into_iter().for_each(|arguments| {
-                    assert_names_cause(&finish(configured(&mut cluster, "", arguments), b""), "Read-only file system");
-                }),
-            }
-            unmount(&directory);
-        }
-        assert_intact(&mut cluster);
-    });
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_connections_to_the_metrics_port_leave_descriptors_for_storage() {
     let mut cluster = node_with("state_backend = 'sled'").await;
@@ -204,5 +181,40 @@ fn only_a_build_with_seeded_bugs_says_so() {
     version.arg("--version");
     for text in [finish(version, b"").ok().text(), fs::read_to_string(cluster.node(1).log()).unwrap()] {
         assert_eq!(text.contains("TEST BUILD with seeded bugs"), cfg!(feature = "power-cut"), "{text}");
+    }
+}
+
+mod mounts {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs mounts (`unshare -rm` or root)"]
+    fn a_read_only_directory_is_named() {
+        run_isolated(async || {
+            let mut cluster = stopped_node("state_backend = 'sled'").await;
+            let data = cluster.node(1).data_dir();
+            for directory in [data.clone(), data.join("state")] {
+                assert!(
+                    Command::new("mount")
+                        .args(["--bind", "-o", "ro"])
+                        .args([&directory; 2])
+                        .status()
+                        .unwrap()
+                        .success()
+                );
+                match directory == data {
+                    true => assert_all_refuse(&mut cluster, "", "Read-only file system"),
+                    // Without --force, `repair` verifies a copy of the state store and finds nothing to do.
+                    false => [&["start"][..], &["repair", "--force"]].into_iter().for_each(|arguments| {
+                        assert_names_cause(
+                            &finish(configured(&mut cluster, "", arguments), b""),
+                            "Read-only file system",
+                        );
+                    }),
+                }
+                unmount(&directory);
+            }
+            assert_intact(&mut cluster);
+        });
     }
 }
