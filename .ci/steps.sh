@@ -5,7 +5,10 @@
 
 export CARGO_TERM_COLOR=never CARGO_TERM_PROGRESS_WHEN=never RUST_BACKTRACE=1
 
-logs=$(mktemp -d)
+# The output of background jobs stays here after a failure.
+logs=$target/ci/$(basename "$0")-logs
+rm -rf "$logs"
+mkdir -p "$logs"
 background=()
 
 # step NAME COMMAND...: runs a command under a heading, and records its duration.
@@ -13,14 +16,16 @@ step() {
     local name=$1 started=$SECONDS
     shift
     printf '\n=== %s\n$ %s\n' "$name" "$*"
+    echo "| $name | FAILED or interrupted |" > "$logs/running-$BASHPID"
     "$@"
+    rm "$logs/running-$BASHPID"
     echo "| $name | $((SECONDS - started)) |" >> "$logs/steps"
 }
 
 # start_background COMMAND...: in a process group of its own, so that a failure of another step ends all of it.
 start_background() {
     set -m
-    "$@" < /dev/null > "$logs/${#background[@]}" 2>&1 &
+    "$@" < /dev/null > "$logs/job-${#background[@]}" 2>&1 &
     background+=("$!")
     set +m
 }
@@ -30,7 +35,7 @@ finish_background() {
     local index status=0
     for index in "${!background[@]}"; do
         wait "${background[index]}" || status=$?
-        cat "$logs/$index"
+        cat "$logs/job-$index"
         [ "$status" -eq 0 ] || return "$status"
     done
     background=()
@@ -46,10 +51,9 @@ clean_up() {
     local status=$?
     kill -- "${background[@]/#/-}" 2> /dev/null || true
     printf '\n| step | seconds |\n|---|---:|\n'
-    echo "| **all** | $SECONDS |" >> "$logs/steps"
-    cat "$logs/steps"
-    rm -r "$logs"
-    if [ "$status" -eq 0 ]; then printf '\nAll steps passed.\n'; else printf '\nFailed with status %d.\n' "$status"; fi
+    cat "$logs/steps" "$logs"/running-* 2> /dev/null || true
+    printf '| **all** | %d |\n\n' "$SECONDS"
+    if [ "$status" -eq 0 ]; then echo 'All steps passed.'; else echo "Failed with status $status; see also $logs"; fi
 }
 trap clean_up EXIT
 # Otherwise the summary would have the status of the last finished command.

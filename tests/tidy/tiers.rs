@@ -1,4 +1,4 @@
-//! Every test runs in CI. The second tier omits some folders, so `cargo test` must run all of their tests.
+//! The second tier omits some folders in CI, so `cargo test` must run all of their tests.
 
 use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};

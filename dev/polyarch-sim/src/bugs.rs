@@ -98,7 +98,8 @@ impl Bug {
     }
 
     /// Where the tests and `polyarch-sim bugs --near` begin to search: at or just below a seed that exposes the bug. A
-    /// change of the generators can move that seed; `bugs` without `--near` prints the first one.
+    /// change of the generators can move that seed; the tests `each_seeded_bug_is_detected_by_*` print it
+    /// with `--nocapture`, and `bugs` without `--near` finds the others.
     pub fn first_seed(self) -> u64 {
         match self.name {
             "twin-ignored" => 550,

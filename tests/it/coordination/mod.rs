@@ -1,4 +1,4 @@
-//! Schema changes, quiesce, write concern, conditions, expiry and watch, in a ring of four processes.
+//! Schema changes, quiesce, write concern, conditions, expiry and watch. Tests that need relaying use a ring of four processes.
 
 mod concern;
 mod expiry;

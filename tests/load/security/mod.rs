@@ -7,7 +7,8 @@
 //! `POLYARCH_SECURITY_SECONDS` sets the duration of each attack (default 3). The tests compare latencies, so they run
 //! one at a time.
 //!
-//! `.ci/long` makes that comparison. It uses the median of the p99 latencies, and always allows 24 ms.
+//! That comparison uses the median of the p99 latencies, and always allows 24 ms. These tests are long. The merge gate
+//! only checks the rejection of invalid certificates, without load.
 
 mod certificates;
 mod clients;
