@@ -15,7 +15,9 @@ background=()
 step() {
     local name=$1 started=$SECONDS
     shift
-    printf '\n=== %s\n$ %s\n' "$name" "$*"
+    printf '\n=== %s\n$' "$name"
+    printf ' %q' "$@"
+    echo
     echo "| $name | FAILED or interrupted |" > "$logs/running-$BASHPID"
     "$@"
     rm "$logs/running-$BASHPID"
@@ -57,6 +59,7 @@ clean_up() {
 }
 trap clean_up EXIT
 # Otherwise the summary would have the status of the last finished command.
+trap 'exit 129' HUP
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
