@@ -81,7 +81,7 @@ fn a_declaration_counts_its_documents_and_a_conversion_reports_those_that_it_ski
     let converted = run("merge convert shop --json").exits(6).says("skipped 1 document").says("such as `b`").json();
     assert_eq!(converted, json!({"keyspace": "shop", "examined": 3, "converted": 1, "skipped": 1}));
     assert_eq!(get(&cluster, "a"), json!({"tags": ["x", "y"]}));
-    run("conflicts resolve shop/b --field /n --value 3").ok();
+    run("conflicts resolve --replace shop/b --field /n --value 3").ok();
     run("merge convert shop").ok().says("converted 1 of 3 documents");
 }
 
@@ -102,14 +102,14 @@ fn sums_are_added_to_explained_and_resolved() {
         explained.contains("/stock = 9.7\n") && explained.contains("/stock includes changes of -0.3"),
         "{explained}"
     );
-    run("conflicts resolve shop/a --delete").exits(1).says("no unresolved conflict");
+    run("conflicts resolve --replace shop/a --delete").exits(1).says("no unresolved conflict");
     run("increment shop a 1 --field /name").exits(3);
     run("increment shop a 1 --field stock").exits(2).says("JSON Pointer");
     run("increment shop a 0.5").exits(2).says("--field");
 
     concurrently(&cluster, &[r#"patch shop a {"stock":50}"#], &[r#"patch shop a {"stock":60}"#]);
     run("increment shop a -1 --field /stock").ok();
-    run(r#"conflicts resolve shop/a --patch {"stock":7}"#).ok().keeps_silent();
+    run(r#"conflicts resolve --replace shop/a --patch {"stock":7}"#).ok().keeps_silent();
     assert_eq!(get(&cluster, "a")["stock"], 7);
 
     // The reset of node 2's total leaves a mark, which is no content.
@@ -153,18 +153,18 @@ fn remnants_are_shown_discarded_and_completed() {
     cluster.at_with_input(1, "import shop -", read.text().as_bytes()).ok().says("1 unchanged");
 
     let gtid = run("conflicts show shop/a --json").ok().json()["values"][0]["gtid"].as_str().unwrap().to_owned();
-    run(&format!("conflicts resolve shop/a --sibling {gtid}")).exits(2).says("--discard");
-    run("conflicts resolve shop/a --field /price --value 3").exits(3).says("`/name` is missing");
-    run("conflicts resolve shop/a --discard").ok().keeps_silent();
-    run("conflicts resolve shop/a --discard").exits(1).says("no remnant");
+    run(&format!("conflicts resolve --replace shop/a --sibling {gtid}")).exits(2).says("--discard");
+    run("conflicts resolve --replace shop/a --field /price --value 3").exits(3).says("`/name` is missing");
+    run("conflicts resolve --replace shop/a --discard").ok().keeps_silent();
+    run("conflicts resolve --replace shop/a --discard").exits(1).says("no remnant");
     run(r#"put shop a {"name":"new"}"#).ok();
     run(&format!("conflicts restore shop/a --sibling {gtid}")).ok();
     assert_eq!(get(&cluster, "a"), json!({"name": "new", "price": 2}));
 
-    run("conflicts resolve shop/b --field /name --value Lamp").ok().keeps_silent();
-    run(r#"conflicts resolve shop/c --patch {"name":"Lamp"}"#).ok().keeps_silent();
+    run("conflicts resolve --replace shop/b --field /name --value Lamp").ok().keeps_silent();
+    run(r#"conflicts resolve --replace shop/c --patch {"name":"Lamp"}"#).ok().keeps_silent();
     assert_eq!(["b", "c"].map(|key| get(&cluster, key)), [(); 2].map(|()| json!({"name": "Lamp", "price": 2})));
-    run(r#"conflicts resolve shop/e --field /items/~[id]"x"/id --value x"#).ok().keeps_silent();
+    run(r#"conflicts resolve --replace shop/e --field /items/~[id]"x"/id --value x"#).ok().keeps_silent();
     assert_eq!(get(&cluster, "e")["items"], json!([{"id": "x", "qty": 2}]));
 
     let reviewed = cluster.at_with_input(1, "review", b"1\nd\n").ok().text();
@@ -186,11 +186,15 @@ fn conflicts_of_whole_objects_and_in_elements_are_resolved() {
     all(&cluster, 1, &old);
     concurrently(&cluster, &first, &second);
 
-    run(r#"conflicts resolve shop/a --field /items/~[id]"x"/note --value mine"#).ok().says("still in conflict");
-    run(r#"conflicts resolve shop/a --field /address --value {"street":"t","city":"d"}"#).ok().says("replaced");
+    run(r#"conflicts resolve --replace shop/a --field /items/~[id]"x"/note --value mine"#)
+        .ok()
+        .says("still in conflict");
+    run(r#"conflicts resolve --replace shop/a --field /address --value {"street":"t","city":"d"}"#)
+        .ok()
+        .says("replaced");
     assert_eq!(get(&cluster, "a"), document("t", "d", "mine"));
     let returned = get(&cluster, "b");
-    run(&format!("conflicts resolve shop/b --value {returned}")).ok().says("replaced");
+    run(&format!("conflicts resolve --replace shop/b --value {returned}")).ok().says("replaced");
     assert_eq!(get(&cluster, "b"), returned);
     let reviewed = cluster.at_with_input(1, "review", b"1\n1\n").ok().text();
     assert!(reviewed.contains("/street") && reviewed.contains("2 resolved"), "{reviewed}");

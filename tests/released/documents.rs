@@ -36,7 +36,7 @@ fn the_declarations_remnants_and_indexes_of_0_6_0_apply_to_new_requests() {
         run("put shop nameless {}").exits(3).says("/name");
 
         run("get shop tail/remnant").exits(1).says("remnant");
-        run("conflicts resolve shop/tail/remnant --field /name --value Mate").ok();
+        run("conflicts resolve --replace shop/tail/remnant --field /name --value Mate").ok();
         assert_eq!(run("get shop tail/remnant").ok().json(), json!({"name": "Mate", "price": 2, "stock": -1}));
 
         run("merge convert shop").ok();

@@ -132,8 +132,8 @@ write_all_kinds() {
     # The claim is released because an active claim would change the listing when it expires.
     on 1 conflicts claim "mv/$1/open"
     on 1 conflicts release "mv/$1/open"
-    on 1 conflicts resolve "mv/$1/resolved" --value resolved
-    on 2 conflicts resolve "doc/$1/resolved" --field /title --value resolved
+    on 1 conflicts resolve "mv/$1/resolved" --value resolved --replace
+    on 2 conflicts resolve "doc/$1/resolved" --field /title --value resolved --replace
     eventually converged
 }
 
@@ -323,7 +323,7 @@ write_invoices() {
     eventually converged
     for node in 1 2; do on "$node" put invoices "$1/open" "{\"total\": $node}" --nothing-seen; done
     eventually converged
-    on 2 conflicts resolve "invoices/$1/open" --field /total --value 3
+    on 2 conflicts resolve "invoices/$1/open" --field /total --value 3 --replace
     on 2 increment invoices "$1/paid" 1 --field /reminders
     eventually converged
 }

@@ -24,7 +24,7 @@ fn both_sides_of_a_cut_keep_their_edits_of_a_document() {
 
     cluster.at(2, "get shop jam").exits(1).says("remnant");
     cluster.at(2, "get shop tea").ok().says("concurrent values in /note");
-    cluster.everywhere("conflicts resolve shop/tea --field /note --value both");
+    cluster.everywhere("conflicts resolve --replace shop/tea --field /note --value both");
     let items = json!([{"id": 1, "paris": true, "rome": true}]);
     let merged = json!({"name": "Tea", "note": "both", "stock": 8, "tags": ["paris", "rome"], "items": items});
     assert_eq!(cluster.at(2, "get shop tea").ok().keeps_silent().json(), merged);

@@ -41,7 +41,7 @@ async fn a_value_that_was_replaced_long_before_its_conflict_is_found_in_the_log(
         batch.commit().await.expect("it is writable");
     }
     cluster.polyarch(["put", "carts", "ada", "pears", "--nothing-seen", "--node", &cluster.address(2)]).ok();
-    conflicts(&cluster, 2, &["resolve", "carts/ada", "--value", "plums"]).ok();
+    conflicts(&cluster, 2, &["resolve", "--replace", "carts/ada", "--value", "plums"]).ok();
     cluster.mend(1, 2);
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
 
@@ -53,6 +53,40 @@ async fn a_value_that_was_replaced_long_before_its_conflict_is_found_in_the_log(
     conflicts(&cluster, 1, &["restore", "carts/ada", "--sibling", lost]).ok();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert_eq!(shown_by_both(&cluster, "carts", "ada"), "apples");
+}
+
+#[test]
+fn a_resolution_replaces_unread_values_only_on_request() {
+    let cluster = Cluster::start(1);
+    let run = |line: &str| cluster.at(1, line);
+    run("keyspace create carts --kind mv").ok();
+    run("put carts ada tea").ok();
+    run("put carts ada milk --nothing-seen").ok();
+    let shown = run("conflicts show carts/ada").ok().text();
+    let context = shown.lines().find_map(|line| line.strip_prefix("context: ")).expect("the conflict is open");
+    run("put carts ada jam --nothing-seen").ok();
+
+    run("conflicts resolve carts/ada --value both").exits(2).says("--context or --replace");
+    assert_eq!(run("get carts ada").ok().text(), "tea\nmilk\njam\n");
+    run(&format!("conflicts resolve carts/ada --value both --context {context}")).ok().says("still in conflict");
+    assert_eq!(run("get carts ada").ok().text(), "jam\nboth\n");
+    run("conflicts resolve carts/ada --value all --replace").ok().says("replaced `jam`, `both`");
+    assert_eq!(run("get carts ada").ok().text(), "all");
+    assert!(!run("conflicts show carts/ada").ok().text().contains("context"));
+
+    run("keyspace create shop --kind doc").ok();
+    run(r#"put shop tea {"price":1}"#).ok();
+    run(r#"put shop tea {"price":2} --nothing-seen"#).ok();
+    let read = run("get shop tea --json").ok().json();
+    let context = read["context"].as_str().unwrap();
+    run(r#"put shop tea {"price":3} --nothing-seen"#).ok();
+
+    let resolve = |decision: &str| run(&format!("conflicts resolve shop/tea {decision} --context {context}"));
+    resolve(r#"--value {"price":4}"#).exits(3).says("the key has changed since it was read, so nothing was written");
+    resolve("--field /price --value 4").ok();
+    let after = run("get shop tea --json").ok().json();
+    let prices: Vec<_> = after["conflicts"]["/price"].as_array().unwrap().iter().map(|one| &one["value"]).collect();
+    assert_eq!(prices, [3, 4]);
 }
 
 fn write_apart(cluster: &Cluster) {
@@ -141,7 +175,7 @@ fn concurrent_claims_are_both_shown(cluster: &Cluster) {
 
 fn a_conflict_is_resolved_and_a_new_write_opens_it_again(cluster: &Cluster) {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-    let resolve = |how: &[&str]| conflicts(cluster, 2, &[&["resolve", "carts/ada"], how].concat());
+    let resolve = |how: &[&str]| conflicts(cluster, 2, &[&["resolve", "--replace", "carts/ada"], how].concat());
     resolve(&["--sibling", "9-00000009:9"]).exits(1).says("none of the conflicting values was written by 9-00000009:9");
     resolve(&["--value", "apples, pears"]).ok().says("replaced `apples`, `pears`");
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
@@ -182,7 +216,7 @@ fn concurrent_resolutions_with_the_same_choice_leave_one_value(cluster: &Cluster
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     cluster.cut(1, 2);
     for at in [1, 2] {
-        conflicts(cluster, at, &["resolve", "carts/ada", "--value", "dates"]).ok();
+        conflicts(cluster, at, &["resolve", "--replace", "carts/ada", "--value", "dates"]).ok();
     }
     cluster.mend(1, 2);
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
@@ -196,7 +230,9 @@ fn a_review_shows_all_shapes_of_a_field_together(cluster: &Cluster) {
             cluster.polyarch(["put", "profiles", key, document, "--nothing-seen", "--node", &cluster.address(1)]).ok();
         }
     }
-    conflicts(cluster, 1, &["resolve", "profiles/bob", "--patch", r#"{"name": "Bob"}"#]).ok().says("still in conflict");
+    conflicts(cluster, 1, &["resolve", "--replace", "profiles/bob", "--patch", r#"{"name": "Bob"}"#])
+        .ok()
+        .says("still in conflict");
     let skipped = review(cluster, "true", "s\ns\n").ok().text();
     assert!(skipped.starts_with("profiles/bob  /phone\n1   value  \"none\"\n"), "{skipped}");
     assert_eq!(skipped.matches("\n2   value  {\"home\":1,\"work\":2}\n").count(), 2, "{skipped}");
@@ -221,7 +257,7 @@ fn deceptive_characters_are_escaped_in_output_and_input(cluster: &Cluster) {
         assert!([id.as_str(), r"one\u{1b}[31m", r"\u{202e}two"].iter().all(|text| said.contains(text)), "{said}");
         assert!(!said.contains(['\t', '\u{1b}', '\u{202e}']), "{said:?}");
     }
-    conflicts(cluster, 1, &["resolve", &id, "--delete"]).ok();
+    conflicts(cluster, 1, &["resolve", "--replace", &id, "--delete"]).ok();
 }
 
 fn the_whole_ledger_can_be_exported(cluster: &Cluster) {

@@ -28,7 +28,7 @@ fn a_write_concern_that_times_out_reports_the_members_and_the_write_stands() {
         cluster.at_with_input(1, &format!("{command} --write-concern all --timeout 1s"), input.as_bytes()).exits(5);
     }
     cluster.at(1, "put k a w --nothing-seen").ok();
-    cluster.at(1, "conflicts resolve k/a --value x --write-concern all --timeout 1s").exits(5);
+    cluster.at(1, "conflicts resolve --replace k/a --value x --write-concern all --timeout 1s").exits(5);
     cluster.end_partition();
     assert_eq!(cluster.keys(4, "k"), ["a", "b", "c", "d"]);
     assert_eq!(cluster.at(4, "get k b --json").ok().json()["siblings"][0]["gtid"], late["gtid"]);

@@ -31,10 +31,10 @@ fn a_conflict_is_not_resolved_with_a_rounded_number() {
     node.run("put doc k -", r#"{"n":1}"#).ok();
     node.run("put doc k - --nothing-seen", r#"{"n":2}"#).ok();
     let (number, document) = ("18446744073709551617", r#"{"n":18446744073709551617}"#);
-    node.run("conflicts resolve doc/k --field /n --value -", number).exits(2).says("field `/n`");
-    node.run("conflicts resolve doc/k --value -", document).exits(2).says("field `/n`");
-    node.run("conflicts resolve doc/k --patch -", document).exits(3).says("field `/n`");
-    node.run("conflicts resolve doc/k --value -", &windows_encodings("{\"n\":3}\n")[1]).ok();
+    node.run("conflicts resolve --replace doc/k --field /n --value -", number).exits(2).says("field `/n`");
+    node.run("conflicts resolve --replace doc/k --value -", document).exits(2).says("field `/n`");
+    node.run("conflicts resolve --replace doc/k --patch -", document).exits(3).says("field `/n`");
+    node.run("conflicts resolve --replace doc/k --value -", &windows_encodings("{\"n\":3}\n")[1]).ok();
     assert_eq!(node.contents("doc"), [r#"k={"n":3}"#]);
 }
 

@@ -56,14 +56,14 @@ fn conflicts_are_listed_resolved_and_restored_by_logical_key() {
     ];
     assert_eq!(conflicts(&cluster, "list"), all);
     assert_eq!(conflicts(&cluster, "show redis-0/user"), all[3..5]);
-    run(&cluster, "conflicts resolve redis-0/sum --value 1").exits(1).says("no unresolved conflict");
+    run(&cluster, "conflicts resolve --replace redis-0/sum --value 1").exits(1).says("no unresolved conflict");
     assert_eq!(run(&cluster, "explain redis-0 sum --json").ok().json()["kind"], "redis");
 
     run(&cluster, "conflicts claim redis-0/user").ok();
     let reviewer = shown(&cluster, "user")[0]["claims"][0]["by"].as_str().unwrap().to_owned();
-    run(&cluster, "conflicts resolve redis-0/user --value x").exits(2).says("--field");
-    run(&cluster, "conflicts resolve redis-0/user --field /c --value three").ok();
-    run(&cluster, &format!("conflicts resolve {}", sibling(&cluster, "user", "one"))).ok();
+    run(&cluster, "conflicts resolve --replace redis-0/user --value x").exits(2).says("--field");
+    run(&cluster, "conflicts resolve --replace redis-0/user --field /c --value three").ok();
+    run(&cluster, &format!("conflicts resolve --replace {}", sibling(&cluster, "user", "one"))).ok();
     assert_eq!(redis.query::<Vec<String>>("HMGET user a/b c"), ["one", "three"]);
     assert!(shown(&cluster, "user").iter().all(|one| one["settled_by"]["reviewer"] == reviewer));
     run(&cluster, &format!("conflicts restore {} --field /c", sibling(&cluster, "user", "two"))).ok();
@@ -87,7 +87,9 @@ fn conflicts_are_listed_resolved_and_restored_by_logical_key() {
 fn a_collection_that_another_type_hides_is_restored_also_after_that_type_was_emptied() {
     let (cluster, mut redis) = after_partition("RPUSH k a b; SADD gone m", "HSET k f 1; HSET gone f 1");
     let choose = |verb, key, of| run(&cluster, &format!("conflicts {verb} {}", sibling(&cluster, key, of)));
-    choose("resolve", "k", "list").ok();
+    let context = run(&cluster, "get redis-0 k --json").ok().json()["context"].as_str().unwrap().to_owned();
+    run(&cluster, &format!("conflicts resolve redis-0/k --delete --context {context}")).exits(3).says("several types");
+    choose("resolve --replace", "k", "list").ok();
     assert_eq!(redis.query::<Vec<String>>("LPOP k 2"), ["a", "b"]);
     assert!(!redis.query::<bool>("EXISTS k"));
     choose("restore", "k", "hash").ok();
@@ -106,10 +108,10 @@ fn conflicts_of_scores_list_elements_and_stream_entries_are_shown_resolved_and_r
     cluster.mend(1, 2);
     cluster.wait_until_linked(EQUAL_MAX);
     assert_eq!(conflicts(&cluster, "list")[1..], ["s /stream/5-0 merged", "z /zset/m merged"]);
-    run(&cluster, "conflicts resolve redis-0/z --field /zset/m --value high").exits(3).says("not a number");
-    run(&cluster, "conflicts resolve redis-0/s --field /stream/5-0 --value []").exits(3).says("FIELD");
+    run(&cluster, "conflicts resolve --replace redis-0/z --field /zset/m --value high").exits(3).says("not a number");
+    run(&cluster, "conflicts resolve --replace redis-0/s --field /stream/5-0 --value []").exits(3).says("FIELD");
     for (verb, values, expected) in [
-        ("resolve", ["1", "one", r#"["f",{"hex":"ff"}]"#], r"[m 1]; [one y]; [[5-0 [f \xff]]]"),
+        ("resolve --replace", ["1", "one", r#"["f",{"hex":"ff"}]"#], r"[m 1]; [one y]; [[5-0 [f \xff]]]"),
         ("restore", ["2", "two", r#"["f","two"]"#], "[m 2]; [two y]; [[5-0 [f two]]]"),
     ] {
         for (key, value) in ["z", "l", "s"].into_iter().zip(values) {

@@ -56,7 +56,7 @@ fn a_conflict_in_a_long_field_is_resolved_and_restored() {
         let mut values = conflict["values"].as_array().unwrap().iter();
         values.find(|value| value["server_id"] == id).unwrap()["gtid"].as_str().unwrap()
     };
-    cluster.at(1, &format!("conflicts resolve redis-0/h --sibling {}", gtid(1))).ok();
+    cluster.at(1, &format!("conflicts resolve --replace redis-0/h --sibling {}", gtid(1))).ok();
     expect(&cluster, 1, "HGETALL h", &format!("[{field} 1]"));
     let restore = format!("{url}/{}/restore", conflict["id"].as_str().unwrap());
     let body = json!({ "gtid": gtid(2) }).to_string();

@@ -48,7 +48,8 @@ fn conflict(cluster: &Cluster, key: &str) -> (String, String) {
 #[track_caller]
 fn assert_rejected(cluster: &Cluster, verb: &str, key: &str, cause: &str) {
     let (id, gtid) = conflict(cluster, key);
-    cluster.at(1, &format!("conflicts {verb} redis-0/{key} --sibling {gtid}")).exits(3).says(cause);
+    let option = if verb == "resolve" { " --replace" } else { "" };
+    cluster.at(1, &format!("conflicts {verb} redis-0/{key} --sibling {gtid}{option}")).exits(3).says(cause);
     let body = match verb {
         "restore" => json!({ "gtid": gtid }),
         _ => json!({ "sibling": gtid, "context": http(cluster, &format!("/{id}"), None)["context"] }),

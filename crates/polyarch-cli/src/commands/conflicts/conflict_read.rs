@@ -27,6 +27,10 @@ pub(crate) struct ConflictRead<'a> {
     record: Option<Record>,
     /// Without those of remnants.
     fields: Vec<ExplainedField>,
+    /// Whether the value of a field includes the changes of a sum.
+    has_sums: bool,
+    /// The values that the resolving write replaces.
+    context: Supersede,
 }
 
 impl<'a> ConflictRead<'a> {
@@ -35,10 +39,45 @@ impl<'a> ConflictRead<'a> {
         // the first.
         let read = session.get_with_remnants(&id.keyspace, &id.key).await?;
         let Explanation { kind, mut fields, .. } = session.explain(&id.keyspace, &id.key).await?;
+        let has_sums = fields.iter().any(|field| field.rule.as_deref() == Some(CHANGES_RULE));
         fields.retain(|field| !matches!(field.rule.as_deref(), Some(REMNANT_RULE | CHANGES_RULE)));
         let is_redis = kind == KeyspaceKind::Lww && is_redis(session, &id.keyspace).await?;
         let fields = if is_redis { redis_conflicts(session, id).await? } else { fields };
-        Ok(Self { session, id, kind, is_redis, record: read.record(), read, fields })
+        let record = read.record();
+        let is_absent = record.is_none() && read.remnants().is_empty();
+        let context = if is_absent { Supersede::Nothing } else { read.shown() };
+        Ok(Self { session, id, kind, is_redis, read, record, fields, has_sums, context })
+    }
+
+    /// Makes the resolving write replace the values of an earlier read instead.
+    pub(super) fn set_context(&mut self, context: Supersede) {
+        self.context = context;
+    }
+
+    /// Whether this read has returned the same context.
+    pub(super) fn has_context(&self, context: &Supersede) -> bool {
+        self.read.shown() == *context
+    }
+
+    /// Whether both reads have found the same values. Their contexts omit the hidden types of a Redis key.
+    pub(super) fn is_same_as(&self, other: &ConflictRead<'_>) -> bool {
+        self.has_context(&other.read.shown()) && self.fields == other.fields
+    }
+
+    /// Whether a write with an earlier context keeps the later values. A Redis command replaces all values, and a write
+    /// that creates an object discards the node's remnants in it.
+    pub(super) fn keeps_later_values(&self) -> bool {
+        !self.is_redis && self.remnants().is_empty()
+    }
+
+    /// Whether the value of a field includes the changes of a sum.
+    pub(super) fn has_sums(&self) -> bool {
+        self.has_sums
+    }
+
+    /// Whether a Redis key has values of a type that another type hides.
+    pub(super) fn has_hidden_type(&self) -> bool {
+        self.is_redis && self.fields.iter().any(|field| field.path.as_str() == Component::TYPE_PATH)
     }
 
     /// Whether all conflicts of the key are in the elements of a Redis collection.
@@ -75,6 +114,24 @@ impl<'a> ConflictRead<'a> {
             return elements::clash(one.as_str(), other.as_str());
         }
         one.is_below(other) || other.is_below(one)
+    }
+
+    /// The values that edits replace, with their fields. Of a Redis key, only the conflicting values are known.
+    pub(super) fn replaced_by(&self, edits: &[FieldEdit]) -> Vec<(&FieldPath, &Bytes)> {
+        let mut values: Vec<(&FieldPath, &Bytes)> = Vec::new();
+        for field in &self.fields {
+            values.extend(field.siblings.iter().map(|sibling| (&field.path, &sibling.value)));
+        }
+        for field in self.remnants().iter().flat_map(|remnant| remnant.values.fields()) {
+            values.extend(field.siblings().iter().map(|sibling| (field.path(), &sibling.value)));
+        }
+        let replaces = |edit: &FieldEdit, path: &FieldPath| {
+            edit.path == FieldPath::opaque()
+                || is_within(path.as_str(), edit.path.as_str())
+                || self.clash(&edit.path, path)
+        };
+        values.retain(|&(path, _)| edits.iter().any(|edit| replaces(edit, path)));
+        values
     }
 
     /// The parts of a document that the read has omitted.
@@ -137,12 +194,17 @@ impl<'a> ConflictRead<'a> {
         self.resolve(action).await
     }
 
+    /// The field edits that have the effect of a merge patch.
+    pub(super) fn edits_of_patch(&self, text: &[u8]) -> Result<Vec<FieldEdit>, DocumentError> {
+        patch_edits(&self.document(), &document::parse(text)?)
+    }
+
     /// Applies a merge patch. With declarations it is sent as field edits, because a patch with a context would add to a
     /// sum, and replace a remnant instead of completing it.
     pub(crate) async fn patch(&self, text: Bytes) -> Result<Written, Error> {
         if self.is_document()
             && !declarations_of(self.session, &self.id.keyspace).await?.is_empty()
-            && let Ok(edits) = document::parse(&text).and_then(|patch| patch_edits(&self.document(), &patch))
+            && let Ok(edits) = self.edits_of_patch(&text)
         {
             return self.resolve(Action::SetFields(edits)).await;
         }
@@ -151,8 +213,7 @@ impl<'a> ConflictRead<'a> {
 
     /// Applies an action to the key as the resolution of its conflicts.
     async fn resolve(&self, action: Action) -> Result<Written, Error> {
-        let is_absent = self.record.is_none() && self.remnants().is_empty();
-        let supersede = if is_absent { Supersede::Nothing } else { self.read.shown() };
+        let supersede = self.context.clone();
         self.session.review(self.id.review(ReviewAction::Resolve { action, supersede })).await
     }
 }

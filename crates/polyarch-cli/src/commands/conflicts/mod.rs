@@ -45,7 +45,10 @@ Unresolved conflicts come first, then resolved conflicts, newest first. Each val
 `conflicts restore` and `conflicts resolve` accept. Values that the node does not have are requested from the other \
 members.
 
-With --json, the lines are those of `polyarch conflicts list`. The exit status is 1 if the key has had no conflict.
+If the key has an unresolved conflict, the last line has the context for `conflicts resolve --context`.
+
+With --json, the lines are those of `polyarch conflicts list`, and have no context; a script reads it with `polyarch \
+get --json`. The exit status is 1 if the key has had no conflict.
 
 Example:
   polyarch conflicts show settings/rate-limit")]

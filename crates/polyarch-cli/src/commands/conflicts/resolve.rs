@@ -2,17 +2,21 @@
 
 use std::ffi::OsString;
 
+use bytes::Bytes;
 use clap::Args;
-use polyarch_client::{Client, Dot, ExplainedField, FieldEdit, FieldPath, Written};
+use polyarch_client::{Client, Dot, ExplainedField, FieldEdit, FieldPath, Supersede};
 use polyarch_crdt::document;
 use polyarch_transfer::text::quoted;
 
-use super::{ConflictRead, Which, parse_field, written_by};
+use super::{ConflictId, ConflictRead, Which, parse_field, written_by};
+use crate::commands::data::bulk::{can_ask, is_confirmed};
+use crate::commands::data::context::parse_context;
+use crate::commands::data::open_conflicts::note_remnants;
 use crate::commands::data::record::value_of;
 use crate::commands::data::text;
 use crate::commands::print_written;
 use crate::failure::Failure;
-use crate::terminal::note;
+use crate::terminal::{escaped, note};
 
 /// The most values that a note names.
 const LISTED_MAX: usize = 20;
@@ -20,9 +24,16 @@ const LISTED_MAX: usize = 20;
 /// Resolve a conflict with one of its values, a new value, a patch or a delete
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The ledger records who resolved the conflict. The command reads the key itself, and replaces the values that it \
-finds, also those that arrived after your last `get`. To keep those, use `polyarch put --context`. A concurrent \
-write is kept and reopens the conflict; in an lww keyspace, reads return the later value and the ledger has the other.
+With --context, the command replaces only the values of that read. A later or concurrent value is kept and reopens \
+the conflict; in an lww keyspace, reads return the latest value and the ledger has the other. The ledger records who \
+resolved the conflict.
+
+Without --context or --replace, the command shows the values on a terminal, and asks before it replaces them. Without \
+a terminal, it needs one of the two options.
+
+Some resolutions cannot keep later values, so they write nothing if the key has changed since the read: --discard, \
+--value for a whole document, --sibling in a document with sums, and any resolution of a Redis key or of a document \
+with a remnant. A Redis key with conflicting types does not accept --context.
 
 For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
 otherwise a string. A sum is overwritten. For a Redis collection, --value needs --field, and both have the form that \
@@ -38,16 +49,16 @@ remnant's values. The ledger keeps those values in both cases.
 In a remnant, a sum has only the changes that were concurrent with the delete, also after you complete the remnant. \
 To apply such a change from the ledger, add it yourself, because `conflicts restore` would overwrite the sum with it.
 
-Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key.
+Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key or the key has changed.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
   polyarch conflicts resolve carts/ada --sibling 3-9f2c01ab:42
-  polyarch conflicts resolve carts/ada --value '2 apples, 1 pear'
+  polyarch conflicts resolve carts/ada --value '2 apples, 1 pear' --context $context
   polyarch conflicts resolve profiles/ada --field /title --value Countess
   polyarch conflicts resolve profiles/ada --patch '{\"title\": \"Countess\", \"city\": null}'
-  polyarch conflicts resolve shop/product/7 --discard
+  polyarch conflicts resolve shop/product/7 --discard --replace
   polyarch conflicts resolve shop/product/7 --field /name --value Lamp")]
 pub(crate) struct Resolve {
     #[command(flatten)]
@@ -57,6 +68,12 @@ pub(crate) struct Resolve {
     /// Resolve only this field of a document or element of a Redis collection, given as a JSON Pointer
     #[arg(long, value_name = "POINTER", value_parser = parse_field)]
     field: Option<FieldPath>,
+    /// Replace only the values of a read: the context of `conflicts show` or `get --json`, or @FILE to read it from a file
+    #[arg(long)]
+    context: Option<String>,
+    /// Replace all values that the node has, without asking; the context `*` means the same
+    #[arg(long, conflicts_with = "context")]
+    replace: bool,
 }
 
 /// The resolution of the conflict.
@@ -80,75 +97,184 @@ struct Decision {
     discard: bool,
 }
 
+/// The read whose values a resolution replaces.
+enum Basis {
+    /// An earlier read of the user.
+    Context(Supersede),
+    /// The command's own read.
+    Replace,
+    /// The command's own read, after the user has seen its values.
+    Ask,
+}
+
+/// The write for a decision.
+enum Resolution {
+    Edits(Vec<FieldEdit>),
+    Patch(Bytes),
+}
+
 impl Resolve {
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
-        let Self { which: Which { id, json }, decision, field } = self;
+        let basis = self.basis()?;
+        let id = &self.which.id;
         let session = client.session();
-        let read = ConflictRead::of(&session, &id).await?;
-        let contested = read.contested(field.as_ref());
-        let has_remnant = field.as_ref().map_or(!read.remnants().is_empty(), |field| read.remnant_at(field).is_some());
+        let mut read = ConflictRead::of(&session, id).await?;
+        self.check_conflict(&read)?;
+        if let Basis::Context(context) = &basis {
+            self.check_context(&read, context)?;
+            read.set_context(context.clone());
+        }
+        let resolution = self.decision.resolution(&read, self.field.as_ref())?;
+        if matches!(basis, Basis::Ask) {
+            confirm(id, &read, &resolution).await?;
+            let current = ConflictRead::of(&session, id).await?;
+            if !current.is_same_as(&read) {
+                self.check_keeps_later_values(&current)?;
+            }
+        }
+        let written = match resolution {
+            Resolution::Edits(edits) => read.change(edits).await?,
+            Resolution::Patch(text) => read.patch(text).await?,
+        };
+        print_written(&written, self.which.json)?;
+        // A value can have arrived since the user's last read.
+        if matches!(basis, Basis::Replace) && (self.decision.value.is_some() || self.decision.delete) {
+            note_replaced(&read.contested(self.field.as_ref()));
+        }
+        // The write has succeeded, even if this read fails.
+        if ConflictRead::of(&session, id).await.is_ok_and(|after| after.is_open()) {
+            note(&format!("`{id}` is still in conflict; `polyarch conflicts show` lists the values"));
+        }
+        Ok(())
+    }
+
+    fn basis(&self) -> Result<Basis, Failure> {
+        match self.context.as_deref() {
+            Some("*") => Ok(Basis::Replace),
+            Some(context) => Ok(Basis::Context(Supersede::Shown(parse_context("--context", context)?))),
+            None if self.replace => Ok(Basis::Replace),
+            None if can_ask() => Ok(Basis::Ask),
+            None => Err(Failure::usage("without a terminal, pass --context or --replace; nothing was written").hint(
+                "--context keeps the values that arrived after `polyarch conflicts show` or `get --json` printed it, \
+                 and --replace replaces all values",
+            )),
+        }
+    }
+
+    /// Fails unless the key has a conflict that the decision applies to.
+    fn check_conflict(&self, read: &ConflictRead<'_>) -> Result<(), Failure> {
+        let id = &self.which.id;
+        let field = self.field.as_ref();
+        let is_contested = !read.contested(field).is_empty();
+        let has_remnant = field.map_or(!read.remnants().is_empty(), |field| read.remnant_at(field).is_some());
         let within = if field.is_some() { "that field of " } else { "" };
-        if decision.discard && !has_remnant {
+        if self.decision.discard && !has_remnant {
             return Err(Failure::not_found(format_args!("{within}`{id}` has no remnant on this node")));
         }
-        if contested.is_empty() && has_remnant && decision.sibling.is_some() {
+        if !is_contested && has_remnant && self.decision.sibling.is_some() {
             return Err(Failure::usage(format_args!("{within}`{id}` is a remnant, so there is no value to choose"))
                 .hint("remove it with --discard, or set its missing field with --field and --value"));
         }
-        if contested.is_empty() && !has_remnant {
+        if !is_contested && !has_remnant {
             return Err(Failure::not_found(format_args!("{within}`{id}` has no unresolved conflict on this node"))
                 .hint(
                     "`polyarch conflicts show` lists resolved conflicts, and `conflicts restore` restores a \
                      superseded value",
                 ));
         }
-        let is_new_value = decision.sibling.is_none() && !decision.discard && decision.patch.is_none();
-        let replaced = contested.iter().flat_map(|field| &field.siblings).filter(|_| is_new_value);
-        let replaced: Vec<String> = replaced.map(|sibling| quoted(&sibling.value)).collect();
-        let written = decision.write(&read, &contested, field).await?;
-        print_written(&written, json)?;
-        // A value can have arrived since the user's last read.
-        if !replaced.is_empty() {
-            let omitted = if replaced.len() > LISTED_MAX { " and more" } else { "" };
-            note(&format!("replaced {}{omitted}", replaced[..replaced.len().min(LISTED_MAX)].join(", ")));
+        Ok(())
+    }
+
+    /// Fails if the write could replace a value that the context does not name.
+    fn check_context(&self, read: &ConflictRead<'_>, context: &Supersede) -> Result<(), Failure> {
+        if !read.has_context(context) {
+            self.check_keeps_later_values(read)?;
         }
-        // The write has succeeded, even if this read fails.
-        if ConflictRead::of(&session, &id).await.is_ok_and(|after| after.is_open()) {
-            note(&format!("`{id}` is still in conflict; `polyarch conflicts show` lists the values"));
+        if read.has_hidden_type() {
+            return Err(Failure::refused(
+                "the key has values of several types, and a context names only one type, so nothing was written",
+            )
+            .hint("omit --context to confirm the values on a terminal, or pass --replace"));
+        }
+        Ok(())
+    }
+
+    /// Fails unless the decision is safe for a key that has changed since the user's read.
+    fn check_keeps_later_values(&self, current: &ConflictRead<'_>) -> Result<(), Failure> {
+        let Decision { sibling, value, discard, .. } = &self.decision;
+        // The difference from the current document would revert the later changes.
+        let is_whole_document = value.is_some() && self.field.is_none() && current.is_document();
+        // The value of a sibling includes the later changes of its sum, which would then count twice.
+        let chooses_sum = sibling.is_some() && current.has_sums();
+        if *discard || is_whole_document || chooses_sum || !current.keeps_later_values() {
+            return Err(Failure::refused("the key has changed since it was read, so nothing was written")
+                .hint("read it again with `polyarch conflicts show`"));
         }
         Ok(())
     }
 }
 
 impl Decision {
-    async fn write(
-        self,
-        read: &ConflictRead<'_>,
-        contested: &[&ExplainedField],
-        field: Option<FieldPath>,
-    ) -> Result<Written, Failure> {
+    fn resolution(&self, read: &ConflictRead<'_>, field: Option<&FieldPath>) -> Result<Resolution, Failure> {
+        let contested = read.contested(field);
         let edits = match self {
-            Self { sibling: Some(dot), .. } => chosen(contested, dot)?,
-            Self { discard: true, .. } => read.discarding(field.as_ref()),
+            Self { sibling: Some(dot), .. } => chosen(&contested, *dot)?,
+            Self { discard: true, .. } => read.discarding(field),
             Self { patch: Some(patch), .. } => {
-                return Ok(read.patch(text::decoded(value_of(&patch)?)?.into()).await?);
+                return Ok(Resolution::Patch(text::decoded(value_of(patch)?)?.into()));
             }
-            Self { value: Some(value), .. } => match field {
+            Self { value: Some(value), .. } => match field.cloned() {
                 None if read.is_collection() => {
                     return Err(Failure::usage(
                         "the key is a collection, so --value needs --field with a path that `conflicts show` prints",
                     ));
                 }
-                Some(path) if !read.is_document() => vec![FieldEdit { path, put: Some(value_of(&value)?.into()) }],
+                Some(path) if !read.is_document() => vec![FieldEdit { path, put: Some(value_of(value)?.into()) }],
                 Some(path) => {
-                    let value = text::json_or_string(value_of(&value)?, &path)?;
+                    let value = text::json_or_string(value_of(value)?, &path)?;
                     vec![FieldEdit { path, put: Some(document::text(&value)) }]
                 }
-                None => read.rewritten(&value_of(&value)?, contested).map_err(Failure::usage)?,
+                None => read.rewritten(&value_of(value)?, &contested).map_err(Failure::usage)?,
             },
-            Self { .. } => vec![FieldEdit { path: field.unwrap_or_default(), put: None }],
+            Self { .. } => vec![FieldEdit { path: field.cloned().unwrap_or_default(), put: None }],
         };
-        Ok(read.change(edits).await?)
+        Ok(Resolution::Edits(edits))
+    }
+}
+
+/// Shows the values that a resolution replaces, and asks.
+async fn confirm(id: &ConflictId, read: &ConflictRead<'_>, resolution: &Resolution) -> Result<(), Failure> {
+    let edits = match resolution {
+        Resolution::Edits(edits) => edits.clone(),
+        Resolution::Patch(text) => read.edits_of_patch(text).map_err(Failure::usage)?,
+    };
+    note_remnants(read.remnants());
+    let values = read.replaced_by(&edits);
+    if values.is_empty() {
+        note(&format!("this replaces no value of `{id}`"));
+    } else {
+        note(&format!("this replaces these values of `{id}`:"));
+    }
+    for (path, value) in values {
+        match path.as_str() {
+            "" => note(&format!("  {}", escaped(value))),
+            path => note(&format!("  {} = {}", escaped(path.as_bytes()), escaped(value))),
+        }
+    }
+    let has_elements = read.is_collection() || read.has_hidden_type();
+    if has_elements && edits.iter().any(|edit| edit.path == FieldPath::opaque()) {
+        note("  and all other elements of the key");
+    }
+    note("proceed? [y/N]");
+    if is_confirmed().await? { Ok(()) } else { Err(Failure::usage("not confirmed; nothing was written")) }
+}
+
+fn note_replaced(contested: &[&ExplainedField]) {
+    let siblings = contested.iter().flat_map(|field| &field.siblings);
+    let replaced: Vec<String> = siblings.map(|sibling| quoted(&sibling.value)).collect();
+    if !replaced.is_empty() {
+        let omitted = if replaced.len() > LISTED_MAX { " and more" } else { "" };
+        note(&format!("replaced {}{omitted}", replaced[..replaced.len().min(LISTED_MAX)].join(", ")));
     }
 }
 

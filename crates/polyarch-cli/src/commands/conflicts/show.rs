@@ -1,6 +1,8 @@
 //! `polyarch conflicts show`: all ledger entries of one key.
 
-use polyarch_client::{Claim, Client, ConflictState, ConflictValue, ConflictView, Settler};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use polyarch_client::{Claim, Client, ConflictState, ConflictValue, ConflictView, Settler, Supersede};
 
 use super::{ConflictId, Which, style};
 use crate::commands::data::authors::Authors;
@@ -9,7 +11,10 @@ use crate::json::ConflictObject;
 use crate::terminal::{Output, escaped, moment, note};
 
 pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(), Failure> {
-    let conflicts = client.conflicts_of(&id.keyspace, &id.key).await?;
+    let session = client.session();
+    // The context is read first, so that it names no conflicting value that the listing omits.
+    let read = if *json { None } else { Some(session.get_with_remnants(&id.keyspace, &id.key).await) };
+    let conflicts = session.conflicts_of(&id.keyspace, &id.key).await?;
     let values = conflicts.iter().flat_map(|conflict| &conflict.values).filter(|_| !json);
     let writes = values.filter_map(|value| Some((value.dot, value.known.as_ref()?.0)));
     let authors = Authors::of(client, &id.keyspace, &id.key, writes).await?;
@@ -21,6 +26,16 @@ pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(
         }
     }
     output.flush()?;
+    if conflicts.iter().any(|conflict| conflict.state < ConflictState::Settled) {
+        match read.map(|result| result.map(|read| read.shown())) {
+            Some(Ok(Supersede::Shown(context))) => {
+                output.line(format_args!("context: {}", BASE64.encode(context.as_bytes())))?;
+                output.flush()?;
+            }
+            Some(Err(error)) => note(&format!("there is no context, because the key could not be read: {error}")),
+            _ => {}
+        }
+    }
     if !json && conflicts.iter().any(|conflict| conflict.is_remnant() && conflict.state < ConflictState::Settled) {
         note(
             "`conflicts resolve` removes a remnant with --discard, or sets its missing field with --field and --value",

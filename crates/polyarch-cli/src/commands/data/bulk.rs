@@ -113,7 +113,7 @@ pub(super) fn note_unchecked_guards(controls: &Controls) {
     }
 }
 
-pub(super) fn can_ask() -> bool {
+pub(in crate::commands) fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
@@ -347,7 +347,7 @@ async fn confirm(verb: &str) -> Result<(), Failure> {
 }
 
 /// Reads the answer to a question whose default is no.
-pub(super) async fn is_confirmed() -> Result<bool, Failure> {
+pub(in crate::commands) async fn is_confirmed() -> Result<bool, Failure> {
     let answer = answer().await?.unwrap_or_default().trim().to_lowercase();
     Ok(matches!(answer.as_str(), "y" | "yes"))
 }

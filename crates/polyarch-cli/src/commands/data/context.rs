@@ -13,7 +13,7 @@ use crate::terminal::read_bounded;
 const FILE_BYTES_MAX: usize = 24 << 20;
 
 /// Parses the value of `flag`: a context in base64, or `@FILE`.
-pub(super) fn parse_context(flag: &str, text: &str) -> Result<SealedContext, Failure> {
+pub(in crate::commands) fn parse_context(flag: &str, text: &str) -> Result<SealedContext, Failure> {
     let from_file = text.strip_prefix('@').map(|path| read(flag, Path::new(path))).transpose()?;
     let text = from_file.as_deref().map_or(text, str::trim);
     context_of(text).map_err(|problem| Failure::usage(format_args!("{flag}: {problem}")))

@@ -2,9 +2,9 @@
 
 pub(crate) mod authors;
 pub(crate) mod batch;
-mod bulk;
+pub(super) mod bulk;
 mod conditions;
-mod context;
+pub(super) mod context;
 mod conversion;
 pub(crate) mod declarations;
 pub(crate) mod delete;
@@ -24,7 +24,7 @@ mod lua_rules;
 pub(crate) mod merge;
 #[cfg(feature = "mirror")]
 pub(crate) mod mirror;
-mod open_conflicts;
+pub(super) mod open_conflicts;
 mod order;
 pub(crate) mod ranges;
 mod read_flags;

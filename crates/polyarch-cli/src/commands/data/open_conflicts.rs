@@ -20,7 +20,7 @@ pub(super) fn note_read(record: &Record) {
 }
 
 /// Notes the parts of a document that a read has omitted.
-pub(super) fn note_remnants(remnants: &[Remnant]) {
+pub(in crate::commands) fn note_remnants(remnants: &[Remnant]) {
     for remnant in remnants.iter().take(FIELDS_NAMED_MAX) {
         let path = escaped(remnant.path.as_str().as_bytes());
         note(&format!(
