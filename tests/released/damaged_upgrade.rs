@@ -19,7 +19,9 @@ fn keys(cluster: &Cluster, node: u32, keyspace: &str) -> Vec<String> {
 #[ignore = "needs a released binary in POLYARCH_OLD_BINARY"]
 fn unreadable_write_sets_from_0_8_0_and_all_later_writes_reach_every_node() {
     let old = OldBinary::of_release((0, 8));
-    let mut cluster = Cluster::start_of(&old.path, 3, &open_gateway());
+    let mut cluster = Cluster::prepare_of(&old.path, 3);
+    cluster.set_command_line(&old.path);
+    cluster.begin(&open_gateway());
     cluster.at(1, "certify voters 1,2,3 --timeout 60s").ok();
     cluster.at(1, "keyspace create certified --kind doc --certified --timeout 60s").ok();
     cluster.at(1, "keyspace create plain --kind doc").ok();
@@ -52,6 +54,7 @@ fn unreadable_write_sets_from_0_8_0_and_all_later_writes_reach_every_node() {
         node.set_binary(Path::new(BINARY));
         node.serve();
     }
+    cluster.set_command_line(Path::new(BINARY));
 
     cluster.at(2, "put certified later {} --timeout 60s").ok();
     cluster.wait_until_equal(&NODES, EQUAL_MAX);

@@ -70,6 +70,8 @@ pub(crate) struct Cluster {
     nodes: Vec<ClusterNode>,
     directory: TempDir,
     ports: ReservedPorts,
+    /// The binary that runs the commands.
+    command_line: PathBuf,
 }
 
 /// A node of a [`Cluster`]: its files, and its process while it runs.
@@ -140,7 +142,7 @@ impl Cluster {
             environment: Vec::new(),
             wrapper: Vec::new(),
         };
-        Self { nodes: (1..=nodes).map(node).collect(), directory, ports }
+        Self { nodes: (1..=nodes).map(node).collect(), directory, ports, command_line: measured::binary() }
     }
 
     /// The directory with the certificates, configurations and data.
@@ -175,6 +177,11 @@ impl Cluster {
         self.nodes[server_id as usize - 1].address.to_string()
     }
 
+    /// Runs the next commands with this binary, for nodes that are too old for the command line under test.
+    pub(crate) fn set_command_line(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.command_line);
+    }
+
     /// Keeps the cluster's files when it is dropped.
     pub(crate) fn keep_files(&mut self) {
         self.directory.disable_cleanup(true);
@@ -196,7 +203,7 @@ impl Cluster {
         arguments: impl IntoIterator<Item = A>,
         input: &[u8],
     ) -> Finished {
-        let mut command = command();
+        let mut command = command_of(&self.command_line);
         command.env("POLYARCH_PROFILE", self.profile()).args(arguments);
         finish(command, input)
     }
