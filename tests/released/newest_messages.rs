@@ -77,7 +77,7 @@ fn requests_have_the_released_bytes() {
         ),
     ];
     check("client_request", samples, |request| {
-        ClientRequest { id: 1, wait_ms: 0, token: None, request }.encode_as(WireLayout::Previous).unwrap()
+        ClientRequest { id: 1, wait_ms: 0, token: None, home: None, request }.encode_as(WireLayout::Previous).unwrap()
     });
 }
 

@@ -92,7 +92,7 @@ impl Client {
             None if class.reads_values => self.nodes.routes.take_token(),
             None => None,
         };
-        let mut request = ClientRequest { id: 0, wait_ms: 0, token, request };
+        let mut request = ClientRequest { id: 0, wait_ms: 0, token, home: None, request };
         if self.is_idempotent(&request.request) {
             // Boxed, so that it does not enlarge the future of every call.
             return Box::pin(self.call_idempotent(request, &mut deadline, sink)).await;

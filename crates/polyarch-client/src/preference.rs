@@ -174,7 +174,7 @@ impl Nodes {
 async fn status(link: &Link, token: Option<SessionToken>) -> Option<Box<StatusView>> {
     let token = token.map(|token| token.to_bytes().into());
     let wait_ms = LAG_MAX.as_millis() as u32;
-    let mut request = ClientRequest { id: 0, wait_ms, token, request: Request::from(Report::Status) };
+    let mut request = ClientRequest { id: 0, wait_ms, token, home: None, request: Request::from(Report::Status) };
     match link.call(&mut request, &mut Deadline::start(Timeout::Default)).await {
         Ok(Ok(Response::Status(status))) => Some(status),
         _ => None,

@@ -15,6 +15,8 @@
 //!   its values. Nodes issue it from level 4, and only for a key with renewals.
 //! - **Version 4** is for documents with declared forms or remnants, from level 6. `context/compact.rs` has its types,
 //!   and its entries are in the order of their paths.
+//! - **Version 5** is for registers, from level 10. It has the dots, the renewals, the timestamp of an `lww` value with the
+//!   index of its dot, and the deadline.
 
 mod compact;
 mod printed;
@@ -28,7 +30,8 @@ use serde::{Deserialize, Serialize};
 pub use self::printed::ContextSource;
 use self::structure::Structure;
 use crate::document::{self, DocumentError, elements, sums};
-use crate::{Dot, FieldPath, Record};
+use crate::marker::Rank;
+use crate::{Dot, FieldPath, Hlc, Record};
 
 /// The version that has only dots.
 const DOTS: u8 = 1;
@@ -38,6 +41,8 @@ const DOCUMENT: u8 = 2;
 const RENEWED: u8 = 3;
 /// The version that has all of these and the [`Structure`].
 const STRUCTURED: u8 = 4;
+/// The version that has dots, renewals and a [`RegisterRead`].
+const REGISTER: u8 = 5;
 const MAC_BYTES: usize = 16;
 const HEADER_BYTES: usize = 1 + 4;
 
@@ -57,7 +62,21 @@ pub struct CausalContext {
     renewals: Vec<Dot>,
     #[serde(skip)]
     structure: Structure,
+    #[serde(skip)]
+    register: RegisterRead,
 }
+
+/// What a write needs of a register's values if its node does not have them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct RegisterRead {
+    /// The rank of the value that an `lww` register returned.
+    pub(crate) latest: Option<Rank>,
+    /// The deadline of the key, if it had one.
+    pub(crate) deadline_ms: Option<u64>,
+}
+
+/// The body of a context of version 5.
+type RegisterBody<D> = (D, D, Option<(Hlc, usize)>, Option<u64>);
 
 /// The first bytes of a value's BLAKE3.
 type ShownHash = [u8; 8];
@@ -79,6 +98,31 @@ impl CausalContext {
             record.fields().iter().filter(|f| !f.siblings().is_empty() && sums::number_of_marks(f.path()).is_none());
         let fields = live.map(|f| (f.path().clone(), f.siblings().iter().map(|s| s.dot).collect())).collect();
         Self { fields, ..Self::default() }
+    }
+
+    pub(crate) fn of_register(dots: Vec<Dot>) -> Self {
+        let mut context = Self::default();
+        context.fields.insert(FieldPath::opaque(), dots);
+        context
+    }
+
+    pub(crate) fn with_register(self, register: RegisterRead) -> Self {
+        Self { register, ..self }
+    }
+
+    pub(crate) fn register(&self) -> RegisterRead {
+        self.register
+    }
+
+    fn register_body(&self) -> RegisterBody<&[Dot]> {
+        let dots = self.dots(&FieldPath::opaque());
+        let latest = self.register.latest.and_then(|(hlc, dot)| Some((hlc, dots.binary_search(&dot).ok()?)));
+        (dots, &self.renewals, latest, self.register.deadline_ms)
+    }
+
+    fn of_register_body((dots, renewals, latest, deadline_ms): RegisterBody<Vec<Dot>>) -> Self {
+        let latest = latest.and_then(|(hlc, index)| Some((hlc, *dots.get(index)?)));
+        Self { renewals, register: RegisterRead { latest, deadline_ms }, ..Self::of_register(dots) }
     }
 
     /// Adds the key's [renewals](Self::renewals), given the write sets of all its deadlines.
@@ -165,7 +209,9 @@ impl CausalContext {
     ///
     /// `scope` names the cluster, keyspace and key; a context opens only under the same scope.
     pub fn seal(&self, key: &ClusterKey, scope: &[&[u8]]) -> SealedContext {
-        let version = if !self.is_plain() {
+        let version = if self.register != RegisterRead::default() {
+            REGISTER
+        } else if !self.is_plain() {
             STRUCTURED
         } else if !self.renewals.is_empty() {
             RENEWED
@@ -179,6 +225,7 @@ impl CausalContext {
             DOTS => crate::append_encoded(&self.fields, &mut bytes),
             DOCUMENT => crate::append_encoded(self, &mut bytes),
             RENEWED => crate::append_encoded(&(self, &self.renewals), &mut bytes),
+            REGISTER => crate::append_encoded(&self.register_body(), &mut bytes),
             _ => crate::append_encoded(&compact::Compact::of(self), &mut bytes),
         }
         key.signed(scope, bytes)
@@ -187,7 +234,7 @@ impl CausalContext {
 
 /// A [`CausalContext`] in the opaque form that clients receive. The bytes are a version (1 byte), a key id (4, little
 /// endian), the context in postcard, and a keyed BLAKE3 MAC (16). Documents use version 2, keys with a renewed
-/// lifetime version 3, and documents with declared forms or remnants version 4.
+/// lifetime version 3, documents with declared forms or remnants version 4, and registers version 5.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedContext(Vec<u8>);
 
@@ -249,7 +296,7 @@ impl SealedContext {
     /// If the context was not issued for this scope, or its key or version is unknown.
     pub fn open(&self, keys: &ClusterKeys, scope: &[&[u8]], dots_max: usize) -> Result<CausalContext, ContextError> {
         let version = *self.0.first().ok_or(ContextError::NotIssued)?;
-        if !matches!(version, DOTS | DOCUMENT | RENEWED | STRUCTURED) {
+        if !matches!(version, DOTS | DOCUMENT | RENEWED | STRUCTURED | REGISTER) {
             return Err(ContextError::UnknownVersion { version });
         }
         let (signed, mac) = self.0.split_last_chunk::<MAC_BYTES>().ok_or(ContextError::NotIssued)?;
@@ -270,6 +317,9 @@ impl SealedContext {
             RENEWED => postcard::take_from_bytes(body)
                 .ok()
                 .map(|((context, renewals), rest)| (CausalContext { renewals, ..context }, rest)),
+            REGISTER => {
+                postcard::take_from_bytes(body).ok().map(|(body, rest)| (CausalContext::of_register_body(body), rest))
+            }
             _ => postcard::take_from_bytes::<compact::Compact<'_>>(body)
                 .ok()
                 .and_then(|(compact, rest)| Some((compact.expand()?, rest))),

@@ -9,14 +9,18 @@
 //! one origin, the one with the later write counts. Two concurrent resets therefore subtract once, and increments that
 //! neither had seen remain.
 //!
-//! A sibling of the field `totals` is a decimal number. A sibling of `marks` is a sequence of `Mark` in postcard.
+//! A put is a reset that also stores its number as an `lww` value. The totals add to the winner, so two concurrent puts do
+//! not add up. Before upgrade level 10, a put adds its number to its origin's total instead.
+//!
+//! A sibling of the unnamed field or of the field `totals` is a decimal number. A sibling of `marks` is a sequence of `Mark`
+//! in postcard.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::document::FieldWrite;
-use crate::{Dot, Origin, Record, Sibling, seeded_bug};
+use crate::{Dot, FieldPath, Origin, Record, Sibling, lww, seeded_bug};
 
 /// The field with each origin's total. Its name is not a JSON Pointer, so its siblings are not a conflict.
 const TOTALS: &str = "totals";
@@ -30,8 +34,13 @@ struct Mark {
     total: i128,
 }
 
-/// A counter's value; `None` if there was no increment since the last reset.
+/// A counter's value; `None` if there was no put and no increment since the last reset.
 pub fn value(record: &Record) -> Option<i128> {
+    lww(record.unnamed()).map(total).into_iter().chain(increments(record)).reduce(i128::wrapping_add)
+}
+
+/// The sum of the increments since the last put or reset, if there was one.
+pub fn increments(record: &Record) -> Option<i128> {
     let (totals, marks) = (record.siblings(&TOTALS.into()), marks(record));
     let marked = |origin: Origin| marks.get(&origin).map_or(0, |mark| mark.total);
     let added = totals.iter().map(|sibling| total(sibling).wrapping_sub(marked(sibling.dot.origin)));
@@ -44,14 +53,15 @@ pub fn shown(record: &Record) -> Option<Sibling> {
     Some(Sibling { value: value(record)?.to_string().into(), ..last.clone() })
 }
 
-/// Each origin's share of a counter's value, with the write that stored its total.
+/// The number of the last put and each origin's increments, each with the write that stored it.
 pub fn parts(record: &Record) -> Vec<(Sibling, i128)> {
     let marks = marks(record);
     let part = |sibling: &Sibling| {
         let marked = marks.get(&sibling.dot.origin).map_or(0, |mark| mark.total);
         (sibling.clone(), total(sibling).wrapping_sub(marked))
     };
-    record.siblings(&TOTALS.into()).iter().map(part).collect()
+    let put = lww(record.unnamed()).map(|put| (put.clone(), total(put)));
+    put.into_iter().chain(record.siblings(&TOTALS.into()).iter().map(part)).collect()
 }
 
 /// The field writes that add to a counter. `origin` is the writing process, and is `None` before its very first write.
@@ -67,20 +77,34 @@ pub fn add(record: &Record, origin: Option<Origin>, amount: i64) -> Vec<FieldWri
     vec![FieldWrite { path: TOTALS.into(), supersedes, put: Some(total.to_string().into()) }]
 }
 
-/// The field writes that reset a counter: they mark and remove all current totals.
+/// The field writes that reset a counter: they remove its puts, and mark and remove all current totals.
 pub fn reset(record: &Record) -> Vec<FieldWrite> {
-    match record.siblings(&TOTALS.into()).is_empty() {
-        true => Vec::new(),
-        false => vec![FieldWrite { path: TOTALS.into(), supersedes: dots(record, TOTALS), put: None }, mark(record)],
+    overwrite(record, None)
+}
+
+/// The field writes that set a counter to a number.
+pub fn set(record: &Record, number: i128) -> Vec<FieldWrite> {
+    overwrite(record, Some(number))
+}
+
+fn overwrite(record: &Record, number: Option<i128>) -> Vec<FieldWrite> {
+    let mut writes = Vec::new();
+    if number.is_some() || !record.unnamed().is_empty() {
+        let put = number.map(|number| number.to_string().into());
+        writes.push(FieldWrite { path: FieldPath::opaque(), supersedes: dots(record, ""), put });
     }
+    if !record.siblings(&TOTALS.into()).is_empty() {
+        writes.extend([FieldWrite { path: TOTALS.into(), supersedes: dots(record, TOTALS), put: None }, mark(record)]);
+    }
+    writes
 }
 
 /// The greatest number to which a counter can be set; its negative is the least. Another 2^62 increments of the
 /// greatest amount still fit.
 pub const NUMBER_MAX: i128 = 1 << 126;
 
-/// The field writes that set a counter to a number: a reset followed by an increment. Two concurrent sets add up.
-pub fn set(record: &Record, origin: Option<Origin>, number: i128) -> Vec<FieldWrite> {
+/// Like [`set`] before upgrade level 10: a reset followed by an increment. Two concurrent sets add up.
+pub fn set_by_total(record: &Record, origin: Option<Origin>, number: i128) -> Vec<FieldWrite> {
     let total = own(record, origin).total.wrapping_add(number);
     let total =
         FieldWrite { path: TOTALS.into(), supersedes: dots(record, TOTALS), put: Some(total.to_string().into()) };

@@ -8,8 +8,8 @@
 //! Everything else depends on two consequences:
 //!
 //! - a value is live exactly when its dot has been applied and no applied write superseded it;
-//! - a dot that is in the applied-set but not in the record was superseded or deleted, so no
-//!   tombstone is needed to remember that.
+//! - a dot that is in the applied-set but not in the record was superseded or deleted, so deleted data never returns. The
+//!   [marker] of a delete only decides its conflicts with concurrent writes.
 //!
 //! **Architecture Invariant:** nothing in this crate reads a clock, a disk, a socket, a random source or a `HashMap` in
 //! iteration order. All such inputs are arguments.
@@ -18,6 +18,7 @@
 //! that one clock, because `crdts::MVReg` loses a write when two clients write through one server with the same
 //! context. `MVReg`, `Orswot` and `PNCounter` are oracles in the property tests.
 
+pub mod about;
 mod applied_set;
 mod base;
 mod context;
@@ -33,16 +34,19 @@ pub mod expiry;
 mod few;
 mod hlc;
 pub mod lifetime;
+pub mod marker;
 pub mod merge;
 mod number;
 pub mod outlived;
 pub mod position;
 pub mod query;
 mod record;
+pub mod register;
 mod seeded;
 mod token;
 pub mod totals;
 mod view;
+mod visible;
 
 pub use applied_set::AppliedSet;
 pub use base::{Base, BaseError, ClosedEpoch};

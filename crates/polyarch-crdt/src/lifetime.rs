@@ -59,6 +59,15 @@ impl Lifetime {
 
     /// Whether this lifetime keeps `other`'s deadline from passing.
     pub fn extends(&self, other: &Self) -> bool {
+        self.extends_by(other, |_| true)
+    }
+
+    /// Like [`Lifetime::extends`], but only the statements after a time count.
+    pub(crate) fn extends_since(&self, other: &Self, since_ms: u64) -> bool {
+        self.extends_by(other, |statement| statement.at_ms > since_ms)
+    }
+
+    fn extends_by(&self, other: &Self, counts: impl Fn(&Statement) -> bool) -> bool {
         // Release 0.4 dates a statement no earlier than a deadline that its writer found to be past.
         let follows_this = other.history.statements.last().is_some_and(|last| last.at_ms >= self.deadline_ms);
         if self.deadline_ms <= other.deadline_ms || follows_this {
@@ -70,10 +79,11 @@ impl Lifetime {
             other.history.statements.contains(statement) || (has_common_past && other.history.has_dropped(statement))
         };
         let is_unlisted_in_time = unlisted_since_ms.is_some_and(|since_ms| since_ms < other.deadline_ms);
-        if is_unlisted_in_time && !statements.first().is_some_and(is_seen) {
+        let is_new = |statement: &Statement| counts(statement) && !is_seen(statement);
+        if is_unlisted_in_time && statements.first().is_none_or(is_new) {
             return true;
         }
-        statements.iter().any(|statement| statement.at_ms < other.deadline_ms && !is_seen(statement))
+        statements.iter().any(|statement| statement.at_ms < other.deadline_ms && is_new(statement))
     }
 }
 

@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 
 use crate::document::{DocumentError, elements};
 use crate::few::{self, Few};
-use crate::{AppliedSet, Dot, Hlc, seeded_bug};
+use crate::{AppliedSet, Dot, Hlc, marker, seeded_bug};
 
 /// The maximum encoded size of a dot: 5, 5 and 10 bytes.
 const DOT_BYTES: usize = 20;
@@ -381,6 +381,12 @@ impl Record {
         self.field(path).map_or(&[], |f| &f.siblings)
     }
 
+    /// The live siblings of the field with the empty path, which holds an opaque value.
+    #[inline]
+    pub fn unnamed(&self) -> &[Sibling] {
+        self.fields.first().filter(|field| field.path.0.is_empty()).map_or(&[], |field| &field.siblings)
+    }
+
     /// The fields whose paths begin with a prefix, in order.
     pub fn fields_from<'a>(&'a self, prefix: &str) -> &'a [Field] {
         let rest = &self.fields[self.fields.partition_point(|field| field.path.as_str() < prefix)..];
@@ -493,6 +499,13 @@ impl Record {
         Self::of_sorted(fields.into_iter().cloned())
     }
 
+    /// A record with these siblings of an opaque value.
+    pub(crate) fn of_register<'a>(siblings: impl Iterator<Item = &'a Sibling>) -> Self {
+        let mut record = Self::default();
+        record.add_siblings(&FieldPath::opaque(), siblings.cloned());
+        record
+    }
+
     pub(crate) fn of_sorted(fields: impl Iterator<Item = Field>) -> Self {
         Self { fields: fields.collect() }
     }
@@ -529,7 +542,8 @@ impl Field {
 
     /// Whether it has different values that were written concurrently.
     pub fn is_in_conflict(&self) -> bool {
-        self.siblings.windows(2).any(|pair| pair[0].value != pair[1].value) && self.path.is_of_the_application()
+        self.siblings.windows(2).any(|pair| !marker::agree(&pair[0].value, &pair[1].value))
+            && self.path.is_of_the_application()
     }
 
     fn is_empty(&self) -> bool {

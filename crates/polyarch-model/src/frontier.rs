@@ -5,7 +5,7 @@ mod creation;
 use std::collections::BTreeMap;
 
 use polyarch_crdt::document::{self, sums};
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, seeded_bug};
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, marker, seeded_bug};
 use polyarch_redis as redis;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -72,7 +72,8 @@ impl ContestedField {
         let value = change.effect.value().filter(|_| can_differ(change))?;
         // Only a document has fields with names. The kind of the keyspace is not known here.
         let is_json = !change.field.as_str().is_empty();
-        let is_same = |other: &[u8]| if is_json { document::is_same_text(other, value) } else { other == &value[..] };
+        let is_same =
+            |other: &[u8]| if is_json { document::is_same_text(other, value) } else { marker::agree(other, value) };
         let others = siblings.iter().filter(|sibling| !is_same(&sibling.value));
         let others: Vec<(Hlc, Dot)> = others.map(|sibling| (sibling.hlc, sibling.dot)).collect();
         (!others.is_empty() || !is_element(key, value)).then(|| Self {

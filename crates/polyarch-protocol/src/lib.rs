@@ -12,6 +12,7 @@
 mod api;
 mod background_scan;
 mod cluster;
+mod horizon;
 mod replica;
 mod replication;
 mod size_scan;

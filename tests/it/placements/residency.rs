@@ -109,7 +109,7 @@ async fn forge_record(cluster: &Cluster, server_id: u32) {
     let (mut requests, mut responses) = connection.open_bi().await.unwrap();
     let command = Command::Advertise { placement: "eu".to_owned(), status: Some(MemberStatus::Active) };
     let request = Request::command(command, 0);
-    requests.queue(&ClientRequest { id: 1, wait_ms: 0, token: None, request }.encode());
+    requests.queue(&ClientRequest { id: 1, wait_ms: 0, token: None, home: None, request }.encode());
     requests.flush().await.unwrap();
     let response = ClientResponse::decode(&responses.next(1 << 20).await.unwrap().unwrap()).unwrap();
     assert!(response.result.is_ok(), "{response:?}");

@@ -63,7 +63,7 @@ async fn half_requests(mut caller: RawCaller) -> String {
 
 /// Repeats one request without reading the responses.
 async fn unread_answers(mut caller: RawCaller, request: Request) -> String {
-    let frame = ClientRequest { id: 1, wait_ms: 0, token: None, request }.encode();
+    let frame = ClientRequest { id: 1, wait_ms: 0, token: None, home: None, request }.encode();
     let frame = [&(frame.len() as u32).to_le_bytes()[..], &frame].concat();
     for _ in 0..STREAMS {
         // The node stops reading while responses are queued.

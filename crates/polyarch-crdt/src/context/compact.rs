@@ -50,7 +50,7 @@ pub(super) struct AtPath<'a> {
 
 impl<'a> Compact<'a> {
     pub(super) fn of(context: &'a CausalContext) -> Self {
-        let CausalContext { fields, shown, renewals, structure } = context;
+        let CausalContext { fields, shown, renewals, structure, .. } = context;
         let paths: BTreeSet<&FieldPath> = fields.keys().chain(shown.keys()).chain(structure.parts.keys()).collect();
         let at_path = |path: &'a FieldPath| AtPath {
             path: path.as_str(),
@@ -118,6 +118,7 @@ impl<'a> Compact<'a> {
             shown: hashes.into_iter().collect(),
             renewals: self.renewals,
             structure: Structure { parts: parts.into_iter().collect(), remnants: self.remnants },
+            ..CausalContext::default()
         })
     }
 }

@@ -9,20 +9,29 @@ use crate::lifetime::History;
 use crate::{Dot, Field, FieldPath, Origin, Record, Sibling, seeded_bug};
 
 /// The expiries of a record.
-pub(super) struct Deadlines<'r> {
+pub(crate) struct Deadlines<'r> {
     pub(super) record: &'r Record,
     pub(super) stored: Vec<Stored>,
 }
 
 impl<'r> Deadlines<'r> {
-    pub(super) fn of(record: &'r Record) -> Self {
-        Self { record, stored: field(record).into_iter().flat_map(Field::siblings).filter_map(Stored::read).collect() }
+    #[inline]
+    pub(crate) fn of(record: &'r Record) -> Self {
+        let read = |field: &Field| field.siblings().iter().filter_map(Stored::read).collect();
+        Self { record, stored: field(record).map(read).unwrap_or_default() }
+    }
+
+    pub(crate) fn record(&self) -> &'r Record {
+        self.record
     }
 
     /// As a client sees them. One that a writer has found passed has passed for a slower clock too, which would otherwise
     /// mix two lifetimes. The sweeper must not rely on that writer's clock.
-    pub(super) fn at(record: &'r Record, now_ms: u64) -> Self {
+    pub(crate) fn at(record: &'r Record, now_ms: u64) -> Self {
         let mut deadlines = Self::of(record);
+        if deadlines.stored.len() < 2 {
+            return deadlines;
+        }
         let ended: Vec<Dot> = deadlines.ended().filter(|(_, at_ms)| *at_ms <= now_ms).map(|(dot, _)| dot).collect();
         for one in deadlines.stored.iter_mut().filter(|one| ended.contains(&one.dot)) {
             one.passes_ms = one.passes_ms.min(now_ms);
@@ -48,10 +57,17 @@ impl<'r> Deadlines<'r> {
     }
 
     /// The deadline of a value.
-    pub(super) fn get(&self, dot: Dot) -> u64 {
-        if let [only] = &self.stored[..] {
-            return if only.covers(dot) { only.expiry.deadline_ms } else { NEVER };
+    #[inline]
+    pub(crate) fn get(&self, dot: Dot) -> u64 {
+        match &self.stored[..] {
+            [only] if only.covers(dot) => only.expiry.deadline_ms,
+            [] | [_] => NEVER,
+            all if all.iter().any(|one| one.lives.is_some()) => self.deciding(dot).map_or(NEVER, |one| one.passes_ms),
+            _ => self.get_without_lives(dot),
         }
+    }
+
+    fn get_without_lives(&self, dot: Dot) -> u64 {
         let applying = self.applying(|one| one.covers(dot));
         let is_extended = |shorter: &Stored| applying.iter().any(|longer| longer.extends(shorter, longer.covers(dot)));
         applying.iter().filter(|one| !is_extended(one)).map(|one| one.passes_ms).min().unwrap_or(NEVER)

@@ -23,9 +23,13 @@
 //! sequence of Dot            from level 9, optionally: the passed expiries that the write leaves, and does not extend
 //! sequence of String         from level 9, optionally: the patterns of a model's objects, which leave tombstones
 //! ```
+//!
+//! From level 10, registers have expiries of version 2 instead: the byte 2, then `Expiry` and `Lives` in postcard. `lives.rs`
+//! has their rules, and [`crate::register`] their writes.
 
 mod deadlines;
 mod fragments;
+mod lives;
 mod stored;
 mod writes;
 
@@ -35,12 +39,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::deadlines::Deadlines;
+pub(crate) use self::deadlines::Deadlines;
 use self::fragments::Objects;
+pub(crate) use self::lives::NewExpiry;
 use self::stored::{Details, Stored};
 use self::writes::{Survivors, Writes};
 use crate::document::{FieldWrite, elements, sums};
-use crate::{Dot, Field, FieldPath, Hlc, Origin, Record, Sibling, append_encoded, seeded_bug};
+use crate::marker::is_marker;
+use crate::{Dot, Field, FieldPath, Hlc, Origin, Record, Sibling, about, append_encoded, seeded_bug};
 
 /// The field that holds a record's expiries.
 pub const FIELD: &str = "expires";
@@ -51,10 +57,11 @@ pub const NEVER: u64 = u64::MAX;
 pub const EARLY_MS_MAX: u64 = 5 * 60_000;
 
 const VERSION: u8 = 1;
+const VERSION_WITH_LIVES: u8 = 2;
 /// The largest backward step of the wall clock that [`clock`] ignores.
 const STEP_BACK_MS_MAX: u64 = 1_000;
 
-/// A value of the field [`FIELD`]: version (1), then this struct in postcard.
+/// The beginning of a value of the field [`FIELD`], after its version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
     /// When the covered values expire, in Unix milliseconds, or [`NEVER`].
@@ -73,7 +80,8 @@ impl Expiry {
 
     /// Reads stored bytes. Returns `None` for an unknown version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()
+        let [VERSION | VERSION_WITH_LIVES, body @ ..] = bytes else { return None };
+        postcard::from_bytes(body).ok()
     }
 }
 
@@ -116,38 +124,44 @@ impl Record {
         let expiries = field(self).into_iter().flat_map(Field::siblings);
         expiries.filter(|sibling| !Stored::read(sibling).is_some_and(has_ended)).map(|sibling| sibling.dot).collect()
     }
+}
 
-    /// The record as clients see it at `now_ms`: without expired values, and without the expiries.
-    pub fn visible(&self, now_ms: u64) -> Cow<'_, Self> {
-        if !self.has_expiry() {
-            return Cow::Borrowed(self);
-        }
-        let (deadlines, mut visible) = (Deadlines::at(self, now_ms), self.clone());
-        visible.retain_siblings(|path, sibling| path.as_str() != FIELD && deadlines.of_value(path, sibling) > now_ms);
-        // No write has this dot, so none supersedes it.
-        let derived = |value| Sibling { dot: Dot::new(Origin::RESERVED, 1), hlc: Hlc::default(), value };
-        for (number, marks) in deadlines.marks(now_ms, |_| true) {
-            visible.add_siblings(&sums::marks_field(number), [derived(sums::encode(&marks))]);
-        }
-        for (field, tombstone) in fragments::implied(&deadlines, now_ms, Objects::Fragments) {
-            visible.add_siblings(&field, [derived(tombstone)]);
-        }
-        Cow::Owned(visible)
+/// [`Record::visible`] for a record without the forms of a [register](crate::register).
+pub(crate) fn without_expired(record: &Record, now_ms: u64) -> Cow<'_, Record> {
+    if !record.has_expiry() {
+        return Cow::Borrowed(record);
     }
+    let deadlines = Deadlines::at(record, now_ms);
+    let mut visible = record.clone();
+    visible.retain_siblings(|path, sibling| path.as_str() != FIELD && deadlines.of_value(path, sibling) > now_ms);
+    // No write has this dot, so none supersedes it.
+    let derived = |value| Sibling { dot: Dot::new(Origin::RESERVED, 1), hlc: Hlc::default(), value };
+    for (number, marks) in deadlines.marks(now_ms, |_| true) {
+        visible.add_siblings(&sums::marks_field(number), [derived(sums::encode(&marks))]);
+    }
+    for (field, tombstone) in fragments::implied(&deadlines, now_ms, Objects::Fragments) {
+        visible.add_siblings(&field, [derived(tombstone)]);
+    }
+    Cow::Owned(visible)
+}
+
+/// Whether a record has an expiry of version 2.
+#[inline]
+pub(crate) fn names_lives(record: &Record) -> bool {
+    field(record).is_some_and(|field| field.siblings().iter().any(|one| one.value.starts_with(&[VERSION_WITH_LIVES])))
+}
+
+/// The stored expiries whose deadlines have passed.
+pub fn passed(record: &Record, now_ms: u64) -> impl Iterator<Item = &Sibling> {
+    let has_passed =
+        move |one: &&Sibling| Expiry::decode(&one.value).is_some_and(|expiry| expiry.deadline_ms <= now_ms);
+    field(record).into_iter().flat_map(Field::siblings).filter(has_passed)
 }
 
 /// When the last visible value of a record expires, which may be [`NEVER`]. Returns `None` if no value is visible.
 pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
     let deadlines = Deadlines::at(record, now_ms);
     content(record).map(|(path, sibling)| deadlines.of_value(path, sibling)).filter(|deadline| *deadline > now_ms).max()
-}
-
-/// The deadline of the value that an `lww` register returns, which may be [`NEVER`]. A concurrent value can outlive it.
-pub fn deadline_of_latest(record: &Record, now_ms: u64) -> Option<u64> {
-    let visible = record.visible(now_ms);
-    let path = FieldPath::opaque();
-    let latest = crate::lww(visible.siblings(&path))?;
-    Some(Deadlines::at(record, now_ms).of_value(&path, latest))
 }
 
 /// The deadline that a patch of a record would inherit, which may be [`NEVER`]. Returns `None` if no value is visible.
@@ -184,15 +198,6 @@ pub fn supersedes_permanent(record: &Record, writes: &[FieldWrite]) -> bool {
 
 /// The deletes that remove the values that expired by `now_ms`, and the expiries that then cover nothing.
 pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
-    garbage_with(record, now_ms, Objects::Fragments)
-}
-
-/// Like [`garbage`], while the edits of an absent member can still arrive. The objects of a model leave tombstones.
-pub fn garbage_before_edits(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
-    garbage_with(record, now_ms, Objects::All)
-}
-
-fn garbage_with(record: &Record, now_ms: u64, objects: Objects) -> Vec<FieldWrite> {
     if !record.has_expiry() {
         return Vec::new();
     }
@@ -205,7 +210,7 @@ fn garbage_with(record: &Record, now_ms: u64, objects: Objects) -> Vec<FieldWrit
     let witnesses = deadlines.stored.iter().filter(|one| one.ended.iter().any(stays)).map(|one| one.dot).collect();
     let removed = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false, &witnesses);
     writes.store_marks(record, &deadlines, &removed, now_ms);
-    writes.store_tombstones(&deadlines, now_ms, objects);
+    writes.store_tombstones(&deadlines, now_ms, Objects::Fragments);
     writes.into_vec()
 }
 
@@ -345,18 +350,24 @@ pub fn outlived(record: &Record, now_ms: u64, writes: &[FieldWrite]) -> Vec<Fiel
     record.fields().iter().filter(|field| field.path().is_of_the_application()).filter_map(marker).collect()
 }
 
+#[inline]
 fn field(record: &Record) -> Option<&Field> {
+    // Most records have no field that sorts this late.
+    if record.fields().last()?.path().as_str().as_bytes().first() < FIELD.as_bytes().first() {
+        return None;
+    }
     let at = record.fields().binary_search_by(|field| field.path().as_str().cmp(FIELD)).ok()?;
     Some(&record.fields()[at])
 }
 
-/// All siblings of a record except its expiries and marks.
+/// All siblings of a record except its expiries, writers, marks and markers.
 fn values(record: &Record) -> impl Iterator<Item = (&FieldPath, &Sibling)> {
-    let fields = record
-        .fields()
-        .iter()
-        .filter(|field| field.path().as_str() != FIELD && sums::number_of_marks(field.path()).is_none());
-    fields.flat_map(|field| field.siblings().iter().map(move |sibling| (field.path(), sibling)))
+    let has_values = |field: &&Field| {
+        ![FIELD, about::FIELD].contains(&field.path().as_str()) && sums::number_of_marks(field.path()).is_none()
+    };
+    let fields = record.fields().iter().filter(has_values);
+    let siblings = fields.flat_map(|field| field.siblings().iter().map(move |sibling| (field.path(), sibling)));
+    siblings.filter(|(_, sibling)| !is_marker(&sibling.value))
 }
 
 /// The [`values`] without positions, which can remain after a delete.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Expiry, VERSION};
+use super::lives::Lives;
+use super::{Expiry, VERSION, VERSION_WITH_LIVES};
 use crate::decimal::Decimal;
 use crate::document::sums::Mark;
 use crate::lifetime::{History, Lifetime};
@@ -49,10 +50,15 @@ pub(super) struct Stored {
     pub(super) objects: Vec<String>,
     /// Its deadline, unless [`Deadlines::at`](super::deadlines::Deadlines::at) has lowered that.
     pub(super) passes_ms: u64,
+    /// Only in version 2.
+    pub(super) lives: Option<Lives>,
 }
 
 impl Stored {
     pub(super) fn read(sibling: &Sibling) -> Option<Self> {
+        if let Some(body) = sibling.value.strip_prefix(&[VERSION_WITH_LIVES]) {
+            return Self::read_with_lives(sibling.dot, body);
+        }
         let (mut expiry, rest) = postcard::take_from_bytes::<Expiry>(sibling.value.strip_prefix(&[VERSION])?).ok()?;
         expiry.dots.sort_unstable();
         let (details, rest) = postcard::take_from_bytes::<Details>(rest).ok().unzip();
@@ -87,6 +93,29 @@ impl Stored {
             ended,
             objects,
             passes_ms,
+            lives: None,
+        })
+    }
+
+    fn read_with_lives(dot: Dot, body: &[u8]) -> Option<Self> {
+        let (mut expiry, mut lives): (Expiry, Lives) = postcard::from_bytes(body).ok()?;
+        expiry.dots.sort_unstable();
+        let mut history = std::mem::take(&mut lives.earlier);
+        if let Some(at_ms) = lives.at_ms {
+            history = history.with(at_ms, dot);
+        }
+        Some(Self {
+            dot,
+            lifetime: Lifetime { deadline_ms: expiry.deadline_ms, history },
+            is_sole: false,
+            is_rewrite: false,
+            is_renewal: !expiry.dots.is_empty(),
+            listed: BTreeMap::new(),
+            ended: std::mem::take(&mut lives.ended),
+            objects: Vec::new(),
+            passes_ms: expiry.deadline_ms,
+            expiry,
+            lives: Some(lives),
         })
     }
 

@@ -35,6 +35,9 @@ pub struct Commit {
     pub idempotency: Option<Idempotency>,
     /// Whether an error that some of the edits cause is wrapped in [`Refusal::InBatch`](crate::api::Refusal::InBatch).
     pub names_edits: bool,
+    /// Whether a client's function has computed the values from those of a read. An `lww` keyspace rejects that if a concurrent
+    /// value could stay hidden from the function.
+    pub is_update: bool,
 }
 
 /// The idempotency key of a commit.
@@ -118,7 +121,7 @@ pub enum Check {
 pub struct KeyExpiry {
     /// The keyspace's name, or its id as text.
     pub keyspace: String,
-    /// The key. If the commit puts a value into it in an `mv` keyspace, the siblings keep their own deadlines.
+    /// The key. If the commit puts a value into it in an `lww` or `mv` keyspace, the siblings keep their own deadlines.
     pub key: Bytes,
     /// Milliseconds from now, by the node's clock. `None` removes the deadline.
     pub ttl_ms: Option<u64>,

@@ -259,7 +259,7 @@ pub enum ReviewAction {
     Resolve {
         /// The change.
         action: Action,
-        /// The values to supersede. Even in an `lww` keyspace, no other value is superseded.
+        /// The values to supersede.
         supersede: Supersede,
     },
 }

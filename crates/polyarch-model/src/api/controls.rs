@@ -27,6 +27,9 @@ pub struct Login {
     pub groups: Vec<String>,
     /// Whether it has the role `admin`, which exempts it from all guards.
     pub is_admin: bool,
+    /// The server that its client first reached, unless that is the node which has this value.
+    #[serde(skip)]
+    pub home: Option<u32>,
 }
 
 /// A write that a guard has rejected.
@@ -56,7 +59,13 @@ impl Login {
 
     /// A login.
     pub const fn new(name: String, groups: Vec<String>, is_admin: bool) -> Self {
-        Self { name, groups, is_admin }
+        Self { name, groups, is_admin, home: None }
+    }
+
+    /// The same login with a home.
+    #[must_use]
+    pub fn with_home(self, home: u32) -> Self {
+        Self { home: Some(home), ..self }
     }
 
     /// What `{sub}` stands for in a guard.

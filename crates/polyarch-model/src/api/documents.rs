@@ -1,8 +1,8 @@
 //! Records with the open conflicts and the remnants of documents.
 
 use bytes::Bytes;
-use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{self, FieldEdit, Remnant};
+use polyarch_crdt::{Dot, FieldPath, Hlc};
 use serde::{Deserialize, Serialize};
 
 use crate::api::{RecordView, SiblingView};
@@ -41,6 +41,19 @@ pub struct RecordRead {
     /// key has them.
     #[serde(deserialize_with = "crate::codec::large_items")]
     pub remnants: Vec<Remnant>,
+    /// The deletes that are concurrent with the values of an `mv` key, in GTID order. A write with the read's context replaces
+    /// them. An absent key has none.
+    #[serde(deserialize_with = "crate::codec::large_items")]
+    pub deletes: Vec<DeleteView>,
+}
+
+/// A delete that has not seen all values of its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteView {
+    /// The write set of the delete.
+    pub dot: Dot,
+    /// The write set's HLC timestamp.
+    pub hlc: Hlc,
 }
 
 /// The keys of a page with their records, and the position of the next page.
@@ -49,13 +62,19 @@ pub type PageRead = (Vec<(Bytes, RecordRead)>, Option<Bytes>);
 impl RecordRead {
     /// A document, which may be absent.
     pub fn document(view: RecordView, conflicts: Vec<OpenConflict>) -> Self {
-        Self { view, conflicts: Some(conflicts), remnants: Vec::new() }
+        Self { conflicts: Some(conflicts), ..view.into() }
     }
 
     /// Adds the remnants of a document.
     #[must_use]
     pub fn with_remnants(self, remnants: Vec<Remnant>) -> Self {
         Self { remnants, ..self }
+    }
+
+    /// Adds the concurrent deletes of an `mv` key.
+    #[must_use]
+    pub fn with_deletes(self, deletes: Vec<DeleteView>) -> Self {
+        Self { deletes, ..self }
     }
 
     /// The edits of a resolution that discards all remnants, and changes nothing that the read returned.
@@ -80,6 +99,6 @@ impl RecordRead {
 
 impl From<RecordView> for RecordRead {
     fn from(view: RecordView) -> Self {
-        Self { view, conflicts: None, remnants: Vec::new() }
+        Self { view, conflicts: None, remnants: Vec::new(), deletes: Vec::new() }
     }
 }

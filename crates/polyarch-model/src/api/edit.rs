@@ -40,7 +40,7 @@ pub enum Action {
     /// Applies a JSON merge patch to a document (RFC 7396).
     Patch(Bytes),
     /// Changes fields of a document, and no others. In an `lww` or `mv` keyspace, the only field is the value, whose
-    /// path is empty. Unlike a put, it keeps the key's deadline.
+    /// path is empty. Unlike a put, it keeps the key's deadline, and with a context it is rejected if the key is gone.
     SetFields(#[serde(deserialize_with = "codec::changes")] Vec<FieldEdit>),
     /// Adds elements to a set.
     Add(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>),

@@ -35,6 +35,9 @@ pub struct ClientRequest {
     pub wait_ms: u32,
     /// The session token. The response must reflect everything that the session has seen.
     pub token: Option<Bytes>,
+    /// The server that the client first reached. With the login, it identifies the writer of plain puts in `mv` keyspaces.
+    /// `None` stands for the node that receives the request. The previous layout omits it.
+    pub home: Option<u32>,
     /// The request.
     pub request: Request,
 }
@@ -114,7 +117,7 @@ impl WireLayout {
 impl<R: Into<Request>> From<R> for ClientRequest {
     /// A request without an id or a session.
     fn from(request: R) -> Self {
-        Self { id: 0, wait_ms: 0, token: None, request: request.into() }
+        Self { id: 0, wait_ms: 0, token: None, home: None, request: request.into() }
     }
 }
 

@@ -57,15 +57,14 @@ pub use status::{AlarmView, CountersView, EventView, FeedView, PeerView, StatusV
 /// The values that a client's change supersedes. Variants are appended only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Supersede {
-    /// Every sibling that the node has, but none in a strict `mv` keyspace.
+    /// What a write without a context replaces. In an `mv` keyspace, that is the plain puts of its writer, or nothing if the
+    /// keyspace is strict. Elsewhere it is every sibling that the node has, but the put of a document is rejected if it would
+    /// overwrite the changes of a sum or an open conflict.
     #[default]
     Held,
     /// No value: the new value becomes another sibling.
     Nothing,
-    /// The values returned by the read that issued this context. In an `lww` keyspace, also every sibling that the node
-    /// has.
-    ///
-    /// The context `*` has the meaning of `Held`, without the exception for strict keyspaces.
+    /// The values returned by the read that issued this context, and no others. The context `*` is [`Supersede::all`].
     Shown(SealedContext),
 }
 
@@ -73,7 +72,7 @@ impl Supersede {
     /// No node issues this context.
     const ALL: &[u8] = b"*";
 
-    /// Every sibling that the node has, also in a strict keyspace.
+    /// Every sibling that the node has, whoever has written it.
     pub fn all() -> Self {
         Self::Shown(SealedContext::from_bytes(Self::ALL.to_vec()))
     }

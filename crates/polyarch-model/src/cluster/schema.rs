@@ -31,6 +31,7 @@ pub struct Schema {
     /// The write sets that created a keyspace concurrently with its renaming, with the name that each gave it.
     pub(super) renamed_creations: BTreeMap<Dot, (KeyspaceId, String)>,
     pub(super) expiring: BTreeSet<KeyspaceId>,
+    pub(super) absent: BTreeMap<u32, Dot>,
     pub(super) quiesces: BTreeMap<Dot, Quiesce>,
     pub(super) revoked: BTreeMap<[u8; 32], Revocation>,
     pub(super) blocked: BTreeSet<String>,
@@ -67,9 +68,14 @@ impl Schema {
         &self.renamed_creations
     }
 
-    /// The keyspaces in which a key was ever given a deadline, a mark or a position, and all `redis` keyspaces.
+    /// The keyspaces in which a key was ever given a deadline, a marker, a mark or a position, and all `redis` keyspaces.
     pub fn expiring(&self) -> &BTreeSet<KeyspaceId> {
         &self.expiring
+    }
+
+    /// The members whose long absence the sweeper has recorded, each with the write set of that record.
+    pub fn absent(&self) -> &BTreeMap<u32, Dot> {
+        &self.absent
     }
 
     /// Whether a `redis` keyspace exists.
@@ -112,6 +118,11 @@ pub fn dropped_key(id: KeyspaceId) -> Bytes {
 /// The key of the record that makes the sweeper scan a keyspace for expired values.
 pub fn expiring_key(id: KeyspaceId) -> Bytes {
     format!("expiring/{id}").into()
+}
+
+/// The key of the record of a member's long absence.
+pub fn absent_key(server_id: u32) -> Bytes {
+    format!("absent/{server_id:010}").into()
 }
 
 /// The key of a quiesce.

@@ -441,7 +441,7 @@ pub fn settles_conflicts(changes: &[Change]) -> bool {
 pub(crate) fn settled_shapes(changes: &[Change]) -> BTreeSet<usize> {
     let mut shapes = BTreeSet::new();
     // Most write sets change no documents, or one field.
-    if changes.len() < 2 || changes.iter().all(|change| change.field.as_str().is_empty()) {
+    if changes.len() < 2 || changes.iter().all(|change| !change.field.as_str().starts_with('/')) {
         return shapes;
     }
     // The elements of a Redis collection have no shapes, and a write set can delete very many.

@@ -5,6 +5,7 @@ mod rules;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::marker::is_marker;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, append_encoded};
 use serde::{Deserialize, Serialize};
 
@@ -115,6 +116,12 @@ impl Change {
     #[inline]
     pub fn as_field_change(&self) -> FieldChange<'_> {
         FieldChange { path: &self.field, supersedes: &self.supersedes, put: self.effect.value() }
+    }
+
+    /// Whether it deletes, with or without a [marker](polyarch_crdt::marker).
+    #[inline]
+    pub fn is_delete(&self) -> bool {
+        self.effect.value().is_none_or(|value| is_marker(value) && !self.keyspace.is_redis())
     }
 
     /// Whether both change the same record.

@@ -19,6 +19,7 @@ use super::changed::Cause;
 use super::selection::Selection;
 use crate::query::{Indexes, KeyspaceSource};
 use crate::reads::Reads;
+use crate::reads::readable::Readable;
 use crate::reads::redis::next_redis_deadline;
 use crate::view::Found;
 use crate::view::listeners::Rendering;
@@ -118,15 +119,16 @@ impl<'a> KeyReader<'a> {
             Fetched::Rendered(view) => return Ok(view.into()),
         };
         let found = &self.selection.found;
-        let visible = record.visible(now_ms);
-        if !self.matches(key, &visible)? {
+        let readable = Readable::new(found.kind, &record, now_ms);
+        if let Readable::Fields(visible, _) = &readable
+            && !self.matches(key, visible)?
+        {
             return Ok(RecordRead::document(RecordView::default(), Vec::new()));
         }
         let record_key = RecordKey::new(found.keyspace, key);
-        let len = bytes_of(&visible);
+        let len = readable.bytes();
         check_fits(len).map_err(|_| too_long(&record_key, len))?;
-        let render =
-            || self.reads.renderer(found).read(&record_key, &visible, &record.expiry_dots()).with_remnants(Vec::new());
+        let render = || self.reads.renderer(found).read(&record_key, &readable).with_remnants(Vec::new());
         if cause == Cause::Listed || found.kind != KeyspaceKind::Doc {
             return Ok(render());
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, FieldChange, Record, expiry};
+use polyarch_crdt::{FieldChange, Record, expiry};
 use polyarch_model::api::{RecordView, SiblingView};
 use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, split_element};
@@ -20,6 +20,7 @@ use polyarch_store::{
 };
 
 use crate::node::NodeBuilder;
+use crate::reads::readable::Readable;
 use crate::reads::render;
 use crate::reads::render::Renderer;
 use crate::rules::merge::Merging;
@@ -179,7 +180,7 @@ impl BackupReader {
         let now_ms = self.time_ms();
         for entry in self.store.reader().iter(ScanRange::prefix(renderer.keyspace, b""), PAGE) {
             let (key, record) = entry.map_err(BackupReadError::State)?;
-            let (key, view) = rendered(&renderer, &key, &record.visible(now_ms), &record.expiry_dots());
+            let (key, view) = rendered(&renderer, &key, &record, now_ms);
             let deadlines: Vec<_> =
                 view.siblings.iter().map(|sibling| deadline_of(sibling, &record, renderer.kind, now_ms)).collect();
             if !view.siblings.is_empty() && !visit(&key, &view, &deadlines) {
@@ -335,9 +336,9 @@ fn deadline_of(shown: &SiblingView, record: &Record, kind: KeyspaceKind, now_ms:
     deadline_ms.filter(|deadline_ms| *deadline_ms != expiry::NEVER)
 }
 
-fn rendered(renderer: &Renderer<'_>, key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> (Bytes, RecordView) {
+fn rendered(renderer: &Renderer<'_>, key: &RecordKey, record: &Record, now_ms: u64) -> (Bytes, RecordView) {
     match split_element(key.key()).filter(|_| renderer.kind == KeyspaceKind::Set) {
         Some((set, element)) => (set.into(), render::set([(element, record)])),
-        None => (key.key_bytes(), renderer.record(key, record, expiry_dots)),
+        None => (key.key_bytes(), renderer.read(key, &Readable::new(renderer.kind, record, now_ms)).view),
     }
 }

@@ -8,6 +8,7 @@
 //! core, and only the requesting connection waits for it.
 
 pub(crate) mod log_search;
+pub(crate) mod readable;
 pub(crate) mod redis;
 pub(crate) mod redis_source;
 pub(crate) mod render;
@@ -24,7 +25,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use polyarch_crdt::document::{self};
-use polyarch_crdt::{Field, Record, expiry};
+use polyarch_crdt::register::Register;
+use polyarch_crdt::{Record, expiry};
 use polyarch_model::api::causes::{ContentsError, RequestError};
 use polyarch_model::api::commit::Lifetime;
 use polyarch_model::api::edit::Explanation;
@@ -43,6 +45,7 @@ use crate::rules::lua::ScanPermit;
 use crate::rules::merge::Merging;
 use crate::tasks::blocking;
 use crate::view::{Found, LogReader, Published, View, buckets};
+use readable::Readable;
 use render::Renderer;
 use stats::keyspace_stats;
 
@@ -164,14 +167,12 @@ impl Reads {
             return Ok(Response::Record(read, token));
         }
         let record = self.view.records.decode(&record_key, &stored)?;
-        let expiry_dots = record.expiry_dots();
-        let record = self.view.visible(record);
-        check_fits(bytes_of(&record))?;
-        let agrees = |field: &Field| found.kind == KeyspaceKind::Doc && document::have_one_value(field.siblings());
-        if record.fields().iter().any(|field| field.is_in_conflict() && !agrees(field)) {
+        let record = Readable::new(found.kind, &record, self.view.time_for(&record));
+        check_fits(record.bytes())?;
+        if record.is_contested() {
             self.contested.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(Response::Record(self.renderer(&found).read(&record_key, &record, &expiry_dots), token))
+        Ok(Response::Record(self.renderer(&found).read(&record_key, &record), token))
     }
 
     /// All elements of a set, if they fit in a response.
@@ -219,10 +220,9 @@ impl Reads {
         }
         let record = self.view.records.decode(&key, &stored)?;
         let is_remnant = !required.is_empty() && required.split(&record.visible(now_ms)).kept.is_deleted();
-        let deadline_ms = if kind == KeyspaceKind::Lww {
-            expiry::deadline_of_latest(&record, now_ms)
-        } else {
-            expiry::inherited_deadline(&record, now_ms)
+        let deadline_ms = match kind.of_register() {
+            Some(kind) => Register::at(&record, now_ms).deadline_ms(kind),
+            None => expiry::inherited_deadline(&record, now_ms),
         };
         let lifetime = lifetime_at(deadline_ms.filter(|_| !is_remnant), now_ms);
         Ok(Response::Lifetime { lifetime, token: self.view.published().token })

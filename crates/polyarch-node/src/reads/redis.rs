@@ -18,8 +18,7 @@ use crate::view::{Found, View};
 impl Reads {
     pub(crate) fn get_redis(&self, found: &Found, key: &[u8]) -> Result<RecordView, Refusal> {
         let summary = with_database(&self.view, found.keyspace, |database| database.summary(key))?;
-        let view =
-            self.renderer(found).record(&RecordKey::new(found.keyspace, key), &summary.record, &summary.expiry_dots);
+        let view = self.renderer(found).redis_key(&RecordKey::new(found.keyspace, key), &summary);
         check_fits(view.siblings.iter().map(|sibling| sibling.value.len()).sum()).map(|()| view)
     }
 

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document::{InPlace, ShownDocument, Split, sums};
 use polyarch_crdt::merge::Merged;
+use polyarch_crdt::register::{Kind, Register};
 use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{
-    CausalContext, ClusterKey, ContextSource, Dot, Field, FieldPath, Hlc, Record, Sibling, counter, document, lww, mv,
+    CausalContext, ClusterKey, ContextSource, Dot, Field, FieldPath, Hlc, Record, Sibling, counter, document, lww,
 };
 use polyarch_model::api::conflict::REMNANT_RULE;
-use polyarch_model::api::documents::{OpenConflict, RecordRead};
+use polyarch_model::api::documents::{DeleteView, OpenConflict, RecordRead};
 use polyarch_model::api::edit::{CHANGES_RULE, ExplainedField, FieldOutcome};
 use polyarch_model::api::{RecordView, SiblingView};
 use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
@@ -22,9 +23,11 @@ use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::text::plural;
 use polyarch_protocol::context_scope;
 use polyarch_protocol::peer::ClusterId;
+use polyarch_redis::Summary;
 use polyarch_store::state::StoredRecord;
 use serde_json::Value;
 
+use super::readable::Readable;
 use crate::rules::merge::Merging;
 
 /// A document of this stored size fits in any response, so it needs no check of its limits.
@@ -40,27 +43,37 @@ pub(crate) struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
-    /// Like [`Renderer::record`], with the open conflicts of a document.
-    pub(crate) fn read(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordRead {
-        match self.kind {
-            KeyspaceKind::Doc => self.document(record_key, record, Some(expiry_dots)),
-            _ => self.record(record_key, record, expiry_dots).into(),
+    /// Renders a record with a context that lists all its siblings. An element of a set is rendered with its set instead.
+    pub(crate) fn read(&self, record_key: &RecordKey, record: &Readable<'_>) -> RecordRead {
+        match record {
+            Readable::Register(kind, register) => self.register(record_key, *kind, register),
+            Readable::Fields(visible, _) if self.kind == KeyspaceKind::Counter => counted(visible).into(),
+            Readable::Fields(visible, expiry_dots) => self.document(record_key, visible, Some(expiry_dots)),
         }
     }
 
-    /// Renders a record with a context that lists all its siblings. An element of a set is rendered with its set.
-    /// `expiry_dots` are the write sets of the key's deadlines.
-    pub(crate) fn record(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordView {
-        let siblings = record.siblings(&FieldPath::opaque());
-        let shown: Vec<Sibling> = match self.kind {
-            KeyspaceKind::Lww => lww(siblings).into_iter().cloned().collect(),
-            KeyspaceKind::Mv | KeyspaceKind::Set => mv(siblings).to_vec(),
-            KeyspaceKind::Doc => return self.document(record_key, record, Some(expiry_dots)).view,
-            KeyspaceKind::Counter => return counted(record),
-        };
+    fn register(&self, record_key: &RecordKey, kind: Kind, register: &Register<'_>) -> RecordRead {
+        // The previous release could not open the full context.
+        let is_finished = self.catalog.schema().is_upgrade_finished();
+        let context = if is_finished { register.full_context(kind) } else { register.context() };
+        let context = self.sealed(record_key, |key, scope| context.seal(key, scope));
+        let read =
+            RecordRead::from(RecordView { siblings: register.shown(kind).cloned().map(view).collect(), context });
+        if kind == Kind::Lww {
+            return read;
+        }
+        read.with_deletes(register.deletes().map(|marker| DeleteView { dot: marker.dot, hlc: marker.hlc }).collect())
+    }
+
+    /// Renders the summary of a Redis key.
+    pub(crate) fn redis_key(
+        &self,
+        record_key: &RecordKey,
+        Summary { record, expiry_dots, .. }: &Summary,
+    ) -> RecordView {
         let context = CausalContext::of(record).with_expiries(expiry_dots);
         let context = self.sealed(record_key, |key, scope| context.seal(key, scope));
-        RecordView { siblings: shown.into_iter().map(view).collect(), context }
+        RecordView { siblings: lww(record.unnamed()).cloned().map(view).into_iter().collect(), context }
     }
 
     fn sealed<T>(&self, record_key: &RecordKey, seal: impl FnOnce(&ClusterKey, &[&[u8]]) -> T) -> Option<T> {

@@ -2,15 +2,14 @@
 
 use bytes::Bytes;
 use polyarch_model::api::documents::{PageRead, RecordRead};
-use polyarch_model::api::response_size::{
-    PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, bytes_of_document, check_fits, too_long,
-};
+use polyarch_model::api::response_size::{PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of_document, check_fits, too_long};
 use polyarch_model::api::users::Access;
 use polyarch_model::api::{Refusal, Response, ScanRequest};
 use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_model::model::keyspace::{RecordKey, element_key, sets_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
 
+use super::readable::Readable;
 use super::{Reads, render};
 use crate::access::permissions::Permissions;
 use crate::rules::lua::RuleBudget;
@@ -98,9 +97,8 @@ impl Reads {
                 continue;
             }
             let record = self.view.records.decode(&record_key, &stored)?;
-            let expiry_dots = record.expiry_dots();
-            let record = self.view.visible(record);
-            let len = bytes_of(&record);
+            let readable = Readable::new(found.kind, &record, self.view.time_for(&record));
+            let len = readable.bytes();
             if (bytes + len > RESPONSE_BYTES_MAX || rules.is_spent()) && !page.is_empty() {
                 has_more = true;
                 break;
@@ -110,7 +108,7 @@ impl Reads {
             // Each element of a set is an entry under the set's key.
             let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
                 Some((set, element)) => (set.into(), RecordRead::from(render::set([(element, &*record)]))),
-                None => (record_key.key_bytes(), renderer.read(&record_key, &record, &expiry_dots)),
+                None => (record_key.key_bytes(), renderer.read(&record_key, &readable)),
             };
             if !shown.view.siblings.is_empty() {
                 bytes += record_key.key().len() + len;

@@ -85,7 +85,7 @@ fn conversion(
     record: &Record,
 ) -> Result<Option<ReviewRequest>, Refusal> {
     let reviews = reads.view.records.get(&Review::key(key))?;
-    let read = reads.renderer(found).read(key, record, &[]);
+    let read = reads.renderer(found).document(key, record, Some(&[]));
     let is_settled = read.open_conflicts().is_empty() && read.remnants.is_empty();
     if !is_settled || !Review::claims(&reviews, now().wall_ms).is_empty() {
         return Ok(None);

@@ -125,7 +125,7 @@ impl LocalConnection {
     /// a connection of its own.
     pub async fn send_after(&self, request: Request, token: Bytes, wait: Duration) -> PendingResponse {
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), request }).await
+        self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), home: None, request }).await
     }
 
     /// Runs a Redis read of a few records on the calling thread, with the same authorization as any request. It does not

@@ -7,6 +7,7 @@ pub(crate) mod index_backlog;
 pub(crate) mod listeners;
 mod publication;
 
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
@@ -173,9 +174,17 @@ impl View {
         }
     }
 
-    /// A record without its expired values.
+    /// The time at which to read a record. One without a deadline needs no clock.
+    pub(crate) fn time_for(&self, record: &Record) -> u64 {
+        if record.has_expiry() { self.expiry_clock() } else { 0 }
+    }
+
+    /// A record as [clients see it](Record::visible).
     pub(crate) fn visible(&self, record: Arc<Record>) -> Arc<Record> {
-        if record.has_expiry() { Arc::new(record.visible(self.expiry_clock()).into_owned()) } else { record }
+        match record.visible(self.time_for(&record)) {
+            Cow::Owned(visible) => Arc::new(visible),
+            Cow::Borrowed(_) => record,
+        }
     }
 
     /// Whether any keyspace has ranges or is certified, so that writes may be forwarded.

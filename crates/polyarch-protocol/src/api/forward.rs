@@ -139,8 +139,8 @@ pub(crate) struct ForwardedGroup<R = Bytes> {
     /// What the recipient applies first: the client's session, and the boundaries that make it the owner.
     pub(crate) after: AppliedSet,
     /// Each is an encoded `(client name, timeout in milliseconds, wait for a quorum in milliseconds, Work)`. From level
-    /// 8, the groups of its login and whether that is an administrator can follow a write. A group has at most 4,096
-    /// requests, and a name at most 255 bytes.
+    /// 8, the groups of its login and whether that is an administrator can follow a write. From level 10, its home can
+    /// follow those, and is otherwise the sender. A group has at most 4,096 requests, and a name at most 255 bytes.
     #[serde(deserialize_with = "codec::link_states")]
     pub(crate) requests: Vec<R>,
 }

@@ -25,9 +25,9 @@ pub(super) fn adds_no_data(write_set: &WriteSet, catalog: &Catalog) -> bool {
     })
 }
 
-/// A delete also leaves tombstones, and the marks of sums.
+/// A delete also leaves a marker, or tombstones and the marks of sums.
 fn is_part_of_delete(change: &Change) -> bool {
-    change.effect.value().is_none() || sums::number_of_marks(&change.field).is_some()
+    change.is_delete() || sums::number_of_marks(&change.field).is_some()
 }
 
 /// A client's write set that does not fit stops other writes only until there is space for this many bytes.
@@ -48,7 +48,7 @@ pub(super) fn mostly_deletes(write_set: &WriteSet, catalog: &Catalog) -> bool {
         .filter(|change| !is_part_of_delete(change))
         .filter_map(|change| Some(change.effect.value()?.len()))
         .sum();
-    value_bytes <= BOOKKEEPING_BYTES_MAX && data().any(|change| change.effect.value().is_none())
+    value_bytes <= BOOKKEEPING_BYTES_MAX && data().any(Change::is_delete)
 }
 
 /// The disk is full.

@@ -24,7 +24,7 @@ use serde_json::json;
 use crate::formats::check;
 
 fn numbered(request: Request) -> ClientRequest {
-    ClientRequest { id: 300, wait_ms: 5, token: Some("t".into()), request }
+    ClientRequest { id: 300, wait_ms: 5, token: Some("t".into()), home: None, request }
 }
 
 fn response(result: Result<Response, Refusal>) -> ClientResponse {

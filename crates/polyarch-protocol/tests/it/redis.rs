@@ -339,7 +339,8 @@ fn object_is_forwarded() {
 #[test]
 fn argument_lists_and_their_values_have_frozen_bytes() {
     let commands = argument_lists(Mode::Transaction, &["GET k"]);
-    let request = ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Redis(commands.clone()) };
+    let request =
+        ClientRequest { id: 0, wait_ms: 0, token: None, home: None, request: Request::Redis(commands.clone()) };
     let frame = b"Q\x01\x00\x00\x00\x28\x05\x01\x01\x00\x02\x03GET\x01k\x00\x00\x00\x00\x00";
     assert_eq!(postcard::to_vec(&commands).unwrap(), frame[6..]);
     assert_eq!(ClientRequest::decode(frame), Ok(request));

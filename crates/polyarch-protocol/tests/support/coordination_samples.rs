@@ -239,7 +239,9 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("commands-watch", Request::Redis(typed(Mode::Watch, Vec::new()))),
         ("commands-watch-more", Request::Redis(typed(Mode::WatchMore, Vec::new()))),
     ];
-    requests.map(|(name, request)| (name, ClientRequest { id: 300, wait_ms: 0, token: None, request })).into()
+    requests
+        .map(|(name, request)| (name, ClientRequest { id: 300, wait_ms: 0, token: None, home: None, request }))
+        .into()
 }
 
 pub(crate) fn refusals() -> Vec<(&'static str, Refusal)> {

@@ -356,7 +356,7 @@ pub(crate) fn request() -> BoxedStrategy<ClientRequest> {
     samples.retain(|(name, _)| !name.starts_with("commands"));
     let request = prop_oneof![2 => request, 1 => sample(samples).prop_map(|new| new.request)];
     (any::<u64>(), any::<u32>(), option::of(bytes()), request)
-        .prop_map(|(id, wait_ms, token, request)| ClientRequest { id, wait_ms, token, request })
+        .prop_map(|(id, wait_ms, token, request)| ClientRequest { id, wait_ms, token, home: None, request })
         .boxed()
 }
 

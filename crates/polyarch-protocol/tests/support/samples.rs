@@ -440,7 +440,13 @@ fn conflict_page_of_other_states() -> ConflictPage {
 }
 
 pub(crate) fn request_samples() -> Vec<(&'static str, ClientRequest)> {
-    let of = |request| ClientRequest { id: 300, wait_ms: 5_000, token: Some(Bytes::from_static(b"token")), request };
+    let of = |request| ClientRequest {
+        id: 300,
+        wait_ms: 5_000,
+        token: Some(Bytes::from_static(b"token")),
+        home: None,
+        request,
+    };
     let change = |put: Option<&'static [u8]>, supersede| Edit {
         keyspace: "users".to_owned(),
         key: Bytes::from_static(b"key"),

@@ -142,7 +142,8 @@ impl World {
         let has_token = session.rng.chance(self.scenario.token_permille) || session.workload.keeps_its_session();
         let token = SessionToken { seen: session.token.clone() };
         let wait_ms = session.rng.weighted(&[(0, 1), (100, 2), (2_000, 3)]);
-        let frame = ClientRequest { id, wait_ms, token: has_token.then(|| token.to_bytes().into()), request };
+        let frame =
+            ClientRequest { id, wait_ms, token: has_token.then(|| token.to_bytes().into()), home: None, request };
         let home = session.home;
         let at = self.one_of_twins(home);
         let (node, at_us) = (self.nodes[at].server_id, self.now_us);

@@ -24,7 +24,7 @@ use crate::codec::CodecError;
 /// The fields that each struct or struct variant has gained since the previous release. The default of each is encoded
 /// as zeros: `None`, `false`, 0 or an empty list.
 const ADDED_FIELDS: &[(&str, &[&str])] = &[
-    ("Commit", &["names_edits"]),
+    ("Commit", &["names_edits", "is_update"]),
     ("CoordinationView", &["eviction"]),
     ("FinishUpgrade", &["without"]),
     ("Forbidden", &["placement"]),
@@ -32,7 +32,7 @@ const ADDED_FIELDS: &[(&str, &[&str])] = &[
     ("KeyspaceSchema", &["is_strict"]),
     ("Query", &["options", "report"]),
     ("QueryPage", &["warnings", "rows"]),
-    ("RecordRead", &["remnants"]),
+    ("RecordRead", &["remnants", "deletes"]),
     ("ScanRequest", &["is_reverse", "is_stale"]),
     ("SiteReport", &["level_max", "postpones_upgrades"]),
     ("StatePage", &["order", "position"]),

@@ -138,7 +138,7 @@ pub(in crate::api) fn body(frame: &[u8]) -> Option<&[u8]> {
 pub(in crate::api) fn decode(frame: &[u8]) -> Result<ClientRequest, CodecError> {
     fn decode_as<R: for<'a> Deserialize<'a> + Into<Request>>(body: &[u8]) -> Result<ClientRequest, CodecError> {
         let (id, wait_ms, token, request): (_, _, _, R) = decode_body(body)?;
-        Ok(ClientRequest { id, wait_ms, token, request: request.into() })
+        Ok(ClientRequest { id, wait_ms, token, home: None, request: request.into() })
     }
     let body = body(frame).ok_or(CodecError::Malformed)?;
     if frame.starts_with(&BASIC) { decode_as::<Basic>(body) } else { decode_as::<Extended>(body) }
@@ -272,8 +272,8 @@ fn of_batch(mut batch: Batch) -> Either {
     if note.is_none() && batch.commit().is_none() {
         return Basic::Edit(batch.into_edits()).into();
     }
-    // Only the message of an error depends on it.
-    let commit = Box::new(Commit { names_edits: false, ..batch.into_commit() });
+    // Only errors depend on these.
+    let commit = Box::new(Commit { names_edits: false, is_update: false, ..batch.into_commit() });
     match note {
         Some(note) => Extended::AuditedCommit(commit, note).into(),
         None => Basic::Commit(commit).into(),

@@ -278,7 +278,7 @@ impl From<Response> for Either {
     }
 }
 
-fn of_record(RecordRead { view, conflicts, remnants }: RecordRead, token: Bytes) -> Either {
+fn of_record(RecordRead { view, conflicts, remnants, .. }: RecordRead, token: Bytes) -> Either {
     let record = Basic::Record(view, token);
     let conflicts = conflicts.unwrap_or_default();
     if !remnants.is_empty() {

@@ -188,6 +188,54 @@ pub enum SupersedeError {
         /// The key.
         key: bytes::Bytes,
     },
+    /// A delete without a context finds values in an `mv` keyspace that are not its writer's plain puts.
+    #[error(
+        "key `{}` in keyspace `{keyspace}` has values that another writer has put, or that were written with a context, \
+         so nothing was deleted. Delete with the context of a read, or use the option `replace` or the context `*`",
+        String::from_utf8_lossy(key).escape_debug()
+    )]
+    OtherWriters {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: bytes::Bytes,
+    },
+    /// The put of a document without a context would overwrite the changes of a sum.
+    #[error(
+        "the sum `{}` of document `{}` has changes that a put without a context would overwrite, so nothing was written. \
+         Put with the context of your read, or patch the other fields. To overwrite the sum, set its field, or use the \
+         option `replace` or the context `*`",
+        path.escape_debug(),
+        String::from_utf8_lossy(key).escape_debug()
+    )]
+    ChangedSum {
+        /// The key.
+        key: bytes::Bytes,
+        /// The JSON Pointer of the sum.
+        path: String,
+    },
+    /// The put of a document without a context would discard a value of an open conflict.
+    #[error(
+        "field `{}` of document `{}` has an open conflict that a put without a context would discard, so nothing was \
+         written. Put with the context of your read, patch the other fields, or use the option `replace` or the context `*`",
+        path.escape_debug(),
+        String::from_utf8_lossy(key).escape_debug()
+    )]
+    OpenConflict {
+        /// The key.
+        key: bytes::Bytes,
+        /// The JSON Pointer of the field.
+        path: String,
+    },
+    /// An update in an `lww` keyspace.
+    #[error(
+        "keyspace `{keyspace}` is of kind `lww`, so an update would never see a concurrent value; nothing was written. Use \
+         a keyspace of kind `mv`, or a certified one"
+    )]
+    UpdateInLww {
+        /// The keyspace.
+        keyspace: String,
+    },
 }
 
 /// Why a document, or the stored contents of a key, do not allow a request.
@@ -221,6 +269,11 @@ pub enum ContentsError {
     /// The set does not fit in a response.
     #[error("the set is too large for one response; read it in pages with `scan`")]
     SetTooLarge,
+    /// The value would be read as a delete.
+    #[error(
+        "the value begins with the 12 bytes that mark a delete, so nothing was written; encode it, for example as Base64"
+    )]
+    ReservedValue,
 }
 
 /// Why an idempotency key cannot be used. The write can be sent without one.

@@ -599,7 +599,7 @@ pub enum Refusal {
     /// The node should hold a placement, and does not serve it now. Retryable.
     #[error("placement `{0}` is not open on this node; `polyarch placement list` shows why")]
     PlacementClosed(String),
-    /// A write changes a part of an object that this node no longer has as the writer read it. Its code is that of
+    /// A write changes a value or an object that this node no longer has as the writer read it. Its code is that of
     /// [`Refusal::Changed`].
     #[error("{}", text::outdated(keyspace, key, path))]
     Outdated {

@@ -41,9 +41,9 @@ pub(super) fn not_local(keyspace: &str, key: &[u8], opt_in: &str) -> String {
 }
 
 pub(super) fn outdated(keyspace: &str, key: &[u8], path: &str) -> String {
-    let part = if path.is_empty() { String::new() } else { format!("the object `{}` of ", printable(path)) };
+    let part = if path.is_empty() { "key".to_owned() } else { format!("the object `{}` of document", printable(path)) };
     format!(
-        "{part}document `{}` in keyspace `{keyspace}` was deleted, has expired or was changed by another write, so \
+        "{part} `{}` in keyspace `{keyspace}` was deleted, has expired or was changed by another write, so \
          nothing was written; read the key again, and write with that context",
         String::from_utf8_lossy(key).escape_debug()
     )

@@ -1,6 +1,7 @@
 //! The definition of a keyspace.
 
 use polyarch_crdt::Hlc;
+use polyarch_crdt::register;
 use serde::{Deserialize, Serialize};
 
 /// The kind of a keyspace, which determines how concurrent writes are merged. Variants are appended only.
@@ -19,6 +20,15 @@ pub enum KeyspaceKind {
 }
 
 impl KeyspaceKind {
+    /// The kind of its registers, if its keys are registers.
+    pub fn of_register(self) -> Option<register::Kind> {
+        match self {
+            Self::Lww => Some(register::Kind::Lww),
+            Self::Mv => Some(register::Kind::Mv),
+            Self::Doc | Self::Set | Self::Counter => None,
+        }
+    }
+
     /// The name on the command line.
     pub fn as_str(self) -> &'static str {
         match self {

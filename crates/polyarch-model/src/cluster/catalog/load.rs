@@ -67,6 +67,9 @@ impl Catalog {
                         catalog.schema.expiring.insert(id);
                     }
                 }
+                Ok(SystemRecord::Absent) if let Some(id) = named_by(key, "absent/") => {
+                    catalog.schema.absent.insert(id, winner.dot);
+                }
                 Ok(SystemRecord::RangeOrder(order)) if let Some(id) = named_by(key, "range-order/") => {
                     catalog.read_ownership(id, key, winner, siblings, |held| held.order = Some((winner.dot, order)));
                 }

@@ -49,6 +49,7 @@
 //! | `RevokedMachine` | `revoked-machine/` and the SHA-256 of the key | any |
 //! | `SiteCopy` | `site-copy/SERVER` | any |
 //! | `Restriction` | `restricted/SERVER` | 9 |
+//! | `Absent` | `absent/SERVER` | any |
 //! | a blocked login, with an empty value | `blocked/LOGIN` | 7 |
 //!
 //! Release 0.1.0 replicates bases and reviews without interpreting them.
@@ -100,7 +101,7 @@ pub enum SystemRecord {
     Redefined(KeyspaceDefinition),
     /// The drop of a keyspace, with the name that it had. It is never deleted, and voids the keyspace's other records.
     Dropped(String),
-    /// A keyspace has keys with deadlines, marks or positions, so the sweeper scans it.
+    /// A keyspace has keys with deadlines, markers, marks or positions, so the sweeper scans it.
     Expiring,
     /// A pause of client writes.
     Quiesce(Quiesce),
@@ -171,6 +172,9 @@ pub enum SystemRecord {
     SiteCopy(SiteCopy),
     /// A restricted site. A sibling that is in force wins.
     Restriction(Restriction),
+    /// The member in the record's key has had no link for the grace period of expiry. Whoever is linked with it deletes the
+    /// record. Older releases ignore it.
+    Absent,
 }
 
 /// A published base, as the difference from its parent.

@@ -51,6 +51,7 @@ pub(super) struct Pipeline<T> {
     service: Arc<Service>,
     client: Arc<Client>,
     permissions: CachedPermissions,
+    homed_login: submission::HomedLogin,
     audits: Audits,
     transport: T,
     /// The connection number by which the driver knows this pipeline.
@@ -96,6 +97,7 @@ impl<T: Transport> Pipeline<T> {
             transport,
             number,
             answers,
+            homed_login: Default::default(),
             unsent: Vec::new(),
             parsed: Parsed::default(),
             order: Order::default(),
@@ -248,7 +250,8 @@ impl<T: Transport> Pipeline<T> {
                 }
                 self.audits.send(tag.request, &envelope.request);
                 parsing::parse_ahead(&self.service.view, &envelope.request, &mut self.parsed);
-                self.unsent.push(submission::input(tag, envelope, self.permissions.last().login(), routes_writes));
+                let login = self.homed_login.of(self.permissions.last().login(), envelope.home);
+                self.unsent.push(submission::input(tag, envelope, login, routes_writes));
             }
         }
     }

@@ -13,6 +13,18 @@ use super::transport::Envelope;
 /// The longest that a write may wait for an unreachable owner, in milliseconds.
 const WAIT_MS_MAX: u32 = 60_000;
 
+/// A connection's login with the home of its last write. A client sends the same home with every request.
+#[derive(Default)]
+pub(super) struct HomedLogin(Option<(Arc<Login>, Arc<Login>)>);
+
+impl HomedLogin {
+    pub(super) fn of<'a>(&'a mut self, login: &'a Arc<Login>, home: Option<u32>) -> &'a Arc<Login> {
+        let Some(home) = home else { return login };
+        self.0.take_if(|(plain, homed)| !Arc::ptr_eq(plain, login) || homed.home != Some(home));
+        &self.0.get_or_insert_with(|| (login.clone(), Arc::new(Login::clone(login).with_home(home)))).1
+    }
+}
+
 /// The input for a request that is not deferred. A write that is never forwarded needs no session.
 pub(super) fn input(tag: RequestTag, envelope: Envelope, login: &Arc<Login>, routes_writes: bool) -> Input {
     let Envelope { request, token, wait_ms, .. } = envelope;

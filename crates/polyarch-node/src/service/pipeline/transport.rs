@@ -38,6 +38,7 @@ pub(in crate::service) struct Envelope {
     /// How long the node may wait for the token, and for an unreachable owner or leader.
     pub(super) wait_ms: u32,
     pub(super) token: Option<Bytes>,
+    pub(super) home: Option<u32>,
     pub(super) class: RequestClass,
     pub(super) request: Request,
 }
@@ -66,7 +67,7 @@ impl From<String> for End {
 impl Received {
     #[inline]
     pub(in crate::service) fn new(sent: ClientRequest, permit: RequestPermit) -> Self {
-        let ClientRequest { id, wait_ms, token, mut request } = sent;
+        let ClientRequest { id, wait_ms, token, home, mut request } = sent;
         let class = match &mut request {
             Request::Redis(commands) => {
                 // Every client can receive a large reply.
@@ -75,7 +76,7 @@ impl Received {
             }
             request => request.class(),
         };
-        Self::Request(Envelope { id, wait_ms, token, class, request }, permit)
+        Self::Request(Envelope { id, wait_ms, token, home, class, request }, permit)
     }
 
     /// The size of its list of Redis commands, through which the pipeline passes several times.

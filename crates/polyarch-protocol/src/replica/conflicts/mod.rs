@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
+use polyarch_model::ledger::can_differ;
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::Change;
 use serde_json::Value;
@@ -71,9 +72,9 @@ impl Conflicts {
 
     /// Remembers the siblings that applied changes have resolved, if a context selected those siblings.
     pub(super) fn note_settled(&mut self, changes: &[Change], catalog: &Catalog) {
-        let is_review = changes.last().is_some_and(|change| change.keyspace == KeyspaceId::REVIEWS);
-        for change in changes.iter().filter(|change| change.supersedes.len() > 1) {
-            if is_review || matches!(catalog.kind(change.keyspace), Some(KeyspaceKind::Mv | KeyspaceKind::Doc)) {
+        for change in changes.iter().filter(|change| change.supersedes.len() > 1 && can_differ(change)) {
+            let kind = catalog.kind(change.keyspace).filter(|_| !change.keyspace.is_redis());
+            if matches!(kind, Some(KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc)) {
                 self.recently_settled.insert(&change.record_key(), &change.field, &change.supersedes);
             }
         }

@@ -140,6 +140,13 @@ impl<S: Storage> Replica<S> {
     fn members_for(&self, purpose: Purpose) -> BTreeSet<u32> {
         match purpose {
             Purpose::Confirmation => &self.writing_members() - self.coordination.confirmation.excused(),
+            // What the others have confirmed before still holds back the sweep.
+            Purpose::Sweep => {
+                let own = self.config.server_id;
+                let mut members = self.writing_members();
+                members.retain(|member| *member == own || self.peers.has_route(own, *member));
+                members
+            }
             _ => self.writing_members(),
         }
     }
@@ -204,7 +211,7 @@ impl<S: Storage> Replica<S> {
             Purpose::Redefine(tag) => self.continue_redefinition(tag, missing, now),
             Purpose::Convert(database) => self.continue_conversion(database, missing, now),
             Purpose::Confirmation => self.confirm_process(now),
-            Purpose::Sweep => self.sweep_after_barrier(&reports, &missing, now),
+            Purpose::Sweep => self.sweep_after_barrier(&reports, &missing),
         }
     }
 

@@ -85,6 +85,7 @@ impl Linker<'_> {
 
     fn establish(&mut self, link: LinkId, server_id: u32, boot_id: u128) {
         self.state.rejections.remove(server_id);
+        self.state.newly_linked.insert(server_id);
         if let Some(session) = self.state.sessions.get_mut(&link) {
             session.established = Some(boot_id);
             session.own_first_applied = self.durable.applied.clone();

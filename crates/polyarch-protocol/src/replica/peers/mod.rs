@@ -129,6 +129,8 @@ pub(super) struct Peers {
     dial: BTreeSet<u32>,
     twins: Twins,
     pub(super) rejections: Rejections,
+    /// The members with which a link was established since the sweeper last took this set.
+    pub(super) newly_linked: BTreeSet<u32>,
     /// Members that sent an unknown message, until their messages are accepted again.
     unreadable: BTreeMap<u32, Unreadable>,
     snapshots: Snapshots,
@@ -220,6 +222,7 @@ impl Peers {
             dial: BTreeSet::new(),
             twins: Twins::default(),
             rejections: Rejections::default(),
+            newly_linked: BTreeSet::new(),
             unreadable: BTreeMap::new(),
             snapshots: Snapshots::default(),
             differences: Differences::default(),

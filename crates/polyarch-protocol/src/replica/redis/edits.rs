@@ -67,7 +67,7 @@ impl<S: Storage> Replica<S> {
     fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Step>, Refusal> {
         let Edit { keyspace: name, key, action, supersede } = edit;
         // A command replaces all values, so a resolution must have seen them all.
-        if let (true, Supersede::Shown(context)) = (is_resolution, supersede) {
+        if let (true, Supersede::Shown(context)) = (is_resolution && !supersede.is_all(), supersede) {
             let current = CausalContext::of(&self.summary(keyspace, &key)?.record);
             if self.write_view().open_context(&context, &RecordKey::new(keyspace, &key), usize::MAX)?.fields()
                 != current.fields()

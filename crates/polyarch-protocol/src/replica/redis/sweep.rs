@@ -1,6 +1,5 @@
 //! The sweeper's deletes in a `redis` keyspace.
 
-use polyarch_crdt::{AppliedSet, Sibling};
 use polyarch_model::api::{Refusal, Written};
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::Change;
@@ -8,31 +7,26 @@ use polyarch_model::storage::Storage;
 use polyarch_redis::Transaction;
 
 use super::source::{Staged, Usage};
+use crate::horizon::Horizon;
 use crate::replica::{Now, Replica};
 
 impl<S: Storage> Replica<S> {
-    /// Deletes one batch of the garbage of these records, and returns whether that was all of it. `horizon_ms` is the
-    /// result of a barrier, at whose start this node had applied `reached`. If a member has not responded, a value
-    /// must also be older than `horizon_ms`.
+    /// Deletes one batch of the garbage of these records, and returns whether that was all of it.
     pub(in crate::replica) fn sweep_redis(
         &mut self,
         keyspace: KeyspaceId,
         keys: &[RecordKey],
-        horizon_ms: u64,
-        reached: &AppliedSet,
-        have_all_responded: bool,
+        horizon: &Horizon,
         now: Now,
     ) -> Result<(Written, bool), Refusal> {
-        let mut transaction = Transaction::new(self.next_dot(), horizon_ms, self.batch_bytes());
+        let mut transaction = Transaction::new(self.next_dot(), horizon.expired_by_ms, self.batch_bytes());
         if self.write_view().keeps_expired() {
             transaction = transaction.keeping_expired();
         }
         for key in keys {
             let mut usage = Usage::default();
             let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);
-            let is_stable =
-                |one: &Sibling| reached.includes(one.dot) && (have_all_responded || one.hlc.millis() <= horizon_ms);
-            transaction.with(source, |database| database.sweep(key.key_bytes(), is_stable))?;
+            transaction.with(source, |database| database.sweep(key.key_bytes(), |one| horizon.confirms(one)))?;
         }
         let changes: Vec<Change> =
             transaction.writes().map(|(key, write)| Change::of_field(keyspace, key.clone(), write)).collect();

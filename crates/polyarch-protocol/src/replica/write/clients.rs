@@ -15,7 +15,7 @@ use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_model::model::write_set::Change;
 use polyarch_model::storage::Storage;
 
-use super::edits::{self, Editor, Entries, Writer};
+use super::edits::{self, Edited, Editor, Entries, Intent, Writer};
 use super::receipts::Receipt;
 use super::sizes::check_wire_count;
 use crate::replica::{FieldMerger, Now, Replica, Requester};
@@ -44,7 +44,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn edit(&mut self, edits: Vec<Edit>, login: &Login, now: Now) -> Result<Written, Refusal> {
-        let changes = self.changes_of(edits, &[], Writer::Application, false)?;
+        let changes = self.changes_of(edits, &[], Intent::new(login, Writer::Application))?;
         self.write_for_client(changes, None, Author::of(login, EntryKind::Write), now)
     }
 
@@ -91,17 +91,18 @@ impl<S: Storage> Replica<S> {
         let is_leader = writer == Writer::Leader;
         if is_leader {
             edits::contexts_to_conditions(&mut commit);
-        } else if self.catalog.has_strict_keyspaces() {
-            edits::strict::replace_checked(&mut commit);
+        } else {
+            edits::checked::check_update(&commit, &self.catalog)?;
+            edits::checked::replace_checked(&mut commit, &self.catalog);
         }
         self.check_conditions(&commit.conditions)?;
-        let restores = commit.restores();
+        let intent = Intent { login: login.unwrap_or(Login::NONE), writer, restores: commit.restores() };
         let kind = if commit.is_undo() { EntryKind::Undo } else { EntryKind::Write };
         let changes = if commit.names_edits {
-            let changes = self.changes_of(commit.edits.clone(), &commit.expiries, writer, restores);
-            changes.map_err(|refusal| self.naming_edits(refusal, &commit.edits, writer, restores))?
+            let changes = self.changes_of(commit.edits.clone(), &commit.expiries, intent);
+            changes.map_err(|refusal| self.naming_edits(refusal, &commit.edits, intent))?
         } else {
-            self.changes_of(commit.edits, &commit.expiries, writer, restores)?
+            self.changes_of(commit.edits, &commit.expiries, intent)?
         };
         self.write_for_client(changes, receipt, Author { login, kind, is_leader }, now)
     }
@@ -109,16 +110,15 @@ impl<S: Storage> Replica<S> {
     #[inline]
     fn write_for_client(
         &mut self,
-        mut changes: Vec<Change>,
+        Edited { mut changes, has_effect }: Edited,
         receipt: Option<Receipt>,
         author: Author<'_>,
         now: Now,
     ) -> Result<Written, Refusal> {
-        let has_effect = !changes.is_empty();
         let is_checked = !self.catalog.controls().is_empty();
         let mut entries = if is_checked { self.check_changes(&changes, author)? } else { None };
         if let Some(receipt) = receipt {
-            receipt.append_to(&mut changes, self.write_view())?;
+            receipt.append_to(&mut changes, has_effect, self.write_view())?;
             self.coordination.sweep.note_receipts(changes.last());
         }
         if changes.is_empty() {
@@ -171,7 +171,7 @@ impl<S: Storage> Replica<S> {
         commit.expiries.iter().try_for_each(|expiry| view.check_not_certified(&expiry.keyspace, "expiry"))?;
         let is_certified = commit.keys().any(|(name, _)| view.is_certified(name));
         let writer = if is_certified { Writer::Leader } else { Writer::Application };
-        let changes = self.changes_of(commit.edits, &commit.expiries, writer, false)?;
+        let changes = self.changes_of(commit.edits, &commit.expiries, Intent::new(login, writer))?.changes;
         self.check_changes(&changes, Author::of(login, EntryKind::Write))?;
         Ok(self.nothing_written())
     }
@@ -195,20 +195,17 @@ impl<S: Storage> Replica<S> {
         &mut self,
         mut edits: Vec<Edit>,
         expiries: &[KeyExpiry],
-        writer: Writer,
-        restores: bool,
-    ) -> Result<Vec<Change>, Refusal> {
+        Intent { login, writer, restores }: Intent<'_>,
+    ) -> Result<Edited, Refusal> {
         self.admission().check_edits(&edits, expiries, writer)?;
         self.write_view().check_size(&edits)?;
-        let mut editor = self.editor();
-        edits.iter_mut().try_for_each(|edit| editor.apply_strictness(edit))?;
         self.conflicts.set_gives_context(edits::gives_context(&edits));
         let mut changes = Vec::with_capacity(edits.len());
         if self.catalog.schema().has_redis_keyspaces() {
             self.resolve_redis_edits(&mut edits, expiries, writer == Writer::Reviewer, &mut changes)?;
             check_wire_count(&changes)?;
         }
-        Editor { restores, ..self.editor() }.changes(edits, expiries, writer, changes)
+        Editor { login, restores, ..self.editor() }.changes(edits, expiries, writer, changes)
     }
 
     pub(in crate::replica) fn review(
@@ -222,9 +219,11 @@ impl<S: Storage> Replica<S> {
         let (review, edit) = self.editor().accept_review(&reviewer.name, request, now)?;
         let is_conversion = edit.as_ref().is_some_and(|edit| edit.action.is_conversion());
         let kind = if is_conversion { EntryKind::Conversion } else { EntryKind::Resolution };
-        let resolution = edit.map(|edit| self.changes_of(vec![edit], &[], Writer::Reviewer, false));
-        let changes = review.changes(resolution.transpose()?, self.write_view())?;
-        self.write_for_client(changes, None, Author::of(reviewer, kind), now)
+        let resolution = edit.map(|edit| self.changes_of(vec![edit], &[], Intent::new(reviewer, Writer::Reviewer)));
+        let resolution =
+            resolution.transpose()?.map(|edited| if edited.has_effect { edited.changes } else { Vec::new() });
+        let changes = review.changes(resolution, self.write_view())?;
+        self.write_for_client(changes.into(), None, Author::of(reviewer, kind), now)
     }
 
     /// The edits of a member that is cut off would conflict with a conversion, and its deletes would leave fragments.

@@ -155,6 +155,8 @@ impl Node {
         Editor {
             restores: false,
             well_typed: Default::default(),
+            login: polyarch_model::api::controls::Login::NONE,
+            registers: Default::default(),
             view,
             staged: Staged { storage: &mut self.storage, proposals: None },
             conflicts: &self.conflicts,

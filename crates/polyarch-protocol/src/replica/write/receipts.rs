@@ -70,8 +70,12 @@ impl Receipt {
 
     /// Adds the receipt to the changes of its write, at their end. Its value is the hash of the request (16), and whether
     /// the write changed anything else (1).
-    pub(super) fn append_to(self, changes: &mut Vec<Change>, view: WriteView<'_>) -> Result<(), Refusal> {
-        let has_effect = !changes.is_empty();
+    pub(super) fn append_to(
+        self,
+        changes: &mut Vec<Change>,
+        has_effect: bool,
+        view: WriteView<'_>,
+    ) -> Result<(), Refusal> {
         let value: Bytes = [&self.request[..], &[u8::from(has_effect)]].concat().into();
         let mut saved = BTreeSet::new();
         for read in self.reads.into_iter().filter(|_| has_effect) {
@@ -220,7 +224,7 @@ mod tests {
         assert_eq!(receipts(&mut node).replay(&commit, "app"), Ok(None));
         let receipt = receipts(&mut node).new_receipt(&commit, "app", NOW).unwrap().unwrap();
         let mut changes = vec![number_change(KeyspaceId::IDS, Bytes::from_static(b"effect"), Vec::new(), 1)];
-        receipt.append_to(&mut changes, node.view()).unwrap();
+        receipt.append_to(&mut changes, true, node.view()).unwrap();
         let dot = node.write(changes);
         assert_eq!(receipts(&mut node).replay(&commit, "app").unwrap().unwrap().dot, Some(dot));
         assert_eq!(receipts(&mut node).replay(&commit, "other"), Ok(None));

@@ -7,13 +7,13 @@ use polyarch_model::api::edit::Edit;
 use polyarch_model::model::write_set::Change;
 use polyarch_model::storage::Storage;
 
-use super::edits::Writer;
+use super::edits::Intent;
 use crate::replica::Replica;
 
 impl<S: Storage> Replica<S> {
     /// Wraps the error of a batch in [`Refusal::InBatch`], if single edits cause it.
     #[cold]
-    pub(super) fn naming_edits(&mut self, refusal: Refusal, edits: &[Edit], writer: Writer, restores: bool) -> Refusal {
+    pub(super) fn naming_edits(&mut self, refusal: Refusal, edits: &[Edit], intent: Intent<'_>) -> Refusal {
         // These concern the node or the whole batch, or they name their key.
         if refusal.is_retryable()
             || refusal.is_of_node()
@@ -24,7 +24,7 @@ impl<S: Storage> Replica<S> {
         }
         let mut run = |indexes: &[usize]| {
             let some = indexes.iter().map(|index| edits[*index].clone()).collect();
-            self.changes_of(some, &[], writer, restores)
+            self.changes_of(some, &[], intent).map(|edited| edited.changes)
         };
         let found = if refusal == Refusal::DuplicateKey {
             find_duplicates(edits, run)

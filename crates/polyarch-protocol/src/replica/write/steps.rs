@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, Hlc, SessionToken};
+use polyarch_model::api::controls::Login;
 use polyarch_model::api::event::Event;
 use polyarch_model::api::ranges::IdRequest;
 use polyarch_model::api::{Refusal, Response, Written};
@@ -74,6 +75,8 @@ impl<S: Storage> Replica<S> {
             parsed: &mut self.parsed,
             restores: false,
             well_typed: Default::default(),
+            login: Login::NONE,
+            registers: Default::default(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! What every handler of the write path reads, and the checks that need nothing else.
 
+use std::borrow::Cow;
+
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, Hlc, Origin, Record, SealedContext, SessionToken, seeded_bug};
 use polyarch_model::api::causes::SupersedeError;
 use polyarch_model::api::{Refusal, Written};
@@ -113,7 +115,10 @@ impl<'a> WriteView<'a> {
     }
 
     pub(super) fn visible_part(&self, record: Record) -> Record {
-        if record.has_expiry() { record.visible(self.state.wall_ms()).into_owned() } else { record }
+        match record.visible(self.state.wall_ms()) {
+            Cow::Owned(visible) => visible,
+            Cow::Borrowed(_) => record,
+        }
     }
 
     pub(in crate::replica) fn open_context(

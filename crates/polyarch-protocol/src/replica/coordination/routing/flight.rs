@@ -139,6 +139,12 @@ impl Router<'_> {
                 self.state.script_texts.abbreviate(&mut request, to);
                 encode_work(queued, &Work::Commands(request), (), layout, now)
             }
+            (work @ Work::Commit(_), _)
+                if let Some(login) = &queued.submission.login
+                    && let Some(home) = login.home.filter(|_| layout == WireLayout::Current) =>
+            {
+                encode_work(queued, work, (&login.groups, login.is_admin, home), layout, now)
+            }
             (work @ (Work::Commit(_) | Work::Review(_)), _)
                 if let Some(login) = &queued.submission.login
                     && (login.is_admin || !login.groups.is_empty()) =>

@@ -72,7 +72,8 @@ impl Router<'_> {
             .filter(|group: &ForwardedGroup<&[u8]>| !group.requests.is_empty())
             .ok_or(Unaccepted::Invalid)?;
         let group = self.ids.next();
-        let decode = |(index, encoded)| decode_request(Requester::Member { group, index }, encoded, now);
+        let decode =
+            |(index, encoded)| decode_request(Requester::Member { group, index }, caller.server_id, encoded, now);
         let mut requests: Vec<Option<Queued>> = requests.into_iter().enumerate().map(decode).collect();
         for queued in requests.iter_mut().flatten() {
             if !self.restore_scripts(&mut queued.submission.work, caller.server_id) {
@@ -141,22 +142,27 @@ impl Router<'_> {
     }
 }
 
-fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
+/// `sender` is the member that has received the request from its client.
+fn decode_request(tag: Requester, sender: u32, encoded: &[u8], now: Now) -> Option<Queued> {
     let (request, rest) = WireLayout::take_from_bytes(encoded)?;
     let (client, timeout_ms, wait_ms, mut work): (String, u32, u32, Work) = request;
-    let mut login = Login::new(client, Vec::new(), false);
+    let mut login = Login::new(client, Vec::new(), false).with_home(sender);
     match (&mut work, rest) {
         (_, []) => {}
         (Work::Batch(batch), rest) => batch.events_for = Some(forward::decode(rest)?),
         (Work::Commit(_) | Work::Review(_), rest) if rest.len() <= GROUPS_BYTES_MAX => {
-            (login.groups, login.is_admin) = forward::decode(rest)?;
+            let home;
+            ((login.groups, login.is_admin), home) = postcard::take_from_bytes(rest).ok()?;
+            if !home.is_empty() {
+                login.home = Some(forward::decode(home)?);
+            }
         }
         _ => return None,
     }
     let is_local = matches!(&work, Work::Ids(request) if request.is_snowflake)
         || matches!(&work, Work::Commands(request) if request.uses_watch());
     let is_valid = login.name.len() <= CLIENT_BYTES_MAX && !is_local;
-    let login = (!login.name.is_empty()).then(|| login.into());
+    let login = (!login.name.is_empty() || matches!(work, Work::Commit(_))).then(|| login.into());
     let submission = Submission { work, login, seen: Some(AppliedSet::new()), wait_ms };
     is_valid
         .then(|| Queued::new(tag, submission, now.mono_ms + u64::from(wait_ms), now.mono_ms + u64::from(timeout_ms)))
@@ -171,7 +177,7 @@ mod tests {
     #[test]
     fn a_batch_of_0_6_0_requests_key_events_by_a_server_id_at_its_end() {
         let tag = Requester::Client(RequestTag { connection: 7, request: 1 });
-        let queued = decode_request(tag, b"\0\x64\x05\x07\0\0\0\0\x09", at(0)).unwrap();
+        let queued = decode_request(tag, 2, b"\0\x64\x05\x07\0\0\0\0\x09", at(0)).unwrap();
         assert!(matches!(&queued.submission.work, Work::Batch(batch) if batch.events_for == Some(9)));
     }
 }

@@ -1,19 +1,24 @@
 //! When each keyspace next has garbage, so that a keyspace without any is not scanned.
 //!
 //! A forecast is the result of a pass over all records. It is kept only in memory, and whatever could outdate it removes
-//! it. A keyspace without a forecast is scanned.
+//! it. A keyspace without a forecast is scanned. A forecast also has the keys that were deleted since, so that a delete
+//! causes no scan of a large keyspace.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use polyarch_crdt::document::{elements, sums};
 use polyarch_crdt::expiry;
 use polyarch_model::cluster::catalog::Catalog;
-use polyarch_model::model::keyspace::KeyspaceId;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::Change;
 use polyarch_redis::{CollectionType, Part, Place};
 
-use crate::background_scan::{BackgroundScan, Goal, Outlook, PageOutlook};
+use crate::background_scan::{BackgroundScan, Goal, Outlook, PageOutlook, SWEEP_RECORDS};
+
+/// With more deleted keys than this, a keyspace is scanned instead.
+const MARKED_MAX: usize = 128 << 10;
 
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Forecasts(BTreeMap<KeyspaceId, Forecast>);
@@ -26,20 +31,79 @@ struct Forecast {
     is_complete: bool,
     /// Whether there have been plain changes since the pass began.
     is_changed: bool,
+    /// The keys that may have garbage although the outlook does not show it.
+    marked: BTreeSet<RecordKey>,
+    /// The fingerprint of the absent members at the last scan.
+    absences: u64,
+    /// The fingerprints under which garbage was held back.
+    held_by: BTreeSet<u64>,
+}
+
+impl Forecast {
+    fn mark(&mut self, key: RecordKey) {
+        self.marked.insert(key);
+        if self.marked.len() > MARKED_MAX {
+            self.marked.clear();
+            self.outlook.due_ms = 0;
+        }
+    }
 }
 
 impl Forecasts {
     /// Whether a keyspace may have garbage at this time.
     pub(in crate::replica) fn is_due(&self, keyspace: KeyspaceId, now_ms: u64) -> bool {
-        let Some(Forecast { outlook, is_complete, is_changed }) = self.0.get(&keyspace) else { return true };
+        let Some(Forecast { outlook, is_complete, is_changed, .. }) = self.0.get(&keyspace) else { return true };
         // Even a plain change can bring a value under a stored deadline.
         !is_complete || outlook.due_ms <= now_ms || (*is_changed && !outlook.is_plain)
     }
 
-    /// Notes a scan that is about to be requested. It will see all changes so far, and may miss any later one.
-    pub(in crate::replica) fn note_scan(&mut self, scan: &BackgroundScan) {
-        if matches!(scan.goal, Goal::Expired(_)) && scan.after.is_none() {
-            self.0.insert(scan.keyspace, Forecast { outlook: Outlook::PLAIN, is_complete: false, is_changed: false });
+    /// Whether some keys of a keyspace may have garbage, although it is not due.
+    pub(super) fn has_marked(&self, keyspace: KeyspaceId) -> bool {
+        self.0.get(&keyspace).is_some_and(|forecast| !forecast.marked.is_empty())
+    }
+
+    /// Removes and returns a page of those keys. The forecast is incomplete until their scan has a result.
+    pub(super) fn take_marked(&mut self, keyspace: KeyspaceId, after: Option<&RecordKey>) -> Vec<RecordKey> {
+        let Some(forecast) = self.0.get_mut(&keyspace) else { return Vec::new() };
+        forecast.is_complete = false;
+        let start = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.clone()));
+        forecast.marked.extract_if((start, Bound::Unbounded), |_| true).take(SWEEP_RECORDS).collect()
+    }
+
+    /// Remembers keys until they are swept.
+    pub(super) fn mark(&mut self, keyspace: KeyspaceId, keys: &[RecordKey]) {
+        if let Some(forecast) = self.0.get_mut(&keyspace) {
+            keys.iter().for_each(|key| forecast.mark(key.clone()));
+        }
+    }
+
+    pub(super) fn note_swept(&mut self, key: &RecordKey) {
+        if let Some(forecast) = self.0.get_mut(&key.keyspace()) {
+            forecast.marked.remove(key);
+        }
+    }
+
+    /// Removes the forecasts whose garbage was held back by other absences than the present ones.
+    pub(super) fn release(&mut self, absences: u64) {
+        self.0.retain(|_, forecast| forecast.held_by.iter().all(|held_by| *held_by == absences));
+    }
+
+    /// Notes a scan that is about to be requested, with the fingerprint of the absent members. It will see all changes so
+    /// far, and may miss any later one.
+    pub(in crate::replica) fn note_scan(&mut self, scan: &BackgroundScan, absences: u64) {
+        let Goal::Garbage(search) = &scan.goal else { return };
+        if search.only.is_none() && scan.after.is_none() {
+            let forecast = Forecast {
+                outlook: Outlook::PLAIN,
+                is_complete: false,
+                is_changed: false,
+                marked: BTreeSet::new(),
+                absences,
+                held_by: BTreeSet::new(),
+            };
+            self.0.insert(scan.keyspace, forecast);
+        } else if let Some(forecast) = self.0.get_mut(&scan.keyspace) {
+            forecast.absences = absences;
         }
     }
 
@@ -50,6 +114,7 @@ impl Forecasts {
         {
             forecast.outlook.add(page.outlook);
             forecast.is_complete = page.is_last;
+            forecast.held_by.extend(page.outlook.is_held.then_some(forecast.absences));
         }
     }
 
@@ -60,6 +125,10 @@ impl Forecasts {
             let Some(forecast) = self.0.get_mut(&change.keyspace) else { continue };
             if !has_absorbed && is_plain(change, |of| elements.has_any(change, of)) {
                 forecast.is_changed = true;
+                // Also a delete without a marker can leave that of a concurrent one.
+                if change.field.as_str().is_empty() && change.is_delete() {
+                    forecast.mark(change.record_key());
+                }
             } else {
                 self.0.remove(&change.keyspace);
             }
@@ -124,7 +193,7 @@ mod tests {
 
     use super::*;
 
-    const TIMED: Outlook = Outlook { due_ms: 100, is_plain: false };
+    const TIMED: Outlook = Outlook { due_ms: 100, is_plain: false, is_held: false };
 
     fn database() -> KeyspaceId {
         KeyspaceId::derived_redis("redis-0", 0)
@@ -142,8 +211,9 @@ mod tests {
     /// After a pass of two pages, with a write set between them.
     fn after_pass(first: Outlook, changes: &[Change], has_absorbed: bool) -> Forecasts {
         let mut forecasts = Forecasts::default();
-        let goal = Goal::Expired(0);
-        forecasts.note_scan(&BackgroundScan { id: 1, keyspace: database(), prefix: Bytes::new(), after: None, goal });
+        let goal = Goal::Garbage(Default::default());
+        forecasts
+            .note_scan(&BackgroundScan { id: 1, keyspace: database(), prefix: Bytes::new(), after: None, goal }, 0);
         forecasts.note_page(page(first, false));
         assert!(forecasts.is_due(database(), 0), "the pass has not ended");
         forecasts.note_changes(changes, has_absorbed);

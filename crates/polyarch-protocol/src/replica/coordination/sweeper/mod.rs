@@ -1,11 +1,12 @@
-//! The sweeper, which deletes the records of dropped keyspaces, expired values, unused marks and positions, and old receipts.
+//! The sweeper, which deletes the records of dropped keyspaces, absent keys, expired values, unused marks and positions,
+//! and old receipts.
 //!
 //! It writes ordinary deletes that name exact dots. Digests therefore stay equal, a concurrent write survives, and two
 //! sweepers at once are harmless. The member that publishes bases sweeps. Scans run in the background and only propose
 //! keys: the deletes are computed from the staged records.
 //!
-//! Before it deletes expired values the sweeper runs a barrier, and uses the earliest clock among the members. A member that
-//! does not respond may still be extending deadlines, so it holds the sweep back for a [grace period](absences).
+//! Before it deletes markers or expired values, the sweeper runs a barrier with the members that it can reach. It deletes only
+//! what each member has confirmed in some barrier, unless that member [cannot have the key](absences).
 //!
 //! [`Sweep`] is the state. A [`Sweeper`] borrows it with what it reads of the replica, and returns the next step. Only
 //! [`steps`] has the whole replica, and carries that step out.
@@ -28,16 +29,16 @@ mod tests;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_crdt::document::{FieldWrite, elements};
-use polyarch_crdt::{AppliedSet, Dot, Field, Record, expiry, seeded_bug};
+use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
 use polyarch_model::api::admin::CoordinationCounters;
 use polyarch_model::api::event::Event;
 use polyarch_model::cluster::catalog::Catalog;
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::{Change, WriteSet};
 
-use super::Ids;
-use crate::background_scan::{BackgroundScan, Found, Goal};
+use super::{Ids, writing_members};
+use crate::background_scan::{BackgroundScan, Found, GarbageSearch, Goal};
+use crate::horizon::Holds;
 use crate::replica::peers::Peers;
 use crate::replica::write::receipts::{RECEIPT_MS, receipt_ms};
 use crate::replica::{CoordinationConfig, Now};
@@ -63,8 +64,8 @@ pub(in crate::replica) struct Sweep {
     failed: BTreeSet<KeyspaceId>,
     /// Dropped keyspaces of which a late write was reported.
     reported: BTreeSet<KeyspaceId>,
-    /// The expiring keyspaces that the current pass has not begun.
-    pass: Vec<KeyspaceId>,
+    /// The ranges that the current pass has not begun.
+    pass: Vec<(KeyspaceId, Range)>,
     next_pass_ms: u64,
     /// Whether there may be receipts.
     has_receipts: bool,
@@ -72,8 +73,8 @@ pub(in crate::replica) struct Sweep {
     /// Also those of the certified databases, which the leader sweeps.
     pub(in crate::replica) forecasts: Forecasts,
     /// The result of the current pass's last barrier.
-    horizon: Option<Horizon>,
-    /// What this node had applied when that barrier started.
+    barrier: Option<BarrierResult>,
+    /// What this node had applied when the running barrier started.
     reached: AppliedSet,
     /// When it started, by the wall clock.
     barrier_started_ms: u64,
@@ -84,16 +85,14 @@ pub(in crate::replica) struct Sweep {
     last_write: Option<(Dot, u64)>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Horizon {
+#[derive(Debug, Clone)]
+struct BarrierResult {
     /// The earliest clock among the members that responded.
     clock_ms: u64,
-    /// The time by which a value must have expired.
-    expired_by_ms: u64,
     /// When further garbage needs another barrier, by the wall clock.
     until_ms: u64,
-    /// Whether every member has responded.
-    is_complete: bool,
+    /// The members that were reachable, and have not responded.
+    missing: Vec<u32>,
 }
 
 /// The sweep of one key range.
@@ -113,12 +112,16 @@ enum Range {
     /// The id marks of a dropped keyspace.
     DroppedMarks,
     Expiring,
+    /// The keys of an expiring keyspace that its forecast remembers.
+    Marked,
     Receipts,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum Wait {
     Scan(u64),
+    /// The scan that lists the keys for these absences.
+    List(u64, Vec<(u32, Dot)>),
     Barrier,
 }
 
@@ -145,6 +148,7 @@ struct Sweeper<'a> {
     state: &'a mut Sweep,
     ids: &'a mut Ids,
     counters: &'a mut CoordinationCounters,
+    server_id: u32,
     config: &'a CoordinationConfig,
     catalog: &'a Catalog,
     peers: &'a Peers,
@@ -156,7 +160,12 @@ struct Sweeper<'a> {
 impl Range {
     /// Whether its records become garbage with time, so that their deletion needs a barrier.
     fn is_timed(self) -> bool {
-        matches!(self, Self::Expiring | Self::Receipts)
+        self.is_of_keys() || self == Self::Receipts
+    }
+
+    /// Whether it has the keys of a keyspace that clients use.
+    fn is_of_keys(self) -> bool {
+        matches!(self, Self::Expiring | Self::Marked)
     }
 }
 
@@ -166,7 +175,7 @@ impl Sweep {
     }
 
     pub(super) fn awaits(&self, scan: u64) -> bool {
-        self.job.as_ref().is_some_and(|job| job.wait == Some(Wait::Scan(scan)))
+        self.job.as_ref().is_some_and(|job| matches!(job.wait, Some(Wait::Scan(id) | Wait::List(id, _)) if id == scan))
     }
 
     pub(super) fn follow_drops(&mut self, before: &Catalog, after: &Catalog) {
@@ -198,33 +207,13 @@ impl Sweep {
             self.pace = Pace::default();
         } else {
             self.pass.clear();
-            self.absences.restart();
         }
     }
 
     fn next_job(&mut self) -> Option<Job> {
         let dropped = self.dirty.pop_first().map(|keyspace| (keyspace, Range::Dropped));
-        let timed =
-            |keyspace| (keyspace, if keyspace == KeyspaceId::RECEIPTS { Range::Receipts } else { Range::Expiring });
-        let (keyspace, range) = dropped.or_else(|| self.pass.pop().map(timed))?;
+        let (keyspace, range) = dropped.or_else(|| self.pass.pop())?;
         Some(Job { keyspace, range, after: None, wait: None })
-    }
-
-    /// The time by which a value must have expired to be deleted.
-    fn expired_by_ms(&self) -> u64 {
-        self.horizon.map_or(0, |horizon| horizon.expired_by_ms)
-    }
-
-    /// The expired values of a record, or else its unused marks and positions. A member that did not respond to the
-    /// barrier may still have a change that needs a mark.
-    fn timed_garbage(&self, record: &Record) -> Vec<FieldWrite> {
-        let is_complete = self.horizon.is_some_and(|horizon| horizon.is_complete);
-        let garbage = if is_complete { expiry::garbage } else { expiry::garbage_before_edits };
-        let expired = garbage(record, self.expired_by_ms());
-        if !expired.is_empty() {
-            return expired;
-        }
-        elements::garbage(record, &|sibling| is_complete && self.reached.includes(sibling.dot))
     }
 
     /// Notes a write set of deletes, or with `None` that nothing was written.
@@ -234,11 +223,8 @@ impl Sweep {
 
     /// Checks what must hold between two inputs.
     pub(super) fn validate(&self) -> Result<(), &'static str> {
-        if self.horizon.is_some_and(|horizon| horizon.expired_by_ms > horizon.clock_ms) {
-            return Err("the sweeper would delete values that have not expired on every member");
-        }
         let Some(job) = &self.job else { return Ok(()) };
-        if job.wait == Some(Wait::Barrier) && (!job.range.is_timed() || self.horizon.is_some()) {
+        if job.wait == Some(Wait::Barrier) && (!job.range.is_timed() || self.barrier.is_some()) {
             return Err("the sweeper waits for a barrier that it does not need");
         }
         if (job.range == Range::Receipts) != (job.keyspace == KeyspaceId::RECEIPTS) {
@@ -264,21 +250,82 @@ impl Sweeper<'_> {
         unreported.map(|id| Event::LateWrite { keyspace: self.catalog.name_of(id), dot: write_set.dot }).collect()
     }
 
-    /// Begins a pass over the keyspaces that may have garbage and the receipts, if the last one has ended long enough ago.
-    fn begin_pass_if_due(&mut self, now: Now) {
-        let state = &mut *self.state;
-        if state.job.is_none() && state.pass.is_empty() && now.mono_ms >= state.next_pass_ms {
-            let receipts = state.has_receipts.then_some(KeyspaceId::RECEIPTS);
-            // The leader sweeps certified databases.
-            let is_plain = |id: &KeyspaceId| {
-                !self.catalog.certification().certifies_database(*id) || seeded_bug("plain-sweep-of-certified")
-            };
-            let expiring = self.catalog.schema().expiring().iter().copied().filter(is_plain);
-            state.pass = expiring.filter(|id| state.forecasts.is_due(*id, self.wall_ms)).chain(receipts).collect();
-            state.horizon = None;
-            state.dirty.append(&mut state.failed);
-            state.next_pass_ms = now.mono_ms + self.config.sweep_interval_ms;
+    /// The members that can have writes, and to which this node has no route.
+    fn unreachable(&self) -> BTreeSet<u32> {
+        let mut members = writing_members(self.catalog, self.server_id);
+        members.retain(|member| *member != self.server_id && !self.peers.has_route(self.server_id, *member));
+        members
+    }
+
+    /// The members from which another barrier of this pass would get no response.
+    fn away(&self) -> BTreeSet<u32> {
+        let mut away = self.unreachable();
+        away.extend(self.state.barrier.iter().flat_map(|barrier| &barrier.missing));
+        away.retain(|_| !seeded_bug("sweep-without-grace"));
+        away
+    }
+
+    /// What all members hold back in a keyspace.
+    fn holds(&self, keyspace: KeyspaceId) -> Holds {
+        let mut members = writing_members(self.catalog, self.server_id);
+        if seeded_bug("sweep-without-grace") {
+            members = [self.server_id].into();
         }
+        self.state.absences.holds(&members, keyspace, self.catalog.schema())
+    }
+
+    /// Begins a pass over the keyspaces that may have garbage and the receipts, if the last one has ended long enough ago.
+    /// Returns whether it has.
+    fn begin_pass_if_due(&mut self, now: Now) -> bool {
+        if self.state.job.is_some() || !self.state.pass.is_empty() || now.mono_ms < self.state.next_pass_ms {
+            return false;
+        }
+        let unreachable = self.unreachable();
+        let schema = self.catalog.schema();
+        let state = &mut *self.state;
+        state.absences.note_unreachable(&unreachable, schema, now);
+        state.forecasts.release(state.absences.fingerprint(&unreachable, schema));
+        // The leader sweeps certified databases.
+        let is_plain = |id: &KeyspaceId| {
+            !self.catalog.certification().certifies_database(*id) || seeded_bug("plain-sweep-of-certified")
+        };
+        for keyspace in schema.expiring().iter().copied().filter(is_plain) {
+            if state.forecasts.is_due(keyspace, self.wall_ms) {
+                state.pass.push((keyspace, Range::Expiring));
+            } else if state.forecasts.has_marked(keyspace) {
+                state.pass.push((keyspace, Range::Marked));
+            }
+        }
+        state.pass.extend(state.has_receipts.then_some((KeyspaceId::RECEIPTS, Range::Receipts)));
+        state.barrier = None;
+        state.dirty.append(&mut state.failed);
+        state.next_pass_ms = now.mono_ms + self.config.sweep_interval_ms;
+        true
+    }
+
+    /// The recorded absences for which the job's keyspace has no list.
+    fn unlisted(&self) -> Vec<(u32, Dot)> {
+        let schema = self.catalog.schema();
+        let job = self.state.job.as_ref().filter(|job| job.range.is_of_keys() && !schema.absent().is_empty());
+        job.map(|job| self.state.absences.unlisted(&self.unreachable(), job.keyspace, schema)).unwrap_or_default()
+    }
+
+    /// Lets the job wait for a barrier if it has to list keys, and returns whether it does.
+    fn awaits_barrier_for_list(&mut self) -> bool {
+        let is_idle = self.state.job.as_ref().is_some_and(|job| job.wait.is_none());
+        let is_needed = is_idle && self.unlisted().iter().any(|(_, record)| !self.state.absences.can_list(*record));
+        if is_needed {
+            self.await_barrier();
+        }
+        is_needed
+    }
+
+    fn await_barrier(&mut self) {
+        let state = &mut *self.state;
+        state.job.iter_mut().for_each(|job| job.wait = Some(Wait::Barrier));
+        state.barrier = None;
+        state.reached = self.applied.clone();
+        state.barrier_started_ms = self.wall_ms;
     }
 
     /// The scan of the job's next page, unless the job has to wait. `is_writable`: whether this node accepts writes.
@@ -286,7 +333,7 @@ impl Sweeper<'_> {
         let job = self.state.job.as_ref().filter(|job| job.wait.is_none())?;
         if !is_writable || self.is_quiesced(job) {
             // The other keyspaces must not wait for a quiesced one.
-            self.state.job.take_if(|job| job.range == Range::Expiring);
+            self.state.job.take_if(|job| job.range.is_of_keys());
             return None;
         }
         if !self.have_peers_followed(now) {
@@ -297,7 +344,7 @@ impl Sweeper<'_> {
     }
 
     fn is_quiesced(&self, job: &Job) -> bool {
-        let keyspace = (job.range == Range::Expiring).then_some(job.keyspace);
+        let keyspace = job.range.is_of_keys().then_some(job.keyspace);
         self.catalog.schema().quiesced_until(keyspace, self.wall_ms).is_some()
             || self.catalog.certification().is_converting(job.keyspace)
     }
@@ -311,10 +358,22 @@ impl Sweeper<'_> {
     }
 
     fn scan_next_page(&mut self) -> Option<BackgroundScan> {
-        let job = self.state.job.as_mut()?;
         let id = self.ids.next();
-        self.state.horizon.take_if(|horizon| self.wall_ms >= horizon.until_ms);
-        let expired_by_ms = self.state.horizon.map_or(self.wall_ms, |horizon| horizon.expired_by_ms);
+        self.state.barrier.take_if(|barrier| self.wall_ms >= barrier.until_ms);
+        let mut unlisted = self.unlisted();
+        unlisted.retain(|(_, record)| self.state.absences.can_list(*record));
+        let away = self.away();
+        let job = self.state.job.as_mut()?;
+        if !unlisted.is_empty() {
+            job.wait = Some(Wait::List(id, unlisted));
+            return Some(BackgroundScan {
+                id,
+                keyspace: job.keyspace,
+                prefix: Bytes::new(),
+                after: None,
+                goal: Goal::Keys,
+            });
+        }
         job.wait = Some(Wait::Scan(id));
         let (keyspace, prefix, goal) = match job.range {
             Range::Dropped => (job.keyspace, Bytes::new(), Goal::Live),
@@ -325,10 +384,17 @@ impl Sweeper<'_> {
                 self.state.has_receipts = false;
                 (job.keyspace, Bytes::new(), Goal::Live)
             }
-            Range::Expiring => (job.keyspace, Bytes::new(), Goal::Expired(expired_by_ms)),
+            Range::Expiring | Range::Marked => {
+                let now_ms = self.state.barrier.as_ref().map_or(self.wall_ms, |barrier| barrier.clock_ms);
+                let holds = self.state.absences.holds(&away, job.keyspace, self.catalog.schema());
+                let forecasts = &mut self.state.forecasts;
+                let only =
+                    (job.range == Range::Marked).then(|| forecasts.take_marked(job.keyspace, job.after.as_ref()));
+                (job.keyspace, Bytes::new(), Goal::Garbage(GarbageSearch { now_ms, holds, only }))
+            }
         };
         let scan = BackgroundScan { id, keyspace, prefix, after: job.after.clone(), goal };
-        self.state.forecasts.note_scan(&scan);
+        self.state.forecasts.note_scan(&scan, self.state.absences.fingerprint(&away, self.catalog.schema()));
         Some(scan)
     }
 
@@ -336,46 +402,49 @@ impl Sweeper<'_> {
     fn take_page(&mut self, found: Option<Found>) -> Next {
         let state = &mut *self.state;
         let Some(mut job) = state.job.take() else { return Next::Tick };
-        job.wait = None;
+        if let (Some(Wait::List(_, absences)), Some(Found::List(list))) = (job.wait.take(), &found) {
+            state.absences.note_list(&absences, job.keyspace, list);
+            state.job = Some(job);
+            return Next::Tick;
+        }
         // The clock was set back since the barrier.
-        state.horizon.take_if(|horizon| self.wall_ms < horizon.clock_ms);
+        state.barrier.take_if(|barrier| self.wall_ms < barrier.clock_ms);
         let Some(Found::Keys(mut keys, mut next)) = found else {
             // An unreadable page must not block the other keyspaces. The next pass tries again.
             match job.range {
-                Range::Expiring => {}
+                Range::Expiring | Range::Marked => {}
                 Range::Receipts => state.has_receipts = true,
                 Range::Dropped | Range::DroppedClaims | Range::DroppedMarks => state.failed.extend([job.keyspace]),
             }
             return Next::Tick;
         };
         if job.range == Range::Receipts {
-            let now_ms = state.horizon.map_or(self.wall_ms, |horizon| horizon.clock_ms);
+            let now_ms = state.barrier.as_ref().map_or(self.wall_ms, |barrier| barrier.clock_ms);
             keys.retain(|key| receipt_ms(key).is_some());
             state.has_receipts |= !keys.is_empty();
             let old = keys.partition_point(|key| receipt_ms(key) < Some(now_ms.saturating_sub(RECEIPT_MS)));
             next.take_if(|_| old < keys.len());
             keys.truncate(old);
         }
-        if job.range.is_timed() && !keys.is_empty() && state.horizon.is_none() {
-            state.job = Some(Job { wait: Some(Wait::Barrier), ..job });
-            state.reached = self.applied.clone();
-            state.barrier_started_ms = self.wall_ms;
+        if job.range.is_of_keys() && !job.keyspace.is_redis() {
+            state.forecasts.mark(job.keyspace, &keys);
+        }
+        if job.range.is_timed() && !keys.is_empty() && state.barrier.is_none() {
+            state.job = Some(job);
+            self.await_barrier();
             return Next::Barrier;
         }
         Next::Delete(Page { job, keys, next })
     }
 
-    /// The deletes of a record's garbage.
-    fn garbage(&mut self, record: &Record, range: Range) -> Vec<FieldWrite> {
-        let (deletes, swept) = match range {
-            Range::Expiring => (self.state.timed_garbage(record), &mut self.counters.swept_expired),
-            Range::Receipts => (delete_all(record), &mut self.counters.swept_receipts),
-            Range::Dropped | Range::DroppedClaims | Range::DroppedMarks => {
-                (delete_all(record), &mut self.counters.swept_dropped)
-            }
+    /// Counts a record that has lost garbage.
+    fn count_swept(&mut self, range: Range) {
+        let swept = match range {
+            Range::Expiring | Range::Marked => &mut self.counters.swept_expired,
+            Range::Receipts => &mut self.counters.swept_receipts,
+            Range::Dropped | Range::DroppedClaims | Range::DroppedMarks => &mut self.counters.swept_dropped,
         };
-        *swept += u64::from(!deletes.is_empty());
-        deletes
+        *swept += 1;
     }
 
     /// Moves past a page, or repeats it unless it `is_swept`. Returns a scan that does not wait for the next tick.
@@ -383,7 +452,7 @@ impl Sweeper<'_> {
         if job.range.is_timed() {
             self.state.next_pass_ms = now.mono_ms + self.config.sweep_interval_ms;
         }
-        let continues = job.range == Range::Expiring && self.state.pace.finish_page(keys.len(), now.mono_ms);
+        let continues = job.range.is_of_keys() && self.state.pace.finish_page(keys.len(), now.mono_ms);
         self.state.job = match (is_swept, next, job.range) {
             (false, ..) => Some(job),
             (true, Some(next), _) => Some(Job { after: Some(next), ..job }),
@@ -401,26 +470,29 @@ impl Sweeper<'_> {
     }
 
     /// Takes the result of the barrier, to which the `missing` members have not responded.
-    fn take_reports(&mut self, reports: &[MemberReport], missing: &[u32], now: Now) {
-        let is_complete = missing.is_empty();
+    fn take_reports(&mut self, reports: &[MemberReport], missing: &[u32]) {
         let clock_ms = if seeded_bug("sweep-by-own-clock") {
             self.wall_ms
         } else {
             reports.iter().map(|report| report.clock_ms).min().unwrap_or(0)
         };
-        let grace_ms = if seeded_bug("sweep-without-grace") { 0 } else { self.config.expiry_grace_ms };
         let duration_ms = self.wall_ms.saturating_sub(self.state.barrier_started_ms);
         // Another barrier would wait for the missing member again.
-        let until_ms =
-            if is_complete { self.wall_ms + HORIZON_MS + HORIZON_PER_BARRIER_MS * duration_ms } else { u64::MAX };
-        let mut expired_by_ms = self.state.absences.note_barrier(reports, missing, clock_ms, grace_ms, now);
+        let until_ms = if missing.is_empty() {
+            self.wall_ms + HORIZON_MS + HORIZON_PER_BARRIER_MS * duration_ms
+        } else {
+            u64::MAX
+        };
+        let mut expired_by_ms = clock_ms;
         // Such a member will extend its deadlines, however long ago they seem to have passed.
         for (server_id, suspect) in &self.catalog.clocks().suspect {
             if self.catalog.member(*server_id).is_some_and(|member| !member.status.has_left()) {
                 expired_by_ms = expired_by_ms.min(suspect.clock_ms);
             }
         }
-        self.state.horizon = Some(Horizon { clock_ms, expired_by_ms, until_ms, is_complete });
+        let responded = reports.iter().map(|report| report.server_id);
+        self.state.absences.note_barrier(responded, std::mem::take(&mut self.state.reached), expired_by_ms);
+        self.state.barrier = Some(BarrierResult { clock_ms, until_ms, missing: missing.to_vec() });
         if let Some(job) = &mut self.state.job {
             job.wait = None;
         }
@@ -433,13 +505,4 @@ fn data_keyspace(change: &Change) -> Option<KeyspaceId> {
         KeyspaceId::REVIEWS | KeyspaceId::IDS => RecordKey::from_bytes(&change.key).map(|key| key.keyspace()),
         keyspace => Some(keyspace),
     }
-}
-
-fn delete_all(record: &Record) -> Vec<FieldWrite> {
-    let delete = |field: &Field| FieldWrite {
-        path: field.path().clone(),
-        supersedes: field.siblings().iter().map(|sibling| sibling.dot).collect(),
-        put: None,
-    };
-    record.fields().iter().filter(|field| !field.siblings().is_empty()).map(delete).collect()
 }

@@ -1,15 +1,15 @@
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Hlc};
 use polyarch_model::cluster::catalog::SystemRecord;
-use polyarch_model::cluster::schema::{Quiesce, dropped_key, expiring_key, quiesce_key};
+use polyarch_model::cluster::schema::{Quiesce, absent_key, dropped_key, expiring_key, quiesce_key};
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::{Change, Dependencies, WriteSet};
 
-use super::absences::Absences;
 use super::{Next, Page, Range, Sweep, Sweeper, Wait};
 use crate::background_scan::{BackgroundScan, Found, Goal};
+use crate::horizon::KeyList;
 use crate::replica::coordination::Ids;
-use crate::replica::fixture::{Fixture, at, dot, keyspace, keyspace_id, record};
+use crate::replica::fixture::{Fixture, at, dot, keyspace, keyspace_id};
 use crate::replica::write::catalog::system_change;
 use crate::replica::write::receipts::RECEIPT_MS;
 use crate::replication::call::MemberReport;
@@ -39,6 +39,7 @@ impl Node {
             state: &mut self.state,
             ids: &mut self.ids,
             counters,
+            server_id: 1,
             config,
             catalog,
             peers,
@@ -74,8 +75,25 @@ impl Node {
         assert_eq!(self.tick(0), None);
         let missing: &[u32] = if is_complete { &[] } else { &[3] };
         let report = |clock_ms| MemberReport::new(2, AppliedSet::new(), 0, false, clock_ms);
-        self.sweeper().take_reports(&clocks_ms.iter().copied().map(report).collect::<Vec<_>>(), missing, at(0));
+        self.sweeper().take_reports(&clocks_ms.iter().copied().map(report).collect::<Vec<_>>(), missing);
     }
+
+    /// Runs a barrier to which these members respond, and whose earliest clock is `clock_ms`.
+    fn confirm(&mut self, members: &[u32], clock_ms: u64) {
+        self.sweeper().await_barrier();
+        let report = |server_id: &u32| MemberReport::new(*server_id, AppliedSet::new(), 0, false, clock_ms);
+        self.sweeper().take_reports(&members.iter().map(report).collect::<Vec<_>>(), &[]);
+    }
+
+    /// The time by which the values of a key must have expired.
+    fn expired_by_ms(&mut self, key: &RecordKey) -> u64 {
+        self.sweeper().holds(key.keyspace()).horizon(key).unwrap().expired_by_ms
+    }
+}
+
+fn searched_ms(scan: Option<BackgroundScan>) -> u64 {
+    let Goal::Garbage(search) = scan.unwrap().goal else { panic!("the scan looks for garbage") };
+    search.now_ms
 }
 
 fn dropped(name: &str) -> (Bytes, SystemRecord) {
@@ -95,14 +113,12 @@ fn a_dropped_keyspace_is_swept_with_its_claims_and_marks_without_a_barrier() {
     let mut node = Node::new([dropped("old")]);
     assert_eq!(node.tick(0).unwrap().keyspace, keyspace_id("old"));
     let page = node.page(&[key("old")], Some(key("old")));
-    assert_eq!(node.sweeper().garbage(&record("v".into()), page.job.range).len(), 1);
     assert_eq!(node.sweeper().finish_page(page, true, at(0)), None);
     assert_eq!(node.tick(0).unwrap().after, Some(key("old")));
     assert_eq!(node.end_range().unwrap().keyspace, KeyspaceId::REVIEWS);
     assert_eq!(node.end_range().unwrap().keyspace, KeyspaceId::IDS);
     assert_eq!(node.end_range(), None);
     assert_eq!(node.tick(0), None);
-    assert_eq!(node.fixture.counters.swept_dropped, 1);
 }
 
 #[test]
@@ -119,33 +135,47 @@ fn an_unswept_page_is_scanned_again_and_an_unreadable_one_in_the_next_pass() {
 }
 
 #[test]
-fn values_expire_by_the_earliest_clock_unless_a_member_has_never_responded() {
-    for (is_complete, expired_by_ms) in [(true, WALL_MS - 7), (false, 0)] {
-        let mut node = Node::new(expiring("cache"));
-        assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(WALL_MS));
-        node.pass_barrier(&[key("cache")], &[WALL_MS, WALL_MS - 7], is_complete);
-        assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(expired_by_ms));
-    }
-}
-
-#[test]
-fn the_grace_period_counts_from_the_absence_of_each_member() {
-    let mut absences = Absences::default();
-    let mut expired_by_ms = |missing: u32, clock_ms, mono_ms| {
-        let reports = [MemberReport::new(5 - missing, AppliedSet::new(), 0, false, clock_ms)];
-        absences.note_barrier(&reports, &[missing], clock_ms, 100, at(mono_ms))
-    };
-    assert_eq!([0, 99, 100].map(|mono_ms| expired_by_ms(2, 1_000 + mono_ms, mono_ms)), [0, 0, 1_000]);
-    assert_eq!(expired_by_ms(3, 1_150, 150), 1_050, "members that are absent in turn do not stop the sweep");
-    assert_eq!(expired_by_ms(3, 9_000, 151), 1_100, "a step of the clocks does not shorten the period");
-}
-
-#[test]
-fn an_absence_ends_when_another_member_sweeps() {
+fn values_expire_by_the_earliest_clock_that_every_member_has_confirmed_in_some_barrier() {
     let mut node = Node::new(expiring("cache"));
-    node.sweeper().state.absences.note_barrier(&[], &[2], 1_000, 100, at(0));
-    node.sweeper().state.start_job(false);
-    assert_eq!(node.sweeper().state.absences.note_barrier(&[], &[2], 9_000, 100, at(500)), 0);
+    let mut after_barrier = |members: &[u32], clock_ms| {
+        node.confirm(members, clock_ms);
+        node.expired_by_ms(&key("cache"))
+    };
+    assert_eq!(after_barrier(&[1, 2], 1_000), 0, "member 3 has never responded");
+    assert_eq!(after_barrier(&[1, 3], 2_000), 1_000, "members that are absent in turn do not stop the sweep");
+    assert_eq!(after_barrier(&[1, 3], 9_000), 1_000);
+    assert_eq!(after_barrier(&[1, 2, 3], 9_500), 9_500);
+    assert_eq!(after_barrier(&[1, 2], 5_000), 0, "the clocks were ahead when member 3 responded");
+}
+
+#[test]
+fn an_absence_is_recorded_after_the_grace_period_unless_the_member_has_had_a_link() {
+    let mut node = Node::new(expiring("cache"));
+    node.tick(0).unwrap();
+    let unrecorded =
+        |node: &Node, now_ms| node.state.absences.unrecorded(node.fixture.catalog.schema(), 100, at(now_ms));
+    assert_eq!([99, 100].map(|now_ms| unrecorded(&node, now_ms)), [vec![], vec![2, 3]]);
+    node.state.absences.note_return(2);
+    assert_eq!(unrecorded(&node, 100), [3]);
+}
+
+#[test]
+fn a_recorded_member_holds_back_only_the_keys_that_were_listed_after_a_barrier() {
+    let mut node = Node::new(expiring("cache").into_iter().chain([(absent_key(3), SystemRecord::Absent)]));
+    node.sweeper().begin_pass_if_due(at(0));
+    node.state.start_job(true);
+    assert!(node.sweeper().awaits_barrier_for_list());
+    node.fixture.applied.reach(node.fixture.catalog.schema().absent()[&3]);
+    node.confirm(&[1, 2], WALL_MS);
+    assert!(!node.sweeper().awaits_barrier_for_list());
+    let new = RecordKey::new(keyspace_id("cache"), b"new");
+    assert_eq!(node.expired_by_ms(&new), 0);
+    assert_eq!(node.tick(0).unwrap().goal, Goal::Keys);
+    node.sweeper().take_page(Some(Found::List(KeyList::new(vec![KeyList::hash(&key("cache"))]))));
+    assert_eq!([&key("cache"), &new].map(|key| node.expired_by_ms(key)), [0, WALL_MS]);
+    assert_eq!(searched_ms(node.tick(0)), WALL_MS);
+    node.fixture.catalog = Fixture::new(expiring("cache")).catalog;
+    assert_eq!(node.expired_by_ms(&new), 0, "the list goes with the record");
 }
 
 #[test]
@@ -164,11 +194,11 @@ fn a_long_pass_finds_what_has_expired_since_its_barrier_unless_a_member_is_missi
         let mut node = Node::new(expiring("cache"));
         node.tick(0).unwrap();
         node.pass_barrier(&[key("cache")], &[WALL_MS], is_complete);
-        let first = node.tick(0).unwrap().goal;
+        let first_ms = searched_ms(node.tick(0));
         let page = node.page(&[key("cache")], Some(key("cache")));
         node.sweeper().finish_page(page, true, at(0));
         node.wall_ms += 5_000;
-        assert_eq!(node.tick(5_000).unwrap().goal, if is_complete { Goal::Expired(node.wall_ms) } else { first });
+        assert_eq!(searched_ms(node.tick(5_000)), if is_complete { node.wall_ms } else { first_ms });
         let next = node.sweeper().take_page(Some(Found::Keys(vec![key("cache")], None)));
         assert_eq!(matches!(next, Next::Barrier), is_complete);
     }

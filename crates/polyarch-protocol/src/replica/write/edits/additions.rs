@@ -43,7 +43,8 @@ pub(super) fn joined(edits: Vec<Edit>) -> Vec<Edit> {
 
 fn only_adds(edit: &Edit) -> bool {
     let Action::SetFields(fields) = &edit.action else { return false };
-    edit.supersede == Supersede::Held && fields.iter().all(|field| is_addition(field) || Directive::of(field).is_some())
+    (edit.supersede == Supersede::Held || edit.supersede.is_all())
+        && fields.iter().all(|field| is_addition(field) || Directive::of(field).is_some())
 }
 
 /// Replaces additions with their results. The leader runs one write at a time, so a number needs no declaration.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use polyarch_crdt::register::Register;
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Record, counter, document, lww, seeded_bug};
 use polyarch_model::api::Refusal;
 use polyarch_model::api::commit::{Check, Condition};
@@ -46,21 +47,38 @@ impl<S: Storage> Editor<'_, S> {
         summary: Option<Summary>,
     ) -> Result<Option<Refusal>, Refusal> {
         let record_key = RecordKey::new(keyspace, &condition.key);
-        let (record, expiry_dots) = match summary {
-            Some(summary) => (summary.record, summary.expiry_dots),
-            None if kind == KeyspaceKind::Set => (self.any_element(keyspace, &condition.key)?, Vec::new()),
+        let (record, context) = match summary {
+            Some(Summary { record, expiry_dots, .. }) => {
+                let context = CausalContext::of(&record).with_expiries(&expiry_dots);
+                (record, context)
+            }
+            None if kind == KeyspaceKind::Set => (self.any_element(keyspace, &condition.key)?, CausalContext::empty()),
             None => {
                 let stored = self.staged.record(&record_key)?;
-                let expiry_dots = stored.expiry_dots();
-                (self.view.visible_part(stored), expiry_dots)
+                self.as_read(stored, kind, &condition.check)
             }
         };
-        if self.holds(condition, kind, &record_key, &record, &expiry_dots)? || seeded_bug("conditions-ignored") {
+        if self.holds(condition, kind, &record_key, &record, &context)? || seeded_bug("conditions-ignored") {
             return Ok(None);
         }
         let keyspace = condition.keyspace.clone();
         let key = condition.key.clone();
         Ok(Some(Refusal::Changed { keyspace, key, dots: current_dots(&self.kept(&record_key, &record), kind) }))
+    }
+
+    /// The visible part of a record, and its context if a check compares that.
+    fn as_read(&self, stored: Record, kind: KeyspaceKind, check: &Check) -> (Record, CausalContext) {
+        if !matches!(check, Check::Unchanged(_)) {
+            return (self.view.visible_part(stored), CausalContext::empty());
+        }
+        if kind.of_register().is_some() {
+            let context = Register::at(&stored, self.view.state.wall_ms()).context();
+            return (self.view.visible_part(stored), context);
+        }
+        let expiry_dots = stored.expiry_dots();
+        let visible = self.view.visible_part(stored);
+        let context = CausalContext::of(&visible).with_expiries(&expiry_dots);
+        (visible, context)
     }
 
     /// A record as reads use it: without remnants, and with its sums added up.
@@ -74,14 +92,13 @@ impl<S: Storage> Editor<'_, S> {
         kind: KeyspaceKind,
         record_key: &RecordKey,
         record: &Record,
-        expiry_dots: &[Dot],
+        current: &CausalContext,
     ) -> Result<bool, Refusal> {
         let siblings = record.siblings(&FieldPath::opaque());
         Ok(match (&condition.check, kind) {
             (Check::Absent, _) => current_dots(&self.kept(record_key, record), kind).is_empty(),
             (Check::Unchanged(context), KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc) => {
                 let read = self.view.open_context(context, record_key, usize::MAX)?;
-                let current = CausalContext::of(record).with_expiries(expiry_dots);
                 read.fields() == current.fields() && read.renewals() == current.renewals()
             }
             (Check::Value(value), KeyspaceKind::Lww) => lww(siblings).is_some_and(|winner| winner.value == *value),

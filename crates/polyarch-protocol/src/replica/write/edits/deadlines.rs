@@ -1,4 +1,4 @@
-//! The effect of a write on the deadlines of its keys.
+//! The effect of a write on the deadlines of documents. Before upgrade level 10, it also serves registers.
 //!
 //! A write leaves expired values in the record, because a renewal may be on its way. That has three consequences:
 //!
@@ -22,7 +22,7 @@ use polyarch_model::api::commit::KeyExpiry;
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::cluster::catalog::{KeyspaceKind, SystemRecord};
 use polyarch_model::cluster::schema::expiring_key;
-use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
+use polyarch_model::model::keyspace::RecordKey;
 use polyarch_model::model::range::Owner;
 use polyarch_model::model::write_set::Change;
 use polyarch_model::storage::Storage;
@@ -69,8 +69,12 @@ impl<S: Storage> Editor<'_, S> {
     fn find_updates(&self, edits: &[Edit], expiries: &[KeyExpiry], writer: Writer) -> Result<Updates, Refusal> {
         let mut updates = Updates::new();
         let mut put_keys = BTreeSet::new();
+        let is_finished = self.view.catalog.schema().is_upgrade_finished();
         for edit in edits {
             let (keyspace, definition) = self.view.definition(&edit.keyspace)?;
+            if is_finished && definition.kind.of_register().is_some() {
+                continue;
+            }
             let key = || RecordKey::new(keyspace, &edit.key);
             if !expiries.is_empty() && matches!(edit.action, Action::Put(_)) {
                 put_keys.insert(key());
@@ -89,34 +93,39 @@ impl<S: Storage> Editor<'_, S> {
                 updates.insert(key(), Planned { update, keeps_expired });
             }
         }
-        self.view.check_count(expiries.len())?;
-        for KeyExpiry { keyspace: name, key, ttl_ms } in
-            expiries.iter().filter(|expiry| !self.view.is_redis(&expiry.keyspace))
-        {
-            self.view.check_key(name, key)?;
-            let (keyspace, definition) = self.view.definition(name)?;
-            if matches!(definition.kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
-                let keyspace = name.clone();
-                let action = "expiry".to_owned();
-                return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action });
-            }
-            self.view.check_not_quiesced(keyspace)?;
-            if ttl_ms.is_some() {
-                self.view.check_knows_time()?;
-            }
-            let key = RecordKey::new(keyspace, key);
+        let is_planned = |name: &str| !self.view.is_redis(name) && self.register_kind(name).is_none();
+        for expiry in expiries.iter().filter(|expiry| is_planned(&expiry.keyspace)) {
+            let (key, deadline_ms) = self.stated_deadline(expiry)?;
+            let kind = self.view.definition(&expiry.keyspace)?.1.kind;
             let is_put = put_keys.contains(&key);
-            let update = match ttl_ms.map(|ttl_ms| self.view.state.wall_ms().saturating_add(ttl_ms)) {
-                Some(deadline_ms) if is_put && definition.kind == KeyspaceKind::Mv => Update::Written(deadline_ms),
-                deadline_ms if is_put && definition.kind == KeyspaceKind::Doc => {
-                    Update::Rewritten(deadline_ms.unwrap_or(NEVER))
-                }
+            let update = match deadline_ms {
+                Some(deadline_ms) if is_put && kind.of_register().is_some() => Update::Written(deadline_ms),
+                deadline_ms if is_put && kind == KeyspaceKind::Doc => Update::Rewritten(deadline_ms.unwrap_or(NEVER)),
                 deadline_ms => Update::All(deadline_ms.unwrap_or(NEVER)),
             };
             let keeps_expired = updates.get(&key).map_or(self.can_be_renewed(&key, writer), |edit| edit.keeps_expired);
             updates.insert(key, Planned { update, keeps_expired });
         }
         Ok(updates)
+    }
+
+    /// Checks a lifetime. Returns its key, and its deadline unless it removes that.
+    pub(super) fn stated_deadline(&self, expiry: &KeyExpiry) -> Result<(RecordKey, Option<u64>), Refusal> {
+        let KeyExpiry { keyspace: name, key, ttl_ms } = expiry;
+        self.view.check_key(name, key)?;
+        let (keyspace, definition) = self.view.definition(name)?;
+        if matches!(definition.kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
+            return Err(Refusal::WrongKind {
+                keyspace: name.clone(),
+                kind: definition.kind,
+                action: "expiry".to_owned(),
+            });
+        }
+        self.view.check_not_quiesced(keyspace)?;
+        if ttl_ms.is_some() {
+            self.view.check_knows_time()?;
+        }
+        Ok((RecordKey::new(keyspace, key), ttl_ms.map(|ttl_ms| self.view.state.wall_ms().saturating_add(ttl_ms))))
     }
 
     /// Whether another member can write a key without this node's knowledge.
@@ -156,7 +165,6 @@ impl<S: Storage> Editor<'_, S> {
                 completed.push(change);
             }
         }
-        let mut first_expiries: BTreeSet<KeyspaceId> = BTreeSet::new();
         for (key, Planned { update, keeps_expired }) in updates {
             let record = self.staged.shared_stored(&key)?;
             let writes = writes.remove(&key).unwrap_or_default();
@@ -183,28 +191,28 @@ impl<S: Storage> Editor<'_, S> {
                 let outlived = expiry::outlived(&record, now_ms, &writes).into_iter();
                 markers.extend(outlived.map(|marker| Change::of_field(keyspace, key.clone(), marker)));
             }
-            let sets_deadline = writes.last().is_some_and(|write| write.path.as_str() == expiry::FIELD);
-            if sets_deadline && !self.view.catalog.schema().expiring().contains(&keyspace) {
-                first_expiries.insert(keyspace);
-            }
             completed.extend(writes.into_iter().map(|write| Change::of_field(keyspace, key.clone(), write)));
         }
-        let marker = |keyspace| system_change(expiring_key(keyspace), Vec::new(), &SystemRecord::Expiring);
-        completed.extend(first_expiries.into_iter().map(marker));
         Ok((completed, markers))
     }
 
-    /// Makes the sweeper scan the keyspaces that get their first mark or position.
+    /// Makes the sweeper scan the keyspaces that get their first deadline, marker, mark or position.
+    #[inline]
     pub(super) fn enable_sweeps(&self, changes: &mut Vec<Change>) {
-        let is_swept = |change: &&Change| {
-            sums::number_of_marks(&change.field).or_else(|| elements::element_of_position(&change.field)).is_some()
-        };
-        let keyspaces: BTreeSet<KeyspaceId> = changes.iter().filter(is_swept).map(|change| change.keyspace).collect();
-        for keyspace in keyspaces.difference(self.view.catalog.schema().expiring()) {
-            let marker = system_change(expiring_key(*keyspace), Vec::new(), &SystemRecord::Expiring);
-            if !changes.contains(&marker) {
-                changes.push(marker);
+        let is_swept = |change: &&Change| match change.field.as_str() {
+            "" => change.effect.value().is_some() && change.is_delete(),
+            expiry::FIELD => true,
+            _ => {
+                sums::number_of_marks(&change.field).or_else(|| elements::element_of_position(&change.field)).is_some()
             }
+        };
+        let expiring = self.view.catalog.schema().expiring();
+        let mut keyspaces = BTreeSet::new();
+        for change in changes.iter().filter(is_swept).filter(|change| !expiring.contains(&change.keyspace)) {
+            keyspaces.insert(change.keyspace);
+        }
+        for keyspace in keyspaces {
+            changes.push(system_change(expiring_key(keyspace), Vec::new(), &SystemRecord::Expiring));
         }
     }
 

@@ -15,7 +15,8 @@ use polyarch_model::model::write_set::Change;
 use polyarch_model::storage::Storage;
 
 use super::conditions::current_dots;
-use super::resolve::{EditTarget, dots};
+use super::resolve::dots;
+use super::target::EditTarget;
 use super::under_review::keep_conflicts_open;
 use super::{Editor, Writer, additions};
 
@@ -42,8 +43,10 @@ impl<S: Storage> Editor<'_, S> {
         let record = stored.visible(self.view.state.wall_ms());
         let context = match supersede {
             // Each field can have siblings. A context that no node sealed is rejected whatever its length.
-            Supersede::Shown(context) => Some(self.view.open_context(context, &target.record_key, usize::MAX)?),
-            Supersede::Held | Supersede::Nothing => None,
+            Supersede::Shown(context) if !supersede.is_all() => {
+                Some(self.view.open_context(context, &target.record_key, usize::MAX)?)
+            }
+            Supersede::Shown(_) | Supersede::Held | Supersede::Nothing => None,
         };
         let declarations = self.view.catalog.declarations(target.keyspace);
         let action = match action {
@@ -58,8 +61,8 @@ impl<S: Storage> Editor<'_, S> {
                 Basis::Held
             }
             Some(context) => Basis::Context(context),
-            None if *supersede == Supersede::Held => Basis::Held,
-            None => Basis::Nothing,
+            None if *supersede == Supersede::Nothing => Basis::Nothing,
+            None => Basis::Held,
         };
         let node = WritingNode {
             declarations,
@@ -108,6 +111,9 @@ impl<S: Storage> Editor<'_, S> {
         let operation = operation(action, parsed.as_ref(), writer);
         let first = changes.len();
         let (writes, mut shapes) = self.document_writes(&draft, target, &record, operation, writer)?;
+        if writer == Writer::Application && *supersede == Supersede::Held && matches!(action, Action::Put(_)) {
+            self.check_plain_put(target, &record, &draft, &writes)?;
+        }
         // Like any other write, a conversion names the shapes of a conflict that has ended since its read.
         if let Some(read) = context.as_ref().filter(|_| action.is_conversion()) {
             let replaced = writes.iter().filter(|write| !write.supersedes.is_empty()).map(|write| &write.path);

@@ -1,6 +1,7 @@
 //! From a client's edits to the changes of a write set.
 
 mod additions;
+pub(super) mod checked;
 mod conditions;
 mod controls;
 mod deadlines;
@@ -8,11 +9,13 @@ mod document_size;
 mod documents;
 mod entries;
 mod parsed;
+mod plain_puts;
+mod registers;
 mod repetitions;
 mod resolve;
 mod review;
 mod sequence;
-pub(super) mod strict;
+mod target;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -21,18 +24,21 @@ mod under_review;
 use std::collections::BTreeSet;
 
 use polyarch_crdt::document::elements;
+use polyarch_crdt::{about, expiry};
 
 use self::documents::Documents;
 pub(super) use self::entries::Entries;
 pub(in crate::replica) use self::parsed::ParsedWrites;
 use polyarch_model::api::commit::{Check, Commit, Condition, KeyExpiry};
+use polyarch_model::api::controls::Login;
 use polyarch_model::api::edit::Edit;
 use polyarch_model::api::{Refusal, Supersede};
 use polyarch_model::ledger::remnants;
-use polyarch_model::model::keyspace::RecordKey;
+use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::{Change, has_duplicate_field};
 use polyarch_model::storage::Storage;
 
+use self::registers::Registers;
 use self::repetitions::Repetitions;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
@@ -42,12 +48,27 @@ use crate::replica::conflicts::Conflicts;
 /// The author of an edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::replica) enum Writer {
-    /// An application. In an `lww` keyspace, its write replaces all siblings that the node has.
+    /// An application.
     Application,
-    /// The reviewer of a conflict, who replaces only the values that were read, also in an `lww` keyspace.
+    /// The reviewer of a conflict, whose value keeps the deadline of those that it replaces.
     Reviewer,
     /// The leader, which alone writes to certified keyspaces.
     Leader,
+}
+
+/// The author of a write, and its purpose.
+#[derive(Clone, Copy)]
+pub(super) struct Intent<'a> {
+    pub(super) login: &'a Login,
+    pub(super) writer: Writer,
+    /// As [`Commit::restores`].
+    pub(super) restores: bool,
+}
+
+impl<'a> Intent<'a> {
+    pub(super) fn new(login: &'a Login, writer: Writer) -> Self {
+        Self { login, writer, restores: false }
+    }
 }
 
 /// Decides what edits change, and whether conditions hold.
@@ -60,6 +81,22 @@ pub(super) struct Editor<'a, S> {
     pub(super) restores: bool,
     /// The new documents whose types the parser has checked.
     pub(super) well_typed: BTreeSet<RecordKey>,
+    pub(super) login: &'a Login,
+    pub(super) registers: Registers,
+}
+
+/// The changes of a client's write.
+#[derive(Debug, Default)]
+pub(super) struct Edited {
+    pub(super) changes: Vec<Change>,
+    /// Whether they change anything that this node would return. The marker of an absent key does not.
+    pub(super) has_effect: bool,
+}
+
+impl From<Vec<Change>> for Edited {
+    fn from(changes: Vec<Change>) -> Self {
+        Self { has_effect: !changes.is_empty(), changes }
+    }
 }
 
 impl<S: Storage> Editor<'_, S> {
@@ -71,8 +108,10 @@ impl<S: Storage> Editor<'_, S> {
         expiries: &[KeyExpiry],
         writer: Writer,
         mut changes: Vec<Change>,
-    ) -> Result<Vec<Change>, Refusal> {
+    ) -> Result<Edited, Refusal> {
         sequence::check(&edits, self.view.catalog)?;
+        self.view.check_count(expiries.len())?;
+        self.note_register_lifetimes(expiries)?;
         let mut updates = self.deadline_updates(&edits, expiries, writer)?;
         let has_controls = !self.view.catalog.controls().is_empty();
         let repetitions = if has_controls { Repetitions::of(&edits, self.restores) } else { None };
@@ -93,6 +132,10 @@ impl<S: Storage> Editor<'_, S> {
                 changes.reserve(changes.len().saturating_mul(count).min(self.view.config.limits.changes_max));
             }
         }
+        if !expiries.is_empty() {
+            self.renew_registers(writer, &mut changes)?;
+            check_wire_count(&changes)?;
+        }
         if has_duplicate_field(&changes) {
             return Err(Refusal::DuplicateKey);
         }
@@ -104,9 +147,7 @@ impl<S: Storage> Editor<'_, S> {
             (changes, outlived) = self.with_deadlines(changes, updates, writer)?;
             check_wire_count(&changes)?;
         }
-        if !documents.is_empty() {
-            self.enable_sweeps(&mut changes);
-        }
+        self.enable_sweeps(&mut changes);
         self.check_documents(&documents, &changes)?;
         self.view.check_length(&changes)?;
         // A delete that supersedes nothing has no effect on any node.
@@ -130,7 +171,9 @@ impl<S: Storage> Editor<'_, S> {
             self.check_types(&changes)?;
         }
         debug_assert!(changes.len() <= polyarch_model::limits::wire::CHANGES_MAX, "peers could not read the write set");
-        Ok(changes)
+        let is_data = |change: &&Change| change.keyspace != KeyspaceId::SYSTEM;
+        let has_effect = changes.iter().filter(is_data).count() > self.registers.unnoticed_changes;
+        Ok(Edited { changes, has_effect })
     }
 }
 
@@ -150,14 +193,16 @@ fn count_values(changes: &[Change]) -> usize {
 }
 
 /// Whether a change counts towards the limit of a write. The totals, marks and positions of a document accompany fields
-/// that count already.
-fn is_counted(Change { field, effect, .. }: &Change) -> bool {
-    effect.value().is_some() && (field.is_of_the_application() || !field.as_str().contains('/'))
+/// that count already, and so do the writer and the deadline of a register.
+fn is_counted(change: &Change) -> bool {
+    let path = change.field.as_str();
+    let is_of_counter = || !path.contains('/') && path != about::FIELD && path != expiry::FIELD;
+    !change.is_delete() && (change.field.is_of_the_application() || is_of_counter())
 }
 
 /// Whether the client gave the context of a read.
 pub(super) fn gives_context(edits: &[Edit]) -> bool {
-    edits.iter().any(|edit| matches!(edit.supersede, Supersede::Shown(_)))
+    edits.iter().any(|edit| matches!(edit.supersede, Supersede::Shown(_)) && !edit.supersede.is_all())
 }
 
 /// Turns the contexts of a certified transaction into conditions.

@@ -1,43 +1,25 @@
 //! Translation of a client's edit into written fields and superseded dots, based on the keyspace's kind and the staged
 //! state.
 //!
-//! The delete of a missing key writes nothing. It succeeds, and its session token covers the state that it examined.
+//! The delete of a missing key succeeds without a GTID, and its session token covers the state that it examined.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, counter, seeded_bug};
 use polyarch_model::api::causes::SupersedeError;
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::{Refusal, Supersede};
 use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_model::limits::wire;
-use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
-use polyarch_model::model::write_set::{Change, Effect};
+use polyarch_model::model::keyspace::{element_key, elements_prefix};
+use polyarch_model::model::write_set::Change;
 use polyarch_model::storage::Storage;
 
 use super::documents::{Documents, check_distinct_sums};
+use super::registers::ValueEdit;
+use super::target::EditTarget;
 use super::{Editor, Writer};
-
-/// The record that an edit changes.
-pub(super) struct EditTarget {
-    pub(super) keyspace: KeyspaceId,
-    pub(super) key: Bytes,
-    pub(super) record_key: RecordKey,
-}
-
-impl EditTarget {
-    fn new(keyspace: KeyspaceId, key: Bytes) -> Self {
-        let record_key = RecordKey::new(keyspace, &key);
-        Self { keyspace, key, record_key }
-    }
-
-    pub(super) fn change(&self, field: FieldPath, supersedes: Vec<Dot>, put: Option<Bytes>) -> Change {
-        let effect = put.map_or(Effect::Delete, Effect::Put);
-        Change { keyspace: self.keyspace, key: self.key.clone(), field, supersedes, effect }
-    }
-}
 
 impl<S: Storage> Editor<'_, S> {
     /// Appends the changes of an edit to `changes`. A document that it changes is added to `documents`.
@@ -61,24 +43,23 @@ impl<S: Storage> Editor<'_, S> {
             return Err(Refusal::NotForCertified { keyspace: name, feature: "conflict resolution".to_owned() });
         }
         let target = EditTarget::new(keyspace, key);
-        if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) && matches!(supersede, Supersede::Shown(_)) {
+        let has_context = matches!(supersede, Supersede::Shown(_)) && !supersede.is_all();
+        if has_context && matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
             return Err(SupersedeError::NotAccepted { kind: kind.as_str().to_owned() }.into());
         }
-        let written_as = match writer {
-            Writer::Application | Writer::Leader => kind,
-            Writer::Reviewer => KeyspaceKind::Mv,
-        };
+        if let Some(register) = kind.of_register() {
+            let (value, keeps_deadline) = match action {
+                Action::Put(value) => (Some(value), false),
+                Action::Delete => (None, false),
+                Action::SetFields(mut edits) if matches!(&edits[..], [only] if only.path == FieldPath::opaque()) => {
+                    (edits.remove(0).put, true)
+                }
+                _ => return Err(Refusal::WrongKind { keyspace: name, kind, action: action.name().to_owned() }),
+            };
+            let edit = ValueEdit { kind: register, value, supersede: &supersede, keeps_deadline };
+            return self.resolve_value(&target, edit, writer, changes);
+        }
         match (kind, action) {
-            (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Put(value)) => {
-                changes.push(self.resolve_value(written_as, target, Some(value), &supersede)?);
-            }
-            (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::SetFields(mut edits)) if matches!(&edits[..], [only] if only.path == FieldPath::opaque()) =>
-            {
-                changes.push(self.resolve_value(written_as, target, edits.remove(0).put, &supersede)?);
-            }
-            (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Delete) => {
-                changes.push(self.resolve_value(written_as, target, None, &supersede)?);
-            }
             (
                 KeyspaceKind::Doc,
                 action @ (Action::Put(_) | Action::Delete | Action::Patch(_) | Action::SetFields(_)),
@@ -111,43 +92,6 @@ impl<S: Storage> Editor<'_, S> {
     fn visible_record(&mut self, target: &EditTarget) -> Result<Record, Refusal> {
         let record = self.staged.record(&target.record_key)?;
         Ok(self.view.visible_part(record))
-    }
-
-    /// Determines which siblings of an opaque value a change supersedes.
-    fn resolve_value(
-        &mut self,
-        kind: KeyspaceKind,
-        target: EditTarget,
-        put: Option<Bytes>,
-        supersede: &Supersede,
-    ) -> Result<Change, Refusal> {
-        debug_assert!(matches!(kind, KeyspaceKind::Lww | KeyspaceKind::Mv));
-        // A context can name a value that has expired since its read.
-        let stored = self.staged.record(&target.record_key)?;
-        let record = stored.visible(self.view.state.wall_ms());
-        let path = FieldPath::opaque();
-        let held = dots(&record, &path);
-        let supersedes = match (supersede, kind) {
-            (Supersede::Held, _) | (Supersede::Nothing, KeyspaceKind::Lww) => held.clone(),
-            (Supersede::Nothing, _) => Vec::new(),
-            (Supersede::Shown(context), kind) => {
-                let seen =
-                    self.view.open_context(context, &target.record_key, self.view.config.limits.context_dots_max)?;
-                match kind {
-                    KeyspaceKind::Lww => self.still_superseding([seen.dots(&path), &held].concat(), &stored, &path),
-                    _ => self.superseding(seen.dots(&path).to_vec(), &seen, &target, &stored, &path),
-                }
-            }
-        };
-        self.check_siblings(&held, &supersedes, put.is_some())?;
-        let kept = record.siblings(&path).iter().filter(|s| supersedes.binary_search(&s.dot).is_err());
-        let kept_bytes: usize = kept.map(|sibling| sibling.value.len()).sum();
-        let len = kept_bytes + put.as_ref().map_or(0, Bytes::len);
-        let max = self.view.config.limits.write_set_bytes_max;
-        if put.is_some() && kept_bytes > 0 && len > max {
-            return Err(Refusal::RecordTooLong { len: len as u64, max: max as u64 });
-        }
-        Ok(Change::of_field(target.keyspace, target.key, FieldWrite { path, supersedes, put }))
     }
 
     /// The dots that a write lists as superseded. `dots` are those that its writer has `seen` at the field, in order.
@@ -187,11 +131,11 @@ impl<S: Storage> Editor<'_, S> {
         dots
     }
 
-    /// Rejects a value that would exceed a field's limit of siblings.
+    /// Rejects a value that would add a sibling to a field at its limit.
     pub(super) fn check_siblings(&self, held: &[Dot], supersedes: &[Dot], puts: bool) -> Result<(), Refusal> {
         debug_assert!(supersedes.is_sorted());
         let kept = held.iter().filter(|dot| supersedes.binary_search(dot).is_err()).count();
-        if puts && kept >= self.view.config.limits.siblings_max {
+        if puts && kept == held.len() && kept >= self.view.config.limits.siblings_max {
             Err(Refusal::TooManySiblings { siblings: kept as u64, max: self.view.config.limits.siblings_max as u64 })
         } else {
             Ok(())
@@ -255,7 +199,10 @@ impl<S: Storage> Editor<'_, S> {
         let origin = self.view.state.open_origin();
         let writes = match action {
             Action::Increment(amount) => counter::add(&record, origin, *amount),
-            Action::Put(text) => counter::set(&record, origin, number(text)?),
+            Action::Put(text) if self.view.catalog.schema().is_upgrade_finished() => {
+                counter::set(&record, number(text)?)
+            }
+            Action::Put(text) => counter::set_by_total(&record, origin, number(text)?),
             Action::Delete => counter::reset(&record),
             _ => unreachable!("`resolve` has rejected the other actions"),
         };

@@ -24,7 +24,7 @@ fn put(value: &'static str) -> Edit {
 }
 
 fn changes(node: &mut Node, edits: Vec<Edit>) -> Result<Vec<Change>, Refusal> {
-    node.editor().changes(edits, &[], Writer::Application, Vec::new())
+    node.editor().changes(edits, &[], Writer::Application, Vec::new()).map(|edited| edited.changes)
 }
 
 fn write(node: &mut Node, edit: Edit) -> polyarch_crdt::Dot {
@@ -46,19 +46,22 @@ fn claim(node: &mut Node, reviewer: &str, takes_over: bool) -> Result<Vec<Change
 }
 
 #[test]
-fn a_blind_put_replaces_the_value_only_in_an_lww_keyspace() {
-    for (kind, is_replaced) in [(KeyspaceKind::Lww, true), (KeyspaceKind::Mv, false)] {
+fn a_put_that_has_read_nothing_replaces_nothing() {
+    for kind in [KeyspaceKind::Lww, KeyspaceKind::Mv] {
         let mut node = node(kind);
-        let first = write(&mut node, put("1"));
+        write(&mut node, put("1"));
         let changes = changes(&mut node, vec![edit(Action::Put("2".into()), Supersede::Nothing)]).unwrap();
-        assert_eq!(changes[0].supersedes.contains(&first), is_replaced, "{kind:?}");
+        assert_eq!(changes[0].supersedes, [], "{kind:?}");
     }
 }
 
 #[test]
-fn a_delete_of_an_absent_key_changes_nothing() {
-    let mut node = node(KeyspaceKind::Lww);
-    assert_eq!(changes(&mut node, vec![edit(Action::Delete, Supersede::Held)]), Ok(Vec::new()));
+fn a_delete_of_an_absent_key_has_no_effect_and_leaves_a_marker_only_in_lww() {
+    for (kind, is_marked) in [(KeyspaceKind::Lww, true), (KeyspaceKind::Mv, false)] {
+        let edits = vec![edit(Action::Delete, Supersede::Held)];
+        let edited = node(kind).editor().changes(edits, &[], Writer::Application, Vec::new()).unwrap();
+        assert_eq!((edited.has_effect, !edited.changes.is_empty()), (false, is_marked), "{kind:?}");
+    }
 }
 
 #[test]
@@ -121,7 +124,7 @@ fn a_set_is_absent_again_after_its_delete() {
 fn the_first_deadline_marks_the_keyspace_and_the_value_expires() {
     let mut node = node(KeyspaceKind::Lww);
     let expiry = KeyExpiry { keyspace: "a".to_owned(), key: "k".into(), ttl_ms: Some(1_000) };
-    let changes = node.editor().changes(vec![put("1")], &[expiry], Writer::Application, Vec::new()).unwrap();
+    let changes = node.editor().changes(vec![put("1")], &[expiry], Writer::Application, Vec::new()).unwrap().changes;
     assert_eq!(changes.last().unwrap().keyspace, KeyspaceId::SYSTEM);
     node.write(changes);
     assert!(violation(&mut node, Check::Absent).is_some());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 
-use crate::background_scan::{BackgroundScan, Goal};
+use crate::background_scan::{BackgroundScan, GarbageSearch, Goal};
 
 /// After a page with this much garbage, the next one does not wait for a tick.
 const BEHIND_KEYS: usize = 256;
@@ -65,7 +65,7 @@ impl DatabaseSweep {
             keyspace,
             prefix: Bytes::new(),
             after: self.after.clone(),
-            goal: Goal::Expired(time_ms),
+            goal: Goal::Garbage(GarbageSearch { now_ms: time_ms, ..GarbageSearch::default() }),
         })
     }
 

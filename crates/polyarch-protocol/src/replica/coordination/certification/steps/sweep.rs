@@ -24,7 +24,7 @@ impl<S: Storage> Replica<S> {
         let due = keyspaces.filter(|keyspace| forecasts.is_due(*keyspace, time_ms));
         databases.sweep.begin_pass_if_due(due, self.config.coordination.sweep_interval_ms, now.mono_ms);
         if let Some(scan) = databases.sweep.next_scan(id, self.frontier.heads.applied(), time_ms) {
-            forecasts.note_scan(&scan);
+            forecasts.note_scan(&scan, 0);
             self.output(Output::Scan(scan));
         }
     }
