@@ -36,6 +36,9 @@ pub enum WatchEvent {
 /// own, and requests more changes only when it is polled. If it was started in a session, reads in that session include
 /// every event that it has returned.
 ///
+/// A change can lose to a concurrent write. To keep a copy of the keys, apply the [`current`](crate::KeyChange::current) of
+/// each change that has one.
+///
 /// After an error for which [`Watch::is_transient`] holds, the stream can be polled again. After any other it ends.
 #[must_use = "a stream reads nothing until it is polled"]
 pub struct Watch {

@@ -4,13 +4,18 @@
 //! point that the set includes, skips the write sets in it, and returns the others in log order. Each write set is
 //! therefore returned once, after its dependencies.
 
+mod current;
+mod swept;
+
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use polyarch_crdt::document::{defaults, elements, sums};
-use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_crdt::{AppliedSet, FieldPath, expiry, seeded_bug};
 use polyarch_redis::{Part, Place};
 
+pub(crate) use self::swept::without_swept;
 use crate::api::Refusal;
 use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
 use crate::cluster::bases::BasedSet;
@@ -156,7 +161,7 @@ impl Watcher {
         Ok(if has_more? { WatchStep::Again } else { WatchStep::Idle })
     }
 
-    /// Like [`poll`](Self::poll), but returns only keys, and also those of changes that are no events, such as deadlines.
+    /// Like [`poll`](Self::poll), but returns only keys, and also those of changes that are no events.
     /// `kind` is the kind of the keyspace.
     ///
     /// # Errors
@@ -259,11 +264,13 @@ impl Watcher {
     fn changes(&self, changes: &[Change], kind: KeyspaceKind) -> Vec<KeyChange> {
         // The sweep of a value that expired before its key was written again is no delete of the key.
         let changes = if kind == KeyspaceKind::Mv { changes } else { &without_outlived(changes) };
+        let changes = without_swept(changes);
         let watched = changes.iter().filter(|change| change.keyspace == self.keyspace).cloned();
         let mut changes: Vec<KeyChange> = watched.filter_map(|change| key_change(change, kind)).collect();
         changes.retain(|change| change.key.starts_with(&self.prefix));
         // A counter is stored in several fields.
         changes.dedup();
+        drop_implied_renewals(&mut changes);
         changes
     }
 
@@ -274,6 +281,16 @@ impl Watcher {
         keys.sort_unstable();
         keys.dedup();
         keys
+    }
+}
+
+/// A write of values also stores their deadline, which is no renewal.
+fn drop_implied_renewals(changes: &mut Vec<KeyChange>) {
+    let is_renewal = |change: &KeyChange| change.operation == Operation::Expire;
+    if changes.iter().any(is_renewal) {
+        let others = changes.iter().filter(|change| !is_renewal(change));
+        let written: BTreeSet<Bytes> = others.map(|change| change.key.clone()).collect();
+        changes.retain(|change| !is_renewal(change) || !written.contains(&change.key));
     }
 }
 
@@ -303,7 +320,7 @@ fn kind_of(keyspace: KeyspaceId, catalog: &Catalog) -> Result<KeyspaceKind, Refu
     }
 }
 
-/// A collection appears as changes of its elements. Type markers, deadlines and consumer groups do not appear.
+/// A collection appears as changes of its elements. Type markers and consumer groups do not appear.
 fn redis_change(Change { key, field, supersedes, effect, .. }: Change) -> Option<KeyChange> {
     let place = Place::parse(&key)?;
     let operation = match (Part::of(&field)?, place.element, effect.value()) {
@@ -312,10 +329,16 @@ fn redis_change(Change { key, field, supersedes, effect, .. }: Change) -> Option
         (Part::Value, Some((of, _)), Some(value)) => Operation::Put(of.shown_value(value.clone())),
         (Part::Value, _, value) => value.cloned().map_or(Operation::Delete, Operation::Put),
         (Part::Totals | Part::Floats | Part::Registers, ..) => Operation::Count,
+        (Part::Ttl, None, Some(_)) => return Some(renewal(place.key.into_owned().into())),
         _ => return None,
     };
     let field = place.element.filter(|(of, _)| of.has_values()).map(|(of, element)| of.path_of(element));
-    Some(KeyChange { key: place.key.into_owned().into(), field: field.unwrap_or_default(), operation, supersedes })
+    let key = place.key.into_owned().into();
+    Some(KeyChange { supersedes, ..KeyChange::new(key, field.unwrap_or_default(), operation) })
+}
+
+fn renewal(key: Bytes) -> KeyChange {
+    KeyChange::new(key, FieldPath::opaque(), Operation::Expire)
 }
 
 /// A stored change as clients see it, if they do. `kind` is the kind of its keyspace.
@@ -323,30 +346,30 @@ pub fn key_change(change: Change, kind: KeyspaceKind) -> Option<KeyChange> {
     if change.keyspace.is_redis() {
         return redis_change(change);
     }
-    let Change { key, field, supersedes, effect, .. } = change;
-    let value = effect.value().cloned();
+    let value = change.effect.value().filter(|_| !change.is_delete()).cloned();
+    let Change { key, field, supersedes, .. } = change;
     match kind {
-        KeyspaceKind::Counter => {
-            Some(KeyChange { key, field: Default::default(), operation: Operation::Count, supersedes: Vec::new() })
-        }
+        KeyspaceKind::Counter => Some(KeyChange::new(key, FieldPath::opaque(), Operation::Count)),
         KeyspaceKind::Set => {
             let (set, element) = split_element(&key)?;
             let element = key.slice_ref(element);
             let operation = if value.is_some() { Operation::Add(element) } else { Operation::Remove(element) };
-            Some(KeyChange { key: set.into(), field, operation, supersedes })
+            Some(KeyChange { supersedes, ..KeyChange::new(set.into(), field, operation) })
         }
         _ if let Some(path) = sums::number_of_totals(&field).or_else(|| elements::element_of_position(&field)) => {
             // The removal of a position is part of the removal of its element.
             let is_shown = value.is_some() || sums::number_of_totals(&field).is_some();
-            is_shown.then(|| KeyChange { key, field: path.into(), operation: Operation::Count, supersedes: Vec::new() })
+            is_shown.then(|| KeyChange::new(key, path.into(), Operation::Count))
         }
+        _ if field.as_str() == expiry::FIELD => value.is_some().then(|| renewal(key)),
         _ if !field.is_of_the_application() => None,
         KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc => {
             let value =
                 value.map(
                     |value| if kind == KeyspaceKind::Doc { value.slice_ref(defaults::unmarked(&value)) } else { value },
                 );
-            Some(KeyChange { key, field, operation: value.map_or(Operation::Delete, Operation::Put), supersedes })
+            let operation = value.map_or(Operation::Delete, Operation::Put);
+            Some(KeyChange { supersedes, ..KeyChange::new(key, field, operation) })
         }
     }
 }

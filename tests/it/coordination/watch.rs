@@ -22,14 +22,19 @@ fn the_command_prints_each_change_resumes_at_another_node_and_ends_at_a_drop() {
     let put = cluster.at(3, "put k a/1 v --json").ok().json();
     let first = watcher.line();
     assert_eq!(first["gtid"], put["gtid"]);
-    assert_eq!(first["changes"], json!([{"key": "a/1", "op": "put", "value": "v", "supersedes": []}]));
+    let current = &first["changes"][0]["current"];
+    assert_eq!(current["siblings"][0]["gtid"], put["gtid"]);
+    let expected = json!([{"key": "a/1", "op": "put", "value": "v", "supersedes": [], "current": current}]);
+    assert_eq!(first["changes"], expected);
 
     cluster.node(1).kill();
     assert!(watcher.note().contains("the watch continues"));
     cluster.at(3, "delete k a/1").ok();
     cluster.node(1).serve();
     let second = watcher.line();
-    assert_eq!(second["changes"], json!([{"key": "a/1", "op": "delete", "supersedes": [put["gtid"]]}]));
+    let absent = json!({"siblings": [], "context": null, "expires_ms": null});
+    let expected = json!([{"key": "a/1", "op": "delete", "supersedes": [put["gtid"]], "current": absent}]);
+    assert_eq!(second["changes"], expected);
 
     let cursor = first["cursor"].as_str().unwrap();
     let mut resumed = Watcher::start(&cluster, &["k", "--after", cursor, "--node", &cluster.address(4)]);

@@ -3,6 +3,7 @@
 pub(crate) mod api;
 mod bodies;
 mod browsing;
+mod caches;
 mod changes;
 mod conflicts;
 mod documents;

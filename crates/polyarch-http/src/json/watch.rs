@@ -3,18 +3,20 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use polyarch_model::api::state::StateCursor;
-use polyarch_model::api::watch::{Cursor, KeyChange, Operation, WriteEvent};
+use polyarch_model::api::watch::{Current, Cursor, KeyChange, Operation, WriteEvent};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::document::DocumentObject;
 use super::gtids;
-use super::record::{KeyText, ValueText};
+use super::record::{DeleteObject, KeyText, SiblingObject, ValueText};
 
 /// A write, or a reset.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct WatchObject {
     cursor: String,
     gtid: Option<String>,
+    /// The write's timestamp: Unix milliseconds, a period and a counter.
     hlc: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     reset: bool,
@@ -27,13 +29,37 @@ pub struct WatchObject {
 struct ChangeObject {
     #[serde(flatten)]
     key: KeyText,
-    /// `put`, `delete`, `add`, `remove` or `count`.
+    /// `put`, `delete`, `add`, `remove`, `count`, or `expire` for a change of the deadline alone.
     op: &'static str,
     #[serde(skip_serializing_if = "str::is_empty")]
     field: String,
     #[serde(flatten)]
     value: ValueText,
+    /// The GTIDs of the values that the change replaces or removes.
     supersedes: Vec<String>,
+    /// The key at delivery, which a cache applies. Null for sets and Redis keys, and if a later change of the key has it.
+    current: Option<CurrentObject>,
+}
+
+/// A key as a read returns it.
+#[derive(Debug, Default, Serialize, ToSchema)]
+struct CurrentObject {
+    /// The concurrent values of an `mv` key, or else one value. Empty if the key is absent or `omitted`.
+    siblings: Vec<SiblingObject>,
+    /// The deletes that are concurrent with the values of an `mv` key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    deletes: Vec<DeleteObject>,
+    /// A write with this context replaces these values.
+    context: Option<String>,
+    /// The deadline in Unix milliseconds.
+    expires_ms: Option<u64>,
+    #[serde(flatten)]
+    document: DocumentObject,
+    /// The node could not send the values, so the key may exist. Read it with the event's `token`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    omitted: bool,
 }
 
 impl WatchObject {
@@ -56,9 +82,33 @@ impl WatchObject {
 impl From<&KeyChange> for ChangeObject {
     fn from(change: &KeyChange) -> Self {
         let (op, value) = operation_parts(&change.operation);
-        let (key, field, supersedes) =
-            (KeyText::of(&change.key), change.field.as_str().to_owned(), gtids(&change.supersedes));
-        Self { key, op, field, value: value.map(ValueText::of).unwrap_or_default(), supersedes }
+        Self {
+            key: KeyText::of(&change.key),
+            op,
+            field: change.field.as_str().to_owned(),
+            value: value.map(ValueText::of).unwrap_or_default(),
+            supersedes: gtids(&change.supersedes),
+            current: change.current.as_ref().map(CurrentObject::from),
+        }
+    }
+}
+
+impl From<&Current> for CurrentObject {
+    fn from(current: &Current) -> Self {
+        let record = match current {
+            Current::Absent => return Self::default(),
+            Current::Omitted => return Self { omitted: true, ..Self::default() },
+            Current::Present(record) => record,
+        };
+        let read = &record.read;
+        Self {
+            siblings: read.view.siblings.iter().map(SiblingObject::from).collect(),
+            deletes: read.deletes.iter().map(DeleteObject::from).collect(),
+            context: read.view.context.as_ref().map(|context| BASE64.encode(context.as_bytes())),
+            expires_ms: record.deadline_ms,
+            document: read.into(),
+            omitted: false,
+        }
     }
 }
 
@@ -70,6 +120,7 @@ pub fn operation_parts(operation: &Operation) -> (&'static str, Option<&[u8]>) {
         Operation::Add(element) => ("add", Some(element)),
         Operation::Remove(element) => ("remove", Some(element)),
         Operation::Count => ("count", None),
+        Operation::Expire => ("expire", None),
         _ => ("other", None),
     }
 }

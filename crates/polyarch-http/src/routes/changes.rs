@@ -49,6 +49,9 @@ pub(super) fn router() -> OpenApiRouter {
 /// the stream. Every `id` is a cursor that is valid on all nodes. The status is 410 if the node's log no longer has all
 /// changes after the cursor. When the caller's JWT expires, the problem has the `reason` `expired`: resume with a new one.
 ///
+/// A change can lose to a concurrent write. To keep a copy, apply each `current` that is not null: it has the key's values
+/// and deadline, as a read returns them.
+///
 /// To resume, pass the last `id` as `Last-Event-ID`. An idle stream sends an `id` every 10 s. After a 410, try another
 /// node, or start a new stream and then scan.
 ///

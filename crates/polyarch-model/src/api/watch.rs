@@ -5,6 +5,7 @@ use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, SessionToken, append_encode
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::api::documents::RecordRead;
 use crate::cluster::bases::BasedSet;
 use crate::model::keyspace::KeyspaceId;
 
@@ -52,8 +53,8 @@ pub struct WriteEvent {
 
 /// A change of one key, or of one field of a document.
 ///
-/// It is not the key's merged value: a put can lose against a concurrent one, and a delete removes only the values in
-/// `supersedes`.
+/// A put can lose against a concurrent write, and a delete can leave values. A copy of the keys must therefore apply
+/// [`current`](Self::current) instead of the operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyChange {
@@ -65,6 +66,58 @@ pub struct KeyChange {
     pub operation: Operation,
     /// The GTIDs of the values that the change replaces or removes.
     pub supersedes: Vec<Dot>,
+    /// The key as the node read it when it sent the change.
+    ///
+    /// Of the changes of one key that the node sends together, only the last has it. Sets and Redis keys never have it,
+    /// and a node of release 0.9.0 does not send it.
+    pub current: Option<Current>,
+}
+
+impl KeyChange {
+    /// A change without its current value, and without dots.
+    pub(crate) fn new(key: Bytes, field: FieldPath, operation: Operation) -> Self {
+        Self { key, field, operation, supersedes: Vec::new(), current: None }
+    }
+}
+
+/// A key at the delivery of a change. It includes that change, and can include later writes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Current {
+    /// The key has no value.
+    Absent,
+    /// The key has these values.
+    Present(Box<CurrentRecord>),
+    /// The values do not fit the response, or the node is missing writes that another node has delivered. Read the key,
+    /// in the session of the watch or with the [token](Cursor::token) of the event's cursor.
+    Omitted,
+}
+
+impl Current {
+    /// The result of a read, which may have no value.
+    pub fn new(read: RecordRead, deadline_ms: Option<u64>) -> Self {
+        if read.view.siblings.is_empty() {
+            Self::Absent
+        } else {
+            Self::Present(Box::new(CurrentRecord { read, deadline_ms }))
+        }
+    }
+}
+
+/// The values and the deadline of a key that exists.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CurrentRecord {
+    /// The key as a read returns it, without remnants.
+    pub read: RecordRead,
+    /// When the key expires, in Unix milliseconds. The event of the expiry arrives later, with the sweep.
+    pub deadline_ms: Option<u64>,
+}
+
+impl CurrentRecord {
+    /// The concurrent values of an `mv` key, or else one value. A document is JSON text, and a counter is decimal text.
+    pub fn values(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+        self.read.view.siblings.iter().map(|sibling| &sibling.value)
+    }
 }
 
 /// What a [`KeyChange`] does.
@@ -79,8 +132,10 @@ pub enum Operation {
     Add(Bytes),
     /// Removes this element from a set.
     Remove(Bytes),
-    /// Increments, sets or deletes a counter. Read the key for its value.
+    /// Increments, sets or deletes a counter.
     Count,
+    /// Sets or removes the key's deadline, and changes no value.
+    Expire,
 }
 
 /// A position in the changes of one keyspace. It is valid on every node of the cluster.

@@ -23,6 +23,7 @@
 //!   and a query continues from the last one if too few remain.
 
 mod changed;
+mod current;
 mod follower;
 mod leaders;
 mod new_types;

@@ -15,6 +15,7 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
+use super::current::with_current;
 use super::{LiveViews, WAIT_MAX};
 use crate::access::credential::CachedPermissions;
 use crate::access::permissions::Permissions;
@@ -87,7 +88,18 @@ impl LiveViews {
             // Other users' changes must not keep the thread busy.
             consume_budget().await;
         }
-        Ok(Response::Changes(Box::new(kept.insert(watch).watcher.page(events))))
+        let mut page = watch.watcher.page(events);
+        if !page.events.is_empty() {
+            let client = permissions.current().client.clone();
+            page = with_current(page, &watch.watcher, &self.reads, &client).await?;
+            // Access may have been revoked before the values were written.
+            let permissions = permissions.current();
+            permissions.check_watch(request)?;
+            permissions.filter_events(&mut page.events);
+        }
+        // If the page has ended early, the next request does not continue this watcher, and seeks.
+        *kept = Some(watch);
+        Ok(Response::Changes(Box::new(page)))
     }
 }
 

@@ -1,11 +1,14 @@
 //! Cursors and the scan of the log for a watch.
 
-use polyarch_model::api::Refusal;
+use bytes::Bytes;
+use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_model::api::admin::Command;
 use polyarch_model::api::commit::Commit;
 use polyarch_model::api::edit::Action;
-use polyarch_model::api::watch::{Cursor, Operation, WatchPage, WatchRequest};
+use polyarch_model::api::watch::{Current, Cursor, Operation, WatchPage, WatchRequest};
+use polyarch_model::api::{ClientResponse, RecordView, Refusal, Response, SiblingView, WireLayout};
 use polyarch_model::cluster::catalog::KeyspaceKind;
+use polyarch_model::limits::wire::FRAME_BYTES_MAX;
 use polyarch_model::watch::{WatchStep, Watcher};
 use polyarch_protocol::peer::ClusterId;
 
@@ -38,6 +41,143 @@ pub(crate) fn present(node: &Node, keyspace: &str) -> Cursor {
 fn keys(page: Result<WatchPage, Refusal>) -> Vec<String> {
     let changes = page.expect("the log has all changes").events.into_iter().flat_map(|event| event.changes);
     changes.map(|change| String::from_utf8_lossy(&change.key).into_owned()).collect()
+}
+
+fn operations(node: &Node, keyspace: &str, after: &Cursor) -> Vec<Operation> {
+    let events = watch(node, keyspace, Some(after)).expect("the log has all changes").events;
+    events.into_iter().flat_map(|event| event.changes).map(|change| change.operation).collect()
+}
+
+/// Lets time pass until the first node has no record of the key.
+fn sweep(cluster: &mut Cluster, key: &str) {
+    for _ in 0..60 {
+        cluster.live_ms(5_000);
+        if cluster.nodes[0].record(key).is_empty() {
+            return;
+        }
+    }
+    panic!("{key} is not swept");
+}
+
+/// A page with one event for each batch of keys.
+fn page_of(batches: &[&[&str]]) -> WatchPage {
+    let mut node = Node::founded(1);
+    let cursor = present(&node, "l");
+    for batch in batches {
+        let edits = batch.iter().flat_map(|key| put_of(&format!("l/{key}"), "v").edits);
+        node.write(edits.collect()).expect("it is writable");
+    }
+    watch(&node, "l", Some(&cursor)).expect("the log has all changes")
+}
+
+/// A key with one value of this size.
+fn current_of(len: usize) -> Current {
+    let value = Bytes::from(vec![b'x'; len]);
+    let sibling = SiblingView { dot: Dot::new(Origin::new(1, 1), 1), hlc: Hlc::default(), value };
+    Current::new(RecordView { siblings: vec![sibling], context: None }.into(), None)
+}
+
+fn currents(page: &WatchPage) -> Vec<&'static str> {
+    let changes = page.events.iter().flat_map(|event| &event.changes);
+    let names = changes.map(|change| match change.current {
+        None => "none",
+        Some(Current::Absent) => "absent",
+        Some(Current::Present(_)) => "present",
+        Some(Current::Omitted) => "omitted",
+    });
+    names.collect()
+}
+
+#[test]
+fn a_marker_is_a_delete_and_its_sweep_is_no_event() {
+    for keyspace in ["l", "m"] {
+        let mut cluster = Cluster::of(2);
+        let cursor = present(&cluster.nodes[0], keyspace);
+        let key = format!("{keyspace}/k");
+        cluster.nodes[0].put(&key, "v").expect("it is writable");
+        cluster.nodes[0].commit(commit_of(&key, Action::Delete)).expect("it is writable");
+        assert!(!cluster.nodes[0].record(&key).is_empty(), "a marker remains");
+        cluster.heal();
+        sweep(&mut cluster, &key);
+        assert_eq!(operations(&cluster.nodes[0], keyspace, &cursor), [Operation::Put("v".into()), Operation::Delete]);
+    }
+}
+
+#[test]
+fn the_sweep_of_an_expired_winner_is_a_delete_that_does_not_name_its_loser() {
+    let mut cluster = Cluster::of(2);
+    let cursor = present(&cluster.nodes[0], "l");
+    cluster.nodes[1].put("l/k", "loser").expect("it is writable");
+    cluster.isolate(&[0]);
+    let winner = cluster.nodes[0].commit(with_ttl(put_of("l/k", "winner"), "l/k", Some(6_000)));
+    let winner = winner.expect("it is writable").dot.expect("it is written");
+    cluster.heal();
+    sweep(&mut cluster, "l/k");
+    let events = watch(&cluster.nodes[0], "l", Some(&cursor)).expect("the log has all changes").events;
+    let [_, _, swept] = &events[..] else { panic!("{events:?}") };
+    let [delete] = &swept.changes[..] else { panic!("{swept:?}") };
+    assert_eq!(delete.operation, Operation::Delete);
+    assert_eq!(delete.supersedes, [winner]);
+}
+
+#[test]
+fn a_renewal_is_an_event_and_the_deadline_of_a_put_is_not() {
+    let mut node = Node::founded(1);
+    node.create_keyspace("d", KeyspaceKind::Doc).expect("the name is free");
+    for keyspace in ["l", "m", "d"] {
+        let cursor = present(&node, keyspace);
+        let key = format!("{keyspace}/k");
+        node.commit(with_ttl(put_of(&key, "1"), &key, Some(60_000))).expect("it is writable");
+        for ttl_ms in [Some(90_000), None] {
+            node.commit(with_ttl(Commit::default(), &key, ttl_ms)).expect("it is writable");
+        }
+        let expected = [Operation::Put("1".into()), Operation::Expire, Operation::Expire];
+        assert_eq!(operations(&node, keyspace, &cursor), expected, "{keyspace}");
+    }
+}
+
+#[test]
+fn the_previous_release_passes_a_renewal_without_receiving_it() {
+    let mut node = Node::founded(1);
+    let cursor = present(&node, "l");
+    node.put("l/k", "v").expect("it is writable");
+    node.commit(with_ttl(Commit::default(), "l/k", Some(60_000))).expect("it is writable");
+    let mut expected = watch(&node, "l", Some(&cursor)).expect("the log has all changes");
+    let page = expected.clone().with_current(|_| Ok(current_of(1))).expect("the reads succeed");
+    assert_eq!(expected.events.pop().expect("it has two events").changes[0].operation, Operation::Expire);
+    let frame = ClientResponse { id: 1, result: Ok(Response::Changes(page.into())) }.encode_as(WireLayout::Previous);
+    let received = ClientResponse::decode(&frame).expect("it is a response");
+    assert_eq!(received.result, Ok(Response::Changes(expected.into())));
+}
+
+#[test]
+fn a_key_is_read_once_for_a_page_and_its_last_change_has_the_result() {
+    let mut read_keys = Vec::new();
+    let page = page_of(&[&["k1"], &["k1", "k2"], &["k1"]]).with_current(|key| {
+        read_keys.push(key.to_vec());
+        Ok(if key == b"k1" { current_of(1) } else { Current::Absent })
+    });
+    assert_eq!(currents(&page.expect("the reads succeed")), ["none", "none", "absent", "present"]);
+    assert_eq!(read_keys, [b"k1", b"k2"]);
+}
+
+#[test]
+fn a_page_with_large_values_ends_at_an_earlier_event() {
+    let whole = page_of(&[&["k1"], &["k2"], &["k3"]]);
+    let page = whole.clone().with_current(|_| Ok(current_of(600 << 10))).expect("the reads succeed");
+    assert_eq!(currents(&page), ["present", "present"]);
+    assert_eq!(page.cursor, whole.events[1].cursor);
+}
+
+#[test]
+fn an_event_that_exceeds_a_frame_begins_a_page_and_omits_the_rest_of_its_values() {
+    let read = |key: &[u8]| Ok(current_of(if key == b"k0" { 1 } else { 6 << 20 }));
+    let large = ["k1", "k2", "k3", "k4"];
+    let before = page_of(&[&["k0"], &large]).with_current(read).expect("the reads succeed");
+    assert_eq!(currents(&before), ["present"]);
+    let page = page_of(&[&large, &["k0"]]).with_current(read).expect("the reads succeed");
+    assert_eq!(currents(&page), ["present", "present", "omitted", "omitted"]);
+    assert!(Response::Changes(page.into()).encoded_bytes() < FRAME_BYTES_MAX);
 }
 
 #[test]
@@ -77,7 +217,6 @@ fn the_keys_of_a_write_set_include_those_whose_deadline_alone_changes() {
     let cursor = present(&node, "m");
     node.put("m/other", "v").expect("it is writable");
     node.commit(with_ttl(Commit::default(), "m/k", Some(60_000))).expect("it is writable");
-    assert!(keys(watch(&node, "m", Some(&cursor))).is_empty());
     let applied = node.replica.durable_applied();
     let watcher = Watcher::new(&request("m", Some(&cursor)), CLUSTER, node.replica.catalog(), applied);
     let mut watcher = watcher.expect("the keyspace exists");

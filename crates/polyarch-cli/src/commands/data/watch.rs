@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::{Stream, StreamExt};
-use polyarch_client::{Cursor, Error, Session, StateCursor, Watch, WatchEvent, WriteEvent};
+use polyarch_client::{Cursor, Dot, Error, KeyChange, Operation, Session, StateCursor, Watch, WatchEvent, WriteEvent};
 use polyarch_http::json::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor};
+use polyarch_model::api::watch::Current;
 
 use super::filter::{Argument, expression_of, filter_of, parse_argument};
 use super::order::OrderArguments;
@@ -28,11 +29,13 @@ watch is ready. A drop ends it with exit status 3, and so does a truncation with
 A cursor is valid on every node. If a node fails, the watch continues on another and prints each write once. While no \
 node is reachable, it keeps trying.
 
-Prints one line per change, separated by tabs: GTID, operation, key, and any document field and value.
+Prints one line per change, separated by tabs: GTID, operation, key, and any document field and value. If the key now \
+reads differently, for example because the change has lost a conflict, a note on standard error has its values.
 
 With --json, one line per write:
-  {\"cursor\", \"gtid\", \"hlc\", \"token\", \"changes\": [{\"key\", \"op\", \"field\", \"value\", \"supersedes\"}]}
-\"op\" is put, delete, add, remove or count. A change is not the merged value; `get --token TOKEN` reads that.
+  {\"cursor\", \"gtid\", \"hlc\", \"token\", \"changes\": [{\"key\", \"op\", \"field\", \"value\", \"supersedes\", \"current\"}]}
+\"op\" is put, delete, add, remove, count or expire. To keep a copy, apply each \"current\" that is not null. It has the \
+key's \"siblings\" and \"expires_ms\" at delivery. If it has \"omitted\": true, read the key with `get --token TOKEN`.
 In a document, count with a field is a change of a sum or a move of an element. The elements of declared sets and lists \
 are fields of their own, such as /items/~[id]\"a\"/qty.
 
@@ -176,6 +179,32 @@ fn print_changes(write: &WriteEvent, output: &mut Output) -> Result<(), Failure>
         let field = Some(change.field.as_str().as_bytes()).filter(|field| !field.is_empty());
         let columns: Vec<String> = [Some(&change.key[..]), field, value].into_iter().flatten().map(escaped).collect();
         output.line(format_args!("{}\t{operation}\t{}", write.gtid, columns.join("\t")))?;
+        if let Some(difference) = difference(write.gtid, change) {
+            output.flush()?;
+            note(&format!("`{}` {difference}", escaped(&change.key)));
+        }
     }
     Ok(())
+}
+
+/// The current state of a key, if the line of its put or delete suggests another.
+fn difference(gtid: Dot, change: &KeyChange) -> Option<String> {
+    let is_put = match change.operation {
+        Operation::Put(_) => true,
+        Operation::Delete => false,
+        _ => return None,
+    };
+    let record = match change.current.as_ref()? {
+        Current::Absent => return is_put.then(|| "is now absent".to_owned()),
+        Current::Omitted => return None,
+        Current::Present(record) => record,
+    };
+    let is_different = match &record.read.conflicts {
+        Some(conflicts) => !conflicts.is_empty(),
+        None => record.read.view.siblings.iter().any(|sibling| sibling.dot != gtid),
+    };
+    is_different.then(|| {
+        let values: Vec<String> = record.values().map(|value| format!("`{}`", escaped(value))).collect();
+        format!("now reads {}", values.join(" and "))
+    })
 }

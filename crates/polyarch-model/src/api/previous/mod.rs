@@ -29,6 +29,7 @@ const ADDED_FIELDS: &[(&str, &[&str])] = &[
     ("FinishUpgrade", &["without"]),
     ("Forbidden", &["placement"]),
     ("IdRequest", &["allows_random"]),
+    ("KeyChange", &["current"]),
     ("KeyspaceSchema", &["is_strict"]),
     ("Query", &["options", "report"]),
     ("QueryPage", &["warnings", "rows"]),

@@ -31,7 +31,7 @@ use crate::api::sites::SiteResponse;
 use crate::api::state::{StatePage, StatePosition};
 use crate::api::survey::SurveyPage;
 use crate::api::users::{NewToken, UserView};
-use crate::api::watch::WatchPage;
+use crate::api::watch::{Operation, WatchPage};
 use crate::api::{
     AlarmView, BucketPage, ClientResponse, EventView, FieldRulesView, KeyspaceView, RecordView, Refusal, Response,
     StatusView, Written,
@@ -241,7 +241,7 @@ impl From<Response> for Either {
             }
             Response::KeyspaceStats { stats, next } => basic(Basic::KeyspaceStats(stats, next)),
             Response::Lifetime { lifetime, token } => basic(Basic::Lifetime(lifetime, token)),
-            Response::Changes(page) => basic(Basic::Changes(page)),
+            Response::Changes(page) => basic(Basic::Changes(without_renewals(page))),
             Response::Ranges(view) => basic(Basic::Ranges(view)),
             Response::Ids { ids, token } => basic(Basic::Ids(ids, token)),
             Response::Certificates(view) => basic(Basic::Certificates(view)),
@@ -276,6 +276,15 @@ impl From<Response> for Either {
             Response::Rules(report) => extended(Extended::Rules(report)),
         }
     }
+}
+
+/// The previous release cannot decode a renewal. The cursor of the page still passes it.
+fn without_renewals(mut page: Box<WatchPage>) -> Box<WatchPage> {
+    page.events.retain_mut(|event| {
+        event.changes.retain(|change| change.operation != Operation::Expire);
+        !event.changes.is_empty()
+    });
+    page
 }
 
 fn of_record(RecordRead { view, conflicts, remnants, .. }: RecordRead, token: Bytes) -> Either {
