@@ -305,6 +305,9 @@ struct ChangeObject {
     #[serde(skip_serializing_if = "str::is_empty")]
     field: String,
     supersedes: Vec<String>,
+    /// Whether a delete stores a marker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    marker: bool,
     #[serde(flatten)]
     value: Option<Value>,
 }
@@ -343,16 +346,15 @@ impl From<&WriteSet> for WriteSetObject {
 
 impl From<&Change> for ChangeObject {
     fn from(change: &Change) -> Self {
+        let value = change.effect.value().filter(|_| !change.is_delete());
         Self {
-            op: match change.effect {
-                Effect::Put(_) => "put",
-                Effect::Delete => "delete",
-            },
+            op: if change.is_delete() { "delete" } else { "put" },
             keyspace: change.keyspace.to_string(),
             key: Key::of(&change.key),
             field: change.field.as_str().to_owned(),
             supersedes: gtids(&change.supersedes),
-            value: change.effect.value().filter(|value| !is_secret(change, value)).map(|value| Value::of(value)),
+            marker: change.is_delete() && change.effect != Effect::Delete,
+            value: value.filter(|value| !is_secret(change, value)).map(|value| Value::of(value)),
         }
     }
 }

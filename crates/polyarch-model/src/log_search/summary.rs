@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::expiry;
+use polyarch_crdt::{about, expiry};
 use polyarch_redis::{Part, Place};
 
 use crate::api::Refusal;
@@ -13,7 +13,7 @@ use crate::cluster::schema::dropped_keyspace;
 use crate::ledger::outlived::without_outlived;
 use crate::model::keyspace::{KeyspaceId, split_element};
 use crate::model::write_set::{Change, Effect, WriteSet};
-use crate::watch::client_key;
+use crate::watch::{client_key, without_swept};
 
 /// Applies a query and a client's grants to write sets.
 pub(super) struct Summarizer<'a> {
@@ -66,7 +66,7 @@ impl<'a> Summarizer<'a> {
             deletes: 0,
             first_key: None,
         };
-        let keyspaces = self.keys(&without_outlived(&write_set.changes));
+        let keyspaces = self.keys(&without_swept(&without_outlived(&write_set.changes)));
         let mut found = Vec::new();
         if keyspaces.values().map(count_deletes).sum::<u64>() >= self.query.deletes_min {
             found.extend(keyspaces.iter().map(|(keyspace, keys)| FoundWrite {
@@ -94,10 +94,9 @@ impl<'a> Summarizer<'a> {
                 continue;
             }
             let effect = records.entry((change.keyspace, &change.key)).or_default();
-            match change.effect {
-                _ if !is_content(change) => {}
-                Effect::Delete => effect.removes = true,
-                Effect::Put(_) => effect.stores = true,
+            if is_content(change) {
+                effect.removes |= change.is_delete();
+                effect.stores |= !change.is_delete();
             }
         }
         let mut keyspaces = BTreeMap::<KeyspaceId, BTreeMap<Bytes, Deleted>>::new();
@@ -140,12 +139,12 @@ fn count_deletes(keys: &BTreeMap<Bytes, Deleted>) -> u64 {
     keys.values().map(|deleted| deleted.heads.max(deleted.others)).sum()
 }
 
-/// Deadlines, the reset markers of counters and sums, positions and names for the ledger are not content.
+/// Deadlines, writers, the reset markers of counters and sums, positions and names for the ledger are not content.
 fn is_content(change: &Change) -> bool {
     match Part::of(&change.field) {
         Some(part) if change.keyspace.is_redis() => part.is_content() || matches!(part, Part::Marker(_)),
         _ if ["-/", "@/", "!", "="].iter().any(|prefix| change.field.as_str().starts_with(prefix)) => false,
-        _ => change.field.as_str() != expiry::FIELD && change.field.as_str() != Part::Marks.path(),
+        _ => ![expiry::FIELD, about::FIELD, Part::Marks.path()].contains(&change.field.as_str()),
     }
 }
 

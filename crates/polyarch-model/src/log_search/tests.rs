@@ -1,3 +1,5 @@
+use polyarch_crdt::marker::Marker;
+use polyarch_crdt::register::SWEPT_FIELD;
 use polyarch_crdt::{AppliedSet, Hlc, Origin};
 
 use super::*;
@@ -48,6 +50,28 @@ fn a_write_from_a_slow_clock_is_found_after_later_timestamps() {
     let query = LogQuery { since_ms: 200, until_ms: Some(300), ..LogQuery::default() };
     let page = page(&mut LogSearch::new(at(4)), &log, 0, &query);
     assert_eq!(page.writes.iter().map(|write| write.server_id).collect::<Vec<_>>(), [Some(2)]);
+}
+
+#[test]
+fn a_marker_is_a_delete_and_its_sweep_is_not_found() {
+    let keyspace = KeyspaceId::derived("k", "mv", 0);
+    let marker = write(1, 1, 100, keyspace, "key".into(), Marker::Listed.encode());
+    let supersedes = vec![Dot::new(Origin::new(1, 7), 1)];
+    let delete = |field: &str| Change {
+        keyspace,
+        key: "key".into(),
+        field: field.into(),
+        supersedes: supersedes.clone(),
+        effect: Effect::Delete,
+    };
+    let sweep = WriteSet {
+        dot: Dot::new(Origin::new(1, 7), 2),
+        hlc: Hlc::new(200, 0),
+        dependencies: Dependencies::Changed(AppliedSet::new()),
+        changes: vec![delete(""), delete(SWEPT_FIELD)],
+    };
+    let page = page(&mut LogSearch::new(at(2)), &Log(vec![marker, sweep.encode()]), 0, &LogQuery::default());
+    assert_eq!(page.writes.iter().map(|write| (write.gtid.seq, write.deletes)).collect::<Vec<_>>(), [(1, 1)]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_crdt::{FieldChange, Record, expiry};
+use polyarch_crdt::{Dot, FieldChange, Record, expiry};
 use polyarch_model::api::{RecordView, SiblingView};
 use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey, split_element};
@@ -238,9 +238,8 @@ impl BackupReader {
         let mut system: BTreeMap<RecordKey, Record> = system_records(&self.store)?.into_iter().collect();
         let kept = self.chain.kept();
         let mut applied = kept.clone();
-        let is_later_delete = |change: &Change| {
-            change.effect == Effect::Delete && change.supersedes.iter().any(|dot| !kept.includes(*dot))
-        };
+        // The removal of a marker loses no value.
+        let mut markers = BTreeSet::new();
         self.chain.read_omitted(&mut |WriteSet { dot, hlc, changes, .. }| {
             let mut changes_catalog = false;
             for change in changes {
@@ -249,11 +248,16 @@ impl BackupReader {
                     let field_change = FieldChange { path: field, supersedes, put: effect.value() };
                     let _ = system.entry(change.record_key()).or_default().apply(dot, hlc, &field_change, &applied);
                     changes_catalog = true;
-                } else if ids.contains(&change.keyspace)
-                    && is_later_delete(&change)
-                    && let Some(deleted) = key_change(change, definition.kind)
-                {
-                    visit(&deleted.key);
+                } else if ids.contains(&change.keyspace) && change.is_delete() {
+                    let is_later_value =
+                        |one: &Dot| !kept.includes(*one) && !markers.contains(&(change.record_key(), *one));
+                    let has_lost_value = change.supersedes.iter().any(is_later_value);
+                    if change.effect != Effect::Delete {
+                        markers.insert((change.record_key(), dot));
+                    }
+                    if has_lost_value && let Some(deleted) = key_change(change, definition.kind) {
+                        visit(&deleted.key);
+                    }
                 }
             }
             applied.reach(dot);

@@ -30,8 +30,9 @@ With --json, one line per write set:
   {\"start\", \"end\", \"known_synced\", \"bytes\", \"gtid\", \"hlc\",
    \"dependencies\": {\"whole\", \"predecessor\", \"applied\": [GTID..]},
    \"changes\": [{\"op\", \"keyspace\", \"key\", \"field\", \"supersedes\": [GTID..], \"value\"}]}
-\"keyspace\" is an id, and \"op\" is put or delete. A frame that is not a valid write set has \"error\" instead of \
-\"gtid\". The log contains the cluster's secret keys; their changes are printed without a value.
+\"keyspace\" is an id, and \"op\" is put or delete. A delete that stores a marker has \"marker\": true. A frame that is \
+not a valid write set has \"error\" instead of \"gtid\". \
+The log contains the cluster's secret keys; their changes are printed without a value.
 
 Examples:
   polyarch log dump certs/data/node-1
@@ -99,6 +100,7 @@ fn print_changes(write_set: &WriteSet, output: &mut Output) -> Result<(), Failur
             field => format!(" field {}", escaped(field.as_bytes())),
         };
         let effect = match &change.effect {
+            Effect::Put(_) if change.is_delete() => "delete with a marker".to_owned(),
             Effect::Put(value) => format!("put {}", plural(value.len(), "byte")),
             Effect::Delete => "delete".to_owned(),
         };
