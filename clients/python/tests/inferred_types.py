@@ -26,7 +26,8 @@ def blocking(db: polyarch.Client[polyarch.Blocking]) -> None:
     assert_type(carts.siblings("a").values, list[set[str]])
     carts.delete("a", context=carts.siblings("a").context)
     carts.resolve(carts.siblings("a"), 1)  # type: ignore[arg-type]
-    db.values("lww").put("a", b"", replace=True)  # type: ignore[call-arg]
+    db.values("lww").put("a", b"", replace=True)
+    db.values("lww").put("a", b"", context="")  # type: ignore[call-arg]
     assert_type(db.sets("set").get("a"), set[str])
     assert_type(db.transaction(lambda tx: tx.get(jobs, "a").exists), bool)
     with jobs.edit("a") as job:

@@ -27,7 +27,7 @@ from ._core.reports import ReportRow
 from ._core.schema import Ensured, json_schema
 from ._core.search import Misfits, Total
 from ._core.state import LiveEvent
-from ._core.streams import Change, Event
+from ._core.streams import Change, Current, Event
 from ._core.views import View
 from ._documents import REMOVE, Candidate, Document, Documents, Remnant, Resolvers
 from ._drivers import Async, Blocking
@@ -47,7 +47,7 @@ from ._errors import (
     Unavailable,
     Unreplicated,
 )
-from ._handles import Counters, Handle, Sets, Siblings, SiblingsRead, Values
+from ._handles import ConcurrentDelete, Counters, Handle, Sets, Siblings, SiblingsRead, Values
 from ._queries import Page, Plan
 
 __all__ = [
@@ -60,9 +60,11 @@ __all__ = [
     "Change",
     "Client",
     "ClientClosed",
+    "ConcurrentDelete",
     "ConditionFailed",
     "Conversion",
     "Counters",
+    "Current",
     "Document",
     "Documents",
     "Ensured",

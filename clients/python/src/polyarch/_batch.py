@@ -56,7 +56,7 @@ class Batch(Changes[F]):
         context: str | None = None,
         replace: bool = False,
     ) -> None:
-        """`context` and `replace` are those of `Siblings.put`."""
+        """The options are those of the handle's `put`."""
         edit = self._place(handle, key) | handle._put(value) | wire.lifetime(ttl)
         self._edits.append(edit | handle._superseding(context, replace))
 
@@ -82,7 +82,7 @@ class Batch(Changes[F]):
     def delete(
         self, handle: Handle[F, Any, Any], key: Key, *, context: str | None = None, replace: bool = False
     ) -> None:
-        """`context` and `replace` are those of `Siblings.delete`."""
+        """The options are those of the handle's `delete`."""
         self._edits.append(self._place(handle, key) | {"delete": True} | handle._superseding(context, replace))
 
     def increment(self, handle: Counters[F], key: Key, amount: int = 1) -> None:

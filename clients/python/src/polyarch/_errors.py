@@ -54,7 +54,7 @@ class Rejected(NoEffect):
 
 
 class ConditionFailed(Rejected):
-    """A condition does not hold, or since the read, a certified key has changed or an edited object was removed."""
+    """A condition does not hold, or since the read, a certified key has changed or the edited data was removed."""
 
 
 class Unavailable(NoEffect):

@@ -4,7 +4,7 @@ import base64
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Generic, TypeVar
 
 from ._core import bulk, wire
@@ -124,7 +124,7 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
     def _superseding(self, context: str | None, replace: bool) -> Json:
         """The member of an edit that selects the siblings that it replaces."""
         if context is not None or replace:
-            raise TypeError("`context` and `replace` need a handle of `Client.siblings`")
+            raise TypeError("sets and counters accept neither `context` nor `replace`")
         return {}
 
     def _read(self, key: Key) -> Steps[Json]:
@@ -157,23 +157,39 @@ class Register(Handle[F, T, V]):
     """A keyspace whose values are put, and can expire."""
 
     @operation
-    def put(self, key: Key, value: T, *, ttl: float | None = None) -> Steps[None]:
-        """Replaces all values that the node has. The key expires after `ttl` seconds, rounded up, or else never."""
-        return self._write(key, self._put(value) | wire.lifetime(ttl))
+    def put(self, key: Key, value: T, *, ttl: float | None = None, replace: bool = False) -> Steps[None]:
+        """Writes a value. The key expires after `ttl` seconds, rounded up, or else never.
+
+        If a document would overwrite the changes of a sum, or a value of an open conflict, it raises `Rejected` with
+        the code `context`. Use `edit`, `patch` or `set` then. `replace` overwrites all values that the node has.
+        """
+        return self._write(key, self._put(value) | wire.lifetime(ttl) | self._superseding(None, replace))
+
+    @operation
+    def delete(self, key: Key, *, replace: bool = False) -> Steps[None]:
+        """Removes the values that the node has. `replace` is needed only for other writers' values in `mv`.
+
+        In `lww`, a delete also wins over an earlier put that the node has not received.
+        """
+        return self._write(key, {"delete": True} | self._superseding(None, replace))
 
     @operation
     def put_many(
-        self, items: Mapping[str, T] | Mapping[bytes, T] | Iterable[tuple[Key, T]], *, ttl: float | None = None
+        self,
+        items: Mapping[str, T] | Mapping[bytes, T] | Iterable[tuple[Key, T]],
+        *,
+        ttl: float | None = None,
+        replace: bool = False,
     ) -> Steps[None]:
         """Puts any number of keys in order, in batches. This is not atomic: `PartialWrite` lists the written keys.
 
         All values are checked before the first write, and a batch that is too large is halved. Of repeated keys, the
-        last value is written. For siblings, each write is like a `put` without options.
+        last value is written. `ttl` and `replace` are as for `put`.
         """
         pairs = items.items() if isinstance(items, Mapping) else items
-        lifetime = wire.lifetime(ttl)
+        options = wire.lifetime(ttl) | self._superseding(None, replace)
         edits = {
-            wire.key_text(key): wire.place(self.keyspace, key) | self._put(value) | lifetime for key, value in pairs
+            wire.key_text(key): wire.place(self.keyspace, key) | self._put(value) | options for key, value in pairs
         }
         return bulk.write_many(self._scope, self.keyspace, list(edits.values()))
 
@@ -190,8 +206,12 @@ class Register(Handle[F, T, V]):
     @operation
     def expires_at(self, key: Key) -> Steps[datetime | None]:
         """The key's deadline, or None if it has none or is absent."""
-        deadline_ms = (yield from self._read(key)).get("expires_ms")
-        return None if deadline_ms is None else datetime.fromtimestamp(deadline_ms / 1000, UTC)
+        return wire.deadline_of((yield from self._read(key)))
+
+    def _superseding(self, context: str | None, replace: bool) -> Json:
+        if context is not None:
+            raise TypeError("`context` needs a handle of `Client.siblings`")
+        return {"context": "*"} if replace else {}
 
     def _put(self, value: T) -> Json:
         return wire.member("value", self._codec.encode(value))
@@ -209,12 +229,23 @@ class Values(Register[F, T, T | None]):
 
 
 @dataclass(frozen=True)
+class ConcurrentDelete:
+    """A delete that had not seen all values of its key."""
+
+    server_id: int
+    gtid: str
+    hlc: str
+
+
+@dataclass(frozen=True)
 class SiblingsRead(Generic[T]):
     """The siblings of a key. A write with `context` replaces these `values`, and keeps those written since."""
 
     key: str
     values: list[T]
     context: str
+    deletes: tuple[ConcurrentDelete, ...] = ()
+    """The deletes that are concurrent with the values, such as a checkout while another site edited the cart."""
 
 
 class Siblings(Register[F, T, list[T]]):
@@ -231,12 +262,17 @@ class Siblings(Register[F, T, list[T]]):
         A context belongs to one key. An absent key has no values, but it has a context, which replaces nothing.
         """
         item = yield from self._read(key)
-        return SiblingsRead(wire.key_of(item), self._decode(item), item["context"])
+        deletes = tuple(ConcurrentDelete(one["server_id"], one["gtid"], one["hlc"]) for one in item.get("deletes", ()))
+        return SiblingsRead(wire.key_of(item), self._decode(item), item["context"], deletes)
 
     @operation
     def resolve(self, read: SiblingsRead[T], value: T, *, ttl: float | None = None) -> Steps[None]:
-        """Replaces the siblings of a read, and keeps those that were written since. `ttl` is as for `put`."""
-        return self._write(read.key, self._put(value) | wire.lifetime(ttl) | {"context": read.context})
+        """Replaces the siblings and deletes of a read, and keeps those that were written since.
+
+        Without `ttl`, the key keeps its deadline, and `ConditionFailed` is raised if the key was deleted or has expired
+        since the read.
+        """
+        return self._write(read.key, self._merged(value, read.context, ttl))
 
     @operation
     def put(
@@ -244,7 +280,9 @@ class Siblings(Register[F, T, list[T]]):
     ) -> Steps[None]:
         """Replaces the siblings of the read that returned `context`, or with `replace` all that the node has.
 
-        Without either, it adds a sibling in a strict keyspace, and replaces all in any other.
+        Without either, it replaces only the plain puts of the same writer, and in a strict keyspace nothing. A writer
+        is a login together with the first node that its client reached.
+
         The value expires after `ttl` seconds, rounded up, or else never.
         """
         return self._write(key, self._put(value) | wire.lifetime(ttl) | self._superseding(context, replace))
@@ -253,30 +291,40 @@ class Siblings(Register[F, T, list[T]]):
     def delete(self, key: Key, *, context: str | None = None, replace: bool = False) -> Steps[None]:
         """Removes the siblings of the read that returned `context`, or with `replace` all that the node has.
 
-        Without either, it raises `Rejected` for an existing key of a strict keyspace, and removes all in any other.
-
-        The code of that `Rejected` is `context`.
+        Without either, it removes the values that a plain `put` would replace. If the key has any others, it removes
+        nothing, and raises `Rejected` with the code `context`.
         """
         return self._write(key, {"delete": True} | self._superseding(context, replace))
 
     @operation
     def update(self, key: Key, merge: Callable[[list[T]], T], *, ttl: float | None = None) -> Steps[T]:
-        """Replaces the key's siblings with the result of `merge`. An absent key has none. `ttl` is as for `put`."""
+        """Replaces the key's siblings with the result of `merge`. An absent key has none.
+
+        Without `ttl`, the key keeps its deadline. If the key is then deleted or expires before the write, `merge` runs
+        again on a new read, until the timeout.
+
+        Raises `Rejected` in an `lww` keyspace that is not certified, because `merge` would not receive all values.
+        """
 
         def attempt() -> Steps[T]:
             item = yield from wire.read(self._scope, self.keyspace, key, self._form, turn.waited_seconds)
             with turn.application():
                 value = merge(self._decode(item))
-            change = self._put(value) | wire.lifetime(ttl) | {"context": item["context"]}
-            yield from wire.commit_in_turn(self._scope, [wire.place(self.keyspace, key) | change])
+            change = self._merged(value, item["context"], ttl)
+            yield from wire.commit_update(self._scope, wire.place(self.keyspace, key) | change)
             return value
 
         with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
             return (yield from wire.until_unchanged(self._scope, attempt))
 
+    def _merged(self, value: T, context: str, ttl: float | None) -> Json:
+        """The members of an edit that replaces the siblings of a read."""
+        lifetime = {"keep_ttl": True} if ttl is None else wire.lifetime(ttl)
+        return self._put(value) | lifetime | {"context": context}
+
     def _superseding(self, context: str | None, replace: bool) -> Json:
         if context is None:
-            return {"context": "*"} if replace else {}
+            return super()._superseding(None, replace)
         if replace:
             raise TypeError("give either `context` or `replace`")
         return {"context": context}

@@ -120,6 +120,8 @@ class Call:
     form: Form = Form.FULL
     is_in_parts: bool = False
     """Requests live state in parts."""
+    is_update: bool = False
+    """Whether the commit writes the result of a function that merges siblings."""
     _lane: Lane = field(init=False)
     _content: bytes | None = field(default=None, init=False)
     _idempotency: dict[str, str] = field(default_factory=dict, init=False)
@@ -340,6 +342,7 @@ class Call:
         if server_id is None or time.monotonic() - node.responded_at > TRUSTED_SECONDS:
             me = yield from Call(self.scope, "read", "GET", "/v1/me")._exchange(node, deadline, {})
             server_id = node.server_id = json.loads(me.body)["server_id"]
+            self.scope.nodes.record_reached(server_id)
         if self.kind == "write" or self._is_key_rejected:
             return (yield from self._exchange(node, deadline, {}))
         # Nodes reject a key whose time is far from theirs, and this machine's clock can be wrong.
@@ -372,6 +375,7 @@ class Call:
             self.scope.nodes.credentials.accept(self._bearer)
         if (server_id := response.headers.get("polyarch-server-id") or "").isdecimal():
             self.scope.nodes.last_server_id = int(server_id)
+            self.scope.nodes.record_reached(int(server_id))
         if token := response.headers.get("polyarch-token"):
             session.record(token, request.headers["Polyarch-Token"] if response.is_success else None, resets)
         if response.is_success and (response.status == 204 or media_type(response) == self._expected_type()):
@@ -401,6 +405,11 @@ class Call:
             headers["Authorization"] = self._bearer.authorization
         if self.form is not Form.FULL or self.is_in_parts:
             headers["Accept"] = self._expected_type() + self.form.value + ("; parts=true" if self.is_in_parts else "")
+        # These are headers, because older nodes reject unknown members and parameters.
+        if self.kind == "commit" and scope.nodes.home is not None:
+            headers["Polyarch-Home"] = str(scope.nodes.home)
+        if self.is_update:
+            headers["Polyarch-Update"] = "true"
         if self.kind in ("commit", "wait", "check") and scope.write_concern is not None:
             headers["Polyarch-Write-Concern"] = str(scope.write_concern)
             wait = remaining

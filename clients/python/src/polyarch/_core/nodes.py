@@ -56,10 +56,16 @@ class Nodes:
         self.stalled: set[Lane] = set()
         # The member that last read or wrote data, or 0.
         self.last_server_id = 0
+        # The first member that the client reached. With the login, it is the writer of plain puts at every node.
+        self.home: int | None = None
         self.headers: dict[str, str] = {}
         self.credentials = Credentials(token)
         if placement is not None:
             self.headers["Polyarch-Placement"] = header_word("placement", placement)
+
+    def record_reached(self, server_id: int) -> None:
+        if self.home is None:
+            self.home = server_id
 
     def in_order(self, lane: Lane = ()) -> list[Node]:
         """The nodes that are up, those that the lane avoids, and then the others, each in the listed order."""

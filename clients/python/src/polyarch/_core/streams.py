@@ -1,16 +1,18 @@
 """Scans and watches, and the stream that watches and live views follow."""
 
+import dataclasses
 import json
 import logging
 import time
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Literal
 
 from .._errors import Rejected, SessionBehind, Unavailable
 from .calls import Call, Form, Scope, error_of, has_expired, is_final_at_node, probe_preferred_nodes
 from .effects import Emit, NetworkError, Receive, Steps, backoff, sleep_at_least
-from .wire import Json, Key, bytes_of, key_bytes, key_of, segment
+from .wire import Json, Key, bytes_of, deadline_of, key_bytes, key_of, segment
 
 PAGE_KEYS = 1000
 # The delay before a stream resumes grows only while streams fail sooner than this.
@@ -20,13 +22,32 @@ log = logging.getLogger("polyarch")
 
 
 @dataclass(frozen=True)
+class Current:
+    """The values and the deadline of a key when its change was delivered. An absent key has no values."""
+
+    values: tuple[bytes, ...] | None
+    """None if the node could not send them. Read the key then."""
+    expires_at: datetime | None
+
+
+@dataclass(frozen=True)
 class Change:
-    """A part of a write. `op` is put, delete, add, remove or count; `field` is a JSON Pointer in a document."""
+    """A part of a write. `field` is a JSON Pointer in a document.
+
+    `op` is put, delete, expire, add, remove or count. A newer node can send other operations.
+    """
 
     key: str
     op: str
     field: str
     value: bytes | None
+    supersedes: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+    """The GTIDs of the writes whose values the change replaces."""
+    current: Current | None = dataclasses.field(default=None, compare=False)
+    """What a cache must store, because `value` can have lost to a concurrent write.
+
+    It is None for sets, and if a later change of the key has it.
+    """
 
 
 @dataclass(frozen=True)
@@ -37,6 +58,8 @@ class Event:
     cursor: str
     gtid: str | None = None
     changes: tuple[Change, ...] = ()
+    hlc: str | None = None
+    """The timestamp of a write: Unix milliseconds, a period and a counter."""
 
 
 class Listing:
@@ -268,10 +291,22 @@ class Watch(Follower):
             yield Emit(Event(self._announcement, cursor))
             self._announcement = None
         elif "changes" in data:
-            yield Emit(Event("write", cursor, data["gtid"], tuple(map(change_of, data["changes"]))))
+            changes = tuple(map(change_of, data["changes"]))
+            yield Emit(Event("write", cursor, data["gtid"], changes, data["hlc"]))
 
 
 def change_of(change: Json) -> Change:
     has_value = "value" in change or "value_base64" in change
     value = bytes_of(change, "value") if has_value else None
-    return Change(key_of(change), change["op"], change.get("field", ""), value)
+    supersedes = tuple(change["supersedes"])
+    current = current_of(change.get("current"))
+    return Change(key_of(change), change["op"], change.get("field", ""), value, supersedes, current)
+
+
+def current_of(current: Json | None) -> Current | None:
+    if current is None:
+        return None
+    if current.get("omitted"):
+        return Current(None, None)
+    values = tuple(bytes_of(sibling, "value") for sibling in current["siblings"])
+    return Current(values, deadline_of(current))

@@ -5,6 +5,7 @@ import json
 import math
 import time
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from typing import Any, TypeAlias
 from urllib.parse import quote
 
@@ -70,6 +71,11 @@ def lifetime(ttl: float | None) -> Json:
     if not ttl > 0:
         raise ValueError("`ttl` must be a positive number of seconds")
     return {"ttl": math.ceil(ttl)}
+
+
+def deadline_of(item: Json) -> datetime | None:
+    deadline_ms = item.get("expires_ms")
+    return None if deadline_ms is None else datetime.fromtimestamp(deadline_ms / 1000, UTC)
 
 
 def segment(name: str) -> str:
@@ -169,6 +175,12 @@ def commit_reporting(
     call = Call(scope, "commit", "POST", "/v1/batch", body, keyspaces=keyspaces, waited_seconds=waited_seconds)
     response = yield from call.send()
     return b'"gtid":null' not in response.body
+
+
+def commit_update(scope: Scope, edit: Json) -> Steps[None]:
+    """Writes the merge of siblings, which a node rejects in a keyspace that hides them. The caller holds the key."""
+    body = {"edits": [edit]}
+    yield from Call(scope, "commit", "POST", "/v1/batch", body, keyspaces=[edit["keyspace"]], is_update=True).send()
 
 
 def until_unchanged(scope: Scope, attempt: Callable[[], Steps[R]]) -> Steps[R]:
