@@ -229,7 +229,8 @@ describe('the retail example', () => {
     step("a cashier's token changes no paid order, stock or entry, and reads no other shop's entries", async () => {
         async function send(method, keyspace, key, data) {
             const url = `${demo.nodeUrl('centre')}/v1/keyspaces/${keyspace}/keys/${encodeURIComponent(key)}`;
-            const headers = { Authorization: `Bearer ${await issueToken('centre')}` };
+            // Without the context, a node would reject the put of a changed sum before the guard sees it.
+            const headers = { Authorization: `Bearer ${await issueToken('centre')}`, 'Polyarch-Context': '*' };
             const response = await fetch(url, { method, headers, body: JSON.stringify(data) });
             return [response.status, (await response.json()).guard];
         }

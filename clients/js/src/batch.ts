@@ -1,9 +1,9 @@
 import type { Data } from './bytes.js';
 import type { Document, Documents } from './documents.js';
 import { mayHaveWritten } from './errors.js';
-import type { Handle, Register, WriteOptions } from './handle.js';
+import { type Handle, Register, type ReplaceOptions, type WriteOptions } from './handle.js';
 import { copyOf, type JsonInput, type Patch } from './json.js';
-import { type Counters, type Sets, Siblings, type SiblingsOptions } from './kinds.js';
+import type { Counters, Sets, Siblings, SiblingsOptions } from './kinds.js';
 import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import type { Transport } from './transport.js';
 import type { ConditionInput, EditInput } from './wire.js';
@@ -35,11 +35,10 @@ export class Batch {
     }
 
     put<T>(handle: Siblings<T>, key: Data, value: T, options?: WriteOptions & SiblingsOptions): this;
-    put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions): this;
-    put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions): this {
+    put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions & ReplaceOptions): this;
+    put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions & ReplaceOptions): this {
         this.#check(handle);
-        if (handle instanceof Siblings) return this.#edit(handle.superseding(key, value, options));
-        return this.#edit(handle.putting(key, value, options));
+        return this.#edit(handle.superseding(key, value, options));
     }
 
     patch<T>(handle: Documents<T>, key: Data, patch: Patch, options: WriteOptions = {}): this {
@@ -68,10 +67,11 @@ export class Batch {
     }
 
     delete<T>(handle: Siblings<T>, key: Data, options?: SiblingsOptions): this;
+    delete<T>(handle: Register<T, unknown>, key: Data, options?: ReplaceOptions): this;
     delete(handle: Handle<unknown>, key: Data): this;
     delete(handle: Handle<unknown>, key: Data, options?: SiblingsOptions): this {
         this.#check(handle);
-        if (handle instanceof Siblings) return this.#edit(handle.deleting(key, options));
+        if (handle instanceof Register) return this.#edit(handle.deleting(key, options));
         return this.#edit({ ...handle.place(key), delete: true });
     }
 

@@ -93,6 +93,7 @@ export function writeMany(transport: Transport, all: Put[], areDocuments: boolea
 /** The same put with plain JSON, which the client need not escape, nor the node unescape. */
 export function asDocument(put: EditInput): EditInput {
     const { keyspace, key, key_base64, ttl, value } = put;
+    if (put.context !== undefined) return put;
     if (!value?.startsWith('{') || value.length > PLAIN_DOCUMENT_LENGTH_MAX) return put;
     return { keyspace, key, key_base64, ttl, document: value };
 }

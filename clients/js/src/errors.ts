@@ -36,7 +36,7 @@ export class RejectedError extends NoEffectError {
     }
 }
 
-/** A condition does not hold, or since the read, a certified key has changed or an edited object was removed. */
+/** A condition does not hold, or since the read, a certified key has changed or the edited data was removed. */
 export class ConditionFailedError extends RejectedError {
     override name = 'ConditionFailedError';
 }

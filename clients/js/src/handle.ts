@@ -35,6 +35,11 @@ export interface WriteOptions {
     ttl?: number;
 }
 
+export interface ReplaceOptions {
+    /** Overwrites all values that the node has, also those that a plain write must not discard. */
+    replace?: boolean;
+}
+
 /** What a read and its write can do while they hold their key. */
 export interface Hold {
     key: Data;
@@ -255,22 +260,35 @@ export abstract class Register<T, R> extends Handle<R> {
         super(transport, keyspace);
     }
 
-    /** Replaces all values of the key that the node has, including those of conflicts. */
-    async put(key: Data, value: T, options?: WriteOptions): Promise<void> {
-        const edit = this.putting(key, value, options);
+    /**
+     * Writes a value. If a document would overwrite the changes of a sum, or a value of an open conflict, it throws
+     * `RejectedError` with the code `context`. Use `edit`, `patch`, `set` or `replace` then.
+     */
+    async put(key: Data, value: T, options?: WriteOptions & ReplaceOptions): Promise<void> {
+        const edit = this.superseding(key, value, options);
         await this.write(this.form === 'lean' ? asDocument(edit) : edit);
+    }
+
+    /** Deletes the values that the node has. In `lww`, it also wins over an earlier put that has yet to arrive. */
+    override delete(key: Data): Promise<void>;
+    /** `replace` is needed only for other writers' values in `mv`. */
+    override delete(key: Data, options?: ReplaceOptions): Promise<void>;
+    override async delete(key: Data, options?: ReplaceOptions): Promise<void> {
+        await this.write(this.deleting(key, options));
     }
 
     /**
      * Puts any number of keys, in as many batches as the node's limits need. It is not atomic: if it fails after some
      * keys, it throws `PartialWriteError`. Of repeated keys, the last value is written.
      *
-     * All values are checked before the first write. For siblings, each write is like a `put` without options.
+     * All values are checked before the first write. `ttl` and `replace` are as for `put`.
      */
-    async putMany(entries: Iterable<readonly [Data, T]>, options?: WriteOptions): Promise<void> {
+    async putMany(entries: Iterable<readonly [Data, T]>, options?: WriteOptions & ReplaceOptions): Promise<void> {
+        // A context belongs to one key.
+        const { ttl, replace } = checkOptions(options ?? {}, OPTIONS.put);
         const puts = [...entries].map((entry) => {
             if (!Array.isArray(entry)) throw new TypeError('expected pairs of a key and a value, such as a `Map`');
-            return { key: entry[0] as Data, edit: this.putting(entry[0], entry[1], options) };
+            return { key: entry[0] as Data, edit: this.superseding(entry[0], entry[1], { ttl, replace }) };
         });
         // An `await` would keep the program's values in memory until the write ends.
         return writeMany(this.transport, puts, this.form === 'lean');
@@ -292,6 +310,28 @@ export abstract class Register<T, R> extends Handle<R> {
     async expiresAt(key: Data): Promise<Date | undefined> {
         const deadlineMs = (await this.read(key)).expires_ms;
         return deadlineMs ? new Date(deadlineMs) : undefined;
+    }
+
+    /**
+     * The context that selects the values that a write with these options replaces.
+     * @internal
+     */
+    contextOf(options: ReplaceOptions): string | undefined {
+        return checkOptions(options, OPTIONS.put).replace ? '*' : undefined;
+    }
+
+    /** @internal */
+    superseding(key: Data, value: T, options?: WriteOptions & ReplaceOptions): EditInput {
+        if (options === undefined) return this.putting(key, value);
+        const context = this.contextOf(options);
+        return { ...this.putting(key, value, { ttl: options.ttl }), context };
+    }
+
+    /** @internal */
+    deleting(key: Data, options?: ReplaceOptions): EditInput {
+        // `Array.map` passes an index instead of options.
+        const context = !options || typeof options === 'number' ? undefined : this.contextOf(options);
+        return { ...this.place(key), delete: true, context };
     }
 
     /** @internal */

@@ -47,9 +47,10 @@ export {
     UnavailableError,
     UnreplicatedError,
 } from './errors.js';
-export { Handle, Register, type ScanOptions, type WriteOptions } from './handle.js';
+export { Handle, Register, type ReplaceOptions, type ScanOptions, type WriteOptions } from './handle.js';
 export type { Json, JsonInput, JsonObject, Patch } from './json.js';
-export { Counters, Sets, Siblings, type SiblingsOptions, type SiblingsRead, Values } from './kinds.js';
+export { Counters, Sets, Siblings, Values } from './kinds.js';
+export type { ConcurrentDelete, SiblingsOptions, SiblingsRead } from './kinds.js';
 export type { DocumentLiveOptions, LiveOptions, LiveQueryOptions } from './live.js';
 export type {
     FindOptions,
@@ -67,4 +68,4 @@ export type { Ensured, Model } from './schema.js';
 export type { StreamOptions } from './streams.js';
 export { Transaction } from './transaction.js';
 export type { CallOptions } from './transport.js';
-export type { Change, WatchEvent, WatchOptions } from './watch.js';
+export type { Change, Current, WatchEvent, WatchOptions } from './watch.js';

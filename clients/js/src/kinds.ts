@@ -7,7 +7,7 @@ import { decodeAll, Handle, nameOf, Register, type WriteOptions } from './handle
 import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import type { Transport } from './transport.js';
 import type { EditInput, ListedKey } from './wire.js';
-import { hasCode } from './writes.js';
+import { commitUpdate, hasCode } from './writes.js';
 
 /** An `lww` keyspace: of concurrent values, the latest wins. An absent key is `undefined`. */
 export class Values<T, R extends T = T> extends Register<T, R | undefined> {
@@ -20,11 +20,21 @@ export class Values<T, R extends T = T> extends Register<T, R | undefined> {
     }
 }
 
+/** A delete that had not seen all values of its key. */
+export interface ConcurrentDelete {
+    /** The member that accepted the write. */
+    serverId: number;
+    gtid: string;
+    hlc: string;
+}
+
 /** The siblings of a key. A write with `context` replaces these `values`, and keeps those written since. */
 export interface SiblingsRead<T> {
     key: Data;
     values: T[];
     context: string;
+    /** The deletes that are concurrent with the values, such as a checkout while another site edited the cart. */
+    deletes: ConcurrentDelete[];
 }
 
 /** The siblings that a write replaces. Give at most one of the options. */
@@ -51,23 +61,32 @@ export class Siblings<T, R extends T = T> extends Register<T, R[]> {
     async siblings(key: Data): Promise<SiblingsRead<R>> {
         checkSurplus(arguments[1], OPTIONS.read);
         const record = await this.read(key);
-        return { key: keyOf(record), values: this.decode(record), context: record.context! };
+        const deletes = (record.deletes ?? []).map(({ server_id, gtid, hlc }) => ({ serverId: server_id, gtid, hlc }));
+        return { key: keyOf(record), values: this.decode(record), context: record.context!, deletes };
     }
 
-    /** Replaces the siblings of a read, and keeps those that were written since. */
-    async resolve(read: SiblingsRead<T>, value: T, options?: WriteOptions): Promise<void> {
+    /**
+     * Replaces the siblings and deletes of a read, and keeps those that were written since.
+     *
+     * Without `ttl`, the key keeps its deadline, and `ConditionFailedError` is thrown if the key was deleted or has
+     * expired since the read.
+     */
+    async resolve(read: Omit<SiblingsRead<T>, 'deletes'>, value: T, options?: WriteOptions): Promise<void> {
         if (typeof read?.context !== 'string') throw new TypeError('expected a result of `siblings`');
-        await this.write({ ...this.putting(read.key, value, options), context: read.context });
+        await this.write(this.#merged(read.key, value, read.context, options));
     }
 
-    /** Without `context` or `replace`, it adds a sibling in a strict keyspace, and replaces all values in any other. */
+    /**
+     * Without `context` or `replace`, it replaces only the plain puts of the same writer, and in a strict keyspace
+     * nothing. A writer is a login together with the first node that its client reached.
+     */
     override async put(key: Data, value: T, options?: WriteOptions & SiblingsOptions): Promise<void> {
         await this.write(this.superseding(key, value, options));
     }
 
     /**
-     * For an existing key of a strict keyspace, throws `RejectedError` with the code `context`. In any other keyspace,
-     * deletes all values.
+     * Deletes the values that a plain `put` would replace. If the key has any others, it deletes nothing, and throws
+     * `RejectedError` with the code `context`.
      */
     override delete(key: Data): Promise<void>;
     /** Deletes the siblings that the options select. */
@@ -76,34 +95,41 @@ export class Siblings<T, R extends T = T> extends Register<T, R[]> {
         await this.write(this.deleting(key, options));
     }
 
-    /** Replaces the siblings that `merge` received with its result, and keeps those that were written since. */
+    /**
+     * Replaces the siblings that `merge` received with its result, and keeps those that were written since.
+     *
+     * Without `ttl`, the key keeps its deadline. If the key is then deleted or expires before the write, `merge` runs
+     * again on a new read, until the timeout.
+     *
+     * Throws `RejectedError` in an `lww` keyspace that is not certified, because `merge` would not receive all values.
+     */
     async update(key: Data, merge: (siblings: T[]) => T | Promise<T>, options?: WriteOptions): Promise<T> {
         if (options) checkOptions(options, OPTIONS.write);
         return this.holding(key, async (hold) => {
             const record = await this.read(hold.key, hold.waitedMs);
             const siblings = this.decode(record);
             const value = await hold.callBack(() => merge(siblings));
-            await hold.write({ ...this.putting(hold.key, value, options), context: record.context ?? undefined });
+            await commitUpdate(this.transport, this.#merged(hold.key, value, record.context ?? undefined, options));
             return value;
         });
     }
 
     /** @internal */
-    superseding(key: Data, value: T, options: WriteOptions & SiblingsOptions = {}): EditInput {
-        const context = contextOf(options);
-        return { ...this.putting(key, value, { ttl: options.ttl }), context };
-    }
-
-    /** @internal */
-    deleting(key: Data, options?: SiblingsOptions): EditInput {
-        // `Array.map` passes an index instead of options.
-        const context = !options || typeof options === 'number' ? undefined : contextOf(options);
-        return { ...this.place(key), delete: true, context };
+    override contextOf(options: SiblingsOptions): string | undefined {
+        const { context, replace } = checkOptions(options, OPTIONS.siblings);
+        if (replace && context !== undefined) throw new TypeError('give either `context` or `replace`');
+        return replace ? '*' : context;
     }
 
     /** @internal */
     decode(item: ListedKey): R[] {
         return decodeAll(this.codec, item) as R[];
+    }
+
+    /** The edit that replaces the siblings of a read. */
+    #merged(key: Data, value: T, context: string | undefined, options?: WriteOptions): EditInput {
+        const put = this.putting(key, value, options);
+        return { ...put, context, keep_ttl: put.ttl === undefined };
     }
 }
 
@@ -177,10 +203,4 @@ export class Counters extends Handle<bigint> {
     decode(item: ListedKey): bigint {
         return decodeAll({ decode: (stored) => BigInt(text.decode(stored)) }, item)[0] ?? 0n;
     }
-}
-
-function contextOf(options: SiblingsOptions): string | undefined {
-    const { context, replace } = checkOptions(options, OPTIONS.siblings);
-    if (replace && context !== undefined) throw new TypeError('give either `context` or `replace`');
-    return replace ? '*' : context;
 }

@@ -37,6 +37,8 @@ export interface Turn {
 }
 
 export class Nodes {
+    /** The first member that the client reached. With the login, it is the writer of plain puts at every node. */
+    home?: string;
     readonly #all: Node[];
 
     constructor(urls: readonly string[]) {

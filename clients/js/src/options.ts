@@ -39,6 +39,10 @@ export const OPTIONS = {
     require: { known: ['force'] },
     read: { known: [] },
     change: { known: [], rejected: NOT_IN_WRITES },
+    put: {
+        known: ['ttl', 'replace'],
+        rejected: { ...NOT_IN_WRITES, context: 'use a handle of `siblings`, or `save` for a document' },
+    },
     write: { known: ['ttl'], rejected: NOT_IN_WRITES },
     update: { known: ['ttl', 'resolve', 'default'], rejected: NOT_IN_WRITES },
     delete: { known: ['ttl'], rejected: NOT_IN_WRITES },

@@ -292,6 +292,7 @@ export class Transport {
             upload?.end();
         }
         recordResponse(node, reply.header('date'));
+        this.connection.nodes.home ??= reply.header('polyarch-server-id');
         const sessionToken = isSessionless || request === PROBE ? undefined : reply.header('polyarch-token');
         if (sessionToken) this.connection.lastServerId = Number(reply.header('polyarch-server-id')) || undefined;
         try {

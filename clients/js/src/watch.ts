@@ -4,7 +4,7 @@ import { type Data, keyOf, valueOf } from './bytes.js';
 import { parse } from './json.js';
 import { closable, Stream, type StreamOptions } from './streams.js';
 import type { Transport } from './transport.js';
-import type { ChangeObject, WatchObject } from './wire.js';
+import type { ChangeObject, CurrentObject, WatchObject } from './wire.js';
 
 export interface WatchOptions extends StreamOptions {
     /** The `cursor` of an earlier event. Default: the present. */
@@ -16,17 +16,33 @@ export interface WatchEvent {
     kind: 'ready' | 'write' | 'reset';
     cursor: string;
     gtid?: string;
+    /** The timestamp of a write: Unix milliseconds, a period and a counter. */
+    hlc?: string;
     changes: Change[];
 }
 
 export interface Change {
-    /** `put`, `delete`, `add`, `remove` or `count`. */
+    /** `put`, `delete`, `expire`, `add`, `remove` or `count`. A newer node can send other operations. */
     op: string;
     key: Data;
     /** The path of a document's field or element, or else empty. */
     field: string;
     /** A string if it is UTF-8. A field is JSON text. */
     value?: Data;
+    /** The GTIDs of the writes whose values the change replaces. */
+    supersedes: string[];
+    /**
+     * What a cache must store, because `value` can have lost to a concurrent write. It is `undefined` for sets, and if
+     * a later change of the key has it.
+     */
+    current?: Current;
+}
+
+/** The values and the deadline of a key when its change was delivered. An absent key has no values. */
+export interface Current {
+    /** `undefined` if the node could not send them. Read the key then. */
+    values?: Data[];
+    expiresAt?: Date;
 }
 
 export function watch(transport: Transport, keyspace: string, options: WatchOptions): AsyncGenerator<WatchEvent> {
@@ -45,9 +61,9 @@ async function* events(transport: Transport, stream: Stream): AsyncGenerator<Wat
             yield { kind: start, cursor: id, changes: [] };
             start = undefined;
         } else if (event === undefined && data) {
-            const write = parse(data) as WatchObject;
-            transport.session.join(write.token);
-            yield { kind: 'write', cursor: write.cursor, gtid: write.gtid, changes: write.changes.map(changeOf) };
+            const { token, cursor, gtid, hlc, changes } = parse(data) as WatchObject;
+            transport.session.join(token);
+            yield { kind: 'write', cursor, gtid, hlc, changes: changes.map(changeOf) };
         }
     }
 }
@@ -55,5 +71,12 @@ async function* events(transport: Transport, stream: Stream): AsyncGenerator<Wat
 function changeOf(change: ChangeObject): Change {
     const hasValue = change.value !== undefined || change.value_base64 !== undefined;
     const value = hasValue ? valueOf(change) : undefined;
-    return { op: change.op, key: keyOf(change), field: change.field ?? '', value };
+    const current = change.current ? currentOf(change.current) : undefined;
+    const { op, field = '', supersedes } = change;
+    return { op, key: keyOf(change), field, value, supersedes, current };
+}
+
+function currentOf({ siblings, expires_ms, omitted }: CurrentObject): Current {
+    if (omitted) return {};
+    return { values: siblings.map(valueOf), expiresAt: expires_ms ? new Date(expires_ms) : undefined };
 }

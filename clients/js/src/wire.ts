@@ -16,6 +16,12 @@ export interface SiblingObject extends ValueText {
     server_id: number;
 }
 
+export interface DeleteObject {
+    gtid: string;
+    hlc: string;
+    server_id: number;
+}
+
 export interface CandidateObject {
     value: unknown;
     gtid: string;
@@ -45,6 +51,7 @@ export interface ListedKey extends KeyText {
 
 export interface Record extends ListedKey {
     expires_ms?: number | null;
+    deletes?: DeleteObject[];
     remnants?: RemnantObject[];
     fields?: ExplainedFieldObject[];
 }
@@ -116,6 +123,7 @@ export interface EditInput extends KeyText, ValueText {
     remove_base64?: string[];
     ttl?: number;
     persist?: boolean;
+    keep_ttl?: boolean;
 }
 
 export interface ConditionInput extends KeyText, ValueText {
@@ -142,14 +150,23 @@ export interface StateObject {
     token: string;
 }
 
+export interface CurrentObject {
+    siblings: SiblingObject[];
+    expires_ms?: number | null;
+    omitted?: boolean;
+}
+
 export interface ChangeObject extends KeyText, ValueText {
     op: string;
     field?: string;
+    supersedes: string[];
+    current?: CurrentObject | null;
 }
 
 export interface WatchObject {
     cursor: string;
     gtid: string;
+    hlc: string;
     token: string;
     changes: ChangeObject[];
 }

@@ -57,16 +57,28 @@ export function commitNow(transport: Transport, batch: BatchInput, waitedMs = 0)
     return commitReporting(transport, batch, waitedMs).then(() => {});
 }
 
+/** Writes the merge of siblings, which a node rejects in a keyspace that hides them. The caller holds the key. */
+export async function commitUpdate(transport: Transport, edit: EditInput): Promise<void> {
+    await commitReporting(transport, { edits: [edit] }, 0, true);
+}
+
 function placesOf({ edits, conditions }: BatchInput): EditInput[] {
     return conditions ? [...edits, ...conditions] : edits;
 }
 
 /** Like `commitNow`. Returns false if the write is known to have changed nothing. */
-export async function commitReporting(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<boolean> {
+export async function commitReporting(
+    transport: Transport,
+    batch: BatchInput,
+    waitedMs = 0,
+    isUpdate = false,
+): Promise<boolean> {
     const { writeConcern } = transport.options;
     const lane = commitLane(placesOf(batch), writeConcern);
     const headers: Record<string, string> = {};
     if (writeConcern !== undefined) headers['Polyarch-Write-Concern'] = String(writeConcern);
+    // This and the home are headers, because older nodes reject unknown members and parameters.
+    if (isUpdate) headers['Polyarch-Update'] = 'true';
     const isLastAttempt = writeConcern !== undefined && writeConcern !== 1;
     const body = bodyOf(batch);
     const plain: Request = { method: 'POST', path: '/v1/batch', body, headers, isLastAttempt };
@@ -79,6 +91,9 @@ export async function commitReporting(transport: Transport, batch: BatchInput, w
     const attempt = async (turn: Turn) => {
         const serverId = String(recentServerId(turn.node) ?? (await readServerId(transport, turn)));
         const member = decidingMember ?? serverId;
+        const { nodes } = transport.connection;
+        nodes.home ??= serverId;
+        headers['Polyarch-Home'] = nodes.home;
         // Nodes reject a key whose time is far from theirs, and the clock of a user's device can be wrong.
         key ??= idempotencyKey(Date.now() + turn.node.clockAheadMs);
         try {

@@ -36,6 +36,8 @@ describe('an option that a call does not have', () => {
         const cases = [
             ...writes.map((write) => [write, /`writeConcern`.*withOptions/]),
             [() => docs.put('k', {}, { merge: true }), /`merge`.*`patch`/],
+            [() => db.values('lww').delete('k', { context: 'AA==' }), /`context`.*`siblings`/],
+            [() => db.siblings('mv').putMany([], { context: 'AA==' }), /`context`/],
             [() => docs.patch('k', {}, { upsert: false }), /`upsert`/],
             [() => docs.add('k', '/n', 1, { ttl: 5 }), /`ttl`/],
             [() => db.transaction((transaction) => transaction.put(docs, 'k', {}, { ttl: 5 })), /`ttl`/],

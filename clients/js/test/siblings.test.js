@@ -44,8 +44,10 @@ describe('a handle of siblings', () => {
         assert.deepEqual(await sorted(carts, 'ada'), ['milk', 'tea']);
         await carts.delete('ada', { context: withMilk.context });
         assert.deepEqual(await carts.get('ada'), ['tea']);
-        await Promise.all(['bob', 'ada'].map(carts.delete, carts));
-        assert.deepEqual(await carts.get('ada'), []);
+        await assert.rejects(carts.delete('ada'), { name: 'RejectedError', code: 'context' });
+        await carts.put('eve', 'jam');
+        await Promise.all(['bob', 'eve'].map(carts.delete, carts));
+        assert.deepEqual([await carts.get('ada'), await carts.get('eve')], [['tea'], []]);
     });
 
     it('writes with contexts in a batch', async () => {

@@ -37,6 +37,9 @@ const read = await carts.siblings('k');
 await carts.resolve(read, read.values.join());
 db.batch().put(carts, 'k', '', { context: read.context, ttl: 1 }).delete(carts, 'other', { replace: true });
 await Promise.all(['k'].map(carts.delete, carts));
+await carts.resolve({ key: 'k', values: [], context: read.context }, String(read.deletes.length));
+await Promise.all(['k'].map(files.delete, files));
+db.batch().put(files, 'k', photo, { replace: true }).delete(jobs, 'k', { replace: true });
 // @ts-expect-error: only siblings have contexts.
 db.batch().put(files, 'k', photo, { context: read.context });
 export const released: [Values<Uint8Array>, Siblings<Uint8Array>, Values<string>] =
