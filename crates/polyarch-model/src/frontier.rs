@@ -5,12 +5,12 @@ mod creation;
 use std::collections::BTreeMap;
 
 use polyarch_crdt::document::{self, sums};
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, marker, seeded_bug};
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, about, marker, seeded_bug};
 use polyarch_redis as redis;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::ledger::{self, AppliedChange, can_differ, is_element, outlived};
+use crate::ledger::{self, AppliedChange, can_differ, is_element, outlived, scores};
 use crate::limits::SIBLINGS_WARNING;
 use crate::model::chain::ChainHeads;
 use crate::model::digest::Digest;
@@ -51,6 +51,24 @@ pub struct ApplySummary {
     pub many_siblings: Option<RecordKey>,
 }
 
+impl ApplySummary {
+    /// Counts a change that has added one of several `siblings`. Concurrent deletes agree, and are no values.
+    fn note_siblings(&mut self, key: &RecordKey, change: &Change, siblings: &[Sibling]) {
+        if !can_differ(change) {
+            return;
+        }
+        let values = siblings.iter().filter(|sibling| !marker::is_marker(&sibling.value)).count();
+        self.conflicts += usize::from(values > 0);
+        if change.keyspace.is_of_clients() {
+            self.contested.extend(ContestedField::of(key, change, siblings));
+        }
+        // Every member of a cluster can write the same system record, such as the level, without a link.
+        if values == SIBLINGS_WARNING && !change.is_delete() && change.keyspace != KeyspaceId::SYSTEM {
+            self.many_siblings = Some(key.clone());
+        }
+    }
+}
+
 /// A field to which a write set added a value without superseding all other values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContestedField {
@@ -66,8 +84,8 @@ pub struct ContestedField {
 }
 
 impl ContestedField {
-    /// `siblings` are the field's current values. Returns `None` for set elements, which have no values, and for parts
-    /// of a counter.
+    /// `siblings` are the field's current values. Returns `None` for set elements, which have no values, and for the
+    /// increments of a counter.
     fn of(key: &RecordKey, change: &Change, siblings: &[Sibling]) -> Option<Self> {
         let value = change.effect.value().filter(|_| can_differ(change))?;
         // Only a document has fields with names. The kind of the keyspace is not known here.
@@ -204,20 +222,21 @@ impl Frontier {
                 continue;
             }
             let field_change = change.as_field_change();
+            // The writer of an `mv` value is no concern of the ledger or the counters.
+            if change.field.as_str() == about::FIELD && change.keyspace.is_of_clients() {
+                let outcome = record.apply(write_set.dot, write_set.hlc, &field_change, self.heads.applied());
+                self.digest_change(key, &field_change, &outcome, write_set);
+                continue;
+            }
             let is_redis = change.keyspace.is_redis();
+            let had_merged_scores = is_redis && redis::ScoreRule::of(record).is_some();
             let hid_increments = is_redis && redis::hides_increments(record);
             let increments = if hid_increments { redis::increments(record) } else { Vec::new() };
             let outcome = record.apply(write_set.dot, write_set.hlc, &field_change, self.heads.applied());
             let hides_increments = is_redis && redis::hides_increments(record);
             summary.conflicts += usize::from(hides_increments && !hid_increments && outcome.added);
-            summary.conflicts += usize::from(outcome.is_conflict() && can_differ(change));
-            if outcome.is_conflict() && change.keyspace.is_of_clients() {
-                summary.contested.extend(ContestedField::of(key, change, record.siblings(&change.field)));
-            }
-            // Every member of a cluster can write the same system record, such as the level, without a link.
-            let is_system = change.keyspace == KeyspaceId::SYSTEM;
-            if outcome.added && outcome.siblings == SIBLINGS_WARNING && can_differ(change) && !is_system {
-                summary.many_siblings = Some(key.clone());
+            if outcome.is_conflict() && !scores::adds_merging(&write_set.changes[at..], write_set.dot, record) {
+                summary.note_siblings(key, change, record.siblings(&change.field));
             }
             let meets_changes = !is_redis && sums::meets_changes(record, &change.field);
             let meets_shape = record.has_another_shape(&change.field);
@@ -228,7 +247,7 @@ impl Frontier {
                 false => None,
             };
             summary.absorbed += usize::from(outcome.absorbed);
-            summary.system_changed |= is_system;
+            summary.system_changed |= change.keyspace == KeyspaceId::SYSTEM;
             self.digest_change(key, &field_change, &outcome, write_set);
             let applied_change = AppliedChange {
                 key,
@@ -240,6 +259,8 @@ impl Frontier {
                 left_alone,
                 settles_shape: settled_shapes.contains(&at),
                 increments: &increments,
+                had_merged_scores,
+                supersedes_merged_scores: is_redis && scores::supersedes_merged(&write_set.changes[at..]),
             };
             let has_increments = hid_increments || hides_increments || meets_changes;
             if records

@@ -53,6 +53,7 @@ pub use records::draft::Draft;
 pub use records::name::{NAME_BYTES_MAX, is_long_name};
 pub use records::part::Part;
 pub use records::place::{Place, field_of_path, path_of_field};
+pub use records::scores::ScoreRule;
 pub use records::sum::{Sum, cell_value, is_new_total};
 pub use scripts::{
     Caller, CheckOwner, Host, SCRIPT_MEMORY_BYTES_MAX, Script, ScriptGrants, ScriptRunner, ScriptTexts, Scripts, Stop,

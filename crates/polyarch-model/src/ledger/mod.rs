@@ -49,6 +49,7 @@ pub mod pending;
 pub(crate) mod recent_values;
 pub mod remnants;
 pub mod review;
+pub(crate) mod scores;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -311,6 +312,10 @@ pub(crate) struct AppliedChange<'a> {
     pub(crate) settles_shape: bool,
     /// The Redis increments that the record had, if the change may have superseded them together with a string.
     pub(crate) increments: &'a [Sibling],
+    /// Whether the field had several [scores] that merged.
+    pub(crate) had_merged_scores: bool,
+    /// Whether the change supersedes only [scores] that merged where it was written.
+    pub(crate) supersedes_merged_scores: bool,
 }
 
 impl AppliedChange<'_> {
@@ -357,7 +362,8 @@ impl AppliedChange<'_> {
     }
 
     fn settles(&self) -> bool {
-        (self.change.supersedes.len() > 1 && can_differ(self.change)) || self.settles_shape
+        let supersedes_several = self.change.supersedes.len() > 1 && can_differ(self.change);
+        (supersedes_several && !self.supersedes_merged_scores) || self.settles_shape
     }
 
     fn note_settled(&self, LedgerNotes { settled, replaced }: &mut LedgerNotes) {
@@ -389,6 +395,9 @@ impl AppliedChange<'_> {
     /// client that read the conflict may still resolve it. The entries have this write's HLC timestamp, because the
     /// ledger prunes the oldest first.
     fn note_lone_values(&self, notes: &mut LedgerNotes, mut keeps: impl FnMut() -> bool) {
+        if self.had_merged_scores {
+            return;
+        }
         let Self { key, write_set, change, .. } = *self;
         let was_contested = self.siblings_before() > 1 || self.meets_shape_of_others;
         let replaced_alone = self.outcome.dropped.first().filter(|_| was_contested && !self.settles());
@@ -431,7 +440,10 @@ impl AppliedChange<'_> {
 /// Whether the ledger gets an entry for these changes of a write set.
 pub fn settles_conflicts(changes: &[Change]) -> bool {
     let changes = &*outlived::without_outlived(changes);
-    changes.iter().any(|change| change.supersedes.len() > 1 && can_differ(change))
+    let settles = |(at, change): (usize, &Change)| {
+        change.supersedes.len() > 1 && can_differ(change) && !scores::supersedes_merged(&changes[at..])
+    };
+    changes.iter().enumerate().any(settles)
         || !settled_shapes(changes).is_empty()
         || changes.iter().any(remnants::is_marker)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_model::api::redis::{Commands, DatabaseId, Mode, Replies};
 use polyarch_model::api::{ClientRequest, Refusal, Request, Response, Written, admin};
+use polyarch_model::ledger::open_entry;
 use polyarch_protocol::{Durability, Work};
 use polyarch_redis::Reply::{Done, Integer};
 use polyarch_redis::{
@@ -425,6 +426,31 @@ fn only_different_values_and_types_reach_the_ledger() {
         settled_in_log_of(&cluster.nodes[0]).iter().map(|one| one.key.logical_key().to_vec()).collect();
     keys.sort();
     assert_eq!(keys, [&b"mixed"[..], b"string"]);
+}
+
+#[test]
+fn scores_that_merge_reach_neither_the_ledger_nor_the_counters() {
+    let mut cluster = Cluster::connected(2);
+    cluster.isolate(&[1]);
+    let lines = [["ZADD best GT 900 m", "ZADD mixed GT 900 m"], ["ZADD best GT 700 m", "ZADD mixed 700 m"]];
+    for (node, lines) in cluster.nodes.iter_mut().zip(lines) {
+        let request = node.submit(Work::Commands(argument_lists(Mode::Transaction, &lines)).into());
+        result(node, request).expect("it succeeds");
+    }
+    cluster.heal();
+    for at in 0..2 {
+        let score = values_at(&mut cluster, at, argument_lists(Mode::Single, &["ZSCORE best m"]));
+        assert_eq!(score, Ok(vec![Value::Double(900.0.into())]));
+        let node = &mut cluster.nodes[at];
+        let records = node.replica.storage().all_records().iter();
+        let open = records.filter(|(key, record)| open_entry(key, record).is_some());
+        assert!(open.map(|(key, _)| key.logical_key().to_vec()).eq([b"mixed".to_vec()]));
+        assert_eq!(node.conflict_rates().iter().map(|rate| rate.total.conflicts).sum::<u64>(), 1);
+    }
+    run(&mut cluster.nodes[0], [FLUSH]);
+    let settled = settled_in_log_of(&cluster.nodes[0]);
+    assert!(settled.iter().map(|one| one.key.logical_key().to_vec()).eq([b"mixed".to_vec()]), "{settled:?}");
+    assert_eq!(records(&cluster.nodes[0]), 0);
 }
 
 /// One of each kind of stored value, after its record key and its path.

@@ -4,7 +4,7 @@ use std::ops::ControlFlow::{Break, Continue};
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
-use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
+use polyarch_crdt::{Dot, FieldPath, Record, Sibling};
 use serde_json::json;
 
 use crate::database::elements::Elements;
@@ -13,6 +13,7 @@ use crate::records::draft::Draft;
 use crate::records::head::Head;
 use crate::records::horizon::hides;
 use crate::records::part::Part;
+use crate::records::scores::{ScoreRule, winning_string};
 use crate::types::as_text;
 use crate::{Aborted, COLLECTIONS, CollectionType, KeyType, with_hidden_increments};
 
@@ -39,7 +40,7 @@ pub struct Summary {
 pub struct Component {
     /// Empty for the string, an [element](crate::Collection::path_of), `type` or `deadline`.
     pub path: FieldPath,
-    /// How the values combine: `lww`, `sum` or `max`.
+    /// How the values combine: `lww`, `sum`, `max` or `min`.
     pub rule: &'static str,
     /// The values, as text.
     pub siblings: Vec<Sibling>,
@@ -178,17 +179,17 @@ type Element = (Bytes, Draft);
 
 /// The strings and the increments of a cell.
 fn cell(path: &FieldPath, draft: &Draft, is_visible: bool) -> [Component; 2] {
-    let strings = draft.get(Part::Value);
+    let strings = draft.get(Part::Value).to_vec();
+    let string_rule = ScoreRule::of(draft.record()).map_or("lww", ScoreRule::name);
+    let winner = winning_string(draft.record()).map(|winner| winner.value.clone());
     let increments = draft.increments(|added| format!("{added:+}"));
     let rule = if draft.has(Part::Registers) { "max" } else { "sum" };
-    [("lww", strings.to_vec(), lww(strings).map(|latest| latest.value.clone())), (rule, increments, draft.value())].map(
-        |(rule, siblings, result)| Component {
-            path: path.clone(),
-            rule,
-            siblings,
-            result: result.filter(|_| is_visible),
-        },
-    )
+    [(string_rule, strings, winner), (rule, increments, draft.value())].map(|(rule, siblings, result)| Component {
+        path: path.clone(),
+        rule,
+        siblings,
+        result: result.filter(|_| is_visible),
+    })
 }
 
 fn with_value(sibling: &Sibling, value: Bytes) -> Sibling {

@@ -50,6 +50,8 @@ pub struct Transaction {
     is_after_reset: bool,
     /// See [`Transaction::keeping_expired`].
     keeps_expired: bool,
+    /// See [`Transaction::flagging_scores`].
+    pub(crate) flags_scores: bool,
     /// See [`Transaction::with_twin`].
     has_twin: bool,
     /// Whether the running command may write.
@@ -92,6 +94,7 @@ impl Transaction {
             timestamp: None,
             is_after_reset: false,
             keeps_expired: false,
+            flags_scores: false,
             has_twin: false,
             is_writing: false,
             drafts: BTreeMap::new(),
@@ -134,6 +137,12 @@ impl Transaction {
     #[must_use]
     pub fn keeping_expired(self) -> Self {
         Self { keeps_expired: true, ..self }
+    }
+
+    /// Makes `ZADD GT` and `ZADD LT` store their [rule](crate::ScoreRule) with each score. That needs upgrade level 10.
+    #[must_use]
+    pub fn flagging_scores(self) -> Self {
+        Self { flags_scores: true, ..self }
     }
 
     /// Whether the commands have given a key a deadline, rather than removed one.

@@ -1,7 +1,7 @@
 //! Cells: strings that can also count. Heads, hash fields and scores are cells.
 //!
 //! A cell's value is its latest string plus its *increments*: the integer and float [totals](super::totals) of all
-//! origins, or the registers of concurrent HyperLogLogs.
+//! origins, or the registers of concurrent HyperLogLogs. Among [flagged scores](super::scores), the best replaces the latest.
 //!
 //! # Floats
 //!
@@ -25,17 +25,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::totals::Amount;
-use polyarch_crdt::{Dot, Hlc, Sibling, lww};
+use polyarch_crdt::{Dot, Hlc, Sibling};
 
 use crate::records::draft::Draft;
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::part::{Part, Parts};
+use crate::records::scores::winning_string;
 use crate::{CommandError, hides_increments};
 
 impl Draft {
     /// A string is returned without the increments that cannot be added to it.
     pub(crate) fn value(&self) -> Option<Bytes> {
-        let string = lww(self.get(Part::Value)).map(|latest| latest.value.clone());
+        let string = winning_string(self.record()).map(|winner| winner.value.clone());
         if !self.has_any(Parts::INCREMENTS) {
             return string;
         }
@@ -101,6 +102,7 @@ impl Draft {
 
     pub(super) fn reset_if(&mut self, is_reset: impl Fn(&Sibling) -> bool) {
         self.remove_if(Part::Value, &is_reset);
+        self.remove_unused_flags();
         self.remove_if(Part::State, &is_reset);
         self.remove_if(Part::Registers, &is_reset);
         if self.has_any(Parts::INCREMENTS) {

@@ -9,12 +9,13 @@
 use std::borrow::Cow;
 
 use polyarch_crdt::decimal::Decimal;
-use polyarch_crdt::{FieldPath, Record, Sibling, lww};
+use polyarch_crdt::{FieldPath, Record, Sibling};
 
 use crate::parse_integer;
 use crate::records::draft::Draft;
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::part::Part;
+use crate::records::scores::{ScoreRule, winning_string};
 
 /// Whether a record has increments that a read does not return. This never holds outside `redis` keyspaces.
 pub fn hides_increments(record: &Record) -> bool {
@@ -22,7 +23,7 @@ pub fn hides_increments(record: &Record) -> bool {
         return false;
     }
     let siblings = |part: Part| part.siblings(record);
-    let string = lww(siblings(Part::Value));
+    let string = winning_string(record);
     let [has_integers, has_floats, has_registers] = Part::INCREMENTS.map(|part| !siblings(part).is_empty());
     let can_add = if has_registers {
         !has_integers && !has_floats && string.is_none_or(|string| HyperLogLog::decode(&string.value).is_some())
@@ -42,12 +43,17 @@ pub fn increments(record: &Record) -> Vec<Sibling> {
     Draft::read_only(record.clone()).increments(Decimal::to_string)
 }
 
-/// The record with its hidden increments as siblings of its string.
+/// The record as the ledger sees it: its hidden increments are siblings of its string, and of scores that a [`ScoreRule`]
+/// merges, it has only the winner.
 pub fn with_hidden_increments(record: &Record) -> Cow<'_, Record> {
-    if !hides_increments(record) {
-        return Cow::Borrowed(record);
+    let mut seen = Cow::Borrowed(record);
+    if ScoreRule::of(record).is_some()
+        && let Some(winner) = winning_string(record)
+    {
+        seen.to_mut().retain_siblings(|path, one| path.as_str() != Part::Value.path() || one.dot == winner.dot);
     }
-    let mut completed = record.clone();
-    completed.add_siblings(&FieldPath::opaque(), increments(record));
-    Cow::Owned(completed)
+    if hides_increments(record) {
+        seen.to_mut().add_siblings(&FieldPath::opaque(), increments(record));
+    }
+    seen
 }

@@ -9,7 +9,7 @@
 //! | hash field | unnamed, `totals`, `marks`, `floats`, `float-marks` |
 //! | list element | unnamed |
 //! | set element | unnamed, with an empty value |
-//! | sorted-set element | unnamed, with the score as text; `floats`, `float-marks` |
+//! | sorted-set element | unnamed, with the score as text; `floats`, `float-marks`, `greatest`, `least` |
 //! | stream element | unnamed, `state` |
 //!
 //! # Plain fields
@@ -20,6 +20,7 @@
 //!   of a dormant marker.
 //! - `registers` holds HyperLogLogs in the string format of Redis.
 //! - `name` holds the whole name of an abbreviated element. The record key has the name's BLAKE3 hash in lower case.
+//! - `greatest` and `least` hold empty values, from level 10. Each has the dot of a score that `ZADD GT` or `ZADD LT` wrote.
 //!
 //! # Encoded fields
 //!
@@ -62,6 +63,7 @@ mod kept;
 pub(crate) mod name;
 pub(crate) mod part;
 pub(crate) mod place;
+pub(crate) mod scores;
 pub(crate) mod state;
 pub(crate) mod stream;
 pub(crate) mod stream_id;

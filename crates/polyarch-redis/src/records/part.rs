@@ -2,7 +2,7 @@
 
 use polyarch_crdt::{FieldPath, Record, Sibling};
 
-use crate::{COLLECTIONS, CollectionType, HASH, LIST, SET, SORTED_SET, STREAM};
+use crate::{COLLECTIONS, CollectionType, HASH, LIST, SET, SORTED_SET, STREAM, ScoreRule};
 
 /// A field of the records of a `redis` keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,10 +33,12 @@ pub enum Part {
     Name,
     /// The lifetime that a write has found ended, and left in the key.
     Ended,
+    /// The flag of the score with the same dot, if `ZADD GT` or `ZADD LT` wrote it.
+    ScoreFlag(ScoreRule),
 }
 
 /// All parts, in the order of their changes in a write set.
-static ALL: [Part; 17] = [
+static ALL: [Part; 19] = [
     Part::Value,
     Part::Marker(HASH),
     Part::Marker(SET),
@@ -54,6 +56,8 @@ static ALL: [Part; 17] = [
     Part::Registers,
     Part::Name,
     Part::Ended,
+    Part::ScoreFlag(ScoreRule::Greatest),
+    Part::ScoreFlag(ScoreRule::Least),
 ];
 
 /// A set of parts. It has one bit for each, in the order of their changes in a write set.
@@ -90,6 +94,8 @@ impl Part {
             Self::Registers => "registers",
             Self::Name => "name",
             Self::Ended => "ended",
+            Self::ScoreFlag(ScoreRule::Greatest) => "greatest",
+            Self::ScoreFlag(ScoreRule::Least) => "least",
         }
     }
 
@@ -108,6 +114,8 @@ impl Part {
             "registers" => Some(Self::Registers),
             "name" => Some(Self::Name),
             "ended" => Some(Self::Ended),
+            "greatest" => Some(Self::ScoreFlag(ScoreRule::Greatest)),
+            "least" => Some(Self::ScoreFlag(ScoreRule::Least)),
             other => Self::markers().find(|marker| marker.path() == other),
         }
     }
@@ -150,6 +158,8 @@ impl Parts {
             Part::Registers => 9,
             Part::Name => 10,
             Part::Ended => 11,
+            Part::ScoreFlag(ScoreRule::Greatest) => 12,
+            Part::ScoreFlag(ScoreRule::Least) => 13,
         };
         Self(1 << (COLLECTIONS.len() + after_markers))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::Dot;
-use polyarch_redis::{Value, with_hidden_increments};
+use polyarch_redis::{Transaction, Value, with_hidden_increments};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -15,6 +15,13 @@ use super::table::{NOW_MS, invocation};
 /// Before the cut, at site A, later at site B, the reads afterwards with their replies, and whether it is a conflict.
 const OUTCOMES: &[(&str, &str, &str, &str, &str, bool)] = &[
     ("", "ZADD k 1 m", "ZADD k 2 m", "ZSCORE k m", "2", true),
+    ("ZADD k 800 n", "ZADD k GT 900 m", "ZADD k GT 700 m", "ZRANGE k 0 -1 WITHSCORES", "n 800 m 900", false),
+    ("ZADD k 500 m", "ZADD k LT 9 m", "ZADD k LT 10 m", "ZSCORE k m; ZCOUNT k 0 9", "9; 1", false),
+    ("", "ZADD k GT 900 m", "ZADD k GT 700 m", "ZADD k GT CH 800 m; ZINCRBY k 1 m", "0; 901", false),
+    ("", "ZADD k GT 900 m", "ZADD k 700 m", "ZSCORE k m", "700", true),
+    ("", "ZADD k GT 900 m", "ZADD k LT 700 m", "ZSCORE k m", "700", true),
+    ("", "ZADD k GT 1 m; ZADD k 900 m", "ZADD k GT 700 m", "ZSCORE k m", "700", true),
+    ("ZADD k 1 m", "ZADD k GT INCR 5 m", "ZADD k GT INCR 2 m", "ZSCORE k m", "8", false),
     ("", "ZADD k 2 m", "ZADD k 1 n", "ZRANGE k 0 -1", "n m", false),
     ("ZADD k 1.1 m 3 n", "ZINCRBY k 1 m", "ZINCRBY k 1 m", "ZRANGE k 0 -1 WITHSCORES", "n 3 m 3.1", false),
     ("ZADD k 4.1 m", "ZREM k m", "ZINCRBY k 2 m", "ZSCORE k m", "2", false),
@@ -156,6 +163,33 @@ fn concurrent_commands_have_the_documented_outcomes() {
             assert_eq!((&*world.read(at, reads), world.has_conflict(at)), (replies, is_conflict), "{first}, {second}");
         }
     }
+}
+
+#[test]
+fn the_greatest_score_wins_in_every_order_and_its_flags_leave_with_the_scores() {
+    let mut world = World::new();
+    world.step(0, "ZADD k GT 900 m");
+    world.step(2, "ZADD k GT 700 m");
+    world.step(1, "PULL");
+    world.step(1, "ZADD k GT 800 m");
+    let replies = world.replies_in_every_order("ZSCORE k m");
+    assert_eq!(replies.iter().filter(|reply| *reply == "900").count(), 3, "{replies:?}");
+    let explained = Transaction::read_only(world.now_ms).with(&world.sites[0], |database| database.explain(b"k"));
+    let score = explained.unwrap().pop().unwrap();
+    assert_eq!((score.rule, score.siblings.len(), score.result), ("max", 2, Some("900".into())));
+    world.assert_that_expiry_leaves_nothing();
+}
+
+#[test]
+fn a_renewed_score_still_has_its_flag() {
+    let mut world = World::new();
+    world.step(0, "ZADD k GT 900 m; PEXPIRE k 100");
+    world.heal();
+    world.step(1, "PERSIST k");
+    world.now_ms += 1_000;
+    world.step(0, "ZADD k GT 700 m");
+    world.heal();
+    assert_eq!((&*world.read(2, "ZSCORE k m"), world.has_conflict(2)), ("900", false));
 }
 
 #[test]

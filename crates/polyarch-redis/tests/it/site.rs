@@ -94,7 +94,7 @@ impl Site {
         }
         let transaction = if self.has_reset { transaction.after_reset() } else { transaction };
         let transaction = if self.is_alone { transaction } else { transaction.keeping_expired() };
-        transaction.with_histories(self.tick(&mut self.clock.clone(), now_ms))
+        transaction.flagging_scores().with_histories(self.tick(&mut self.clock.clone(), now_ms))
     }
 
     fn tick(&self, clock: &mut HlcClock, now_ms: u64) -> Hlc {

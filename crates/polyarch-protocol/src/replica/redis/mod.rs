@@ -271,6 +271,9 @@ impl<S: Storage> Replica<S> {
         if self.catalog.clocks().resets.get(&self.config.server_id) >= Some(&self.writes.next_timestamp_min()) {
             transaction = transaction.after_reset();
         }
+        if self.catalog.schema().is_upgrade_finished() {
+            transaction = transaction.flagging_scores();
+        }
         if self.has_twin() {
             transaction = transaction.with_twin();
         }

@@ -5,7 +5,7 @@ use crate::Flag::{self, Conditional, Write};
 use crate::commands::floats::increment_element_to;
 use crate::database::{Database, Outcome};
 use crate::types::sorted_set::{score_of, score_text};
-use crate::{Arguments, ErrorReply, SORTED_SET, Value};
+use crate::{Arguments, ErrorReply, SORTED_SET, ScoreRule, Value};
 
 #[derive(Default)]
 struct Options {
@@ -51,6 +51,10 @@ impl Options {
         }
     }
 
+    fn rule(&self) -> Option<ScoreRule> {
+        if self.if_greater { Some(ScoreRule::Greatest) } else { self.if_less.then_some(ScoreRule::Least) }
+    }
+
     fn allows(&self, old: Option<f64>, new: f64) -> bool {
         let Some(old) = old else { return !self.if_present };
         !(self.if_absent || (self.if_greater && new <= old) || (self.if_less && new >= old))
@@ -75,6 +79,7 @@ pub(super) fn add(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> 
     if options.if_present && head.of.is_none() {
         return Ok(Value::Integer(0));
     }
+    let rule = options.rule().filter(|_| db.transaction.flags_scores);
     let mut is_written = false;
     let mut added = 0;
     let mut changed = 0;
@@ -85,6 +90,9 @@ pub(super) fn add(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> 
         if options.allows(old, new) {
             draft.delete_hidden_increments();
             draft.set_value(score_text(new));
+            if let Some(rule) = rule {
+                draft.flag_score(rule);
+            }
             db.store_element(head.elements(SORTED_SET), member, record_key, draft)?;
             is_written = true;
             added += i64::from(old.is_none());
