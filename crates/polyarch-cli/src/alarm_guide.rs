@@ -162,13 +162,16 @@ pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "conflict-rate",
         meaning: "More than `rate_percent_max` (0.1 % by default) of a keyspace's writes within a minute were \
-            conflicts, and at least 10.",
+            conflicts, and at least 10. In an mv keyspace, a conflict counts only if it is still open after ten \
+            minutes.",
         risk: "In an lww keyspace, reads do not return the earlier value of each conflict. Other kinds keep all values \
             until they are resolved.",
         action: "Run `polyarch doctor` for the keys, the likely cause and the remedy. After a partition or an outage, \
-            the alarm ends by itself within two minutes.",
+            the alarm ends by itself within two minutes of its start.",
         notes: "Conflicts that a merge rule decides are not counted. The alarm clears after a full minute below the \
-            threshold. See [Have fewer](../data/conflicts.md#have-fewer-conflicts).",
+            threshold. For an mv keyspace, the node examines each minute ten minutes later, and estimates the number \
+            from a sample if more than 100 conflicts are open. See \
+            [Have fewer](../data/conflicts.md#have-fewer-conflicts).",
     },
     AlarmGuide {
         name: "control-lost",

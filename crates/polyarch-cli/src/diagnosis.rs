@@ -15,6 +15,7 @@ use crate::terminal::{counted, escaped, shell_word};
 
 /// The open conflicts among which a field without a rule is sought.
 const CONFLICTS_EXAMINED: u32 = 50;
+const FRESH_CONTEXT: &str = "Read the key right before it is written, and write with the context of that read.";
 
 /// What one node reports about the conflicts of one keyspace.
 #[derive(Debug, Clone)]
@@ -61,6 +62,12 @@ impl Diagnosis {
         has_owners && misrouted_conflicts >= conflicts.div_ceil(2).max(1)
     }
 
+    /// Whether the keyspace is `mv`, and no conflict has stayed open long enough to count.
+    fn has_only_normal_siblings(&self) -> bool {
+        let rate = &self.rate;
+        rate.kind == KeyspaceKind::Mv && rate.minute.conflicts == 0 && rate.hot_keys.is_empty()
+    }
+
     /// The cause's name in JSON.
     pub(crate) fn cause(&self) -> &'static str {
         if self.is_misrouted() { "misrouted" } else { self.rate.cause.name() }
@@ -72,6 +79,10 @@ impl Diagnosis {
                 "misrouted writes: in {} on owned keys, a value was not written by the owner",
                 counted(self.routing.misrouted_conflicts, "conflict")
             ),
+            false if self.has_only_normal_siblings() => {
+                "concurrent writes, which are normal in an mv keyspace; no conflict was still open after ten minutes"
+                    .to_owned()
+            }
             false => self.rate.cause.to_string(),
         }
     }
@@ -82,6 +93,9 @@ impl Diagnosis {
         if self.is_misrouted() {
             let review = format!("Review the values that conflicted: `polyarch conflicts list --keyspace {keyspace}`.");
             return vec![self.stop_misrouting(), review];
+        }
+        if self.rate.kind == KeyspaceKind::Mv {
+            return self.resolve_siblings();
         }
         let any_rule =
             (self.rate.kind == KeyspaceKind::Doc).then(|| self.add_rule().unwrap_or_else(|| self.choose_rule()));
@@ -102,10 +116,26 @@ impl Diagnosis {
             ConflictCause::WithoutContext { .. }
             | ConflictCause::StaleContext { .. }
             | ConflictCause::WithoutOrStaleContext { .. } => {
-                [with_context(self.rate.kind)].into_iter().chain(any_rule).collect()
+                [FRESH_CONTEXT.to_owned()].into_iter().chain(any_rule).collect()
             }
             ConflictCause::MissingRule { .. } => any_rule.into_iter().chain([self.use_owners()]).collect(),
         }
+    }
+
+    /// An `mv` keyspace is for keys that every site writes. An owner or certification would reject writes during an outage.
+    fn resolve_siblings(&self) -> Vec<String> {
+        if self.has_only_normal_siblings() {
+            return Vec::new();
+        }
+        let keyspace = &self.rate.keyspace;
+        vec![
+            format!(
+                "Let your program read the key, merge its values, and write with the context of that read. `polyarch \
+                 conflicts list --keyspace {keyspace} --state open` shows the keys."
+            ),
+            "If only the latest value of a key matters, use the kind lww: see `polyarch keyspace alter --help`."
+                .to_owned(),
+        ]
     }
 
     fn stop_misrouting(&self) -> String {
@@ -147,7 +177,11 @@ impl Diagnosis {
 
     /// For keys that several sites write, and that have no natural owner.
     fn certify(&self) -> Option<String> {
-        let kind = if self.rate.kind == KeyspaceKind::Doc { "doc" } else { "lww" };
+        let kind = match self.rate.kind {
+            KeyspaceKind::Doc => "doc",
+            KeyspaceKind::Lww => "lww",
+            _ => return None,
+        };
         (!self.routing.has_owners).then(|| {
             format!(
                 "If all sites must write these keys and no update may be lost, copy them to a certified keyspace: \
@@ -209,12 +243,4 @@ async fn field_without_rule(client: &Client, rate: &ConflictRateView) -> Option<
 fn pattern_of(field: &str) -> String {
     let parts = field.split('/').map(|part| if elements::parse(part).is_some() { "*" } else { part });
     parts.collect::<Vec<_>>().join("/")
-}
-
-fn with_context(kind: KeyspaceKind) -> String {
-    let how = match kind {
-        KeyspaceKind::Doc => "`Client::update` in programs does both",
-        _ => "`put --context` on the command line, `put_with` and `Record::shown` in programs",
-    };
-    format!("Read the key right before it is written, and write with the context of that read: {how}.")
 }

@@ -11,7 +11,7 @@ const CONFLICTS: usize = 12;
 #[test]
 fn documents_sets_and_counters_are_changed_explained_and_merged() {
     let cluster = Cluster::start(1);
-    for kind in ["doc", "set", "counter", "mv"] {
+    for kind in ["doc", "set", "counter", "lww"] {
         cluster.polyarch(["keyspace", "create", kind, "--kind", kind]).ok();
     }
     elements_and_amounts_are_added_and_removed(&cluster);
@@ -62,21 +62,21 @@ fn explain_names_the_writer_and_the_rule_of_each_field(cluster: &Cluster) {
 }
 
 fn a_doctor_names_the_keyspace_the_cause_and_the_remedy(cluster: &Cluster) {
-    let put = |key: &str, value: &str| json!({"op": "put", "keyspace": "mv", "key": key, "value": value, "nothing_seen": true});
+    let put = |key: &str, value: &str| json!({"op": "put", "keyspace": "lww", "key": key, "value": value, "nothing_seen": true});
     for value in ["mine", "yours"] {
         let lines: Vec<String> = (0..CONFLICTS).map(|at| put(&format!("key-{at}"), value).to_string()).collect();
         cluster.polyarch_with_input(["batch", "-"], lines.join("\n").as_bytes()).ok();
     }
     let same = put("same", "both").to_string();
     (0..2).for_each(|_| _ = cluster.polyarch_with_input(["batch", "-"], same.as_bytes()).ok());
-    let of_mv = eventually("the alarm", EQUAL_MAX, || {
+    let of_lww = eventually("the alarm", EQUAL_MAX, || {
         let told = cluster.polyarch(["doctor", "--json"]).ok().json_lines();
-        told.into_iter().find(|line| line["keyspace"] == "mv" && line["alarm"] == true)
+        told.into_iter().find(|line| line["keyspace"] == "lww" && line["alarm"] == true)
     });
-    assert_eq!(of_mv["cause"], "without-context", "{of_mv}");
-    assert_eq!(of_mv["total"], json!({"writes": 2 * CONFLICTS + 2, "conflicts": CONFLICTS, "benign": 1}));
+    assert_eq!(of_lww["cause"], "stale-context", "{of_lww}");
+    assert_eq!(of_lww["total"], json!({"writes": 2 * CONFLICTS + 2, "conflicts": CONFLICTS, "benign": 1}));
     let text = cluster.polyarch(["doctor"]).ok().text();
-    let part = &text[text.find("keyspace mv, on node 1\n").expect("it is told of")..];
+    let part = &text[text.find("keyspace lww, on node 1\n").expect("it is told of")..];
     assert!(part.contains("ALARM") && part.contains("write with the context of that read"), "{text}");
     cluster.polyarch(["alarms"]).exits(1).text().find("conflict-rate").expect("the alarm is among them");
 }

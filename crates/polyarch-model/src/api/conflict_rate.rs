@@ -1,8 +1,8 @@
 //! Conflict rates and their causes per keyspace: the response to
 //! [`Request::ConflictRates`](crate::api::Request::ConflictRates).
 //!
-//! A write *conflicts* if its field has a different value that the write does not supersede. Set elements, counters and
-//! document fields with a merge rule never conflict.
+//! A write *conflicts* if its field has a different value that the write does not supersede. Set elements, increments and
+//! document fields with a merge rule never conflict. A delete conflicts with a value, but not with another delete.
 
 use std::fmt;
 use std::ops::Add;
@@ -23,9 +23,10 @@ pub struct ConflictRateView {
     pub keyspace: String,
     /// The keyspace's kind.
     pub kind: KeyspaceKind,
-    /// The counts of the last complete minute, or of the current minute once it has more conflicts.
+    /// The counts of the last complete minute, or of the current minute once it has more conflicts. For an `mv` keyspace,
+    /// they are those of the minute that ended ten minutes earlier, with only the conflicts that are still open.
     pub minute: WriteCounts,
-    /// The counts since the process started.
+    /// The counts since the process started. They include the conflicts that programs have resolved.
     pub total: WriteCounts,
     /// Whether the rate exceeds the threshold of the `conflict-rate` alarm (`docs/reference/alarms.md`).
     pub is_alarm: bool,
@@ -43,7 +44,7 @@ pub struct WriteCounts {
     pub writes: u64,
     /// Writes that conflicted.
     pub conflicts: u64,
-    /// Writes that were concurrent with an equal value. They do not count as conflicts.
+    /// Writes that were concurrent with an equal value, and deletes that met only deletes. They do not count as conflicts.
     pub benign: u64,
 }
 

@@ -1,11 +1,14 @@
 //! Conflict rates: when they raise an alarm, and the reported cause.
 
+use polyarch_crdt::marker::Marker;
 use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_model::api::Supersede;
 use polyarch_model::api::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::event::Event;
 use polyarch_model::cluster::catalog::{FieldRule, FieldRules, KeyspaceKind};
+use polyarch_model::limits::SIBLINGS_WARNING;
+use polyarch_model::model::write_set::Effect;
 use polyarch_protocol::Input;
 use polyarch_protocol::peer::PeerMessage;
 
@@ -14,14 +17,14 @@ use crate::support::{Cluster, Node, change, foreign, heartbeat};
 /// The only process of member 11, which the tests simulate on link 1.
 const THEIRS: Origin = Origin::new(11, 9);
 
-/// A minute with `writes` writes to keyspace `m`, and `conflicts` more by a client that supplies no context.
+/// A minute with `writes` writes to keyspace `l`, and `conflicts` more by a client that has read the key as absent.
 fn drive(node: &mut Node, writes: usize, conflicts: usize) {
     let keys = writes / 60;
     for second in 0..60 {
-        let put = |key: usize| change(&format!("k{key}"), Some(&format!("{second}")), Supersede::Held);
+        let put = |key: usize| change(&format!("l/k{key}"), Some(&format!("{second}")), Supersede::Held);
         node.write((0..keys).map(put).collect()).expect("it is writable");
         if (second + 1) * conflicts / 60 > second * conflicts / 60 {
-            node.put_over(&format!("k{}", second % keys), "blind", Supersede::Nothing).expect("it is writable");
+            node.put_over(&format!("l/k{}", second % keys), "late", Supersede::Nothing).expect("it is writable");
         }
         node.run_ms(1_000);
     }
@@ -65,10 +68,93 @@ fn rate(node: &mut Node, keyspace: &str) -> ConflictRateView {
     node.conflict_rates().into_iter().find(|rate| rate.keyspace == keyspace).expect("it was written to")
 }
 
+/// Lets minutes pass, with one tick in each.
+fn pass_minutes(node: &mut Node, minutes: u64) {
+    for _ in 0..minutes {
+        node.advance(60_000);
+        node.handle(Input::Tick);
+        node.settle();
+    }
+}
+
+/// The node's report on keyspace `m`, once it has judged the current minute.
+fn open_siblings(node: &mut Node) -> ConflictRateView {
+    pass_minutes(node, 11);
+    rate(node, "m")
+}
+
+/// Gives twenty keys of keyspace `m` two values each.
+fn create_siblings(node: &mut Node) -> Vec<String> {
+    let keys: Vec<String> = (0..20).map(|number| format!("k{number}")).collect();
+    for key in &keys {
+        for value in ["one", "other"] {
+            node.put_over(key, value, Supersede::Nothing).expect("it is writable");
+        }
+    }
+    keys
+}
+
+#[test]
+fn siblings_are_an_alarm_once_they_have_stayed_open_for_ten_minutes() {
+    let mut node = Node::founded(1);
+    create_siblings(&mut node);
+    pass_minutes(&mut node, 10);
+    let early = rate(&mut node, "m");
+    assert_eq!((early.is_alarm, early.minute.conflicts, early.total.conflicts), (false, 0, 20));
+    pass_minutes(&mut node, 1);
+    let cause = ConflictCause::WithoutContext { conflicts: 20 };
+    assert_eq!(reported(&node), [&Event::ConflictRate { keyspace: "m".to_owned(), conflicts: 20, writes: 40, cause }]);
+    pass_minutes(&mut node, 1);
+    assert!(!rate(&mut node, "m").is_alarm);
+}
+
+#[test]
+fn siblings_that_a_program_resolves_do_not_count_even_if_the_key_has_new_ones() {
+    let mut node = Node::founded(1);
+    let keys = create_siblings(&mut node);
+    pass_minutes(&mut node, 9);
+    for key in &keys[3..] {
+        let context = node.context(key);
+        node.put_over(key, "merged", Supersede::Shown(context)).expect("it is writable");
+        node.put_over(key, "new", Supersede::Nothing).expect("it is writable");
+    }
+    pass_minutes(&mut node, 2);
+    assert_eq!(rate(&mut node, "m").minute, WriteCounts { writes: 40, conflicts: 3, benign: 0 });
+    assert!(reported(&node).is_empty(), "{:?}", reported(&node));
+}
+
+#[test]
+fn a_conflict_stays_open_while_a_writer_overwrites_only_its_own_value() {
+    let mut node = linked();
+    both_write(&mut node, &["k".to_owned()], 0);
+    pass_minutes(&mut node, 5);
+    node.put("k", "again").expect("it is writable");
+    pass_minutes(&mut node, 6);
+    assert_eq!(rate(&mut node, "m").minute, WriteCounts { writes: 2, conflicts: 1, benign: 0 });
+}
+
+#[test]
+fn concurrent_deletes_are_benign_and_raise_no_warning() {
+    let mut node = linked();
+    let place = node.place("l/k").expect("the keyspace is known here");
+    let deletes = SIBLINGS_WARNING as u64 + 1;
+    node.receive_applied(1, &[Dot::new(THEIRS, deletes)]);
+    for seq in 1..=deletes {
+        let mut write_set = foreign(Dot::new(THEIRS, seq), &[], "");
+        let change = &mut write_set.changes[0];
+        change.keyspace = place.keyspace();
+        change.key = place.key_bytes();
+        change.effect = Effect::Put(Marker::Replacing((write_set.hlc, write_set.dot)).encode());
+        node.feed(1, &[write_set]);
+    }
+    assert_eq!(rate(&mut node, "l").total, WriteCounts { writes: deletes, conflicts: 0, benign: deletes - 1 });
+    assert_eq!(node.count(|event| matches!(event, Event::ManySiblings { .. })), 0);
+}
+
 #[test]
 fn one_write_of_five_hundred_in_conflict_is_an_alarm_within_a_minute_until_a_minute_has_fewer() {
     let mut node = Node::founded(1);
-    node.put("l/k", "1").expect("it is writable");
+    node.put("k", "1").expect("it is writable");
     drive(&mut node, 20_000, 0);
     assert!(node.alarms().is_empty());
     drive(&mut node, 20_000, 40);
@@ -76,12 +162,12 @@ fn one_write_of_five_hundred_in_conflict_is_an_alarm_within_a_minute_until_a_min
     let events = reported(&node);
     let [alarm] = events[..] else { panic!("{events:?}") };
     let Event::ConflictRate { keyspace, conflicts, writes, cause } = alarm else { panic!("{alarm}") };
-    assert!(keyspace == "m" && *conflicts >= 20 && *writes < 20_000, "nobody waits for the minute's end: {alarm}");
-    assert_eq!(*cause, ConflictCause::WithoutContext { conflicts: *conflicts });
+    assert!(keyspace == "l" && *conflicts >= 20 && *writes < 20_000, "nobody waits for the minute's end: {alarm}");
+    assert_eq!(*cause, ConflictCause::StaleContext { conflicts: *conflicts });
     assert!(alarm.is_alarm() && node.replica.alarms(node.now).contains(alarm));
-    let counted = rate(&mut node, "m");
+    let counted = rate(&mut node, "l");
     assert_eq!(counted.minute, WriteCounts { writes: 20_020, conflicts: 40, benign: 0 });
-    assert!(counted.is_alarm && !rate(&mut node, "l").is_alarm);
+    assert!(counted.is_alarm && !rate(&mut node, "m").is_alarm);
     drive(&mut node, 20_000, 10);
     node.run_ms(100);
     assert!(node.alarms().is_empty());
@@ -97,7 +183,7 @@ fn one_conflict_in_two_thousand_writes_is_no_alarm() {
     }
     node.run_ms(100);
     assert!(reported(&node).is_empty(), "{:?}", reported(&node));
-    let WriteCounts { writes, conflicts, .. } = rate(&mut node, "m").total;
+    let WriteCounts { writes, conflicts, .. } = rate(&mut node, "l").total;
     assert!(writes > 199_000 && conflicts == 100, "{conflicts} of {writes}");
 }
 
@@ -124,26 +210,28 @@ fn a_key_that_two_masters_write_is_hot() {
 fn a_clock_that_is_ahead_and_wins_is_named_where_the_later_value_counts() {
     let keys = |keyspace: &str| (0..20).map(|number| format!("{keyspace}/k{number}")).collect::<Vec<_>>();
     let skewed = ConflictCause::SkewedClock { ahead: 11, behind: 1, ahead_ms: 700, conflicts: 20 };
-    for (keyspace, ahead_ms, cause) in
-        [("l", 700, skewed), ("l", 400, ConflictCause::Unclear), ("m", 700, ConflictCause::Unclear)]
-    {
+    for (ahead_ms, cause) in [(700, skewed), (400, ConflictCause::Unclear)] {
         let mut node = linked();
-        both_write(&mut node, &keys(keyspace), ahead_ms);
-        assert_eq!(rate(&mut node, keyspace).cause, cause, "{keyspace}, {ahead_ms} ms");
+        both_write(&mut node, &keys("l"), ahead_ms);
+        assert_eq!(rate(&mut node, "l").cause, cause, "{ahead_ms} ms");
     }
+    let mut node = linked();
+    both_write(&mut node, &keys("m"), 700);
+    let open = open_siblings(&mut node);
+    assert_eq!((open.minute.conflicts, open.cause), (20, ConflictCause::Unclear));
 }
 
 #[test]
 fn a_stale_context_is_distinguished_from_a_missing_one() {
     let mut node = Node::founded(1);
-    for number in 0..12 {
-        let key = format!("k{number}");
+    for key in ["l", "m"].into_iter().flat_map(|keyspace| (0..12).map(move |number| format!("{keyspace}/k{number}"))) {
         node.put(&key, "1").expect("it is writable");
         let context = node.context(&key);
         node.put(&key, "2").expect("it is writable");
         node.put_over(&key, "3", Supersede::Shown(context)).expect("it is writable");
     }
-    assert_eq!(rate(&mut node, "m").cause, ConflictCause::StaleContext { conflicts: 12 });
+    assert_eq!(rate(&mut node, "l").cause, ConflictCause::StaleContext { conflicts: 12 });
+    assert_eq!(open_siblings(&mut node).cause, ConflictCause::StaleContext { conflicts: 12 });
 }
 
 #[test]
@@ -158,7 +246,7 @@ fn a_faulty_context_is_detected_for_the_client_of_another_member() {
         let hlc = Hlc::new(node.now.wall_ms, 100 * seq as u16);
         receive_write(&mut node, &key, seq, hlc);
     }
-    let rate = rate(&mut node, "m");
+    let rate = open_siblings(&mut node);
     assert_eq!((rate.minute.conflicts, rate.cause), (20, ConflictCause::WithoutOrStaleContext { conflicts: 19 }));
 }
 
@@ -174,7 +262,7 @@ fn the_dependencies_of_a_write_show_what_its_member_had_before_any_heartbeat_doe
         cluster.settle();
     }
     for at in [0, 2] {
-        assert_eq!(rate(&mut cluster.nodes[at], "m").cause, ConflictCause::WithoutOrStaleContext { conflicts: 13 });
+        assert_eq!(open_siblings(&mut cluster.nodes[at]).cause, ConflictCause::WithoutOrStaleContext { conflicts: 13 });
     }
 }
 

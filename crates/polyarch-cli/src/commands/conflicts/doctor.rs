@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use polyarch_client::{Client, ConflictCause, ConflictRateView, Error, HotKey, MemberStatus, StatusView};
+use polyarch_client::{Client, ConflictCause, ConflictRateView, Error, HotKey, KeyspaceKind, MemberStatus, StatusView};
 
 use super::missing_indexes::MissingIndexes;
 use crate::advice::explain_command;
@@ -34,7 +34,8 @@ root and all placements. It also warns of more members than the topology support
 
 Two writes to a field conflict if \
 neither superseded the other and their values differ. Concurrent writes of equal values are benign and are counted \
-separately.
+separately. In an mv keyspace, the numbers of the last minute are those of ten minutes earlier, and have only the \
+conflicts that are still open.
 
 For each keyspace with conflicts since the nodes started, the command prints the number of conflicts, the hot keys, \
 the likely cause with its evidence, and the remedy. The numbers are those of the node that counted the most, for \
@@ -203,9 +204,11 @@ fn described(diagnosis: &Diagnosis) -> String {
     let Diagnosis { server_id, rate, .. } = diagnosis;
     let ConflictRateView { keyspace, minute, total, hot_keys, .. } = rate;
     let placement = diagnosis.placement.as_ref().map(|name| format!(" of placement {name}")).unwrap_or_default();
+    let recently =
+        if rate.kind == KeyspaceKind::Mv { "of one minute stayed open for ten" } else { "in the last minute" };
     let mut lines = vec![
         format!("keyspace {keyspace}{placement}, on node {server_id}"),
-        format!("  conflicts     {minute} in the last minute, {total} since the node started"),
+        format!("  conflicts     {minute} {recently}, {total} since the node started"),
     ];
     if rate.is_alarm {
         lines.push(format!("  ALARM         {}", explain_command(ALARM)));
@@ -226,7 +229,7 @@ fn described(diagnosis: &Diagnosis) -> String {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use polyarch_client::{KeyspaceKind, RoutingPolicy, WriteCounts};
+    use polyarch_client::{RoutingPolicy, WriteCounts};
 
     use super::*;
     use crate::arguments::Arguments;
@@ -315,7 +318,7 @@ mod tests {
     #[test]
     fn certification_is_recommended_for_a_shared_key_without_an_owner() {
         let hot = ConflictCause::HotKey(HotKey { key: "seat".into(), conflicts: 30 });
-        let shared = report(2, rate("k", KeyspaceKind::Mv, 40, hot));
+        let shared = report(2, rate("k", KeyspaceKind::Lww, 40, hot));
         assert!(described(&shared).contains("`polyarch keyspace create k-certified --kind lww --certified`"));
         let owned = Diagnosis { routing: Routing { has_owners: true, ..Routing::default() }, ..shared };
         assert!(!described(&owned).contains("--certified"));
@@ -330,7 +333,7 @@ mod tests {
             (hot(), Routing::default(), "`polyarch keyspace pin k 2`"),
             (ConflictCause::Unclear, Routing::default(), "`polyarch keyspace pin k 2`"),
             (clock, Routing::default(), "Set the clocks of members 3 and 1"),
-            (ConflictCause::WithoutContext { conflicts: 40 }, Routing::default(), "Client::update"),
+            (ConflictCause::WithoutContext { conflicts: 40 }, Routing::default(), "the context of that read"),
             (ConflictCause::MissingRule { field: "/a".into() }, Routing::default(), "merge add k /a=lww"),
             (hot(), owned(RoutingPolicy::Prefer, 20), "`polyarch ranges policy k route`"),
             (hot(), owned(RoutingPolicy::Route, 20), "without --force"),
@@ -338,10 +341,34 @@ mod tests {
         ] {
             let remedies = Diagnosis { routing, ..report(2, rate("k", KeyspaceKind::Doc, 40, cause)) }.remedies();
             assert!(remedies[0].contains(expected), "{remedies:?}");
-            for command in remedies.concat().split('`').filter(|part| part.starts_with("polyarch ")) {
-                let parsed = Arguments::try_parse_from(command.replace('\'', "").split(' '));
-                assert!(parsed.err().is_none_or(|error| error.exit_code() == 0), "{command}");
-            }
+            assert_that_commands_parse(&remedies);
+        }
+    }
+
+    #[test]
+    fn open_siblings_are_merged_and_neither_pinned_nor_certified() {
+        let hot = ConflictCause::HotKey(HotKey { key: "cart".into(), conflicts: 30 });
+        for cause in [hot, ConflictCause::StaleContext { conflicts: 40 }, ConflictCause::Unclear] {
+            let remedies = report(2, rate("carts", KeyspaceKind::Mv, 40, cause)).remedies();
+            let [merge, lww] = &remedies[..] else { panic!("{remedies:?}") };
+            assert!(merge.contains("write with the context of that read") && lww.contains("kind lww"), "{remedies:?}");
+            assert_that_commands_parse(&remedies);
+        }
+    }
+
+    #[test]
+    fn siblings_that_programs_resolve_need_no_remedy() {
+        let mut resolved = rate("carts", KeyspaceKind::Mv, 0, ConflictCause::Unclear);
+        resolved.total.conflicts = 40;
+        resolved.hot_keys.clear();
+        let text = described(&report(2, resolved));
+        assert!(text.contains("normal in an mv keyspace") && !text.contains("to do"), "{text}");
+    }
+
+    fn assert_that_commands_parse(remedies: &[String]) {
+        for command in remedies.concat().split('`').filter(|part| part.starts_with("polyarch ")) {
+            let parsed = Arguments::try_parse_from(command.replace('\'', "").split(' '));
+            assert!(parsed.err().is_none_or(|error| error.exit_code() == 0), "{command}");
         }
     }
 }

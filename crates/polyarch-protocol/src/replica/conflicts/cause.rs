@@ -7,6 +7,7 @@
 
 use std::cmp::Ordering;
 
+use bytes::Bytes;
 use polyarch_crdt::FieldPath;
 use polyarch_model::api::conflict_rate::{ConflictCause, HotKey};
 use polyarch_model::cluster::catalog::KeyspaceKind;
@@ -63,14 +64,19 @@ pub(super) struct Evidence {
 
 impl Evidence {
     pub(super) fn note(&mut self, details: ConflictDetails<'_>) {
-        self.conflicts += 1;
-        self.keys.note(details.field.key.logical_key().into_owned().into());
-        self.missing_contexts += u64::from(details.fault == Some(ContextFault::Missing));
-        self.stale_contexts += u64::from(details.fault == Some(ContextFault::Stale));
-        self.faulty_contexts += u64::from(details.fault.is_some());
+        self.note_open(details.field.key.logical_key().into_owned().into(), details.fault, 1);
         self.by_skewed_clocks += u64::from(details.clocks.is_some());
         self.clocks = details.clocks.or(self.clocks);
         self.field.get_or_insert_with(|| details.field.field.clone());
+    }
+
+    /// Counts conflicts of a key that no clock has decided.
+    pub(super) fn note_open(&mut self, key: Bytes, fault: Option<ContextFault>, conflicts: u64) {
+        self.conflicts += conflicts;
+        self.keys.note(key, conflicts);
+        self.missing_contexts += conflicts * u64::from(fault == Some(ContextFault::Missing));
+        self.stale_contexts += conflicts * u64::from(fault == Some(ContextFault::Stale));
+        self.faulty_contexts += conflicts * u64::from(fault.is_some());
     }
 
     /// The likely cause, in a keyspace of this kind.

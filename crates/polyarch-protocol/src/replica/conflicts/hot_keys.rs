@@ -24,19 +24,19 @@ struct Counted {
 }
 
 impl HotKeys {
-    pub(super) fn note(&mut self, key: Bytes) {
+    pub(super) fn note(&mut self, key: Bytes, conflicts: u64) {
         if key.len() > KEY_BYTES_MAX {
             return;
         }
         if let Some(counted) = self.keys.iter_mut().find(|counted| counted.key == key) {
-            counted.count += 1;
+            counted.count += conflicts;
             return;
         }
         if self.keys.len() < HOT_KEYS_MAX {
-            return self.keys.push(Counted { key, count: 1, inherited: 0 });
+            return self.keys.push(Counted { key, count: conflicts, inherited: 0 });
         }
         if let Some(least) = self.keys.iter_mut().min_by_key(|counted| counted.count) {
-            *least = Counted { key, count: least.count + 1, inherited: least.count };
+            *least = Counted { key, count: least.count + conflicts, inherited: least.count };
         }
     }
 
@@ -56,7 +56,7 @@ mod tests {
 
     fn noted(keys: impl IntoIterator<Item = String>) -> Vec<HotKey> {
         let mut hot = HotKeys::default();
-        keys.into_iter().for_each(|key| hot.note(key.into()));
+        keys.into_iter().for_each(|key| hot.note(key.into(), 1));
         hot.most()
     }
 

@@ -5,6 +5,7 @@ mod hot_keys;
 mod quota;
 mod rate;
 mod recently_settled;
+mod unresolved;
 
 use std::sync::Arc;
 
