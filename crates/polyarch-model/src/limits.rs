@@ -19,8 +19,6 @@ pub struct Limits {
     pub frame_bytes_max: usize,
     /// Most siblings of one field; a local write that would exceed it is rejected. Default 128.
     pub siblings_max: usize,
-    /// Most dots in one context. Default 1,024.
-    pub context_dots_max: usize,
     /// Bytes of write sets at which a feed message is sent. Default 256 KiB.
     pub feed_group_bytes: usize,
     /// Bytes of write sets per link that can wait for their dependencies. Default 16 MiB.
@@ -38,7 +36,6 @@ impl Default for Limits {
             write_set_bytes_max: 4 << 20,
             frame_bytes_max: 8 << 20,
             siblings_max: 128,
-            context_dots_max: 1_024,
             feed_group_bytes: 256 << 10,
             feed_waiting_bytes_max: 16 << 20,
             base_epochs_min: 16,
@@ -115,7 +112,7 @@ pub mod wire {
     pub const FRAME_BYTES_MAX: usize = WRITE_SET_BYTES_MAX + (1 << 20);
     /// Longest write set of Redis commands, from upgrade level 5 on. A certified one also holds their replies.
     pub const LARGE_WRITE_SET_BYTES_MAX: usize = 640 << 20;
-    /// Longest message that holds such a write set, its request or its replies.
+    /// Longest message that holds such a write set, its request or its replies, and longest response with a large key.
     pub const LARGE_FRAME_BYTES_MAX: usize = LARGE_WRITE_SET_BYTES_MAX + (1 << 20);
     /// Most changes in such a write set.
     pub const LARGE_CHANGES_MAX: usize = 1 << 21;

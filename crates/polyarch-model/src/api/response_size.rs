@@ -12,8 +12,11 @@ pub const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of a response with several records. It leaves room for the record that crosses [`PAGE_BYTES`], which would
 /// otherwise be read again for the next page.
 pub const RESPONSE_BYTES_MAX: usize = 2 * PAGE_BYTES;
-/// Bytes of siblings that fit a frame, with room for their context.
+/// Bytes of siblings that fit an ordinary frame, with room for their context.
 pub const RECORD_BYTES_MAX: usize = wire::FRAME_BYTES_MAX - (512 << 10);
+/// Bytes of one key's siblings that fit a [large frame](wire::LARGE_FRAME_BYTES_MAX). No write makes a key that large, but
+/// the siblings from cut-off nodes add up.
+const LARGE_RECORD_BYTES_MAX: usize = 512 << 20;
 /// The approximate size of a sibling's view without its value.
 pub const VIEW_BYTES: usize = size_of::<Hlc>() + 24;
 
@@ -34,10 +37,10 @@ pub fn bytes_of_document(read: &RecordRead) -> usize {
     read.view.siblings.iter().fold(context, |bytes, shown| bytes + shown.value.len())
 }
 
-/// Rejects a record of this size if it does not fit a frame.
+/// Rejects a record of this size if it does not fit a large frame.
 pub fn check_fits(len: usize) -> Result<(), Refusal> {
-    if len > RECORD_BYTES_MAX {
-        Err(Refusal::RecordTooLong { len: len as u64, max: RECORD_BYTES_MAX as u64 })
+    if len > LARGE_RECORD_BYTES_MAX {
+        Err(Refusal::RecordTooLong { len: len as u64, max: LARGE_RECORD_BYTES_MAX as u64 })
     } else {
         Ok(())
     }
@@ -47,6 +50,6 @@ pub fn check_fits(len: usize) -> Result<(), Refusal> {
 pub fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
     let key = record_key.key_bytes();
     let len = len as u64;
-    let max = RECORD_BYTES_MAX as u64;
+    let max = LARGE_RECORD_BYTES_MAX as u64;
     Refusal::RecordOfScanTooLong { key, len, max }
 }

@@ -88,7 +88,8 @@ pub enum Refusal {
     Context(SupersedeError),
     /// The key has too many siblings.
     #[error(
-        "this key already has {}, the limit is {max}; write with the context of a read to resolve them",
+        "this key already has {}, the limit is {max}; write with the context of a read to resolve them, or \
+         with `replace` to discard them. If many users overwrite the key, use a keyspace of kind `lww`",
         plural(siblings, "sibling")
     )]
     TooManySiblings {
@@ -148,10 +149,10 @@ pub enum Refusal {
          another node"
     )]
     WritesStopped(String),
-    /// The record does not fit in a frame.
+    /// A write would make the siblings of a key too large, or they do not fit in a response.
     #[error(
-        "this record's siblings total {len} bytes, the limit is {max}; put or delete the key without a context to \
-         resolve them"
+        "this record's siblings total {len} bytes, the limit is {max}; write with the context of a read to resolve \
+         them, or with `replace` to discard them"
     )]
     RecordTooLong {
         /// The record's size, in bytes.
@@ -248,8 +249,8 @@ pub enum Refusal {
     FieldRules(RuleError),
     /// A scanned record does not fit in a frame.
     #[error(
-        "the siblings of record `{}` total {len} bytes, the frame limit is {max}; put or delete the key without a \
-         context to resolve them, and scan again",
+        "the siblings of record `{}` total {len} bytes, the frame limit is {max}; write the key with the context \
+         of an earlier read or with `replace`, and scan again",
         key.escape_ascii()
     )]
     RecordOfScanTooLong {
