@@ -101,7 +101,7 @@ impl Pass {
     /// Finds the next keys of a listing, if none are left.
     pub(super) fn list(&mut self, reader: &KeyReader<'_>) -> Result<(), Refusal> {
         if let Some(scan) = self.scan.as_mut().filter(|_| self.keys.is_empty()) {
-            scan.step(reader)?.into_iter().for_each(|key| self.keys.insert(key, Cause::Listed));
+            scan.step_over_absent(reader)?.into_iter().for_each(|key| self.keys.insert(key, Cause::Listed));
             self.scan.take_if(|scan| scan.is_done(reader.selection));
         }
         Ok(())

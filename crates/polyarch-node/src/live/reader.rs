@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_crdt::document::{InPlace, Required};
 use polyarch_crdt::query::{Evaluation, STEPS_MAX, Steps};
 use polyarch_crdt::{Record, expiry};
 use polyarch_model::api::documents::RecordRead;
@@ -13,12 +14,13 @@ use polyarch_model::model::keyspace::{RecordKey, sets_prefix};
 use polyarch_model::watch::client_key;
 use polyarch_query::Documents;
 use polyarch_redis::Place;
-use polyarch_store::state::{ScanBudget, ScanRange};
+use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
 
 use super::changed::Cause;
 use super::selection::Selection;
 use crate::query::{Indexes, KeyspaceSource};
 use crate::reads::Reads;
+use crate::reads::pager::{Remaining, Visit};
 use crate::reads::readable::Readable;
 use crate::reads::redis::next_redis_deadline;
 use crate::view::Found;
@@ -83,6 +85,33 @@ impl<'a> KeyReader<'a> {
         keys.dedup();
         let next = keys.last().filter(|_| read.is_full()).cloned();
         Ok((keys, next))
+    }
+
+    /// Like [`Self::keys`], but it can omit the keys that are absent now.
+    pub(super) fn present_keys(
+        &self,
+        prefix: &Bytes,
+        after: Option<&[u8]>,
+    ) -> Result<(Vec<Bytes>, Option<Bytes>), Refusal> {
+        let Found { keyspace, kind, .. } = self.selection.found;
+        let has_one_record_per_key = !keyspace.is_redis() && kind != KeyspaceKind::Set;
+        if self.selection.is_one_key || self.selection.filter().is_some() || !has_one_record_per_key {
+            return self.keys(prefix, after);
+        }
+        let range = ScanRange::prefix_after(keyspace, prefix, after);
+        let pager = self.reads.pager(Remaining::Forward(range), SCAN_KEYS_MAX);
+        let now_ms = pager.now_ms();
+        let mut keys = Vec::new();
+        let visit = |key: &RecordKey, stored: &StoredRecord| -> Result<Visit, Refusal> {
+            let is_plain = stored.postcard().is_some_and(|bytes| InPlace::new(bytes, &Required::NONE).is_some());
+            if !is_plain && Readable::new(kind, &*self.reads.view.records.decode(key, stored)?, now_ms).is_absent() {
+                return Ok(Visit::Absent);
+            }
+            keys.push(key.key_bytes());
+            Ok(Visit::Added)
+        };
+        let next = pager.fill(|remaining, budget| self.reads.next_records(kind, remaining, budget), visit)?;
+        Ok((keys, next.map(|key| key.key_bytes())))
     }
 
     /// Reads a key, and its [next deadline](Self::next_deadline).

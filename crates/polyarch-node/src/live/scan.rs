@@ -26,8 +26,21 @@ impl Scan {
 
     /// Returns the next keys, which can be none before the end.
     pub(super) fn step(&mut self, reader: &KeyReader<'_>) -> Result<Vec<Bytes>, Refusal> {
-        let Some(prefix) = reader.selection.granted.get(self.prefix) else { return Ok(Vec::new()) };
-        let (keys, next) = reader.keys(prefix, self.after.as_deref())?;
+        self.advance(reader.selection, |prefix, after| reader.keys(prefix, after))
+    }
+
+    /// Like [`Scan::step`], but it can omit absent keys.
+    pub(super) fn step_over_absent(&mut self, reader: &KeyReader<'_>) -> Result<Vec<Bytes>, Refusal> {
+        self.advance(reader.selection, |prefix, after| reader.present_keys(prefix, after))
+    }
+
+    fn advance(
+        &mut self,
+        selection: &Selection,
+        read: impl FnOnce(&Bytes, Option<&[u8]>) -> Result<(Vec<Bytes>, Option<Bytes>), Refusal>,
+    ) -> Result<Vec<Bytes>, Refusal> {
+        let Some(prefix) = selection.granted.get(self.prefix) else { return Ok(Vec::new()) };
+        let (keys, next) = read(prefix, self.after.as_deref())?;
         self.after = next;
         self.prefix += usize::from(self.after.is_none());
         Ok(keys)

@@ -1,5 +1,7 @@
 //! Live state that follows real writes.
 
+use polyarch_crdt::marker::Marker;
+use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling};
 use polyarch_model::api::state::{StatePage, StateRequest};
 use serde_json::json;
 
@@ -98,4 +100,17 @@ async fn a_new_connection_gets_the_differences_or_a_reset_if_they_exceed_a_page(
     let pages = client.sync(&store).await;
     assert!(pages.iter().any(|page| page.is_reset));
     assert_eq!(keys(&pages), ["a", "b", "c", "d", "e", "f", "new", "old"]);
+}
+
+#[tokio::test]
+async fn a_listing_passes_over_markers_and_has_a_key_that_was_written_among_them() {
+    let mut store = Store::new();
+    let mut deleted = Record::default();
+    let marker = Sibling { dot: Dot::new(Origin::new(2, 1), 1), hlc: Hlc::new(1, 0), value: Marker::Latest.encode() };
+    deleted.add_siblings(&FieldPath::opaque(), [marker]);
+    store.plant("lww", (0..3_000).map(|number| (format!("{number:04}"), deleted.clone())));
+    store.put("lww", "last", "1");
+    assert_eq!(keys(&Client::new(&store, "lww").sync(&store).await), ["last"]);
+    store.put("lww", "2000", "1");
+    assert_eq!(keys(&Client::new(&store, "lww").sync(&store).await), ["2000", "last"]);
 }

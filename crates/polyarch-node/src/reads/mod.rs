@@ -8,9 +8,12 @@
 //! core, and only the requesting connection waits for it.
 
 pub(crate) mod log_search;
+pub(crate) mod pager;
 pub(crate) mod readable;
 pub(crate) mod redis;
 pub(crate) mod redis_source;
+#[cfg(test)]
+mod register_tests;
 pub(crate) mod render;
 mod reverse_scans;
 mod scans;
@@ -180,7 +183,7 @@ impl Reads {
         let range = ScanRange::prefix(keyspace, &elements_prefix(key));
         let elements = self.view.records.scan(&range, SET_BUDGET)?;
         let bytes = elements.records.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
-        if elements.is_full() || check_fits(bytes).is_err() {
+        if elements.is_full() || bytes > RECORD_BYTES_MAX {
             return Err(ContentsError::SetTooLarge.into());
         }
         Ok(render::set(elements.records.iter().filter_map(element_of)))

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use polyarch_crdt::register::{Kind, Register};
-use polyarch_crdt::{Dot, Field, Record, document};
+use polyarch_crdt::{Dot, Field, Record, document, expiry};
 use polyarch_model::api::response_size::bytes_of;
 use polyarch_model::cluster::catalog::KeyspaceKind;
 
@@ -28,6 +28,14 @@ impl<'r> Readable<'r> {
         match self {
             Self::Register(kind, register) => register.shown(*kind).map(|value| value.value.len()).sum(),
             Self::Fields(visible, _) => bytes_of(visible),
+        }
+    }
+
+    /// Whether it has no value. A document that has only remnants is not absent.
+    pub(crate) fn is_absent(&self) -> bool {
+        match self {
+            Self::Register(_, register) => register.is_absent(),
+            Self::Fields(visible, _) => expiry::deadline(visible, 0).is_none(),
         }
     }
 

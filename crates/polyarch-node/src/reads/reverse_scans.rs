@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 use polyarch_model::api::documents::PageRead;
-use polyarch_model::api::response_size::PAGE_BYTES;
 use polyarch_model::api::users::Access;
 use polyarch_model::api::{Refusal, Response, ScanRequest};
 use polyarch_model::cluster::catalog::KeyspaceKind;
@@ -12,6 +11,7 @@ use polyarch_model::model::keyspace::{RecordKey, elements_prefix, sets_prefix, s
 use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredPage};
 
 use super::Reads;
+use super::pager::Remaining;
 use super::scans::PAGE_RECORDS_MAX;
 use crate::access::permissions::Permissions;
 use crate::view::Found;
@@ -58,13 +58,11 @@ impl Reads {
         });
         let before = before.map(|before| RecordKey::new(found.keyspace, &before));
         let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
-        let page = self.last_records(&range, before, ScanBudget::new(limit, PAGE_BYTES))?;
-        let has_more = page.is_full();
-        self.render_page(found, page.records, has_more)
+        self.page(found, Remaining::Reverse(range, before), limit)
     }
 
-    /// The last records of a range that are before a key, in descending order. It passes over deleted keys, as a forward
-    /// scan does.
+    /// The last records of a range that are before a key, in descending order. It passes over removed records, as a
+    /// forward scan does.
     pub(crate) fn last_records(
         &self,
         range: &ScanRange,

@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use polyarch_model::api::documents::{PageRead, RecordRead};
-use polyarch_model::api::response_size::{PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of_document, check_fits, too_long};
+use polyarch_model::api::response_size::{RESPONSE_BYTES_MAX, bytes_of_document, check_fits, too_long};
 use polyarch_model::api::users::Access;
 use polyarch_model::api::{Refusal, Response, ScanRequest};
 use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_model::model::keyspace::{RecordKey, element_key, sets_prefix, split_element};
-use polyarch_store::state::{ScanBudget, ScanRange, StoredRecord};
+use polyarch_store::state::{ScanBudget, ScanRange, StateError, StoredPage, StoredRecord};
 
+use super::pager::{Pager, Remaining, Visit};
 use super::readable::Readable;
 use super::{Reads, render};
 use crate::access::permissions::Permissions;
@@ -66,55 +67,69 @@ impl Reads {
             Some(after) => range.after(RecordKey::new(found.keyspace, after)),
             None => range,
         };
-        let budget = ScanBudget::new(limit, PAGE_BYTES);
-        let read = match found.kind {
-            KeyspaceKind::Doc => self.view.records.scan_stored(&range, budget),
-            _ => self.view.records.scan(&range, budget).map(Into::into),
-        }?;
-        let token = self.view.published().token;
-        let has_more = read.is_full();
-        Ok(Response::Page(self.render_page(&found, read.records, has_more)?, token))
+        let page = self.page(&found, Remaining::Forward(range), limit)?;
+        Ok(Response::Page(page, self.view.published().token))
     }
 
-    /// Renders as many of `records` as fit a response. `has_more`: whether the scan continues after the last of them.
-    pub(super) fn render_page(
+    /// Begins a page of at most `limit` records.
+    pub(crate) fn pager(&self, remaining: Remaining, limit: usize) -> Pager<'_> {
+        let probe = self.view.gaps.probe(remaining.range(), || self.view.expiry_clock());
+        Pager::new(probe, remaining, limit)
+    }
+
+    /// One read of a [`Pager`].
+    pub(crate) fn next_records(
         &self,
-        found: &Found,
-        records: Vec<(RecordKey, StoredRecord)>,
-        mut has_more: bool,
-    ) -> Result<PageRead, Refusal> {
+        kind: KeyspaceKind,
+        remaining: &Remaining,
+        budget: ScanBudget,
+    ) -> Result<StoredPage, StateError> {
+        match remaining {
+            Remaining::Forward(range) if kind == KeyspaceKind::Doc => self.view.records.scan_stored(range, budget),
+            Remaining::Forward(range) => self.view.records.scan(range, budget).map(Into::into),
+            Remaining::Reverse(range, before) => self.last_records(range, before.clone(), budget),
+        }
+    }
+
+    /// Renders the next `limit` present records, or as many as fit a response.
+    pub(super) fn page(&self, found: &Found, remaining: Remaining, limit: usize) -> Result<PageRead, Refusal> {
         let is_set = found.kind == KeyspaceKind::Set;
         let renderer = self.renderer(found);
+        let pager = self.pager(remaining, limit);
+        let now_ms = pager.now_ms();
         let mut page = Vec::new();
         let mut bytes = 0;
-        let mut last = None;
         let rules = RuleBudget::start();
-        for (record_key, stored) in records {
+        let visit = |record_key: &RecordKey, stored: &StoredRecord| -> Result<Visit, Refusal> {
             let fits = |read: &RecordRead| bytes + bytes_of_document(read) <= RESPONSE_BYTES_MAX;
-            if let Some(read) = renderer.in_place(&record_key, &stored, true).filter(fits) {
+            if let Some(read) = renderer.in_place(record_key, stored, true).filter(fits) {
                 bytes += record_key.key().len() + bytes_of_document(&read);
-                page.push((last.insert(record_key.key_bytes()).clone(), read));
-                continue;
+                page.push((record_key.key_bytes(), read));
+                return Ok(Visit::Added);
             }
-            let record = self.view.records.decode(&record_key, &stored)?;
-            let readable = Readable::new(found.kind, &record, self.view.time_for(&record));
+            let record = self.view.records.decode(record_key, stored)?;
+            let readable = Readable::new(found.kind, &record, now_ms);
+            if readable.is_absent() {
+                return Ok(Visit::Absent);
+            }
             let len = readable.bytes();
             if (bytes + len > RESPONSE_BYTES_MAX || rules.is_spent()) && !page.is_empty() {
-                has_more = true;
-                break;
+                return Ok(Visit::Deferred);
             }
-            check_fits(len).map_err(|_| too_long(&record_key, len))?;
-            last = Some(record_key.key_bytes());
+            check_fits(len).map_err(|_| too_long(record_key, len))?;
             // Each element of a set is an entry under the set's key.
             let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
                 Some((set, element)) => (set.into(), RecordRead::from(render::set([(element, &*record)]))),
-                None => (record_key.key_bytes(), renderer.read(&record_key, &readable)),
+                None => (record_key.key_bytes(), renderer.read(record_key, &readable)),
             };
-            if !shown.view.siblings.is_empty() {
-                bytes += record_key.key().len() + len;
-                page.push((key, shown));
+            if shown.view.siblings.is_empty() {
+                return Ok(Visit::Omitted);
             }
-        }
-        Ok((page, last.filter(|_| has_more)))
+            bytes += record_key.key().len() + len;
+            page.push((key, shown));
+            Ok(Visit::Added)
+        };
+        let next = pager.fill(|remaining, budget| self.next_records(found.kind, remaining, budget), visit)?;
+        Ok((page, next.map(|key| key.key_bytes())))
     }
 }

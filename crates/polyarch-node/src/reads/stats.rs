@@ -1,7 +1,8 @@
 //! Counts the keys and bytes of a keyspace, one page per request.
 
 use polyarch_crdt::document::Split;
-use polyarch_crdt::{Record, counter, document, expiry};
+use polyarch_crdt::register::{Kind, Register};
+use polyarch_crdt::{Record, Sibling, counter, document, expiry, marker};
 use polyarch_model::api::admin::KeyspaceStats;
 use polyarch_model::api::{Refusal, Response};
 use polyarch_model::cluster::catalog::KeyspaceKind;
@@ -43,6 +44,9 @@ pub(super) fn keyspace_stats(view: &View, name: &str, after: Option<&[u8]>) -> R
 }
 
 fn of_record(key: &[u8], record: &Record, found: &Found, now_ms: u64) -> KeyspaceStats {
+    if let Some(kind) = found.kind.of_register() {
+        return of_register(key, record, kind, now_ms);
+    }
     let mut stats = KeyspaceStats::default();
     let unexpired = record.visible(now_ms);
     let Split { kept: visible, remnants, .. } = found.declarations().required.split(&unexpired);
@@ -68,5 +72,26 @@ fn of_record(key: &[u8], record: &Record, found: &Found, now_ms: u64) -> Keyspac
         }
     }
     stats.conflicting_keys |= u64::from(!remnants.is_empty());
+    stats
+}
+
+/// As in the ledger, an absent key is in conflict while it hides a loser.
+fn of_register(key: &[u8], record: &Record, kind: Kind, now_ms: u64) -> KeyspaceStats {
+    let register = Register::at(record, now_ms);
+    let mut contenders = register.contenders();
+    let is_conflicting =
+        contenders.next().is_some_and(|first| contenders.any(|other| !marker::agree(&first.value, &other.value)));
+    let mut stats = KeyspaceStats { conflicting_keys: u64::from(is_conflicting), ..KeyspaceStats::default() };
+    if let Some(deadline_ms) = register.deadline_ms(kind) {
+        let value_bytes: usize = register.values().map(|value| value.value.len()).sum();
+        stats.keys = 1;
+        stats.bytes = (key.len() + value_bytes) as u64;
+        stats.expiring_keys = u64::from(deadline_ms != expiry::NEVER);
+    } else {
+        let has_expired = |sibling: &Sibling| {
+            !marker::is_marker(&sibling.value) && expiry::deadline_of_value(record, sibling.dot) <= now_ms
+        };
+        stats.expired_keys = u64::from(record.unnamed().iter().any(has_expired));
+    }
     stats
 }

@@ -3,6 +3,7 @@
 pub(crate) mod availability;
 pub(crate) mod buckets;
 mod found;
+pub(crate) mod gaps;
 pub(crate) mod index_backlog;
 pub(crate) mod listeners;
 mod publication;
@@ -28,6 +29,7 @@ use crate::redis::rejections::Rejections;
 use crate::tasks::long_work::work_on;
 use crate::telemetry::stalls::Stalls;
 use crate::view::availability::{Availability, SharedAvailability};
+use crate::view::gaps::Gaps;
 use crate::view::index_backlog::IndexBacklog;
 use crate::view::listeners::{Listeners, Mark};
 pub(crate) use found::Found;
@@ -69,6 +71,7 @@ pub(crate) struct View {
     pub(crate) availability: SharedAvailability,
     pub(crate) waiters: Waiters,
     pub(crate) listeners: Listeners,
+    pub(crate) gaps: Gaps,
     pub(crate) index_backlog: IndexBacklog,
     /// The same for the index of remnants.
     pub(crate) remnant_backlog: IndexBacklog,
@@ -126,6 +129,7 @@ impl View {
             availability: SharedAvailability::new(availability),
             waiters: Waiters::default(),
             listeners: Listeners::new(published.mark()),
+            gaps: Gaps::default(),
             index_backlog: IndexBacklog::default(),
             remnant_backlog: IndexBacklog::default(),
             stalls: Arc::new(Stalls::new()),

@@ -41,7 +41,15 @@ impl View {
             paused.wake_every_key();
         }
         let published = self.advance(|| {
+            let mut gaps = self.gaps.publication();
+            if is_large || has_snapshot {
+                gaps.change_all();
+            } else {
+                let storage = replica.storage();
+                gaps.change(storage.staged_keys(), |key| storage.unpublished_record(key));
+            }
             replica.storage_mut().publish_staged();
+            drop(gaps);
             self.index_backlog.push(indexed);
             self.remnant_backlog.push(checked);
             if has_new_catalog || has_snapshot {
