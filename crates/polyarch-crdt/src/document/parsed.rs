@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::flatten::{Flattened, flatten};
 use super::layout::{FREE, Layout};
-use super::{DocumentError, FieldWrite, duplicate_name, elements, leaves, read, text};
+use super::{DOCUMENT_DEPTH_MAX, DocumentError, FieldWrite, duplicate_name, elements, leaves, read, text};
 use crate::duplicates::has_reserved_name;
 use crate::position::{self, End};
 use crate::{Dot, number};
@@ -17,8 +17,8 @@ use crate::{Dot, number};
 /// Reads JSON text.
 ///
 /// # Errors
-/// [`DocumentError::NotJson`], [`DocumentError::DuplicateName`], [`DocumentError::ReservedName`], and
-/// [`DocumentError::InexactNumber`] for a number whose value would change.
+/// [`DocumentError::NotJson`], [`DocumentError::DuplicateName`], [`DocumentError::ReservedName`],
+/// [`DocumentError::TooDeep`], and [`DocumentError::InexactNumber`] for a number whose value would change.
 pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
     if let Ok(Distinct(value)) = serde_json::from_slice(text)
         && number::first_inexact(text).is_none()
@@ -38,7 +38,29 @@ pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
     if is_json && let Some(name) = duplicate_name(text) {
         return Err(DocumentError::DuplicateName { name: name.chars().take(48).collect() });
     }
-    parsed.map_err(|error| DocumentError::NotJson(error.to_string()))
+    parsed.map_err(|error| match nesting_depth(text) {
+        depth if is_json && depth > DOCUMENT_DEPTH_MAX => DocumentError::TooDeep { depth },
+        _ => DocumentError::NotJson(error.to_string()),
+    })
+}
+
+/// The most arrays and objects that are open at one place of JSON text.
+fn nesting_depth(text: &[u8]) -> usize {
+    let mut deepest = 0;
+    let mut depth = 0_usize;
+    let mut is_in_string = false;
+    let mut bytes = text.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => _ = bytes.next(),
+            b'[' | b'{' if !is_in_string => depth += 1,
+            b']' | b'}' if !is_in_string => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        deepest = deepest.max(depth);
+    }
+    deepest
 }
 
 /// The work on a put or a patch that depends on its text alone, so that any thread can do it.
@@ -177,5 +199,19 @@ impl<'de> Visitor<'de> for DistinctVisitor {
 
     fn visit_str<E>(self, value: &str) -> Result<Value, E> {
         Ok(value.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_that_is_too_deep_gets_the_error_that_names_the_limit() {
+        let nested = |depth: usize| format!(r#"{}"\"[{{"{}"#, "[".repeat(depth), "]".repeat(depth));
+        assert!(parse(nested(DOCUMENT_DEPTH_MAX).as_bytes()).is_ok());
+        for depth in [DOCUMENT_DEPTH_MAX + 1, 100_000] {
+            assert_eq!(parse(nested(depth).as_bytes()), Err(DocumentError::TooDeep { depth }));
+        }
     }
 }
