@@ -7,11 +7,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use polyarch_crdt::AppliedSet;
+use polyarch_crdt::register::{self, Register};
+use polyarch_crdt::{AppliedSet, Record, expiry};
 use polyarch_model::frontier::Frontier;
 
-use super::convert::{ConvertError, ConvertProgress, replace};
+use super::convert::{ConvertError, ConvertPhase, ConvertProgress, replace};
 use crate::checkpointer::CheckpointError;
 use crate::config::StoreConfig;
 use crate::files::{Directory, Files};
@@ -19,7 +21,7 @@ use crate::index_cache::{self, INDEX_CACHE};
 use crate::lock::DirectoryLock;
 use crate::log::LogError;
 use crate::open::OpenError;
-use crate::state::{ScanRange, StateDirectory, StateOpener};
+use crate::state::{ScanBudget, ScanRange, StateDirectory, StateOpener};
 use crate::store::{DiskStore, SNAPSHOT};
 
 /// The result of [`purge`].
@@ -30,6 +32,9 @@ pub struct Purged {
     pub applied: AppliedSet,
     /// The number of log segments that were deleted.
     pub segments: u64,
+    /// The deleted or expired registers and documents that are still stored: their keys, and any expired values or losers of
+    /// conflicts. Only the sweeper of a running cluster can remove them, once every member has confirmed them.
+    pub absent_keys: u64,
     /// What repairs and rebuilds have left in the directory. It was kept, because it can have the only copy of a write.
     pub kept: Vec<PathBuf>,
 }
@@ -70,7 +75,9 @@ pub fn purge(
     config: &StoreConfig,
     may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
 ) -> Result<Purged, PurgeError> {
-    drop(open_checkpointed(directory, config)?);
+    let (store, _) = open_checkpointed(directory, config)?;
+    let absent_keys = count_absent_keys(&store, may_continue)?;
+    drop(store);
     rewrite_state(directory, config, may_continue)?;
     let (mut store, frontier) = open_checkpointed(directory, config)?;
     let segments = store.remove_log_before(store.durable_end())?.len() as u64;
@@ -78,7 +85,7 @@ pub fn purge(
     remove_files(&snapshot).map_err(|source| PurgeError::Io { path: snapshot, source })?;
     index_cache::clear(directory).map_err(|source| PurgeError::Io { path: directory.join(INDEX_CACHE), source })?;
     let kept = set_aside(directory).map_err(|source| PurgeError::Io { path: directory.to_owned(), source })?;
-    Ok(Purged { applied: frontier.heads.applied().clone(), segments, kept })
+    Ok(Purged { applied: frontier.heads.applied().clone(), segments, absent_keys, kept })
 }
 
 /// Opens the store, and makes it independent of all write sets in its log.
@@ -92,6 +99,33 @@ fn open_checkpointed(directory: &Path, config: &StoreConfig) -> Result<(DiskStor
         store.finish_checkpoint(job.run()?);
     }
     Ok((store, frontier))
+}
+
+fn count_absent_keys(
+    store: &DiskStore,
+    may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
+) -> Result<u64, ConvertError> {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let reader = store.reader();
+    let mut absent_keys = 0;
+    for (records, entry) in (1..).zip(reader.iter(ScanRange::everything(), ScanBudget::PAGE)) {
+        let (key, record) = entry?;
+        let keyspace = key.keyspace();
+        absent_keys += u64::from(keyspace.is_of_clients() && !keyspace.is_redis() && awaits_sweep(&record, now_ms));
+        if !may_continue(ConvertProgress { phase: ConvertPhase::Counting, records, total: None }) {
+            return Err(ConvertError::Stopped);
+        }
+    }
+    Ok(absent_keys)
+}
+
+/// Whether a record is stored only for its markers, losers or expired values.
+fn awaits_sweep(record: &Record, now_ms: u64) -> bool {
+    if register::has_own_forms(record) {
+        Register::at(record, now_ms).is_absent()
+    } else {
+        record.has_expiry() && expiry::deadline(record, now_ms).is_none()
+    }
 }
 
 /// Both backends keep deleted values in their files, so the records are copied to new ones.
@@ -130,4 +164,37 @@ fn set_aside(directory: &Path) -> io::Result<Vec<PathBuf>> {
     }
     paths.sort();
     Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use polyarch_crdt::expiry::Expiry;
+    use polyarch_crdt::marker::Marker;
+    use polyarch_crdt::{Dot, Hlc, Origin, Sibling};
+
+    use super::*;
+
+    /// Each sibling has its field, and the time of its write.
+    fn record(siblings: &[(&str, u64, Bytes)]) -> Record {
+        let mut record = Record::default();
+        for (path, at_ms, value) in siblings {
+            let dot = Dot::new(Origin::new(1, 1), *at_ms);
+            record.add_siblings(&(*path).into(), [Sibling { dot, hlc: Hlc::new(*at_ms, 0), value: value.clone() }]);
+        }
+        record
+    }
+
+    #[test]
+    fn markers_losers_and_expired_values_await_a_sweep_only_if_their_key_is_absent() {
+        let marker = ("", 2_000, Marker::Latest.encode());
+        assert!(awaits_sweep(&record(std::slice::from_ref(&marker)), 0));
+        assert!(awaits_sweep(&record(&[("", 1_000, "loser".into()), marker.clone()]), 0));
+        assert!(!awaits_sweep(&record(&[marker, ("", 3_000, "winner".into())]), 0));
+
+        let expiry = Expiry { deadline_ms: 5_000, dots: Vec::new() }.encode();
+        let document = record(&[("/name", 1_000, "1".into()), (expiry::FIELD, 1_000, expiry)]);
+        assert!(!awaits_sweep(&document, 4_999));
+        assert!(awaits_sweep(&document, 5_000));
+    }
 }

@@ -32,13 +32,18 @@ and `undo` cannot revert those writes. The node cannot continue an older backup,
 reset, and a member that is behind needs a snapshot. A damaged state store can be rebuilt only from another member \
 or a backup. The next start builds the indexes again.
 
+A deleted or expired key stays stored, with its expired values and the losers of its conflicts, until every member has \
+confirmed it and the sweeper of the running cluster has removed it. The command reports the number of such registers \
+and documents. A member that is away delays their removal, so remove a member that will not return.
+
 To erase a record from a cluster, delete it, wait until all members are equal, and purge one node after another: see \
 docs/operations/backup.md.
 
 The command purges the root and every placement, or with --placement one placement. It keeps what a repair has set \
 aside, names it, and exits with status 6. If it is interrupted, the node can start. Run it again to finish.
 
-With --json: {\"segments\", \"kept\": [PATH..], \"placements\": [{\"placement\", and the same keys}] (if there are any)}
+With --json: {\"segments\", \"absent_keys\", \"kept\": [PATH..], \"placements\": [{\"placement\", and the same keys}] \
+(if there are any)}
 
 Example:
   polyarch storage purge --config certs/node-1.toml")]
@@ -59,6 +64,7 @@ pub(crate) struct Purge {
 #[derive(Serialize)]
 struct PurgedObject {
     segments: u64,
+    absent_keys: u64,
     kept: Vec<String>,
 }
 
@@ -80,6 +86,15 @@ impl Purge {
         }
         self.print(&first, &others)?;
         let parts = [&first].into_iter().chain(others.iter().map(|(_, part)| part));
+        let absent_keys: u64 = parts.clone().map(|part| part.absent_keys).sum();
+        if absent_keys > 0 {
+            note(&format!(
+                "this node still stores {}, with any expired values and losers of conflicts. The sweeper of the running \
+                 cluster removes such keys once every member has confirmed them; purge again afterwards. If a member will \
+                 not return, remove it",
+                counted(absent_keys, "deleted or expired key")
+            ));
+        }
         let kept: Vec<String> = parts.flat_map(|part| PurgedObject::of(part).kept).collect();
         for path in &kept {
             note(&format!("kept {path}, which is from a repair and can have deleted values"));
@@ -111,7 +126,11 @@ impl Purge {
 
 impl PurgedObject {
     fn of(purged: &Purged) -> Self {
-        Self { segments: purged.segments, kept: purged.kept.iter().map(|path| path.display().to_string()).collect() }
+        Self {
+            segments: purged.segments,
+            absent_keys: purged.absent_keys,
+            kept: purged.kept.iter().map(|path| path.display().to_string()).collect(),
+        }
     }
 }
 
