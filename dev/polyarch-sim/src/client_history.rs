@@ -54,7 +54,7 @@ pub struct Change {
 /// What a change replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Over {
-    /// All values that the node has.
+    /// All values that the node has, whoever has written them.
     Held,
     /// Nothing. The value becomes a sibling.
     Nothing,
@@ -87,7 +87,8 @@ pub enum Answer {
     Unknown,
     /// The request had no effect.
     Refused,
-    /// The write's GTID and timestamp, or `None` if there was nothing to delete.
+    /// The write's GTID and timestamp, or `None` if there was nothing to delete. A blind delete in `lww` still leaves its
+    /// marker then.
     Written(Option<(Dot, Hlc)>),
     /// The values of the key.
     Shown(Vec<Value>),

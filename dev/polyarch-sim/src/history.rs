@@ -2,9 +2,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Hlc, Origin};
+use polyarch_crdt::marker::{Marker, Rank};
+use polyarch_crdt::{Dot, Hlc, Origin, about};
 use polyarch_model::cluster::catalog::{self, KeyspaceKind, MemberStatus, SystemRecord};
 use polyarch_model::cluster::topology::Topology;
+use polyarch_model::limits::Limits;
 use polyarch_model::model::chain::{ChainHash, ChainHeads};
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::{Change, WriteSet};
@@ -13,9 +15,9 @@ use polyarch_protocol::Durability;
 use crate::invariants::no_resurrection::Supersessions;
 use crate::invariants::{
     Checked, Violation, acked_is_durable, applied_once_and_in_order, causal_order, gtid_never_two_payloads,
-    interval_loses_a_suffix, own_stamps_rise, supersedes_what_was_shown,
+    interval_loses_a_suffix, own_stamps_rise, require, supersedes_what_was_shown,
 };
-use crate::registers::{FieldKey, Meant, Registers, Seen, Shown, Written};
+use crate::registers::{FieldKey, Meant, Registers, Seen, Shown, Written, values};
 
 /// All external observations: which node wrote and applied each write set, and which writes were acknowledged.
 #[derive(Debug, Default)]
@@ -82,8 +84,13 @@ pub enum Replaces {
     Held,
     /// Nothing.
     Nothing,
-    /// The values that a read returned.
-    Shown(Vec<Dot>),
+    /// The siblings of a read.
+    Shown {
+        /// Those that its context names.
+        dots: Vec<Dot>,
+        /// The rank of the latest value that it returned.
+        latest: Option<Rank>,
+    },
 }
 
 impl History {
@@ -123,7 +130,7 @@ impl History {
                 return Err(gtid_never_two_payloads::from_nowhere(server_id, dot));
             }
             None => {
-                let written = Rc::new(self.nodes[at].meant(&decoded, bytes, intent)?);
+                let written = Rc::new(self.nodes[at].meant(&decoded, bytes, intent, self.nodes.len())?);
                 own_stamps_rise::check(dot, written.hlc, self.nodes[at].stamps.get(&server_id).copied())?;
                 self.supersessions.note(&written);
                 self.writes.insert(dot, Rc::clone(&written));
@@ -450,16 +457,29 @@ impl NodeHistory {
         &self.order
     }
 
-    /// Derives the intended effect of a new write from its node's state.
-    fn meant(&self, decoded: &WriteSet, bytes: &Bytes, intent: Option<&Intent>) -> Result<Written, Violation> {
-        let is_system = decoded.changes.iter().any(|change| change.keyspace == KeyspaceId::SYSTEM);
-        let changes = match intent {
-            Some(Intent::Changes(intended)) if !is_system => self.meant_by_client(decoded, intended)?,
-            Some(Intent::Increment(key)) if !is_system => {
-                check_names_only(decoded, decoded.changes.iter().find(|change| change.record_key() != *key))?;
-                as_written(decoded)
+    /// Derives the intended effect of a new write from its node's state. The cluster has up to `nodes` members.
+    fn meant(
+        &self,
+        decoded: &WriteSet,
+        bytes: &Bytes,
+        intent: Option<&Intent>,
+        nodes: usize,
+    ) -> Result<Written, Violation> {
+        let is_system = |change: &Change| change.keyspace == KeyspaceId::SYSTEM;
+        let changes = match intent.filter(|_| !decoded.changes.iter().all(is_system)) {
+            Some(Intent::Changes(intended)) => {
+                let members = (1..=nodes as u32).filter_map(|server_id| self.member_status(server_id));
+                let mut changes = self.meant_by_client(decoded, intended, members.count() > 1)?;
+                // The first marker of a keyspace comes with the system record that has it swept.
+                changes.extend(decoded.changes.iter().filter(|change| is_system(change)).map(as_written));
+                changes
             }
-            _ => as_written(decoded),
+            Some(Intent::Increment(key)) => {
+                let mut of_clients = decoded.changes.iter().filter(|change| !is_system(change));
+                check_names_only(decoded, of_clients.find(|change| change.record_key() != *key))?;
+                decoded.changes.iter().map(as_written).collect()
+            }
+            None => decoded.changes.iter().map(as_written).collect(),
         };
         Ok(Written {
             dot: decoded.dot,
@@ -470,60 +490,121 @@ impl NodeHistory {
         })
     }
 
-    fn meant_by_client(&self, decoded: &WriteSet, all: &[IntendedChange]) -> Result<Vec<Meant>, Violation> {
+    /// `is_shared`: whether the node knows another member.
+    fn meant_by_client(
+        &self,
+        decoded: &WriteSet,
+        all: &[IntendedChange],
+        is_shared: bool,
+    ) -> Result<Vec<Meant>, Violation> {
         let mut changes = Vec::with_capacity(all.len());
-        let mut found: BTreeMap<FieldKey, _> =
-            decoded.changes.iter().map(|change| (FieldKey::of(change), change)).collect();
+        let of_clients = decoded.changes.iter().filter(|change| change.keyspace != KeyspaceId::SYSTEM);
+        let mut found: BTreeMap<FieldKey, _> = of_clients.map(|change| (FieldKey::of(change), change)).collect();
         for intended in all {
-            let found = found.remove(&intended.place);
-            let meant = self.names(intended, found.map_or(0, |change| change.supersedes.len()));
-            if found.is_none() && intended.put.is_none() && meant.is_empty() {
-                // A delete of nothing.
-                continue;
+            let change = found.remove(&intended.place);
+            let superseded = change.map(|change| change.supersedes.as_slice()).unwrap_or_default();
+            let meant = self.effect(intended, superseded, is_shared);
+            check_change(decoded.dot, change, &meant)?;
+            if intended.kind == KeyspaceKind::Mv {
+                let place = FieldKey { key: intended.place.key.clone(), field: about::FIELD.into() };
+                let change = found.remove(&place);
+                let writer = change.and_then(|change| change.effect.value().cloned());
+                require(supersedes_what_was_shown::NAME, writer.is_some() == intended.put.is_some(), || {
+                    format!("{} puts {writer:?} into {place:?}", decoded.dot)
+                })?;
+                let writers = Meant { names: self.writers_of(&place, &meant.names), place, put: writer };
+                check_change(decoded.dot, change, &writers)?;
+                changes.push(writers);
             }
-            let superseded = found.map(|change| change.supersedes.as_slice()).unwrap_or_default();
-            supersedes_what_was_shown::check(decoded.dot, superseded, &meant)?;
-            if found.map(|change| change.effect.value()) != Some(intended.put.as_ref()) {
-                let what = format!("{} does not put what its client sent for {:?}", decoded.dot, intended.place);
-                return Err(Violation::new(supersedes_what_was_shown::NAME, what));
-            }
-            changes.push(Meant { place: intended.place.clone(), names: meant, put: intended.put.clone() });
+            changes.push(meant);
         }
         check_names_only(decoded, found.into_values().next())?;
+        changes.retain(|meant| meant.put.is_some() || !meant.names.is_empty());
         Ok(changes)
     }
 
-    /// The dots that a change replaces. Dots that were already superseded are omitted, unless they were read with
-    /// siblings. If an earlier write named those together, either result is possible, and `named` has the number that
-    /// the node used.
-    fn names(&self, intended: &IntendedChange, named: usize) -> Vec<Dot> {
-        let live = self.staged.live_dots(&intended.place);
-        let mut names = match (&intended.replaces, intended.kind) {
-            (Replaces::Held, _) | (Replaces::Nothing, KeyspaceKind::Lww) => live.clone(),
-            (Replaces::Nothing, _) => Vec::new(),
-            (Replaces::Shown(dots), KeyspaceKind::Lww) => dots.iter().chain(&live).copied().collect(),
-            (Replaces::Shown(dots), _) => dots.clone(),
+    /// What a change does to its register. `superseded` are the dots that the node has listed.
+    fn effect(&self, intended: &IntendedChange, superseded: &[Dot], is_shared: bool) -> Meant {
+        let place = intended.place.clone();
+        let names = self.names(intended, superseded);
+        if intended.put.is_some() || intended.kind == KeyspaceKind::Doc {
+            return Meant { place, names, put: intended.put.clone() };
+        }
+        let live = self.staged.live(&place);
+        let marker = match (intended.kind, &intended.replaces) {
+            (KeyspaceKind::Lww, Replaces::Held) => Marker::Latest,
+            _ if !self.has_value_among(&live, &names) => return Meant { place, names: Vec::new(), put: None },
+            (KeyspaceKind::Lww, Replaces::Shown { latest, .. }) => {
+                let ranks = live.iter().filter(|sibling| names.contains(&sibling.dot)).filter_map(Shown::rank);
+                ranks.chain(*latest).max().map_or(Marker::Listed, Marker::Replacing)
+            }
+            _ => Marker::Listed,
         };
-        names.sort_unstable();
-        names.dedup();
+        Meant { place, names, put: is_shared.then(|| marker.encode()) }
+    }
+
+    /// Whether some dots have one of the values among `live`, or a write that has yet to arrive.
+    fn has_value_among(&self, live: &[Shown], dots: &[Dot]) -> bool {
+        self.is_ahead(dots) || values(live).iter().any(|value| dots.contains(&value.dot))
+    }
+
+    fn is_ahead(&self, dots: &[Dot]) -> bool {
+        dots.iter().any(|dot| !self.staged.seen().includes(*dot))
+    }
+
+    /// The siblings of the field `about` that go with some replaced dots. Any write that has yet to arrive can have one.
+    fn writers_of(&self, place: &FieldKey, replaced: &[Dot]) -> Vec<Dot> {
+        let live = self.staged.live_dots(place);
+        replaced.iter().copied().filter(|dot| live.contains(dot) || self.is_ahead(replaced)).collect()
+    }
+
+    /// The dots that a change replaces. Dots that were already superseded are omitted, unless they were read with
+    /// siblings. If an earlier write named those together, either result is possible, and `superseded` shows which one
+    /// the node has chosen.
+    fn names(&self, intended: &IntendedChange, superseded: &[Dot]) -> Vec<Dot> {
+        let live = self.staged.live_dots(&intended.place);
+        let read: &[Dot] = match &intended.replaces {
+            Replaces::Held => return live,
+            Replaces::Nothing => &[],
+            Replaces::Shown { dots, .. } => dots,
+        };
+        let values = values(&self.staged.live(&intended.place));
+        let puts_register = intended.put.is_some() && intended.kind != KeyspaceKind::Doc;
+        let is_full =
+            values.len() >= Limits::default().siblings_max && !values.iter().any(|one| read.contains(&one.dot));
+        if puts_register && intended.kind == KeyspaceKind::Lww && is_full {
+            return live;
+        }
         let is_to_come =
             |dot: Dot| !self.staged.seen().includes(dot) && !self.staged.is_superseded(&intended.place, dot);
-        let names_them = |change: &Meant| change.place == intended.place && change.names == names;
+        let names_them = |change: &Meant| change.place == intended.place && change.names == read;
         let was_named = || self.order.iter().any(|written| written.changes.iter().any(names_them));
-        let is_whole = intended.kind != KeyspaceKind::Lww && names.len() > 1 && (named == names.len() || !was_named());
+        let is_whole = read.len() > 1 && (read.iter().all(|dot| superseded.contains(dot)) || !was_named());
+        let mut names = read.to_vec();
         names.retain(|dot| is_whole || live.contains(dot) || is_to_come(*dot));
+        // A put to an absent key also replaces its markers and losers.
+        if puts_register && values.is_empty() {
+            names.extend(live);
+        }
+        names.sort_unstable();
+        names.dedup();
         names
     }
 }
 
-/// The effect of a write set, taken from its own changes.
-fn as_written(decoded: &WriteSet) -> Vec<Meant> {
-    let meant = |change: &Change| Meant {
-        place: FieldKey::of(change),
-        names: change.supersedes.clone(),
-        put: change.effect.value().cloned(),
-    };
-    decoded.changes.iter().map(meant).collect()
+/// Compares a change of the write set `dot` with its intended effect.
+fn check_change(dot: Dot, change: Option<&Change>, meant: &Meant) -> Checked {
+    let superseded = change.map(|change| change.supersedes.as_slice()).unwrap_or_default();
+    supersedes_what_was_shown::check(dot, superseded, &meant.names)?;
+    let put = change.and_then(|change| change.effect.value());
+    require(supersedes_what_was_shown::NAME, put == meant.put.as_ref(), || {
+        format!("{dot} puts {put:?} into {:?}, and its client meant {:?}", meant.place, meant.put)
+    })
+}
+
+/// The effect of a change, taken from the write set itself.
+fn as_written(change: &Change) -> Meant {
+    Meant { place: FieldKey::of(change), names: change.supersedes.clone(), put: change.effect.value().cloned() }
 }
 
 /// Fails if there is `other`, a change that the client did not request.

@@ -14,6 +14,7 @@
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
 //! - [`fields`]: histories of one document with sums, sets, lists, whole objects and required fields
 //! - [`deadlines`]: histories of lifetimes and renewals under wrong clocks
+//! - [`register_laws`]: histories of `lww` and `mv` keys with deletes, writers, renewals and long absences
 //! - [`rules`]: scenarios for merge rules in Lua
 //! - [`documents`]: scenarios for declared forms, shapes and resolutions
 //! - [`certified`]: scenarios for certified keyspaces and Redis databases, with their Raft voters
@@ -48,6 +49,7 @@ pub mod node;
 pub mod ownership;
 pub mod quiet;
 pub mod redis;
+pub mod register_laws;
 pub mod registers;
 pub mod rules;
 pub mod run;
@@ -64,6 +66,7 @@ pub mod world;
 
 mod history;
 mod rng;
+mod sites;
 mod trace;
 
 pub use history::{History, IntendedChange, Intent, NodeHistory, Replaces};

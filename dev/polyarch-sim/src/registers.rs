@@ -1,13 +1,15 @@
 //! The expected state of the nodes, derived from external observations.
 //!
 //! **Architecture Invariant:** nothing here calls the apply, the join, the applied-set or the views of the code under
-//! test. Everything follows from one rule: *a register has the writes that no applied write superseded*.
+//! test. Everything follows from one rule: *a register has the writes that no applied write superseded*. Some
+//! of those are the markers of deletes, which [`values`] leaves out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use polyarch_crdt::marker::{Marker, Rank};
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, Record};
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::Change;
@@ -104,11 +106,11 @@ pub struct Meant {
     pub place: FieldKey,
     /// The writes that the client's context named, or that the node held if the client replaced all values.
     pub names: Vec<Dot>,
-    /// The value; `None` for a delete.
+    /// The value, or the marker of a delete. `None` for a delete that leaves none.
     pub put: Option<Bytes>,
 }
 
-/// A live value.
+/// A live value or marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
     /// The write set that put it.
@@ -117,6 +119,35 @@ pub struct Shown {
     pub hlc: Hlc,
     /// The value.
     pub value: Bytes,
+}
+
+impl Shown {
+    /// Whether it is the marker of a delete.
+    pub fn is_marker(&self) -> bool {
+        Marker::decode(&self.value).is_some()
+    }
+
+    /// Its place in the order of an `lww` register. The marker of an `mv` delete has none.
+    pub fn rank(&self) -> Option<Rank> {
+        match Marker::decode(&self.value) {
+            None | Some(Marker::Latest) => Some((self.hlc, self.dot)),
+            Some(Marker::Replacing(rank)) => Some(rank),
+            Some(Marker::Listed) => None,
+        }
+    }
+}
+
+/// The values among live siblings that have no deadline. If a marker is the latest sibling, it hides all dated values.
+pub fn values(live: &[Shown]) -> Vec<Shown> {
+    let ranked = live.iter().filter(|sibling| sibling.rank().is_some());
+    let is_deleted = ranked.max_by_key(|sibling| (sibling.rank(), sibling.is_marker())).is_some_and(Shown::is_marker);
+    let is_value = |sibling: &&Shown| !sibling.is_marker() && (!is_deleted || sibling.hlc.is_undated());
+    live.iter().filter(is_value).cloned().collect()
+}
+
+/// The value that an `lww` register with these siblings returns.
+pub fn winner(live: &[Shown]) -> Option<Shown> {
+    values(live).into_iter().max_by_key(Shown::rank)
 }
 
 /// All registers under a set of applied writes.

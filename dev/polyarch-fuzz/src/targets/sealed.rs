@@ -36,9 +36,9 @@ fn unsealed(bytes: &[u8]) {
     let refusal = shown.open(&keys, &SCOPE, DOTS_MAX).expect_err("nobody sealed it");
     match (refusal, bytes) {
         (ContextError::UnknownVersion { version }, [first, ..]) => {
-            assert!(version == *first && !matches!(version, 1..=4));
+            assert!(version == *first && !matches!(version, 1..=5));
         }
-        (ContextError::UnknownKey { key_id }, [1..=4, id, ..]) => assert!(key_id != 1 && key_id as u8 == *id),
+        (ContextError::UnknownKey { key_id }, [1..=5, id, ..]) => assert!(key_id != 1 && key_id as u8 == *id),
         (refusal, _) => assert_eq!(refusal, ContextError::NotIssued),
     }
 }

@@ -127,16 +127,21 @@ impl<'a> Facts<'a> {
 
     fn note_changes(&mut self) {
         for (number, operation) in self.history.operations().iter().enumerate() {
-            if matches!(operation.answer, Answer::Refused | Answer::Written(None)) {
+            if operation.answer == Answer::Refused {
                 continue;
             }
             if let Answer::Written(Some((dot, hlc))) = operation.answer {
                 self.stamps.insert(number, (hlc, dot.origin));
             }
-            if let Asked::Increment(key) = &operation.asked {
+            let has_gtid = operation.answer != Answer::Written(None);
+            if let Asked::Increment(key) = &operation.asked
+                && has_gtid
+            {
                 self.increments.entry(key).or_default().push(number);
             }
-            for change in operation.asked.changes() {
+            // A blind delete in `lww` also hides the earlier values that its node has yet to receive.
+            let has_effect = |change: &&Change| has_gtid || (change.key.is_lww() && change.over == Over::Held);
+            for change in operation.asked.changes().iter().filter(has_effect) {
                 self.changes.entry(&change.key).or_default().push((number, change));
                 self.writers.extend(change.put.as_deref().map(|value| (value, number)));
             }
@@ -189,7 +194,7 @@ impl<'a> Facts<'a> {
             }
             (Asked::Write(changes), Answer::Written(None)) => {
                 // There was nothing to delete.
-                let of_all = changes.iter().filter(|change| change.over == Over::Held || change.key.is_lww());
+                let of_all = changes.iter().filter(|change| change.over == Over::Held);
                 self.looks.extend(of_all.map(|change| look(&change.key, Vec::new())));
             }
             _ => {}
@@ -380,12 +385,14 @@ impl<'a> Facts<'a> {
         self.pasts[later].has(earlier)
     }
 
-    /// Whether a change replaces the value of another request on every node that has both.
+    /// Whether a change replaces the value of another request on every node that has both. In `lww`, it is enough that the
+    /// value loses for good.
     pub(super) fn surely_replaces(&self, by: usize, change: &Change, of: usize) -> bool {
         let had_it = by != of && self.came_before(of, by);
+        let outranks_it = had_it && change.key.is_lww() && change.put.is_some() && self.clocks_agree;
         match change.over {
-            Over::Shown(read) => self.showed(read, of) || (change.key.is_lww() && had_it),
-            Over::Nothing => change.key.is_lww() && had_it,
+            Over::Shown(read) => self.showed(read, of) || outranks_it,
+            Over::Nothing => outranks_it,
             Over::Held => had_it,
         }
     }

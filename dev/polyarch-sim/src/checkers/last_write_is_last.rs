@@ -1,7 +1,6 @@
-//! Promise 12: clocks do not decide between a write and one that saw it. Of concurrent writes the greater timestamp
-//! wins, and of equal timestamps the greater origin. An `lww` key therefore never returns a value that another write on
-//! the node had seen, and is absent only after a delete. If no delete is possible, the greatest write is returned at
-//! the end.
+//! Promise 12: clocks do not decide between a write and one that replaces it. Of other writes the greater timestamp wins,
+//! and of equal timestamps the greater origin. An `lww` key therefore never returns a value that another write on the node
+//! had replaced, and is absent only after a delete. If no delete is possible, the greatest write is returned at the end.
 
 use super::facts::{Facts, Observation};
 use super::place;
@@ -57,13 +56,19 @@ fn stamps_went_back(facts: &Facts<'_>, key: &Key) -> bool {
 fn why_not_nothing(facts: &Facts<'_>, look: &Observation<'_>) -> Option<String> {
     let past = facts.past(look);
     let mut put = facts.changes(look.key).iter().filter(|(by, change)| past.has(*by) && change.put.is_some());
-    let (writer, _) = put.find(|(writer, _)| !may_be_deleted(facts, look, Some(*writer)))?;
+    // A put with a context can leave the marker of an earlier delete, and then beats it only by its timestamp.
+    let is_ordered = facts.clocks_agree() && !stamps_went_back(facts, look.key);
+    let (writer, _) = put.find(|(writer, change)| {
+        let beats_earlier = is_ordered || change.over == Over::Held;
+        !may_be_deleted(facts, look, beats_earlier.then_some(*writer))
+    })?;
     Some(format!("nothing, and nobody deleted {}", facts.words(*writer, look.key)))
 }
 
-/// Whether a request may have deleted a key. With `value`, only deletes that did not precede that value count.
+/// Whether another request may have deleted a key. With `value`, only deletes that did not precede that value count.
 fn may_be_deleted(facts: &Facts<'_>, look: &Observation<'_>, value: Option<usize>) -> bool {
-    let mut deletes = facts.changes(look.key).iter().filter(|(_, change)| change.put.is_none());
+    let mut deletes =
+        facts.changes(look.key).iter().filter(|(by, change)| change.put.is_none() && look.asked != Some(*by));
     deletes
         .any(|(by, _)| facts.was_asked_before(*by, look) && !value.is_some_and(|writer| facts.came_before(*by, writer)))
 }

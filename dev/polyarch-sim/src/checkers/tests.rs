@@ -126,6 +126,21 @@ fn an_lww_key_returns_the_last_write() {
 }
 
 #[test]
+fn a_delete_of_an_absent_lww_key_can_hide_a_concurrent_value() {
+    let key = Key::lww("k");
+    let told = |deleter: usize, over: Over| {
+        let mut story = Story::default();
+        story.put(0, &[&key], Over::Held);
+        story.ask(deleter, Asked::write(key.clone(), None, over), Answer::Written(None));
+        story.end(&[(&key, &[])])
+    };
+    assert_eq!(told(1, Over::Held), None);
+    assert_eq!(told(1, Over::Nothing), Some(last_write_is_last::NAME));
+    // The session of the put must have found its value.
+    assert_eq!(told(0, Over::Held), Some(last_write_is_last::NAME));
+}
+
+#[test]
 fn a_gtid_belongs_to_one_request_and_no_unwritten_value_is_returned() {
     let (key, other) = (Key::mv("k"), Key::mv("other"));
     let mut story = Story::default();

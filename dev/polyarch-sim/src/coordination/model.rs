@@ -7,7 +7,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::{FIELD, deadline_of_value};
-use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record, Sibling};
+use polyarch_crdt::marker::is_marker;
+use polyarch_crdt::register::{Register, has_own_forms};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record, Sibling, about};
 use polyarch_model::api::{Refusal, Response};
 use polyarch_model::cluster::catalog::{KeyspaceKind, MemberStatus};
 use polyarch_model::cluster::schema::{Quiesce, dropped_key, quiesce_key};
@@ -146,11 +148,15 @@ pub struct Value {
     pub bytes: Bytes,
 }
 
-/// The values and expiries of one key.
+/// The siblings of one key.
 #[derive(Debug, Clone, Default)]
 pub struct Stored {
-    /// The values, including expired ones.
+    /// The values, including expired and hidden ones.
     pub values: Vec<Value>,
+    /// The markers of deletes.
+    pub markers: Vec<Value>,
+    /// The values whose writer is stored.
+    pub writers: Vec<Dot>,
     /// The expiries.
     pub expiries: Vec<Sibling>,
 }
@@ -176,9 +182,11 @@ impl Stored {
     }
 
     fn add(&mut self, value: Value) {
-        match value.field.as_str() == FIELD {
-            true => self.expiries.push(Sibling { dot: value.dot, hlc: value.hlc, value: value.bytes }),
-            false => self.values.push(value),
+        match value.field.as_str() {
+            FIELD => self.expiries.push(Sibling { dot: value.dot, hlc: value.hlc, value: value.bytes }),
+            about::FIELD => self.writers.push(value.dot),
+            _ if is_marker(&value.bytes) => self.markers.push(value),
+            _ => self.values.push(value),
         }
     }
 
@@ -189,7 +197,17 @@ impl Stored {
         deadline_of_value(&record, dot)
     }
 
-    /// The values that have not expired, in order of fields and dots.
+    /// When reads stop returning a value. In a register, a marker or an expired winner can hide it before its deadline.
+    pub fn end_ms(&self, value: &Value) -> u64 {
+        let deadline_ms = self.deadline(value.dot);
+        if !has_own_forms(&self.record()) {
+            return deadline_ms;
+        }
+        let times_ms = self.values.iter().map(|other| self.deadline(other.dot)).chain([0]);
+        times_ms.filter(|time_ms| !self.visible(*time_ms).contains(value)).fold(deadline_ms, u64::min)
+    }
+
+    /// The values that have not expired and are not hidden, in order of fields and dots.
     pub fn visible(&self, clock_ms: u64) -> Vec<Value> {
         let record = self.record();
         let shown = record.visible(clock_ms);
@@ -200,16 +218,22 @@ impl Stored {
     fn record(&self) -> Record {
         let mut record = Record::default();
         record.add_siblings(&FIELD.into(), self.expiries.iter().cloned());
-        for Value { field, dot, hlc, bytes } in self.values.iter().cloned() {
+        for Value { field, dot, hlc, bytes } in self.values.iter().chain(&self.markers).cloned() {
             record.add_siblings(&field, [Sibling { dot, hlc, value: bytes }]);
         }
         record
     }
 
-    /// The expiries of an existing key that were not written with one of its visible values, in order.
-    pub fn renewals(&self, clock_ms: u64) -> Vec<Dot> {
+    /// The markers of an existing key, and its expiries that were not written with one of its visible values, in order.
+    pub fn companions(&self, clock_ms: u64) -> Vec<Dot> {
         let visible = self.visible(clock_ms);
-        let mut dots = self.record().expiry_dots();
+        let record = self.record();
+        let mut dots = if has_own_forms(&record) {
+            Register::at(&record, clock_ms).context().renewals().to_vec()
+        } else {
+            record.expiry_dots()
+        };
+        dots.extend(self.markers.iter().map(|marker| marker.dot));
         dots.retain(|dot| !visible.is_empty() && visible.iter().all(|value| value.dot != *dot));
         dots.sort_unstable();
         dots

@@ -100,8 +100,8 @@ pub struct Read {
     pub context: SealedContext,
     /// The visible values.
     pub values: Vec<Value>,
-    /// The renewals that the context covers.
-    pub renewals: Vec<Dot>,
+    /// The markers and renewals that the context covers.
+    pub companions: Vec<Dot>,
 }
 
 /// What a client knows when it takes a step.
@@ -196,7 +196,13 @@ impl Turn<'_> {
             _ => Action::Put(value),
         };
         let adds_sibling = self.kind == KeyspaceKind::Mv && action != Action::Delete && self.rng.chance(300);
-        let supersede = if adds_sibling { Supersede::Nothing } else { Supersede::Held };
+        let supersede = if adds_sibling {
+            Supersede::Nothing
+        } else if self.rng.chance(300) {
+            Supersede::Held
+        } else {
+            Supersede::all()
+        };
         Edit { keyspace: self.keyspace.clone(), key: self.key.clone(), action, supersede }
     }
 

@@ -5,7 +5,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use polyarch_crdt::document::{self, FieldEdit, sums};
-use polyarch_crdt::{Dot, FieldPath, Sibling, counter, expiry};
+use polyarch_crdt::register::{Kind, Register};
+use polyarch_crdt::{Dot, FieldPath, Hlc, Sibling, counter, expiry};
 use polyarch_model::api::commit::{Commit, KeyExpiry};
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::redis::{Commands, DatabaseId};
@@ -16,9 +17,9 @@ use polyarch_protocol::{Input, RequestTag, Work};
 use polyarch_redis::Transaction;
 
 use super::WRITES_MAX;
-use super::site::Site;
 use crate::node::EPOCH_MS;
 use crate::redis::queues::invocation;
+use crate::sites::{Setup, Site};
 use crate::world::Published;
 
 pub(super) const FORMS: [Form; 16] = [
@@ -84,8 +85,6 @@ impl fmt::Display for Contents {
     }
 }
 
-pub(super) type Setup = Box<dyn FnOnce(RequestTag) -> Input>;
-
 /// The requests that create the keyspaces.
 pub(super) fn setup() -> Vec<Setup> {
     let kinds = [KeyspaceKind::Lww, KeyspaceKind::Mv, KeyspaceKind::Doc, KeyspaceKind::Set, KeyspaceKind::Counter];
@@ -97,10 +96,10 @@ pub(super) fn setup() -> Vec<Setup> {
     setup
 }
 
-pub(super) fn dot_of(response: Response) -> Option<Dot> {
+pub(super) fn write_of(response: Response) -> Option<(Dot, Hlc)> {
     match response {
-        Response::Written(written) => written.dot,
-        Response::Replies(replies) => replies.written.dot,
+        Response::Written(written) => written.dot.zip(written.hlc),
+        Response::Replies(replies) => replies.written.dot.zip(replies.written.hlc),
         _ => None,
     }
 }
@@ -208,7 +207,12 @@ impl Form {
             }
             Self::Lww | Self::Mv | Self::Redis(_) => texts(&joined(visible.siblings(&FieldPath::opaque()))),
         };
-        Contents { atoms, deadline_ms: expiry::deadline(&record, site.time_ms()) }
+        let deadline_ms = match self {
+            // That of all the atoms, also of the losers in `lww`.
+            Self::Lww | Self::Mv => Register::at(&record, site.time_ms()).deadline_ms(Kind::Mv),
+            _ => expiry::deadline(&record, site.time_ms()),
+        };
+        Contents { atoms, deadline_ms }
     }
 }
 

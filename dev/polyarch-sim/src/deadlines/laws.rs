@@ -2,17 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use polyarch_crdt::expiry::{self, NEVER};
-use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_crdt::{AppliedSet, Dot, Hlc};
 use polyarch_model::api::{Refusal, Response};
-use polyarch_model::model::write_set::WriteSet;
-use polyarch_redis::Part;
 
 use super::forms::{Contents, Form, Request};
-use super::site::Site;
-use super::sites::Sites;
 use crate::invariants::{Checked, Violation, require};
+use crate::sites::{Site, Sites};
 
 /// Contents that were renewed in time survive a write at a node that did not know it, and a sweep.
 pub const RENEWED_CONTENTS_SURVIVE: &str = "renewed_contents_survive";
@@ -23,8 +19,6 @@ pub const NOTHING_VANISHES_EARLY: &str = "nothing_vanishes_early";
 pub const CONFIRMED_CLOCKS_STAND: &str = "confirmed_clocks_stand";
 /// A login is judged by the later of two disputed times.
 pub const LOGINS_USE_THE_LATER_TIME: &str = "logins_use_the_later_time";
-/// The correction of a clock changes no deadline.
-pub const ONLY_CLIENTS_SET_DEADLINES: &str = "only_clients_set_deadlines";
 /// A command that reports success has its effect.
 pub const COMMANDS_HAVE_THEIR_EFFECT: &str = "commands_have_their_effect";
 /// A site rejects nothing but a lifetime, and that only while its clock is behind its last write.
@@ -36,6 +30,7 @@ pub(super) struct Operation {
     request: Request,
     form: Form,
     dot: Option<Dot>,
+    hlc: Hlc,
     saw: AppliedSet,
     /// The earliest and the latest time that the request may be taken for.
     early_ms: u64,
@@ -64,6 +59,7 @@ impl Operation {
             request,
             form: key.form,
             dot: None,
+            hlc: Hlc::default(),
             saw: site.applied().clone(),
             early_ms: site.true_ms.saturating_add_signed(least_ms.min(0)),
             late_ms: site.true_ms.saturating_add_signed(greatest_ms.max(0)),
@@ -74,8 +70,9 @@ impl Operation {
         }
     }
 
-    pub(super) fn finish(&mut self, dot: Dot, after: Contents) {
+    pub(super) fn finish(&mut self, dot: Dot, hlc: Hlc, after: Contents) {
         self.dot = Some(dot);
+        self.hlc = hlc;
         self.after = after;
     }
 
@@ -114,6 +111,16 @@ impl Operation {
     /// Whether this is `other`, or was sent to a site that had it.
     fn follows(&self, other: &Self) -> bool {
         self.dot == other.dot || other.dot.is_some_and(|dot| self.saw.includes(dot))
+    }
+
+    fn is_add(&self) -> bool {
+        matches!(self.request, Request::Add { .. })
+    }
+
+    /// Whether it has replaced the atom of `other`, which its site returned.
+    fn overwrites(&self, other: &Self) -> bool {
+        let Request::Add { atom, .. } = other.request else { return false };
+        self.form.overwrites() && self.is_add() && self.before.atoms.contains(&atom)
     }
 
     /// Whether it states the lifetime of an atom. `PERSIST` returns 0 for a key without a deadline, and states nothing.
@@ -167,12 +174,10 @@ impl Key {
         };
         for write in &known {
             let Request::Add { atom, .. } = write.request else { continue };
-            let replaces = |other: &&Operation| {
-                self.form.overwrites()
-                    && matches!(other.request, Request::Add { .. })
-                    && other.before.atoms.contains(&atom)
-            };
-            if atoms.contains(&atom) || known.iter().any(replaces) {
+            if atoms.contains(&atom) || known.iter().any(|other| other.overwrites(write)) {
+                continue;
+            }
+            if self.form == Form::Lww && is_in_expired_conflict(write, &known, reached_ms) {
                 continue;
             }
             let law = if !can_have_expired(write, &known, reached_ms) {
@@ -209,6 +214,23 @@ fn can_have_expired(write: &Operation, known: &[&Operation], reached_ms: impl Fn
     })
 }
 
+/// Whether an `lww` value can be gone with the winner of its conflict. An expired winner hides its losers, and a put that
+/// finds the key absent replaces them all.
+fn is_in_expired_conflict(write: &Operation, known: &[&Operation], reached_ms: impl Fn(&Operation) -> u64) -> bool {
+    let adds = || known.iter().copied().filter(|other| other.is_add() && other.dot != write.dot);
+    let hides = |winner: &Operation| {
+        (winner.hlc, winner.dot) > (write.hlc, write.dot)
+            && !write.follows(winner)
+            && can_have_expired(winner, known, &reached_ms)
+    };
+    let ends_conflict = |put: &Operation| {
+        let is_overwritten = |rival: &Operation| adds().any(|other| put.follows(other) && other.overwrites(rival));
+        let is_rival = |rival: &Operation| rival.dot != put.dot && put.follows(rival) && !is_overwritten(rival);
+        put.follows(write) && put.before.atoms.is_empty() && adds().any(is_rival)
+    };
+    adds().any(hides) || (can_have_expired(write, known, &reached_ms) && adds().any(ends_conflict))
+}
+
 /// Whether a renewal still holds. Only a later statement can shorten it, or a concurrent deadline for which it came too
 /// late. `reached_ms` is the time by which the lifetime of a request is judged.
 fn holds(renewal: &Operation, known: &[&Operation], reached_ms: impl Fn(&Operation) -> u64) -> bool {
@@ -235,13 +257,4 @@ pub(super) fn check_clock(site: &Site) -> Checked {
     let login_ms = time.map_or(wall_ms, |time| time.now_ms.max(time.presumed_ms.unwrap_or(0)));
     let disputed_ms = if site.can_tell() && site.is_alone() { site.last_write_ms() } else { 0 };
     require(LOGINS_USE_THE_LATER_TIME, login_ms >= wall_ms.max(disputed_ms), describe)
-}
-
-/// Checks a write set that a site has written without a client's request.
-pub(super) fn check_unrequested(bytes: &Bytes) -> Checked {
-    let write_set = WriteSet::decode(bytes).expect("a node has encoded it");
-    let is_deadline = |path: &str| path == expiry::FIELD || path == Part::Ttl.path();
-    let sets_deadline =
-        write_set.changes.iter().any(|change| is_deadline(change.field.as_str()) && change.effect.value().is_some());
-    require(ONLY_CLIENTS_SET_DEADLINES, !sets_deadline, || format!("{write_set:?}"))
 }

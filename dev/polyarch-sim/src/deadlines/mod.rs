@@ -6,17 +6,18 @@
 
 mod forms;
 pub mod laws;
-mod site;
-mod sites;
 
 use std::collections::BTreeSet;
 
+use polyarch_model::cluster::level::Level;
+use polyarch_protocol::CoordinationConfig;
+
 use self::forms::{FORMS, Form, Request};
 use self::laws::{Key, Operation};
-use self::sites::{SITES, Sites};
 use crate::disk::Image;
 use crate::invariants::{Checked, Violation, require};
 use crate::rng::Rng;
+use crate::sites::{SITES, Sites};
 
 const STEPS: usize = 70;
 const HOUR_MS: i64 = 3_600_000;
@@ -65,12 +66,12 @@ impl History {
         let expiring: Vec<Form> = FORMS.into_iter().filter(|form| form.can_expire()).collect();
         let mut keys = vec![Key::new(FORMS[rng.index(FORMS.len())], 0)];
         keys.extend((1..5).map(|number| Key::new(expiring[rng.index(expiring.len())], number)));
-        let sites = Sites::new(rng.fork());
+        let sites = Sites::new(rng.fork(), CoordinationConfig::default().expiry_grace_ms);
         Self { rng, clocks, sites, keys, backups: Vec::new(), trace: Vec::new() }
     }
 
     fn wander(&mut self) -> Checked {
-        self.sites.form()?;
+        self.sites.form(Level::NEWEST, forms::setup())?;
         for _ in 0..STEPS {
             let at = self.rng.index(SITES);
             match self.rng.below(20) {
@@ -127,8 +128,8 @@ impl History {
         let outcome = result.as_ref().map_or_else(ToString::to_string, |_| after.to_string());
         self.note(&format!("site {at}, {name} as {form:?}: {request:?} -> {outcome}"));
         operation.check_outcome(&result, &after)?;
-        if let Some(dot) = result.ok().and_then(forms::dot_of) {
-            operation.finish(dot, after);
+        if let Some((dot, hlc)) = result.ok().and_then(forms::write_of) {
+            operation.finish(dot, hlc, after);
             self.keys[number].push(operation);
         }
         Ok(())
@@ -160,7 +161,8 @@ impl History {
             _ => {}
         }
         self.note(&format!("site {at} starts"));
-        self.sites.pass_restart();
+        // No process starts in the millisecond in which the last one wrote.
+        self.sites.pass_millisecond();
         self.sites.start(at)
     }
 

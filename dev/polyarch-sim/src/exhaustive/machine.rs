@@ -7,7 +7,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, SealedContext, SessionToken, lww, mv};
+use polyarch_crdt::marker::Marker;
+use polyarch_crdt::register::{Kind, Register};
+use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, SealedContext, SessionToken, mv};
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::{Response, Supersede};
 use polyarch_model::cluster::catalog::KeyspaceKind;
@@ -29,6 +31,7 @@ use super::{KEYS_MAX, NODES};
 use crate::invariants::no_alarm_without_cause::{self, Causes};
 use crate::invariants::{Checked, Violation};
 use crate::node::{Node, Process, WallClock};
+use crate::registers;
 use crate::world::CLUSTER;
 
 /// The time between two events of a node.
@@ -37,7 +40,7 @@ const EVENT_US: u64 = 1_000_000;
 /// only as far as nodes receive each other's timestamps.
 const WALL_MS: u64 = 2_000_000_000_000;
 
-/// A client's read of a key on a node: the writes that it returned, and their context.
+/// A client's read of a key on a node: the writes that its context names, and that context.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Shown {
     pub(super) writes: Writes,
@@ -242,19 +245,21 @@ impl<'a> Machine<'a> {
     }
 
     fn write(&mut self, at: usize, key: usize, puts: bool, context: Context, is_synced: bool) -> Checked {
-        let names = self.context_of(at, key, context).writes;
-        let own = self.model.live(self.model.nodes[at].staged, key);
+        let mut names = self.context_of(at, key, context).writes;
+        let is_lww = self.start.kind == KeyspaceKind::Lww;
         let supersede = match context {
+            Context::Held if is_lww => Supersede::Held,
             // Cover both forms, with and without a context. They are equivalent if nothing is staged.
-            Context::Held if puts || self.is_staged(at) => Supersede::Held,
-            Context::Held => self.shown[at][key][0].context.clone().map_or(Supersede::Held, Supersede::Shown),
+            Context::Held if puts || self.is_staged(at) => Supersede::all(),
+            Context::Held => self.shown[at][key][0].context.clone().map_or_else(Supersede::all, Supersede::Shown),
             Context::Nothing => Supersede::Nothing,
             _ => self.context_of(at, key, context).context.map_or(Supersede::Nothing, Supersede::Shown),
         };
-        let names = match self.start.kind {
-            KeyspaceKind::Lww => names | own,
-            _ => names,
-        };
+        // A put to an absent key also replaces its markers and losers.
+        let staged = self.model.nodes[at].staged;
+        if puts && self.model.values(staged, key) == 0 {
+            names |= self.model.live(staged, key);
+        }
         self.values[at] += 1;
         let value = puts.then(|| Bytes::from(vec![b'a' + at as u8, b'0' + self.values[at]]));
         let change = Edit {
@@ -263,6 +268,7 @@ impl<'a> Machine<'a> {
             action: value.clone().map_or(Action::Delete, Action::Put),
             supersede,
         };
+        let value = value.unwrap_or_else(|| self.marker(context, names).encode());
         self.meant = Some(Meant { key, value, names });
         let tag = RequestTag { connection: 1, request: u64::from(self.values[at]) };
         self.handle(at, Input::Edit(tag, vec![change], None))?;
@@ -274,6 +280,16 @@ impl<'a> Machine<'a> {
             self.perform(at)?;
         }
         Ok(())
+    }
+
+    /// The marker of a delete that replaces these writes.
+    fn marker(&self, context: Context, names: Writes) -> Marker {
+        let latest = self.model.siblings(names).iter().filter_map(registers::Shown::rank).max();
+        match (self.start.kind, context, latest) {
+            (KeyspaceKind::Lww, Context::Held, _) => Marker::Latest,
+            (KeyspaceKind::Lww, _, Some(rank)) => Marker::Replacing(rank),
+            _ => Marker::Listed,
+        }
     }
 
     /// A write's context, with the writes that it names.
@@ -460,15 +476,19 @@ impl<'a> Machine<'a> {
         let siblings = record.siblings(&FieldPath::opaque());
         let shown: Vec<(Dot, Hlc, Bytes)> = mv(siblings).iter().map(|s| (s.dot, s.hlc, s.value.clone())).collect();
         let writes = self.model.check_shown(at, key, self.model.nodes[at].durable, &shown)?;
-        let greatest = shown.iter().map(|(dot, hlc, _)| (*hlc, dot.origin)).max();
-        let winner = lww(siblings).map(|sibling| (sibling.hlc, sibling.dot.origin));
+        let register = Register::at(&record, WALL_MS);
+        let greatest = registers::winner(&self.model.siblings(writes)).map(|value| value.dot);
+        let winner = register.winner().map(|value| value.dot);
         if winner != greatest {
             return Err(violation(names::WINNER, at, format!("shows {winner:?} of {shown:?}")));
         }
+        // The context of an absent key names nothing.
+        let (writes, named) = if winner.is_some() { (writes, &shown[..]) } else { (0, &[][..]) };
         let [now, before] = &mut self.shown[at][key];
         if now.writes != writes || now.context.is_none() {
-            let context = seal(process, place, &CausalContext::of(&record));
-            check_context(at, process, place, &context, &shown)?;
+            let context =
+                seal(process, place, &register.full_context(self.start.kind.of_register().unwrap_or(Kind::Mv)));
+            check_context(at, process, place, &context, named)?;
             let next = Shown { writes, context: Some(context) };
             *before = std::mem::replace(now, next);
         }

@@ -11,6 +11,7 @@ use polyarch_crdt::{Dot, Hlc};
 
 use super::NODES;
 use crate::invariants::{Checked, Violation};
+use crate::registers::{self, Shown};
 
 /// A set of writes, one bit each.
 pub(super) type Writes = u32;
@@ -30,8 +31,8 @@ pub(super) struct Known {
 #[derive(Debug, Clone)]
 pub(super) struct Meant {
     pub(super) key: usize,
-    /// `None` deletes.
-    pub(super) value: Option<Bytes>,
+    /// The value, or the marker of a delete.
+    pub(super) value: Bytes,
     /// The writes that it replaces, which the client had read or the node held.
     pub(super) names: Writes,
 }
@@ -150,12 +151,23 @@ impl Model {
         self.lost = self.acked & !kept;
     }
 
-    /// The expected values of a key on a node that has applied these writes.
+    /// The expected values and markers of a key on a node that has applied these writes.
     pub(super) fn live(&self, applied: Writes, key: usize) -> Writes {
         let of_key = || self.known().filter(|(bit, known)| applied & bit != 0 && known.meant.key == key);
         let superseded = of_key().fold(0, |all, (_, known)| all | known.meant.names);
-        let put = of_key().filter(|(_, known)| known.meant.value.is_some()).fold(0, |all, (bit, _)| all | bit);
-        put & !superseded
+        of_key().fold(0, |all, (bit, _)| all | bit) & !superseded
+    }
+
+    /// Those of them that are values, and that no marker hides.
+    pub(super) fn values(&self, applied: Writes, key: usize) -> Writes {
+        let values = registers::values(&self.siblings(self.live(applied, key)));
+        values.iter().filter_map(|value| self.find(value.dot)).fold(0, |all, place| all | 1 << place)
+    }
+
+    /// What some writes store.
+    pub(super) fn siblings(&self, writes: Writes) -> Vec<Shown> {
+        let known = self.known().filter(|(bit, _)| writes & bit != 0);
+        known.map(|(_, known)| Shown { dot: known.dot, hlc: known.hlc, value: known.meant.value.clone() }).collect()
     }
 
     /// Checks the dots, timestamps and values of a key, which are in order of dots. Returns the corresponding writes.
@@ -169,7 +181,7 @@ impl Model {
         let live = self.live(applied, key);
         let expected = || self.known().filter(|(bit, _)| live & bit != 0).map(|(_, known)| known);
         let is_known = |(dot, hlc, value): &(Dot, Hlc, Bytes)| {
-            expected().any(|known| known.dot == *dot && known.hlc == *hlc && known.meant.value.as_ref() == Some(value))
+            expected().any(|known| known.dot == *dot && known.hlc == *hlc && known.meant.value == *value)
         };
         let is_once = shown.windows(2).all(|pair| pair[0].0 < pair[1].0);
         match shown.len() == live.count_ones() as usize && is_once && shown.iter().all(is_known) {

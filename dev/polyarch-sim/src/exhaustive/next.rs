@@ -1,7 +1,5 @@
 //! The events that can happen next and would change the state.
 
-use polyarch_model::cluster::catalog::KeyspaceKind;
-
 use super::NODES;
 use super::event::{Context, Ending, Event, Feeding};
 use super::machine::Machine;
@@ -47,14 +45,10 @@ impl Machine<'_> {
 
     /// Contexts that name different writes, the least event for each.
     fn contexts(&self, at: usize, key: usize) -> Vec<Context> {
-        let own = match self.start.kind {
-            KeyspaceKind::Lww => self.model.live(self.model.nodes[at].staged, key),
-            _ => 0,
-        };
         let mut found: Vec<(Writes, Context)> = Vec::new();
         let shown = (0..NODES).map(Context::ShownBy);
         for context in [Context::Held, Context::Nothing, Context::Stale].into_iter().chain(shown) {
-            let names = self.context_of(at, key, context).writes | own;
+            let names = self.context_of(at, key, context).writes;
             if found.iter().all(|(other, _)| *other != names) {
                 found.push((names, context));
             }
@@ -64,10 +58,7 @@ impl Machine<'_> {
 
     fn deletes_something(&self, at: usize, key: usize, context: Context) -> bool {
         let staged = self.model.nodes[at].staged;
-        let live = self.model.live(staged, key);
-        let names = self.context_of(at, key, context).writes;
-        let names = if self.start.kind == KeyspaceKind::Lww { names | live } else { names };
-        names & (live | !staged) != 0
+        self.context_of(at, key, context).writes & (self.model.values(staged, key) | !staged) != 0
     }
 
     fn add_ends(&self, events: &mut Vec<Event>, at: usize, scope: &Scope) {

@@ -64,9 +64,9 @@ impl Start {
         self.write_sets = log.len() as u64;
         for bytes in log {
             let Ok(write_set) = WriteSet::decode(bytes) else { continue };
-            for change in &write_set.changes {
+            for change in write_set.changes.iter().filter(|change| change.field.as_str().is_empty()) {
                 if let Some(key) = self.keys.iter().position(|key| *key == change.record_key()) {
-                    let meant = Meant { key, value: change.effect.value().cloned(), names: 0 };
+                    let meant = Meant { key, value: change.effect.value().cloned().unwrap_or_default(), names: 0 };
                     self.first.push((bytes.clone(), meant));
                 }
             }

@@ -1,4 +1,5 @@
-//! A read's context names exactly the writes that are live in the record at that moment.
+//! A read's context names exactly the writes that are live in the record at that moment, also the markers of
+//! deletes. The context of an absent key names none.
 //!
 //! A context that names more removes values that no client saw. One that names fewer leaves replaced values.
 //!

@@ -1,5 +1,6 @@
 //! At the end, every node's ledger reports exactly the conflicts that occurred: different values of one field that one
-//! write replaced together, and those that are all still live.
+//! write replaced together, and those that are all still live. The marker of a delete differs from every value, and
+//! from no other marker.
 //!
 //! Source: `docs/data/conflicts.md`; computed from the write sets alone.
 
@@ -11,7 +12,7 @@ use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::WriteSet;
 
 use super::{Checked, Violation};
-use crate::registers::{FieldKey, Meant, Registers, Written};
+use crate::registers::{FieldKey, Meant, Registers, Shown, Written};
 
 /// The invariant's name.
 pub const NAME: &str = "ledger_tells_each_conflict";
@@ -103,7 +104,8 @@ fn are_shapes(one: &FieldKey, other: &FieldKey) -> bool {
 
 fn open(applied: &[&Rc<Written>]) -> BTreeSet<RecordKey> {
     let registers = Registers::of(applied.iter().copied());
-    let differ = |place: &FieldKey| registers.live(place).windows(2).any(|pair| pair[0].value != pair[1].value);
+    let agree = |pair: &[Shown]| pair[0].value == pair[1].value || pair.iter().all(Shown::is_marker);
+    let differ = |place: &FieldKey| !registers.live(place).windows(2).all(agree);
     let places: Vec<&FieldKey> = registers.live_places().filter(|place| is_of_clients(place)).collect();
     let is_contested = |place: &&&FieldKey| differ(place) || places.iter().any(|other| are_shapes(place, other));
     places.iter().filter(is_contested).map(|place| place.key.clone()).collect()

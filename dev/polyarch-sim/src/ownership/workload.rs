@@ -216,7 +216,8 @@ impl Turn<'_> {
             keyspace: keyspace.to_owned(),
             key: key.to_string().into(),
             action: Action::Put(Label { write: self.write, count }.value()),
-            supersede: Supersede::Held,
+            // The plain put of a document is rejected while it has a conflict.
+            supersede: if keyspace == UNOWNED { Supersede::all() } else { Supersede::Held },
         };
         let mut commit = Commit::from(keys.into_iter().map(put).collect::<Vec<_>>());
         commit.timeout_ms = TIMEOUT_MS;

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::marker::Rank;
+use polyarch_crdt::register::Register;
 use polyarch_crdt::{
-    AppliedSet, CausalContext, Dot, FieldPath, SealedContext, SessionToken, Sibling, counter, lww, mv, seeded_bug,
+    AppliedSet, CausalContext, Dot, FieldPath, Record, SealedContext, SessionToken, Sibling, counter, mv, seeded_bug,
 };
 use polyarch_model::api::documents::RecordRead;
 use polyarch_model::api::edit::{Action, Edit};
@@ -25,12 +27,14 @@ use crate::invariants::{
     register_shows_unsuperseded, session_never_goes_back,
 };
 use crate::node::WaitingRequest;
-use crate::registers::{FieldKey, Seen, Shown};
+use crate::registers::{FieldKey, Seen, Shown, values};
 use crate::rng::Rng;
 use crate::workloads::{Turn, Workload};
 
 /// The timeout of a client's request.
 const TIMEOUT_US: u64 = 1_500_000;
+/// The time of a read. These clients set no deadlines.
+const ANY_TIME_MS: u64 = 0;
 
 /// The result of a read.
 #[derive(Debug, Clone)]
@@ -39,6 +43,8 @@ pub(super) struct Remembered {
     sealed: SealedContext,
     /// The writes it saw.
     dots: Vec<Dot>,
+    /// The rank of the latest value that it returned.
+    latest: Option<Rank>,
 }
 
 /// A session with the cluster.
@@ -186,11 +192,12 @@ impl World {
             let (place, kind) = self.place(key);
             let put = put.as_ref().map(|value| Bytes::copy_from_slice(value.as_bytes()));
             let (supersede, replaces) = match over {
+                Over::Held if kind == KeyspaceKind::Mv => (Supersede::all(), Replaces::Held),
                 Over::Held => (Supersede::Held, Replaces::Held),
                 Over::Nothing => (Supersede::Nothing, Replaces::Nothing),
                 Over::Shown(read) => {
-                    let Remembered { sealed, dots } = &self.contexts[read];
-                    (Supersede::Shown(sealed.clone()), Replaces::Shown(dots.clone()))
+                    let Remembered { sealed, dots, latest } = &self.contexts[read];
+                    (Supersede::Shown(sealed.clone()), Replaces::Shown { dots: dots.clone(), latest: *latest })
                 }
             };
             let action = match (kind, &put) {
@@ -310,18 +317,17 @@ impl World {
         let place = FieldKey { key: RecordKey::new(id, key.name.as_bytes()), field: FieldPath::from(&*key.field) };
         let record = process.reader.get(&place.key);
         let record = record.map_err(|error| Violation::new(register_shows_unsuperseded::NAME, error.to_string()))?;
-        let siblings = record.siblings(&place.field);
-        let shown: Vec<SiblingView> = match kind {
-            KeyspaceKind::Lww => lww(siblings).into_iter().map(view).collect(),
-            KeyspaceKind::Counter => counter::shown(&record).iter().map(view).collect(),
-            _ => mv(siblings).iter().map(view).collect(),
+        let shown: Vec<SiblingView> = match kind.of_register() {
+            Some(kind) => Register::at(&record, ANY_TIME_MS).shown(kind).map(view).collect(),
+            None if kind == KeyspaceKind::Counter => counter::shown(&record).iter().map(view).collect(),
+            None => mv(record.siblings(&place.field)).iter().map(view).collect(),
         };
-        let mut context = CausalContext::of(&record);
+        let mut context = context_of(&record, kind);
         if seeded_bug("context-apart-from-values") {
             use polyarch_model::storage::Storage;
             // The seeded bug reads the context in a second step, from another state.
             if let Ok(record) = process.replica.storage_mut().record(&place.key) {
-                context = CausalContext::of(&record);
+                context = context_of(&record, kind);
             }
         }
         let cluster_id = CLUSTER.to_bytes();
@@ -354,12 +360,13 @@ impl World {
                     value: sibling.value.clone(),
                 });
                 let shown: Vec<Shown> = siblings.collect();
-                register_shows_unsuperseded::check(server_id, "read", place, &shown, &live)?;
+                register_shows_unsuperseded::check(server_id, "read", place, &shown, &values(&live))?;
             }
         }
         if let Some(sealed) = &record.context {
             let named = self.open_context(place, sealed)?;
-            context_matches_values::check(server_id, &named, &published.live_dots(place))?;
+            let expected = if values(&live).is_empty() { Vec::new() } else { published.live_dots(place) };
+            context_matches_values::check(server_id, &named, &expected)?;
         }
         Ok(())
     }
@@ -438,11 +445,12 @@ impl World {
         }
         if let Some(sealed) = record.context {
             let dots = match kind {
-                // The client sees only the winner of an `lww` record, but its context names all siblings.
-                KeyspaceKind::Lww => self.open_context(&place, &sealed)?,
+                // The context also names the markers, and the losers of an `lww` record.
+                KeyspaceKind::Lww | KeyspaceKind::Mv => self.open_context(&place, &sealed)?,
                 _ => record.siblings.iter().map(|sibling| sibling.dot).collect(),
             };
-            self.contexts.insert(operation, Remembered { sealed, dots });
+            let latest = record.siblings.iter().map(|sibling| (sibling.hlc, sibling.dot)).max();
+            self.contexts.insert(operation, Remembered { sealed, dots, latest });
         }
         Ok(())
     }
@@ -469,6 +477,13 @@ impl World {
 
 fn edit(key: &Key, place: &FieldKey, action: Action, supersede: Supersede) -> Edit {
     Edit { keyspace: key.keyspace.to_owned(), key: place.key.key_bytes(), action, supersede }
+}
+
+fn context_of(record: &Record, kind: KeyspaceKind) -> CausalContext {
+    match kind.of_register() {
+        Some(kind) => Register::at(record, ANY_TIME_MS).full_context(kind),
+        None => CausalContext::of(record),
+    }
 }
 
 fn view(sibling: &Sibling) -> SiblingView {

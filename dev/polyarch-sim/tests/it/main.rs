@@ -12,6 +12,7 @@ mod families;
 mod fields;
 mod ownership_seeds;
 mod redis_seeds;
+mod register_laws;
 mod regressions;
 mod rule_seeds;
 mod scripts;

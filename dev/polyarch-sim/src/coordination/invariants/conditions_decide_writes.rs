@@ -17,8 +17,7 @@ pub fn check(handled: &Handled, check: &Check, answer: &Answer) -> Checked {
     let holds = match (check, handled.keyspace.map(|(_, kind)| kind)) {
         (Check::Absent, _) => visible.is_empty(),
         (Check::Unchanged(_), _) => handled.read.as_ref().is_some_and(|read| {
-            let is_renewed = read.renewals != handled.before.renewals(handled.clock_ms);
-            visible == read.values && !is_renewed
+            visible == read.values && read.companions == handled.before.companions(handled.clock_ms)
         }),
         (Check::Value(bytes), Some(KeyspaceKind::Lww)) => {
             visible.iter().max_by_key(|value| (value.hlc, value.dot.origin)).is_some_and(|last| last.bytes == *bytes)

@@ -36,7 +36,7 @@ fn expected(handled: &Handled, commit: &Commit, value: &Value, is_new: bool) -> 
     let Handled { clock_ms, before, .. } = handled;
     let (old, kind) = (before.deadline(value.dot), handled.keyspace.map(|(_, kind)| kind));
     match (commit.expiries.first(), commit.edits.first().map(|edit| &edit.action), kind) {
-        (Some(_), Some(Action::Put(_)), Some(KeyspaceKind::Mv)) if !is_new => old,
+        (Some(_), Some(Action::Put(_)), Some(KeyspaceKind::Lww | KeyspaceKind::Mv)) if !is_new => old,
         (Some(expiry), ..) => expiry.ttl_ms.map_or(NEVER, |ttl_ms| clock_ms + ttl_ms),
         (None, Some(Action::Patch(_)), _) if is_new || old != NEVER => {
             let deadlines = before.visible(*clock_ms).into_iter().map(|value| before.deadline(value.dot));

@@ -1,16 +1,18 @@
-//! The sweeper only deletes, and only values of dropped keyspaces and expired values. Within the grace period it
-//! deletes no value that a member can still read or may have extended. It does not write to a quiesced keyspace.
+//! The sweeper only deletes, and only the values of dropped keyspaces, expired values, and absent keys with their markers. It
+//! deletes no value that a member can still read or may have extended, and no marker that a member is missing, unless it has
+//! recorded that member as absent. It does not write to a quiesced keyspace.
 
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Dot;
+use polyarch_model::cluster::schema::absent_key;
 use polyarch_model::model::keyspace::RecordKey;
 
 use crate::coordination::Outcome;
 use crate::coordination::model::{Model, Stored, is_dropped};
 use crate::history::History;
 use crate::invariants::{Checked, Violation, require};
-use crate::registers::Written;
+use crate::registers::{FieldKey, Written};
 
 /// The invariant's name.
 pub const NAME: &str = "sweeper_deletes_only_garbage";
@@ -22,8 +24,8 @@ pub struct Sweep<'a> {
     pub at: usize,
     /// The write set.
     pub written: &'a Written,
-    /// The configured grace period.
-    pub grace_ms: u64,
+    /// Whether the run has lasted for the configured grace period.
+    pub is_grace_over: bool,
     /// The model.
     pub model: &'a Model,
     /// The history, which includes the write set.
@@ -60,20 +62,40 @@ impl Sweep<'_> {
                 true => require(NAME, after.deadline(value.dot) == deadline_ms, || {
                     format!("{dot} changes the deadline of {value:?} in {key:?}")
                 })?,
-                false => self.check_expired(key, value.dot, deadline_ms)?,
+                false => self.check_expired(key, value.dot, before.end_ms(value))?,
             }
+        }
+        for marker in before.markers.iter().filter(|marker| !after.markers.contains(marker)) {
+            require(NAME, after.values.is_empty(), || format!("{dot} deletes {marker:?}, and leaves {after:?}"))?;
+            self.check_received(key, marker.dot)?;
         }
         Ok(Outcome::SweptExpired)
     }
 
-    fn check_expired(&self, key: &RecordKey, value: Dot, deadline_ms: u64) -> Checked {
-        let (dot, sweeper) = (self.written.dot, &self.model.nodes[self.at]);
-        if deadline_ms.saturating_add(self.grace_ms) <= sweeper.clock_max_ms {
-            return Ok(());
+    /// The nodes of the members for which the sweeper has to wait, each with the time since which it has known them.
+    fn awaited(&self) -> impl Iterator<Item = (usize, u64)> {
+        let staged = self.history.node(self.at).staged();
+        let is_absent = move |server_id: u32| {
+            self.is_grace_over && !staged.live_dots(&FieldKey::system(&absent_key(server_id))).is_empty()
+        };
+        let members = self.model.nodes[self.at].members.iter().filter(move |(member, _)| !is_absent(**member));
+        members.map(|(member, since)| (*member as usize - 1, since.clock_ms))
+    }
+
+    fn check_received(&self, key: &RecordKey, marker: Dot) -> Checked {
+        for (at, _) in self.awaited().filter(|(at, _)| !self.model.nodes[*at].was_restored) {
+            require(NAME, self.history.node(at).staged().seen().includes(marker), || {
+                format!("{} deletes the marker {marker} of {key:?}, which node {} is missing", self.written.dot, at + 1)
+            })?;
         }
+        Ok(())
+    }
+
+    fn check_expired(&self, key: &RecordKey, value: Dot, deadline_ms: u64) -> Checked {
+        let dot = self.written.dot;
         // A member that the sweeper learned of after the deadline may have missed its barrier.
-        let members = sweeper.members.iter().filter(|(_, since)| since.clock_ms < deadline_ms);
-        for at in members.map(|(member, _)| *member as usize - 1).chain([self.at]) {
+        let members = self.awaited().filter(|(_, since_ms)| *since_ms < deadline_ms);
+        for at in members.map(|(at, _)| at).chain([self.at]) {
             let (member, clock_ms) = (at + 1, self.model.nodes[at].clock_max_ms);
             require(NAME, deadline_ms <= clock_ms, || {
                 format!(

@@ -1,12 +1,16 @@
 //! A watcher that moves between nodes receives each matching write set once, complete and after its causes. Otherwise
 //! the node reports a gap, and does so only if its log is missing a write set.
+//!
+//! A marker is a delete, and its sweep is no event. A deadline is an event unless its write set has another for the key.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::FIELD;
+use polyarch_crdt::marker::is_marker;
 use polyarch_crdt::outlived::marked_path;
-use polyarch_crdt::{Dot, SessionToken};
+use polyarch_crdt::register::SWEPT_FIELD;
+use polyarch_crdt::{Dot, FieldPath, SessionToken};
 use polyarch_model::api::watch::{Cursor, Operation, WriteEvent};
 use polyarch_model::model::keyspace::KeyspaceId;
 
@@ -17,6 +21,9 @@ use crate::registers::{Meant, Seen, Written};
 
 /// The invariant's name.
 pub const NAME: &str = "watch_delivers_once";
+
+/// A change in an event: its key, field, superseded dots and operation.
+type Change = (Vec<u8>, FieldPath, Vec<Dot>, Operation);
 
 /// What one watcher has received.
 #[derive(Debug)]
@@ -43,9 +50,7 @@ impl Received {
         let dot = event.gtid;
         let written = history.written(dot).ok_or_else(|| Violation::new(NAME, format!("{dot} was never written")))?;
         require(NAME, !self.start.includes(dot) && self.delivered.insert(dot), || format!("{dot} is repeated"))?;
-        let expected = self.matching(written).map(|Meant { place, names, put }| {
-            (place.key.key().to_vec(), place.field, names, put.map_or(Operation::Delete, Operation::Put))
-        });
+        let expected = self.matching(written);
         let changes =
             event.changes.iter().map(|c| (c.key.to_vec(), c.field.clone(), c.supersedes.clone(), c.operation.clone()));
         require(NAME, changes.eq(expected), || format!("{event:?} differs from {:?}", written.changes))?;
@@ -60,7 +65,7 @@ impl Received {
         for last in passed.iter() {
             let new = (self.passed.seq(last.origin) + 1..=last.seq).map(|seq| Dot::new(last.origin, seq));
             for written in new.filter(|dot| !self.delivered.contains(dot)).filter_map(|dot| history.written(dot)) {
-                let is_skipped = self.matching(written).next().is_some();
+                let is_skipped = !self.matching(written).is_empty();
                 require(NAME, !is_skipped, || format!("a watch of {} skips {}", self.keyspace, written.dot))?;
             }
         }
@@ -86,22 +91,40 @@ impl Received {
         node.order().iter().map(|written| written.dot).filter(|dot| !self.passed.includes(*dot))
     }
 
-    fn matching<'a>(&'a self, written: &'a Written) -> impl Iterator<Item = Meant> + 'a {
-        let watched = written.changes.iter().filter(|Meant { place, .. }| {
-            place.key.keyspace() == self.keyspace
-                && place.key.key().starts_with(&self.prefix)
-                && place.field.as_str() != FIELD
-                && marked_path(&place.field).is_none()
-        });
-        watched.filter_map(|Meant { place, names, put }| {
-            let is_marker = |other: &&Meant| {
-                other.place.key == place.key && marked_path(&other.place.field) == Some(place.field.as_str())
-            };
-            let marker = written.changes.iter().find(is_marker).filter(|_| !self.has_siblings);
-            let mut names = names.clone();
-            names.retain(|dot| marker.is_none_or(|marker| !marker.names.contains(dot)));
-            let is_sweep = marker.is_some() && names.is_empty() && put.is_none();
-            (!is_sweep).then(|| Meant { place: place.clone(), names, put: put.clone() })
-        })
+    fn matching(&self, written: &Written) -> Vec<Change> {
+        let is_watched = |Meant { place, .. }: &&Meant| {
+            place.key.keyspace() == self.keyspace && place.key.key().starts_with(&self.prefix)
+        };
+        let watched = || written.changes.iter().filter(is_watched);
+        let event = |change: &Meant| {
+            if change.place.field.as_str() != FIELD {
+                return self.of_value(written, change);
+            }
+            let is_write =
+                |other: &Meant| other.place.key == change.place.key && self.of_value(written, other).is_some();
+            let is_renewal = change.put.is_some() && !watched().any(is_write);
+            is_renewal.then(|| (change.place.key.key().to_vec(), FieldPath::opaque(), Vec::new(), Operation::Expire))
+        };
+        watched().filter_map(event).collect()
+    }
+
+    /// What a watcher receives of the change of a value.
+    fn of_value(&self, written: &Written, Meant { place, names, put }: &Meant) -> Option<Change> {
+        if !place.field.is_of_the_application() {
+            return None;
+        }
+        let lists_silent_dots = |other: &&Meant| {
+            let is_outlived = !self.has_siblings && marked_path(&other.place.field) == Some(place.field.as_str());
+            other.place.key == place.key && (is_outlived || other.place.field.as_str() == SWEPT_FIELD)
+        };
+        let silent: Vec<&Dot> = written.changes.iter().filter(lists_silent_dots).flat_map(|list| &list.names).collect();
+        let mut names = names.clone();
+        names.retain(|dot| !silent.contains(&dot));
+        let operation = match put {
+            None if names.is_empty() && !silent.is_empty() => return None,
+            Some(value) if !is_marker(value) => Operation::Put(value.clone()),
+            _ => Operation::Delete,
+        };
+        Some((place.key.key().to_vec(), place.field.clone(), names, operation))
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::CausalContext;
+use polyarch_crdt::register::Register;
 use polyarch_model::model::keyspace::RecordKey;
 use polyarch_protocol::{RequestTag, context_scope};
 
@@ -68,13 +69,16 @@ impl World {
     fn read_visible(&mut self, at: usize, name: &str, key: Bytes) -> Checked {
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let catalog = &process.catalog;
-        let (Some((id, _)), Some(secret)) = (catalog.keyspace(name), catalog.cluster_keys().sealing()) else {
+        let (Some((id, definition)), Some(secret)) = (catalog.keyspace(name), catalog.cluster_keys().sealing()) else {
             return Ok(());
         };
         let (record_key, clock_ms) = (RecordKey::new(id, &key), self.coordination.model.nodes[at].clock_ms);
         let record = process.reader.get(&record_key);
         let record = record.map_err(|error| Violation::new(deadlines_follow_requests::NAME, error.to_string()))?;
-        let expiry_dots = record.expiry_dots();
+        let context = match definition.kind.of_register() {
+            Some(kind) => Register::at(&record, clock_ms).full_context(kind),
+            None => CausalContext::of(&record.visible(clock_ms)).with_expiries(&record.expiry_dots()),
+        };
         let record = record.visible(clock_ms);
         let mut values = Vec::new();
         for field in record.fields() {
@@ -88,11 +92,10 @@ impl World {
         }
         let stored = Stored::of(self.history.node(at).published(), &record_key);
         let expected = stored.visible(clock_ms);
-        let renewals = stored.renewals(clock_ms);
+        let companions = stored.companions(clock_ms);
         deadlines_follow_requests::check_read(at as u32 + 1, &values, &expected)?;
-        let context = CausalContext::of(&record).with_expiries(&expiry_dots);
         let context = context.seal(secret, &context_scope(&CLUSTER.to_bytes(), &record_key));
-        self.coordination.reads.insert((name.to_owned(), key), Read { context, values, renewals });
+        self.coordination.reads.insert((name.to_owned(), key), Read { context, values, companions });
         Ok(())
     }
 }

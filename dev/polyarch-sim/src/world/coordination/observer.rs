@@ -166,7 +166,8 @@ impl World {
     fn observe_background_write(&mut self, at: usize, written: &Written) -> Checked {
         let model = &self.coordination.model;
         let grace_ms = self.scenario.coordination.as_ref().map_or(0, |settings| settings.config.expiry_grace_ms);
-        let outcomes = Sweep { at, written, grace_ms, model, history: &self.history }.check()?;
+        let is_grace_over = self.now_us / 1_000 >= grace_ms;
+        let outcomes = Sweep { at, written, is_grace_over, model, history: &self.history }.check()?;
         outcomes.into_iter().for_each(|outcome| self.count_outcome(outcome));
         Ok(())
     }

@@ -1,26 +1,39 @@
-//! The sites, their links and the true time. Messages take no time, and a new link takes a tick or more.
+//! Three sites with the production replica and store, their links and the true time. Messages take no time, and a new link
+//! takes a tick or more.
+
+mod site;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use polyarch_crdt::ClusterKey;
+use bytes::Bytes;
+use polyarch_crdt::{ClusterKey, expiry};
 use polyarch_model::api::admin::Command;
 use polyarch_model::api::{Refusal, Response};
 use polyarch_model::cluster::level::Level;
+use polyarch_model::model::write_set::WriteSet;
 use polyarch_protocol::peer::{FeedGroup, PeerVersion};
 use polyarch_protocol::{Feed, FeedStep, Input, LinkId, Output, RequestTag};
+use polyarch_redis::Part;
 
-use super::site::Site;
-use super::{forms, laws};
+pub(crate) use self::site::Site;
 use crate::disk::Image;
-use crate::invariants::{Checked, Violation};
+use crate::invariants::{Checked, Violation, require};
 use crate::node::EPOCH_MS;
 use crate::rng::Rng;
 
-pub(super) const SITES: usize = 3;
+/// The correction of a clock changes no deadline.
+const ONLY_CLIENTS_SET_DEADLINES: &str = "only_clients_set_deadlines";
+/// No request waits for an absent site.
+const REQUESTS_WAIT_FOR_NOBODY: &str = "requests_wait_for_nobody";
+
+pub(crate) const SITES: usize = 3;
 const TICK_MS: u64 = 100;
 /// Two nodes have compared their clocks when they have been linked for this long.
 const COMPARED_MS: u64 = 3_000;
 const FEED_GROUP_BYTES: usize = 4 << 10;
+
+/// A request that prepares the cluster.
+pub(crate) type Setup = Box<dyn FnOnce(RequestTag) -> Input>;
 
 struct End {
     peer: usize,
@@ -28,22 +41,22 @@ struct End {
     feed: Option<Feed>,
 }
 
-pub(super) struct Sites {
+pub(crate) struct Sites {
     sites: Vec<Site>,
     rng: Rng,
     ends: BTreeMap<(usize, LinkId), End>,
     inputs: VecDeque<(usize, Input)>,
     response: Option<Result<Response, Refusal>>,
     /// The least and the greatest error of all clocks whose nodes could not tell that they were wrong.
-    pub(super) undetected_errors_ms: (i64, i64),
+    pub(crate) undetected_errors_ms: (i64, i64),
     /// The latest time that all clocks have shown at once, by which a sweeper may have deleted values.
-    pub(super) swept_ms: u64,
+    pub(crate) swept_ms: u64,
 }
 
 impl Sites {
-    pub(super) fn new(mut rng: Rng) -> Self {
+    pub(crate) fn new(mut rng: Rng, expiry_grace_ms: u64) -> Self {
         Self {
-            sites: (1..=SITES as u32).map(|server_id| Site::new(server_id, rng.bits())).collect(),
+            sites: (1..=SITES as u32).map(|server_id| Site::new(server_id, rng.bits(), expiry_grace_ms)).collect(),
             rng,
             ends: BTreeMap::new(),
             inputs: VecDeque::new(),
@@ -53,65 +66,70 @@ impl Sites {
         }
     }
 
-    /// Initializes the cluster, and creates the keyspaces.
-    pub(super) fn form(&mut self) -> Checked {
+    /// Initializes the cluster at an upgrade level, and sends the requests of the setup to the first site.
+    pub(crate) fn form(&mut self, level: Level, setup: Vec<Setup>) -> Checked {
         (0..SITES).try_for_each(|at| self.start(at))?;
-        self.inputs.push_back((0, Input::Found(ClusterKey { id: 1, secret: [7; 32] }, Level::NEWEST)));
+        self.inputs.push_back((0, Input::Found(ClusterKey { id: 1, secret: [7; 32] }, level)));
         self.pass(4_000)?;
-        for input in forms::setup() {
+        for input in setup {
             self.ask(0, input)?.map_err(|refusal| Violation::new("script", refusal.to_string()))?;
         }
         self.pass(1_000)
     }
 
-    pub(super) fn get(&self, at: usize) -> &Site {
+    pub(crate) fn get(&self, at: usize) -> &Site {
         &self.sites[at]
     }
 
-    pub(super) fn running(&self) -> impl Iterator<Item = &Site> {
+    pub(crate) fn running(&self) -> impl Iterator<Item = &Site> {
         self.sites.iter().filter(|site| site.is_running())
     }
 
-    pub(super) fn true_ms(&self) -> u64 {
+    /// The number of links between the sites.
+    pub(crate) fn links(&self) -> usize {
+        self.ends.len() / 2
+    }
+
+    pub(crate) fn true_ms(&self) -> u64 {
         self.sites[0].true_ms
     }
 
-    pub(super) fn elapsed_ms(&self) -> u64 {
+    pub(crate) fn elapsed_ms(&self) -> u64 {
         self.true_ms() - EPOCH_MS
     }
 
-    pub(super) fn start(&mut self, at: usize) -> Checked {
+    pub(crate) fn start(&mut self, at: usize) -> Checked {
         if !self.sites[at].is_running() {
             self.sites[at].start(u128::from(self.rng.bits()) << 64 | u128::from(self.rng.bits()))?;
         }
         self.settle()
     }
 
-    /// No process starts in the millisecond in which the last one wrote.
-    pub(super) fn pass_restart(&mut self) {
+    /// Advances the time without a tick.
+    pub(crate) fn pass_millisecond(&mut self) {
         for site in &mut self.sites {
             site.true_ms += 1;
             site.mono_ms += 1;
         }
     }
 
-    pub(super) fn stop(&mut self, at: usize) -> Checked {
+    pub(crate) fn stop(&mut self, at: usize) -> Checked {
         self.unlink(|one, other| at == one || at == other)?;
         self.sites[at].stop();
         Ok(())
     }
 
-    pub(super) fn restore(&mut self, at: usize, image: &Image) -> Checked {
+    pub(crate) fn restore(&mut self, at: usize, image: &Image) -> Checked {
         self.sites[at].node.devices.restore(image, true);
         self.start(at)
     }
 
-    pub(super) fn cut(&mut self, at: usize, is_cut: bool) -> Checked {
+    pub(crate) fn cut(&mut self, at: usize, is_cut: bool) -> Checked {
         self.sites[at].is_cut = is_cut;
         self.unlink(|one, other| is_cut && (at == one || at == other))
     }
 
-    pub(super) fn set_clock(&mut self, at: usize, error_ms: i64) -> Checked {
+    pub(crate) fn set_clock(&mut self, at: usize, error_ms: i64) -> Checked {
         self.sites[at].error_ms = error_ms;
         self.sites[at].note_step();
         self.inputs.push_back((at, Input::Tick));
@@ -119,7 +137,7 @@ impl Sites {
     }
 
     /// The true time and the wall clocks advance, and the monotonic clocks do not.
-    pub(super) fn pause_all(&mut self, duration_ms: u64) -> Checked {
+    pub(crate) fn pause_all(&mut self, duration_ms: u64) -> Checked {
         for site in &mut self.sites {
             site.true_ms += duration_ms;
             site.note_step();
@@ -128,22 +146,22 @@ impl Sites {
         self.settle()
     }
 
-    pub(super) fn reset_timestamps(&mut self, at: usize) -> Checked {
+    pub(crate) fn reset_timestamps(&mut self, at: usize) -> Checked {
         self.ask(at, |tag| Input::Administer(tag, Command::ResetTimestamps { force: true }, 1_000)).map(drop)
     }
 
     /// Sends a request that waits for no absent site.
-    pub(super) fn ask(
+    pub(crate) fn ask(
         &mut self,
         at: usize,
         input: impl FnOnce(RequestTag) -> Input,
     ) -> Result<Result<Response, Refusal>, Violation> {
         self.inputs.push_back((at, input(RequestTag { connection: 1, request: self.rng.bits() })));
         self.settle()?;
-        self.response.take().ok_or_else(|| Violation::new(laws::PLAIN_WRITES_ARE_ACCEPTED, "a request waits"))
+        self.response.take().ok_or_else(|| Violation::new(REQUESTS_WAIT_FOR_NOBODY, "a request waits"))
     }
 
-    pub(super) fn pass(&mut self, duration_ms: u64) -> Checked {
+    pub(crate) fn pass(&mut self, duration_ms: u64) -> Checked {
         for _ in 0..duration_ms / TICK_MS {
             for site in &mut self.sites {
                 site.true_ms += TICK_MS;
@@ -233,7 +251,7 @@ impl Sites {
             let appended = std::mem::take(&mut process.replica.storage_mut().appended);
             let outputs: Vec<_> = std::iter::from_fn(|| process.replica.poll_output(process.durable_end)).collect();
             if !has_cause {
-                appended.iter().try_for_each(|(bytes, _)| laws::check_unrequested(bytes))?;
+                appended.iter().try_for_each(|(bytes, _)| check_unrequested(bytes))?;
             }
             outputs.into_iter().for_each(|output| self.perform(at, output));
         }
@@ -277,4 +295,13 @@ impl Sites {
             }
         }
     }
+}
+
+/// Checks a write set that a site has written without a client's request.
+fn check_unrequested(bytes: &Bytes) -> Checked {
+    let write_set = WriteSet::decode(bytes).expect("a node has encoded it");
+    let is_deadline = |path: &str| path == expiry::FIELD || path == Part::Ttl.path();
+    let sets_deadline =
+        write_set.changes.iter().any(|change| is_deadline(change.field.as_str()) && change.effect.value().is_some());
+    require(ONLY_CLIENTS_SET_DEADLINES, !sets_deadline, || format!("{write_set:?}"))
 }
