@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use tokio::sync::oneshot;
 
 use crate::logins::Logins;
 use crate::media;
-use crate::openapi::{Description, PLACEMENT, TIMEOUT, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX, TOKEN};
+use crate::openapi::{Description, HOME, PLACEMENT, TIMEOUT, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX, TOKEN};
 use crate::problem::Problem;
 use crate::shares::{Reservation, Seat};
 
@@ -72,6 +73,8 @@ pub(crate) struct Call {
     pub(crate) body: Bytes,
     /// How long the node may wait for the session token and for other members.
     pub(crate) timeout_ms: u32,
+    /// The server that the client first reached.
+    home: Option<NonZeroU32>,
     caller: Result<Principal, Problem>,
     reservation: Option<Arc<Reservation>>,
     head: Parts,
@@ -174,7 +177,8 @@ impl FromRequest<()> for Call {
         let Admitted { client, caller, reservation, body } =
             head.extensions.remove().expect("the server admits every request");
         let route = head.extensions.remove().expect("only routes have a call");
-        let mut call = Self { client, body, timeout_ms: TIMEOUT_MS_DEFAULT, caller, reservation, head, route };
+        let mut call =
+            Self { client, body, timeout_ms: TIMEOUT_MS_DEFAULT, home: None, caller, reservation, head, route };
         let operation = call.client.gateway.description.operation(call.route.as_str(), &call.head.method);
         if !operation.is_public {
             call.caller()?;
@@ -183,6 +187,7 @@ impl FromRequest<()> for Call {
         if let Some(text) = call.header(TIMEOUT)? {
             call.timeout_ms = number(TIMEOUT, text, &(1..=TIMEOUT_MS_MAX))?;
         }
+        call.home = call.header(HOME)?.map(|text| parse(HOME, text.as_bytes())).transpose()?;
         let token = call.header(TOKEN)?.filter(|text| !text.is_empty()).map(|text| {
             BASE64.decode(text).ok().filter(|bytes| SessionToken::from_bytes(bytes).is_ok()).ok_or(Refusal::Token)
         });
@@ -204,7 +209,8 @@ impl Call {
 
     /// The caller's connection to the node.
     pub(crate) fn connection(&self) -> Result<LocalConnection, Refusal> {
-        Ok(self.client.connection(self.caller.as_ref().map_err(|_| Refusal::Unauthenticated)?))
+        let caller = self.caller.as_ref().map_err(|_| Refusal::Unauthenticated)?;
+        Ok(self.client.connection(caller).with_home(self.home.map(NonZeroU32::get)))
     }
 
     pub(crate) fn reservation(&self) -> Result<&Reservation, Refusal> {

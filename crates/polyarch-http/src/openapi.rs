@@ -15,6 +15,7 @@ pub(crate) const SERVER_ID: &str = "Polyarch-Server-Id";
 pub(crate) const TOKEN: &str = "Polyarch-Token";
 pub(crate) const PLACEMENT: &str = "Polyarch-Placement";
 pub(crate) const CONTEXT: &str = "Polyarch-Context";
+pub(crate) const HOME: &str = "Polyarch-Home";
 pub(crate) const CONFLICTS: &str = "Polyarch-Conflicts";
 pub(crate) const CONCERN: &str = "Polyarch-Write-Concern";
 pub(crate) const TIMEOUT: &str = "Polyarch-Timeout-Ms";
@@ -25,6 +26,8 @@ pub(crate) const IF_MATCH: &str = "If-Match";
 pub(crate) const IF_NONE_MATCH: &str = "If-None-Match";
 /// The query parameter that accompanies those two.
 pub(crate) const LOCAL: &str = "local";
+/// The query parameter of a write whose value was computed from a read.
+pub(crate) const UPDATE: &str = "update";
 pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 pub(crate) const TIMEOUT_MS_MAX: u32 = 60_000;
 
@@ -173,8 +176,15 @@ fn complete(path: &str, operation: &mut Value) {
                            owned. It then holds on this node only.";
         json!({"name": LOCAL, "in": "query", "description": description, "schema": {"type": "boolean"}})
     });
-    let own = own.chain(local);
-    let headers = headers.iter().chain(&[TOKEN, TIMEOUT, PLACEMENT]).map(|name| parameter(name, "header"));
+    let update = headers.contains(&CONTEXT).then(|| {
+        let description = "The write was computed from a read of the key. An `lww` keyspace rejects it, unless the \
+                           keyspace is certified, or the key is owned and the write has a condition.";
+        json!({"name": UPDATE, "in": "query", "description": description, "schema": {"type": "boolean"}})
+    });
+    let own = own.chain(local).chain(update);
+    // The other routes accept it too, so that a client can send it with every request.
+    let home = headers.contains(&IDEMPOTENCY).then_some(&HOME);
+    let headers = headers.iter().chain(home).chain(&[TOKEN, TIMEOUT, PLACEMENT]).map(|name| parameter(name, "header"));
     operation["parameters"] = in_path.map(|name| parameter(name, "path")).chain(own).chain(headers).collect();
     for (_, response) in members(&mut operation["responses"]) {
         response["headers"][SERVER_ID] =
@@ -214,6 +224,10 @@ fn parameter(name: &str, place: &str) -> Value {
         CONTEXT => {
             "The context of a read. The write replaces the values that the read returned. `*` stands for all values."
         }
+        HOME => {
+            "The `Polyarch-Server-Id` of the first node that the client reached. With the login, it identifies the writer, \
+             whose put without a context replaces only its own earlier ones in an `mv` keyspace. Default: this node."
+        }
         CONCERN => "How many members must have the write on disk: a number, `majority` or `all`.",
         IDEMPOTENCY => "A UUIDv7. The write takes effect once, however often it is sent within 10 minutes.",
         DECIDING_MEMBER => {
@@ -229,7 +243,7 @@ fn parameter(name: &str, place: &str) -> Value {
         _ => unreachable!("the parameter `{name}` needs a description"),
     };
     let schema = match name {
-        "server_id" | DECIDING_MEMBER => json!({"type": "integer", "minimum": 1, "maximum": u32::MAX}),
+        "server_id" | DECIDING_MEMBER | HOME => json!({"type": "integer", "minimum": 1, "maximum": u32::MAX}),
         TIMEOUT => json!({"type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": TIMEOUT_MS_DEFAULT}),
         CONCERN => json!({"type": "string", "pattern": "^([1-9][0-9]*|majority|all)$"}),
         PLACEMENT => json!({"type": "string", "pattern": "^[a-z0-9][a-z0-9-]{0,62}$"}),

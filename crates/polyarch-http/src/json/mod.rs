@@ -15,7 +15,7 @@ pub(crate) use document::CandidateObject;
 pub use document::{ConflictsObject, DocumentObject, RemnantObject};
 pub(crate) use query::TotalObject;
 pub use query::{IndexObject, ReportRowObject};
-pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
+pub use record::{DeleteObject, ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
 pub(crate) use record::{NameText, text_or_base64};
 pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};
 pub use sites::SiteObject;

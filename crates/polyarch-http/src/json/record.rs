@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use polyarch_model::api::documents::DeleteView;
 use polyarch_model::api::edit::{ExplainedField, FieldOutcome};
 use polyarch_model::api::{FieldRulesView, SiblingView};
 use polyarch_model::cluster::catalog::FieldRule;
@@ -84,6 +85,23 @@ impl From<&SiblingView> for SiblingObject {
             hlc: sibling.hlc.to_string(),
             server_id: sibling.dot.origin.server_id,
         }
+    }
+}
+
+/// A delete of an `mv` key that is concurrent with the key's values.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DeleteObject {
+    /// The write that deleted the key.
+    gtid: String,
+    /// The write's timestamp: Unix milliseconds, a period and a counter.
+    hlc: String,
+    /// The member that accepted the write.
+    server_id: u32,
+}
+
+impl From<&DeleteView> for DeleteObject {
+    fn from(delete: &DeleteView) -> Self {
+        Self { gtid: delete.dot.to_string(), hlc: delete.hlc.to_string(), server_id: delete.dot.origin.server_id }
     }
 }
 

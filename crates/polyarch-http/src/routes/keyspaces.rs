@@ -102,7 +102,7 @@ struct KeyspaceInput {
     /// Whether writes are serializable transactions through Raft. Only for `lww`, `doc` and `redis`.
     #[serde(default)]
     certified: bool,
-    /// In a strict `mv` keyspace, a write without a context replaces nothing. Not for `redis`.
+    /// In a strict `mv` keyspace, a write without a context does not even replace its writer's own puts. Not for `redis`.
     #[serde(default)]
     strict: bool,
     /// The difference between consecutive sequence ids of one server. Default: 16.

@@ -18,7 +18,7 @@ use super::edits::{KeyInput, KeyspaceKey};
 use super::lean::{Form, Items};
 use super::{JSON, List, Raw, Reply, fetch, json_text};
 use crate::call::Call;
-use crate::json::{DocumentObject, ExplainedFieldObject, KeyText, RemnantObject, SiblingObject};
+use crate::json::{DeleteObject, DocumentObject, ExplainedFieldObject, KeyText, RemnantObject, SiblingObject};
 use crate::openapi::{CONFLICTS, CONTEXT, IF_NONE_MATCH};
 use crate::problem::Problem;
 
@@ -41,7 +41,11 @@ pub(super) struct Record {
     key: KeyText,
     /// The concurrent values of an `mv` key, the elements of a set, or else one value. Empty if the key is absent.
     siblings: Vec<SiblingObject>,
-    /// A write with this context replaces these values.
+    /// The deletes that are concurrent with the values of an `mv` key. Omitted if there is none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    deletes: Vec<DeleteObject>,
+    /// A write with this context replaces these values and deletes.
     context: Option<String>,
     /// The deadline in Unix milliseconds.
     expires_ms: Option<u64>,
@@ -60,10 +64,15 @@ impl Record {
         Ok(Self {
             key: KeyText::of(&place.key),
             siblings: view.siblings.iter().map(SiblingObject::from).collect(),
+            deletes: Vec::new(),
             context: context_text(view),
             expires_ms: deadline(call, place, view).await?,
             fields: explanation.map(explained_fields),
         })
+    }
+
+    pub(super) fn with_deletes(self, read: &RecordRead) -> Self {
+        Self { deletes: read.deletes.iter().map(DeleteObject::from).collect(), ..self }
     }
 }
 
@@ -98,7 +107,7 @@ async fn push_read(
         let expires_ms = deadline(call, place, &read.view).await?;
         return items.extend_last(&LeanRecordEnd { expires_ms, fields: explanation.map(explained_fields) });
     }
-    let mut record = Record::of(call, place, &read.view, explanation).await?;
+    let mut record = Record::of(call, place, &read.view, explanation).await?.with_deletes(read);
     record.context.take_if(|_| !form.has_contexts);
     items.push(&ReadObject { record, document: read.into() })
 }

@@ -19,7 +19,7 @@ use super::edits::KeyspaceKey;
 use super::lean::{Form, Items};
 use super::{Reply, json, json_text, keyspaces, queries, reads};
 use crate::call::{Call, invalid};
-use crate::json::{DocumentObject, KeyText, SiblingObject};
+use crate::json::{DeleteObject, DocumentObject, KeyText, SiblingObject};
 use crate::problem::Problem;
 
 const LIMIT_DEFAULT: u32 = 100;
@@ -56,6 +56,10 @@ pub(super) struct ListedKey {
     /// With `values`. The elements of a set can continue on the next page.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     siblings: Vec<SiblingObject>,
+    /// With `values`: the deletes that are concurrent with the values of an `mv` key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    deletes: Vec<DeleteObject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
     #[serde(flatten)]
@@ -68,6 +72,7 @@ impl ListedKey {
         Self {
             key: KeyText::of(key),
             siblings: read.into_iter().flat_map(|read| &read.view.siblings).map(SiblingObject::from).collect(),
+            deletes: read.into_iter().flat_map(|read| &read.deletes).map(DeleteObject::from).collect(),
             context: read.filter(|_| form.has_contexts).and_then(|read| reads::context_text(&read.view)),
             document: read.map(DocumentObject::from).unwrap_or_default(),
         }

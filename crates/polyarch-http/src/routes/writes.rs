@@ -16,7 +16,7 @@ use super::edits::{self, FieldInput, KeyspaceKey, with_value_actions};
 use super::{Raw, Reply, Written, idempotency, reads, write};
 use crate::call::{Call, invalid, parse};
 use crate::media;
-use crate::openapi::{CONCERN, CONTEXT, DECIDING_MEMBER, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH, LOCAL};
+use crate::openapi::{CONCERN, CONTEXT, DECIDING_MEMBER, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH, LOCAL, UPDATE};
 use crate::problem::Problem;
 
 /// How often a write with `If-Match: *` is tried while others change the key.
@@ -32,8 +32,12 @@ pub(super) fn router() -> OpenApiRouter {
 /// Put a value
 ///
 /// The body is the value: JSON for a document, one element for a set, an integer for a counter. It can have any media
-/// type but that of a patch, a form upload or byte ranges. Without a context, the value replaces all values that the node
-/// has, except in a strict `mv` keyspace. A document that would add to a sum needs an `Idempotency-Key`; without one the status is 428.
+/// type but that of a patch, a form upload or byte ranges. A document that would add to a sum needs an `Idempotency-Key`;
+/// without one the status is 428.
+///
+/// With `Polyarch-Context`, the value replaces the values of that read, and with `*` all values that the node has. Without
+/// it, a put in an `mv` keyspace replaces only its writer's earlier puts without a context. The put of a document is then
+/// rejected if it would overwrite the changes of a sum, or discard a value of an open conflict.
 #[utoipa::path(
     put, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
     params(("ttl" = Option<u32>, Query, minimum = 1, description = "Seconds until the key expires.")),
@@ -60,6 +64,9 @@ async fn patch_key(call: Call) -> Reply {
 }
 
 /// Delete a key
+///
+/// With `Polyarch-Context`, it deletes the values of that read, and with `*` all values that the node has. Without it, a
+/// delete in an `mv` keyspace is rejected if the key has other values than its writer's puts without a context.
 #[utoipa::path(
     delete, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
     responses((status = 200, body = Written)),
@@ -87,9 +94,14 @@ with_value_actions! {
         /// Removes the deadline.
         #[serde(default)]
         persist: bool,
-        /// With `value` or `document` in an `lww`, `mv` or `doc` keyspace: keeps the deadline, which a put removes.
+        /// With `value` or `document` in an `lww`, `mv` or `doc` keyspace: keeps the deadline, which a put removes. With
+        /// a context, the status is 412 if the `lww` or `mv` key was deleted or has expired since the read.
         #[serde(default)]
         keep_ttl: bool,
+        /// The change was computed from a read of the key. The whole request is then rejected if it changes a key of an
+        /// `lww` keyspace, unless the keyspace is certified, or the key is owned and has a condition.
+        #[serde(default)]
+        update: bool,
         /// Adds this number to a counter.
         increment: Option<i64>,
         /// Adds elements to a set.
@@ -135,6 +147,7 @@ impl EditInput {
         for action in actions {
             commit.edits.push(edit(place, action, self.context.as_deref().or(context))?);
         }
+        commit.is_update |= self.update;
         commit.expiries.extend(has_lifetime.then(|| expiry(place, self.ttl.map(NonZeroU32::get))));
         Ok(())
     }
@@ -250,7 +263,8 @@ fn check_repeatable(call: &Call, commit: &Commit) -> Result<(), Problem> {
 }
 
 /// Commits under the request's conditional headers. The key's owner or the leader decides them, or else this node.
-async fn write_key(call: &Call, place: KeyspaceKey, commit: Commit) -> Reply {
+async fn write_key(call: &Call, place: KeyspaceKey, mut commit: Commit) -> Reply {
+    commit.is_update |= call.flag(UPDATE)?;
     match (call.header(IF_MATCH)?, call.header(IF_NONE_MATCH)?) {
         (None, None) => write(call, request(commit)).await,
         (None, Some("*")) => write(call, conditional(call, commit, place, Check::Absent)?).await,
@@ -296,6 +310,7 @@ fn conditional(call: &Call, mut commit: Commit, place: KeyspaceKey, check: Check
 fn request(commit: Commit) -> Request {
     let has_options = commit.concern.is_some()
         || commit.idempotency.is_some()
+        || commit.is_update
         || commit.edits.iter().any(|edit| edit.action.read_id().is_some());
     if has_options || !commit.conditions.is_empty() || !commit.expiries.is_empty() {
         commit.into()

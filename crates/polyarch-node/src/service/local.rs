@@ -40,6 +40,7 @@ type Caller = oneshot::Sender<Result<Response, Refusal>>;
 pub struct LocalConnection {
     client: Arc<Client>,
     number: u64,
+    home: Option<u32>,
     requests: mpsc::Sender<(Received, Caller)>,
     /// For what bypasses the pipeline. A connection must not keep the store of a stopped node open.
     direct: Option<(Weak<Service>, Arc<Mutex<CachedPermissions>>)>,
@@ -60,17 +61,24 @@ impl LocalConnection {
         let number = pipeline.number;
         // The callers learn of the node's stop from their responses.
         runtime.spawn(async move { drop(pipeline.run().await) });
-        Self { client, number, requests, direct }
+        Self { client, number, home: None, requests, direct }
     }
 
     /// A connection to a node that has stopped.
     pub(crate) fn closed(client: Arc<Client>) -> Self {
-        Self { client, number: 0, requests: mpsc::channel(1).0, direct: None }
+        Self { client, number: 0, home: None, requests: mpsc::channel(1).0, direct: None }
     }
 
     /// The number by which the node knows this connection.
     pub fn number(&self) -> u64 {
         self.number
+    }
+
+    /// Makes this handle write for a client that first reached another server. With the login, that *home* identifies the
+    /// writer of plain puts in `mv` keyspaces. `None` stands for this node.
+    #[must_use]
+    pub fn with_home(self, home: Option<u32>) -> Self {
+        Self { home, ..self }
     }
 
     /// Sends a request and waits for its response.
@@ -100,7 +108,7 @@ impl LocalConnection {
     /// Sends a request without waiting for its response, so that several writes can share a sync. Waits while the client
     /// has too many unanswered requests.
     pub async fn send(&self, request: Request) -> PendingResponse {
-        self.submit(request.into()).await
+        self.submit(ClientRequest { home: self.home, ..request.into() }).await
     }
 
     /// [`send`](Self::send) for Redis commands that need not wait for the client's limits. It moves the request less often.
@@ -125,7 +133,7 @@ impl LocalConnection {
     /// a connection of its own.
     pub async fn send_after(&self, request: Request, token: Bytes, wait: Duration) -> PendingResponse {
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), home: None, request }).await
+        self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), home: self.home, request }).await
     }
 
     /// Runs a Redis read of a few records on the calling thread, with the same authorization as any request. It does not
